@@ -20,7 +20,7 @@ use mqe::DeviceId;
 use tracing_subscriber::EnvFilter;
 
 use self::stderr::note;
-use crate::device::{DeviceOptions, MemoryDisk, Place};
+use crate::device::{DeviceOptions, MemoryDisk, StateLocation};
 
 const WITHOUT_STATE: &str = "Without --state the device keeps nothing after it exits, like a device that lost its store. The gateway \
 assigns a new incarnation on each run, unconfirmed messages are redelivered (\"possibly delivered to \
@@ -96,14 +96,14 @@ struct DeviceArgs {
 
 impl DeviceArgs {
     /// Returns how long to wait for the gateway. `--wait 0` must still leave time to connect.
-    fn patience(&self) -> Duration {
+    fn gateway_timeout(&self) -> Duration {
         if self.wait.is_zero() { Duration::from_secs(5) } else { self.wait }
     }
 
     fn options(&self) -> anyhow::Result<DeviceOptions> {
         let place = match &self.state {
-            Some(directory) => Place::Directory(directory.clone()),
-            None => Place::Memory(MemoryDisk::default()),
+            Some(directory) => StateLocation::Directory(directory.clone()),
+            None => StateLocation::Memory(MemoryDisk::default()),
         };
         let token = token::read(self.device.name(), self.token_file.as_deref())?;
         Ok(DeviceOptions { place, token, ..DeviceOptions::new(self.gateway.clone(), self.device.name()) })
@@ -126,7 +126,7 @@ pub(crate) fn main() -> ExitCode {
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("warn"));
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(|| stderr::Log)
+        .with_writer(|| stderr::LogWriter)
         .with_ansi(std::io::stderr().is_terminal());
     // A program that embeds this function may already have installed a subscriber.
     let _ = log.try_init();
@@ -166,14 +166,14 @@ fn run(command: Command) -> ExitCode {
     match outcome {
         Ok(status) => status,
         Err(error) => {
-            note!("device-sim: {}", explain(&error));
+            note!("device-sim: {}", format_error(&error));
             ExitCode::FAILURE
         }
     }
 }
 
 /// Formats an error with its causes, omitting those whose text is already included.
-fn explain(error: &anyhow::Error) -> String {
+fn format_error(error: &anyhow::Error) -> String {
     let mut text = String::new();
     for cause in error.chain().map(ToString::to_string) {
         if text.is_empty() {

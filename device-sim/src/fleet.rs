@@ -10,7 +10,6 @@
 //! This module prints nothing. [`run`] returns a [`Report`], and [`Progress`] tracks a run in progress.
 
 mod application;
-mod run_state;
 mod chart;
 mod client;
 mod devices;
@@ -26,8 +25,9 @@ mod pattern;
 mod payload;
 mod protocols;
 mod putter;
-mod report;
 mod queue_capacity;
+mod report;
+mod run_state;
 mod shared;
 mod tls;
 mod tokens;
@@ -40,7 +40,6 @@ use anyhow::Context;
 use tokio::task::JoinSet;
 use tokio::time::{self, Instant};
 
-pub use run_state::{Sample, WaySample};
 pub use faults::{Faults, FaultsError};
 pub use ledger::{Account, Arrival, Findings, Ledger};
 pub use options::{Direction, FleetOptions};
@@ -48,6 +47,7 @@ pub use pattern::Pattern;
 pub use payload::{Id, Label, Stream, Unreadable, Way};
 pub use protocols::{FleetProtocols, Protocol};
 pub use report::{Latency, Report, WayReport};
+pub use run_state::{Sample, WaySample};
 pub use shared::Progress;
 pub use tls::FleetTls;
 pub use tokens::Tokens;
@@ -57,7 +57,7 @@ use shared::Shared;
 
 /// The sample interval is the elapsed time divided by this number, within the bounds below. Short runs thus
 /// have detail, while the timelines of long runs stay small.
-const SAMPLE_PART: u32 = 200;
+const SAMPLE_DIVISOR: u32 = 200;
 const SAMPLE_EVERY_MIN: Duration = Duration::from_millis(50);
 const SAMPLE_EVERY_MAX: Duration = Duration::from_secs(10);
 
@@ -65,7 +65,7 @@ const SAMPLE_EVERY_MAX: Duration = Duration::from_secs(10);
 /// in the report.
 pub async fn run(options: FleetOptions) -> anyhow::Result<Report> {
     let fleet = Fleet::open(options).await?;
-    let report = fleet.play().await?;
+    let report = fleet.run_to_completion().await?;
     fleet.close(&report);
     Ok(report)
 }
@@ -100,7 +100,7 @@ impl Fleet {
             tls.devices.is_none() || options.faults.reconfirm == 0.0,
             "the fault reconfirm cannot be injected into TLS connections; name the other faults one by one"
         );
-        let descriptors = limits::fit(&mut options, protocols.sockets());
+        let descriptors = limits::fit_open_file_limit(&mut options, protocols.sockets_per_device());
         let shared = Arc::new(Shared::open(options, tls, protocols).await?);
         shared.sample()?;
         Ok(Self { shared, descriptors })
@@ -113,14 +113,14 @@ impl Fleet {
 
     /// Returns the number of times this run has been resumed.
     pub fn restarts(&self) -> u32 {
-        self.shared.books().restarts
+        self.shared.run_state().restarts
     }
 
     /// Runs the fleet to completion, like [`run`], but keeps its state until [`Fleet::close`] is called.
-    pub async fn play(&self) -> anyhow::Result<Report> {
-        let gave_up = play(&self.shared).await?;
+    pub async fn run_to_completion(&self) -> anyhow::Result<Report> {
+        let gave_up = run_to_completion(&self.shared).await?;
         self.shared.sample()?;
-        Ok(report::make(&self.shared, gave_up))
+        Ok(report::build(&self.shared, gave_up))
     }
 
     /// Returns the time that devices took to establish a session after switching on or losing the previous
@@ -140,30 +140,30 @@ impl Fleet {
 
 /// Runs the devices and MQ applications until they finish or stop making progress. Returns the reason if the
 /// run was abandoned.
-async fn play(shared: &Arc<Shared>) -> anyhow::Result<Option<String>> {
-    let mut parts: JoinSet<anyhow::Result<()>> = JoinSet::new();
+async fn run_to_completion(shared: &Arc<Shared>) -> anyhow::Result<Option<String>> {
+    let mut tasks: JoinSet<anyhow::Result<()>> = JoinSet::new();
     let options = &shared.options;
     // Run the applications on their own thread, or thousands of busy devices would delay each of their round
     // trips.
-    let (_playing, over) = tokio::sync::oneshot::channel::<()>();
-    let applications = applications(Arc::clone(shared));
-    parts.spawn_blocking(|| {
+    let (_running, cancelled) = tokio::sync::oneshot::channel::<()>();
+    let applications = run_applications(Arc::clone(shared));
+    tasks.spawn_blocking(|| {
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
             tokio::select! {
                 outcome = applications => outcome,
-                _ = over => Ok(()),
+                _ = cancelled => Ok(()),
             }
         })
     });
-    parts.spawn(devices::run(Arc::clone(shared)));
+    tasks.spawn(devices::run(Arc::clone(shared)));
     let (mut seen, mut since) = (shared.progress.total(), Instant::now());
-    let patience = options
+    let stall_limit = options
         .give_up
-        .saturating_add(options.arrivals.pause(options.unit_messages) + options.connect.pause(1));
+        .saturating_add(options.arrivals.max_delay(options.unit_messages) + options.connect.max_delay(1));
     loop {
-        let pause = (shared.elapsed() / SAMPLE_PART).clamp(SAMPLE_EVERY_MIN, SAMPLE_EVERY_MAX);
+        let pause = (shared.elapsed() / SAMPLE_DIVISOR).clamp(SAMPLE_EVERY_MIN, SAMPLE_EVERY_MAX);
         tokio::select! {
-            ended = parts.join_next() => match ended {
+            ended = tasks.join_next() => match ended {
                 None => return Ok(None),
                 Some(ended) => ended.context("a fleet task failed")??,
             },
@@ -173,10 +173,10 @@ async fn play(shared: &Arc<Shared>) -> anyhow::Result<Option<String>> {
                 if total != seen {
                     (seen, since) = (total, Instant::now());
                 }
-                if since.elapsed() >= patience {
-                    let trouble = shared.trouble().unwrap_or_else(|| "none reported".to_owned());
-                    let seconds = patience.as_secs();
-                    return Ok(Some(format!("no progress for {seconds} s; last error: {trouble}")));
+                if since.elapsed() >= stall_limit {
+                    let last_error = shared.last_error().unwrap_or_else(|| "none reported".to_owned());
+                    let seconds = stall_limit.as_secs();
+                    return Ok(Some(format!("no progress for {seconds} s; last error: {last_error}")));
                 }
             }
         }
@@ -184,8 +184,8 @@ async fn play(shared: &Arc<Shared>) -> anyhow::Result<Option<String>> {
 }
 
 /// Runs the MQ applications that put and get.
-async fn applications(shared: Arc<Shared>) -> anyhow::Result<()> {
-    let workers = |is_wanted: bool| 0..if is_wanted { shared.options.mq_connections } else { 0 };
+async fn run_applications(shared: Arc<Shared>) -> anyhow::Result<()> {
+    let workers = |is_enabled: bool| 0..if is_enabled { shared.options.mq_connections } else { 0 };
     let direction = shared.options.direction;
     let putters = workers(direction.is_down()).map(|worker| putter::run(Arc::clone(&shared), worker));
     let getters = workers(direction.is_up()).map(|worker| getter::run(Arc::clone(&shared), worker));

@@ -13,6 +13,7 @@
 mod cli;
 pub mod fleet;
 pub mod proxy;
+mod released;
 
 use std::process::ExitCode;
 

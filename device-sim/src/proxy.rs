@@ -19,6 +19,9 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time;
 
+#[doc(hidden)]
+pub use crate::released::proxy::*;
+
 /// The maximum number of bytes forwarded at once.
 const CHUNK: usize = 16 * 1024;
 /// The delay after a failed accept.
@@ -56,7 +59,7 @@ impl From<Cut> for Fault {
 
 /// The number of times each fault was injected.
 #[derive(Debug, Default)]
-pub struct Struck {
+pub struct InjectedFaults {
     /// The number of connections that the proxy closed.
     pub cuts: AtomicU64,
     /// The number of stalled connections.
@@ -84,7 +87,7 @@ pub enum Cut {
 impl Cut {
     /// Chooses a connection's [`Cut`] from the seed. All kinds occur, and early ones are more frequent than
     /// late ones.
-    pub fn of_seed(seed: u64, connection: u64) -> Self {
+    pub fn from_seed(seed: u64, connection: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed ^ connection.wrapping_mul(0x9E37_79B9_7F4A_7C15));
         let bytes_max = 1_u64 << random.random_range(0..18);
         let bytes = random.random_range(0..=bytes_max);
@@ -100,7 +103,7 @@ impl Cut {
 #[derive(Debug)]
 pub struct Proxy {
     address: SocketAddr,
-    struck: Arc<Struck>,
+    injected_faults: Arc<InjectedFaults>,
     task: JoinHandle<()>,
 }
 
@@ -115,15 +118,15 @@ impl Proxy {
         socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
         let listener = socket.listen(BACKLOG)?;
         let address = listener.local_addr()?;
-        let struck = Arc::default();
+        let counts = Arc::default();
         let task =
-            tokio::spawn(accept(listener, gateway, move |number| plan(number).into(), Arc::clone(&struck)));
-        Ok(Self { address, struck, task })
+            tokio::spawn(accept(listener, gateway, move |number| plan(number).into(), Arc::clone(&counts)));
+        Ok(Self { address, injected_faults: counts, task })
     }
 
     /// Returns the counters of injected faults.
-    pub fn struck(&self) -> Arc<Struck> {
-        Arc::clone(&self.struck)
+    pub fn injected_faults(&self) -> Arc<InjectedFaults> {
+        Arc::clone(&self.injected_faults)
     }
 
     /// Returns the address that devices connect to.
@@ -133,7 +136,7 @@ impl Proxy {
 
     /// Returns the number of connections that the proxy closed.
     pub fn cuts(&self) -> u64 {
-        self.struck.cuts.load(Ordering::Relaxed)
+        self.injected_faults.cuts.load(Ordering::Relaxed)
     }
 }
 
@@ -148,7 +151,12 @@ pub(crate) fn nth_address(list: &str, index: usize) -> &str {
     list.split(',').nth(index % list.split(',').count()).unwrap_or(list).trim()
 }
 
-async fn accept(listener: TcpListener, gateway: String, plan: impl Fn(u64) -> Fault, struck: Arc<Struck>) {
+async fn accept(
+    listener: TcpListener,
+    gateway: String,
+    plan: impl Fn(u64) -> Fault,
+    counts: Arc<InjectedFaults>,
+) {
     let mut connections = JoinSet::new();
     let mut number = 0;
     loop {
@@ -160,13 +168,13 @@ async fn accept(listener: TcpListener, gateway: String, plan: impl Fn(u64) -> Fa
                     time::sleep(ACCEPT_PAUSE).await;
                     continue;
                 };
-                let (fault, gateway, struck) = (plan(number), nth_address(&gateway, number as usize).to_owned(), Arc::clone(&struck));
+                let (fault, gateway, counts) = (plan(number), nth_address(&gateway, number as usize).to_owned(), Arc::clone(&counts));
                 number += 1;
                 connections.spawn(async move {
                     if let Ok(gateway) = TcpStream::connect(&gateway).await
-                        && pass(device, gateway, fault, &struck).await.is_ok_and(|was_cut| was_cut)
+                        && forward(device, gateway, fault, &counts).await.is_ok_and(|was_cut| was_cut)
                     {
-                        struck.cuts.fetch_add(1, Ordering::Relaxed);
+                        counts.cuts.fetch_add(1, Ordering::Relaxed);
                     }
                 });
             }
@@ -177,18 +185,18 @@ async fn accept(listener: TcpListener, gateway: String, plan: impl Fn(u64) -> Fa
 
 /// Forwards data until one side closes or the [`Cut`] is reached, and returns whether it was reached. Both
 /// sockets are then closed, and data already forwarded is still delivered.
-async fn pass(
+async fn forward(
     mut device: TcpStream,
     mut gateway: TcpStream,
     mut fault: Fault,
-    struck: &Struck,
+    counts: &InjectedFaults,
 ) -> io::Result<bool> {
     let cut = if let Fault::Cut(cut) = fault { cut } else { Cut::Never };
-    let mut repeater = (fault == Fault::Reconfirm).then(Repeater::new);
+    let mut repeater = (fault == Fault::Reconfirm).then(ConfirmRepeater::new);
     if fault == Fault::Slow {
         // Shrink the buffer, or the kernel would absorb the data and the gateway would see no backpressure.
         socket2::SockRef::from(&gateway).set_recv_buffer_size(CHUNK)?;
-        struck.slow.fetch_add(1, Ordering::Relaxed);
+        counts.slow.fetch_add(1, Ordering::Relaxed);
     }
     device.set_nodelay(true)?;
     gateway.set_nodelay(true)?;
@@ -197,21 +205,21 @@ async fn pass(
     loop {
         let step = match fault {
             Fault::Stall { at, time } if up_bytes + down_bytes == at => {
-                struck.stalls.fetch_add(1, Ordering::Relaxed);
+                counts.stalls.fetch_add(1, Ordering::Relaxed);
                 time::sleep(time).await;
                 fault = Cut::Never.into();
                 CHUNK
             }
-            Fault::Stall { at, .. } => left(at, up_bytes + down_bytes),
+            Fault::Stall { at, .. } => bytes_left(at, up_bytes + down_bytes),
             Fault::Slow => SLOW_BYTES,
             Fault::Cut(_) | Fault::Reconfirm => CHUNK,
         };
         let up_left = match cut {
-            Cut::Up(at) => left(at, up_bytes),
+            Cut::Up(at) => bytes_left(at, up_bytes),
             Cut::Never | Cut::Down(_) | Cut::Answer(_) => step,
         };
         let down_left = match cut {
-            Cut::Down(at) => left(at, down_bytes),
+            Cut::Down(at) => bytes_left(at, down_bytes),
             Cut::Answer(at) if up_bytes >= at => 0,
             Cut::Never | Cut::Up(_) | Cut::Answer(_) => CHUNK,
         };
@@ -225,7 +233,7 @@ async fn pass(
                 0 => return Ok(false),
                 length => {
                     match &mut repeater {
-                        Some(repeater) => gateway.write_all(&repeater.pass(&up[..length], struck)).await?,
+                        Some(repeater) => gateway.write_all(&repeater.forward(&up[..length], counts)).await?,
                         None => gateway.write_all(&up[..length]).await?,
                     }
                     up_bytes += length as u64;
@@ -248,18 +256,18 @@ async fn pass(
 }
 
 /// Repeats the CONFIRM frames in a device's output.
-struct Repeater {
+struct ConfirmRepeater {
     splitter: Splitter,
     last: Vec<u8>,
 }
 
-impl Repeater {
+impl ConfirmRepeater {
     fn new() -> Self {
         Self { splitter: Splitter::new(u32::MAX as usize), last: Vec::new() }
     }
 
     /// Returns the frames that `bytes` completes, with the repeated confirms inserted.
-    fn pass(&mut self, bytes: &[u8], struck: &Struck) -> Vec<u8> {
+    fn forward(&mut self, bytes: &[u8], counts: &InjectedFaults) -> Vec<u8> {
         let mut out = Vec::new();
         self.splitter.extend(bytes);
         while let Ok(Some(frame)) = self.splitter.next_frame() {
@@ -270,14 +278,14 @@ impl Repeater {
                 let before = std::mem::replace(&mut self.last, out[start..].to_vec());
                 out.put_slice(&self.last);
                 out.put_slice(&before);
-                struck.confirms.fetch_add(1, Ordering::Relaxed);
+                counts.confirms.fetch_add(1, Ordering::Relaxed);
             }
         }
         out
     }
 }
 
-fn left(at: u64, passed: u64) -> usize {
+fn bytes_left(at: u64, passed: u64) -> usize {
     usize::try_from(at - passed).unwrap_or(CHUNK).min(CHUNK)
 }
 
@@ -319,7 +327,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn cuts_exactly_at_the_byte() {
+    async fn closes_at_exact_byte() {
         assert_eq!(exchange(Cut::Never).await, (10, 10));
         for at in 0..10 {
             assert_eq!(exchange(Cut::Up(at as u64)).await, (at, 0), "up {at}");
@@ -332,7 +340,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stall_at_any_byte_and_a_slow_reader_lose_nothing() {
+    async fn stalls_and_slow_reads_lose_nothing() {
         for at in 0..20 {
             assert_eq!(exchange(Fault::Stall { at, time: Duration::ZERO }).await, (10, 10), "{at}");
         }
@@ -340,18 +348,18 @@ mod tests {
     }
 
     #[test]
-    fn confirms_are_repeated_and_nothing_else() {
+    fn repeats_only_confirms() {
         let [a, b] = [1, 2].map(|request| Frame::Confirm(Vec::new()).to_bytes(mqe::RequestId(request)));
         let ping = Frame::Ping.to_bytes(mqe::RequestId(3));
-        let (mut repeater, struck) = (Repeater::new(), Struck::default());
+        let (mut repeater, counts) = (ConfirmRepeater::new(), InjectedFaults::default());
         let sent = [&a[..], &ping, &b].concat();
-        let passed: Vec<u8> = sent.chunks(3).flat_map(|bytes| repeater.pass(bytes, &struck)).collect();
+        let passed: Vec<u8> = sent.chunks(3).flat_map(|bytes| repeater.forward(bytes, &counts)).collect();
         assert_eq!(passed, [&a[..], &a, &ping, &b, &b, &a].concat());
     }
 
     #[test]
-    fn the_seed_decides() {
-        let plan = |seed| (0..100).map(|connection| Cut::of_seed(seed, connection)).collect::<Vec<_>>();
+    fn seed_determines_disconnect_points() {
+        let plan = |seed| (0..100).map(|connection| Cut::from_seed(seed, connection)).collect::<Vec<_>>();
         assert_eq!(plan(7), plan(7));
         assert_ne!(plan(7), plan(8));
         for kind in [Cut::Up(0), Cut::Down(0), Cut::Answer(0)] {

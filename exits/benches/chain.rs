@@ -21,12 +21,12 @@ use mqe_exits::{
 const BATCH: usize = 50;
 const PAYLOAD_BYTES: usize = 1024;
 const ROUND: Duration = Duration::from_secs(1);
-const TURNS: usize = 9;
-const TURN: Duration = Duration::from_millis(300);
-const WAITS: Duration = Duration::from_millis(5);
+const SAMPLES: usize = 9;
+const SAMPLE_TIME: Duration = Duration::from_millis(300);
+const SLEEP_TIME: Duration = Duration::from_millis(5);
 
 /// Five fast exits that are typical for a fleet.
-const FIVE: [(&str, &str); 5] = [
+const FIVE_EXITS: [(&str, &str); 5] = [
     ("destination-rewrite", ""),
     ("access-list", "allow_devices=DEV* deny_queues=ADMIN*|SYSTEM*"),
     ("size-limit", "max=4096"),
@@ -53,28 +53,29 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         );
         runtime.block_on(chain.term());
     }
-    runtime.block_on(none_and_five(&batch, names))?;
-    runtime.block_on(one_that_waits(&batch, names))
+    runtime.block_on(bench_five_exits(&batch, names))?;
+    runtime.block_on(bench_sleeping_exit(&batch, names))
 }
 
 /// Compares an empty chain with five exits. The samples alternate, so that background load affects both
 /// equally.
-async fn none_and_five(
+async fn bench_five_exits(
     batch: &[ExitMessage],
     names: [QMgrName; 1],
 ) -> Result<(), Box<dyn std::error::Error>> {
     let registry = Registry::with_shipped();
-    let configs = FIVE.map(|(kind, data)| ExitConfig { data: data.to_owned(), ..ExitConfig::new(kind) });
+    let configs =
+        FIVE_EXITS.map(|(kind, data)| ExitConfig { data: data.to_owned(), ..ExitConfig::new(kind) });
     let none = Chain::start(&registry, Vec::new(), names, None).await?;
     let five = Chain::start(&registry, configs.to_vec(), names, None).await?;
     let (mut of_none, mut of_five) = (Vec::new(), Vec::new());
-    for _ in 0..TURNS {
-        of_none.push(turn(&none, batch).await);
-        of_five.push(turn(&five, batch).await);
+    for _ in 0..SAMPLES {
+        of_none.push(sample(&none, batch).await);
+        of_five.push(sample(&five, batch).await);
     }
     let (none_us, five_us) = (median(of_none), median(of_five));
     println!(
-        "five exits, median of {TURNS}        {five_us:>9.2} us a message, none {none_us:.2} us: {:.2} us more",
+        "five exits, median of {SAMPLES}        {five_us:>9.2} us a message, none {none_us:.2} us: {:.2} us more",
         five_us - none_us
     );
     five.term().await;
@@ -82,41 +83,41 @@ async fn none_and_five(
 }
 
 /// Runs batches for one sample period, and returns the microseconds per message.
-async fn turn(chain: &Chain, batch: &[ExitMessage]) -> f64 {
+async fn sample(chain: &Chain, batch: &[ExitMessage]) -> f64 {
     let (start, mut messages) = (Instant::now(), 0_u32);
-    while start.elapsed() < TURN {
+    while start.elapsed() < SAMPLE_TIME {
         run(chain, batch).await;
         messages += BATCH as u32;
     }
     start.elapsed().as_secs_f64() * 1e6 / f64::from(messages)
 }
 
-fn median(mut figures: Vec<f64>) -> f64 {
-    figures.sort_by(f64::total_cmp);
-    figures[figures.len() / 2]
+fn median(mut samples: Vec<f64>) -> f64 {
+    samples.sort_by(f64::total_cmp);
+    samples[samples.len() / 2]
 }
 
-struct Waits;
+struct SleepingExit;
 
 #[async_trait]
-impl ReceiveExit for Waits {
+impl ReceiveExit for SleepingExit {
     async fn receive(&self, _: &mut ExitContext, _: &mut ExitMessage) -> Result<ExitResponse, ExitError> {
         // Do not use tokio's sleep, which rounds 5 ms up to 6.
-        std::thread::sleep(WAITS);
+        std::thread::sleep(SLEEP_TIME);
         Ok(ExitResponse::Ok)
     }
 }
 
-async fn one_that_waits(
+async fn bench_sleeping_exit(
     batch: &[ExitMessage],
     names: [QMgrName; 1],
 ) -> Result<(), Box<dyn std::error::Error>> {
     let mut registry = Registry::new();
-    registry.register("waits", |_| Ok(Arc::new(Waits)));
+    registry.register("waits", |_| Ok(Arc::new(SleepingExit)));
     for instances in [1, 2, 4].map(NonZeroUsize::new) {
         let chain = Chain::start(&registry, vec![ExitConfig::new("waits")], names, instances).await?;
         let numbered: Vec<ExitMessage> =
-            (0..BATCH as u8).map(|number| message_of(&[number])).collect::<Result<_, _>>()?;
+            (0..BATCH as u8).map(|number| message_with(&[number])).collect::<Result<_, _>>()?;
         run(&chain, batch).await;
         let (start, mut messages) = (Instant::now(), 0_u32);
         while start.elapsed() < ROUND {
@@ -127,12 +128,12 @@ async fn one_that_waits(
             }
             messages += BATCH as u32;
         }
-        let flow = f64::from(messages) / start.elapsed().as_secs_f64();
+        let throughput = f64::from(messages) / start.elapsed().as_secs_f64();
         let count = instances.map_or(0, NonZeroUsize::get);
-        let ideal = count as f64 / WAITS.as_secs_f64();
+        let ideal = count as f64 / SLEEP_TIME.as_secs_f64();
         println!(
-            "one that waits 5 ms, K = {count}      {flow:>9.0} messages/s   {:.3} of K / 5 ms, in order",
-            flow / ideal
+            "one that waits 5 ms, K = {count}      {throughput:>9.0} messages/s   {:.3} of K / 5 ms, in order",
+            throughput / ideal
         );
         let call = chain
             .status()
@@ -146,10 +147,10 @@ async fn one_that_waits(
 }
 
 fn message() -> Result<ExitMessage, mq_wire::NameError> {
-    message_of(&[b'x'; PAYLOAD_BYTES])
+    message_with(&[b'x'; PAYLOAD_BYTES])
 }
 
-fn message_of(payload: &[u8]) -> Result<ExitMessage, mq_wire::NameError> {
+fn message_with(payload: &[u8]) -> Result<ExitMessage, mq_wire::NameError> {
     let header = Mqxqh {
         remote_q_name: QName::new("ORDERS%DEV00042")?,
         remote_q_mgr_name: QMgrName::new("GATE1")?,

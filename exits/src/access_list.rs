@@ -62,7 +62,7 @@ impl AccessList {
 }
 
 impl Lists {
-    fn lets_through(&self, name: &str) -> bool {
+    fn allows(&self, name: &str) -> bool {
         let on = |list: &[String]| list.iter().any(|pattern| matches(pattern, name));
         !on(&self.deny) && self.allow.as_deref().is_none_or(on)
     }
@@ -71,17 +71,19 @@ impl Lists {
 /// Validates a pattern for queue, queue manager or device names.
 pub(crate) fn name_pattern(pattern: &str) -> Result<String, &'static str> {
     let fixed = pattern.replace('*', "");
-    let fits = !pattern.is_empty() && fixed.len() <= 48 && fixed.bytes().all(mq_wire::is_name_byte);
-    fits.then(|| pattern.to_owned())
+    let valid = !pattern.is_empty() && fixed.len() <= 48 && fixed.bytes().all(mq_wire::is_name_byte);
+    valid
+        .then(|| pattern.to_owned())
         .ok_or("names have 1 to 48 of A-Z a-z 0-9 . / _ %, and only * is a wildcard")
 }
 
 /// Validates a pattern for user ids. An empty pattern matches messages without a user.
 fn user_pattern(pattern: &str) -> Result<String, &'static str> {
-    let fits = pattern.replace('*', "").len() <= 12
+    let valid = pattern.replace('*', "").len() <= 12
         && !pattern.starts_with('\'')
         && pattern.bytes().all(|byte| byte.is_ascii_graphic() && !b"\",;?[]".contains(&byte));
-    fits.then(|| pattern.to_owned())
+    valid
+        .then(|| pattern.to_owned())
         .ok_or("a message's user has at most 12 ASCII characters, and only * is a wildcard")
 }
 
@@ -105,10 +107,10 @@ impl ReceiveExit for AccessList {
             Direction::FromMq => header.remote_q_mgr_name.to_string(),
             Direction::FromDevice => cx.source().to_owned(),
         };
-        let looks =
+        let checks =
             [("queue", &self.queues, queue), ("device", &self.devices, device), ("user", &self.users, user)];
-        for (kind, lists, name) in looks {
-            if !lists.lets_through(name.trim_end()) {
+        for (kind, lists, name) in checks {
+            if !lists.allows(name.trim_end()) {
                 let why = format!("{kind} {name} is not allowed");
                 return Ok(ExitResponse::SuppressFunction { reason: Reason::NOT_AUTHORIZED, why });
             }
@@ -120,7 +122,7 @@ impl ReceiveExit for AccessList {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn entries_are_trimmed_and_those_that_can_never_match_are_refused() {
+    fn trims_entries_and_rejects_unmatchable_ones() {
         let read = AccessList::from_data;
         assert_eq!(read("deny_devices='A-1 | B*'").unwrap(), read("deny_devices=A_1|B*").unwrap());
         for data in [
@@ -142,12 +144,13 @@ mod tests {
 
     async fn passes(data: &str, queue: &str, device: &str, user: &str) -> bool {
         let mut harness = Harness::new(AccessList::from_data(data).unwrap());
-        let message = TestMessage::to(queue, device).descriptor(|md| md.user_identifier = Chars::cut(user));
+        let message =
+            TestMessage::to(queue, device).descriptor(|md| md.user_identifier = Chars::truncated(user));
         harness.run(&mut message.build()).await.unwrap() == ExitResponse::Ok
     }
 
     #[tokio::test]
-    async fn what_is_denied_or_not_allowed_is_refused() {
+    async fn refuses_denied_and_unlisted_names() {
         assert!(passes("", "Q", "DEV1", "joe").await);
         assert!(!passes("deny_queues=ADMIN*|SYSTEM*", "ADMIN.Q", "DEV1", "joe").await);
         assert!(passes("deny_queues=ADMIN*|SYSTEM*", "Q.ADMIN", "DEV1", "joe").await);
@@ -158,18 +161,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn of_a_put_the_device_is_who_made_it() {
+    async fn device_put_is_checked_by_sender() {
         let mut harness = Harness::new(AccessList::from_data("deny_devices=DEV1").unwrap());
         let mut message = TestMessage::to("Q", "QM1").from_device("DEV1").build();
         assert_ne!(harness.run(&mut message).await.unwrap(), ExitResponse::Ok);
     }
 
     #[test]
-    fn patterns() {
-        for (pattern, name, fits) in
+    fn wildcard_matches_any_characters() {
+        for (pattern, name, valid) in
             [("A*C", "ABBC", true), ("A*C", "AC", true), ("A*C", "A", false), ("*", "", true)]
         {
-            assert_eq!(matches(pattern, name), fits, "{pattern} {name}");
+            assert_eq!(matches(pattern, name), valid, "{pattern} {name}");
         }
     }
 }

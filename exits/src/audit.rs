@@ -31,11 +31,11 @@ use crate::{DataOptions, Direction, ExitContext, ExitError, ExitMessage, ExitRes
 pub struct Audit {
     file: Option<PathBuf>,
     max_bytes: u64,
-    open: Mutex<Option<Open>>,
+    open: Mutex<Option<OpenFile>>,
 }
 
 #[derive(Debug)]
-struct Open {
+struct OpenFile {
     file: File,
     bytes: u64,
 }
@@ -63,7 +63,7 @@ impl Audit {
         let mut slot = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         let mut open = match slot.take() {
             Some(open) => open,
-            None => Open::at(path)?,
+            None => OpenFile::open(path)?,
         };
         if open.bytes > 0 && open.bytes + line.len() as u64 > self.max_bytes {
             let mut older = path.clone().into_os_string();
@@ -71,7 +71,7 @@ impl Audit {
             // If the rename fails, write nothing. The size limit still holds, and every message fails with
             // this error.
             std::fs::rename(path, older)?;
-            open = Open::at(path)?;
+            open = OpenFile::open(path)?;
         }
         if let Err(error) = open.file.write_all(line.as_bytes()) {
             // Remove the partial line, or the next line would be joined to it.
@@ -84,8 +84,8 @@ impl Audit {
     }
 }
 
-impl Open {
-    fn at(path: &Path) -> std::io::Result<Self> {
+impl OpenFile {
+    fn open(path: &Path) -> std::io::Result<Self> {
         let file = OpenOptions::new().create(true).append(true).open(path)?;
         let bytes = file.metadata()?.len();
         Ok(Self { file, bytes })
@@ -99,7 +99,7 @@ impl ReceiveExit for Audit {
         *self.open.lock().unwrap_or_else(PoisonError::into_inner) = None;
         // Detect an unwritable path at startup instead of on the first message.
         match &self.file {
-            Some(path) => Open::at(path)
+            Some(path) => OpenFile::open(path)
                 .map(drop)
                 .map_err(|error| ExitError::failed(format!("{}: {error}", path.display()))),
             None => Ok(()),
@@ -150,7 +150,7 @@ mod tests {
     use crate::testing::{Harness, TestMessage};
 
     #[tokio::test]
-    async fn each_message_has_a_line_and_the_file_is_bounded() {
+    async fn logs_each_message_and_rotates_file() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("audit.jsonl");
         let exit = Audit::from_data(&format!("file={} max_bytes=4096", file.display())).unwrap();
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_bound_holds_where_the_older_file_cannot_be_replaced() {
+    async fn size_limit_holds_when_rotation_fails() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("audit.jsonl");
         // A rename cannot replace a non-empty directory with a file.
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_start_finds_a_file_that_was_renamed() {
+    async fn init_reopens_renamed_file() {
         let folder = tempfile::tempdir().unwrap();
         let [file, renamed] = ["audit.jsonl", "yesterday"].map(|name| folder.path().join(name));
         let mut harness = Harness::new(Audit::from_data(&format!("file={}", file.display())).unwrap());
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_file_that_cannot_be_written_is_found_at_the_start() {
+    async fn unwritable_file_fails_init() {
         let harness = Harness::new(Audit::from_data("file=/proc/none/audit").unwrap());
         assert!(harness.init().await.unwrap_err().to_string().contains("/proc/none/audit"));
     }

@@ -25,8 +25,8 @@ use std::time::Instant;
 
 use mq_wire::{QMgrName, Reason};
 
-pub(crate) use guard::{caught, guarded};
-pub(crate) use pool::locked;
+pub(crate) use guard::{catch_panic, guarded};
+pub(crate) use pool::lock;
 pub use stats::{ChainStatus, ExitStatus};
 
 use crate::registry::Constructor;
@@ -78,17 +78,17 @@ pub struct ChainBuilder<'a> {
     configs: Vec<ExitConfig>,
     gateway_names: Vec<QMgrName>,
     instances: Option<NonZeroUsize>,
-    place: Place,
+    mode: ExecutionMode,
 }
 
 /// Whether instances run on dedicated threads or as tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum ExecutionMode {
     Threads,
     Tasks,
 }
 
-impl Place {
+impl ExecutionMode {
     /// Returns the current time for timeouts. Tasks use their runtime's clock, which a simulation controls.
     fn now(self) -> Instant {
         match self {
@@ -120,7 +120,7 @@ impl<'a> ChainBuilder<'a> {
     /// Runs the instances as tasks on the current runtime instead of on their own threads. An exit that
     /// blocks then stalls that runtime. Intended for deterministic simulations.
     pub fn as_tasks(self) -> Self {
-        Self { place: Place::Tasks, ..self }
+        Self { mode: ExecutionMode::Tasks, ..self }
     }
 
     /// Starts all exits of all instances.
@@ -130,14 +130,14 @@ impl<'a> ChainBuilder<'a> {
             let constructor = self
                 .registry
                 .constructor(&config.kind)
-                .map_err(|error| error.starting(config.display_name()))?;
+                .map_err(|error| error.during_startup(config.display_name()))?;
             exits.push(ExitPlan { config, constructor });
         }
         let cores = thread::available_parallelism().map_or(1, NonZeroUsize::get);
         let instances = self.instances.map_or(cores, NonZeroUsize::get);
         // Create the chain first, so that if startup fails, dropping the chain shuts down the exits that did
         // start.
-        let pool = Arc::new(Pool::new(exits, self.gateway_names.into(), cores, self.place));
+        let pool = Arc::new(Pool::new(exits, self.gateway_names.into(), cores, self.mode));
         let chain = Chain { pool: Mutex::new(Arc::clone(&pool)), gate: RwLock::default() };
         pool.start(instances).await?;
         Ok(chain)
@@ -147,7 +147,13 @@ impl<'a> ChainBuilder<'a> {
 impl Chain {
     /// Returns a builder for the given exits, in order. With no exits, all messages pass.
     pub fn builder(registry: &Registry, configs: Vec<ExitConfig>) -> ChainBuilder<'_> {
-        ChainBuilder { registry, configs, gateway_names: Vec::new(), instances: None, place: Place::Threads }
+        ChainBuilder {
+            registry,
+            configs,
+            gateway_names: Vec::new(),
+            instances: None,
+            mode: ExecutionMode::Threads,
+        }
     }
 
     /// Builds and starts a chain in one call. See [`Chain::builder`].
@@ -181,9 +187,9 @@ impl Chain {
         }
         let mut verdicts = Vec::with_capacity(batch.len());
         for slice in pool.submit(batch) {
-            verdicts.extend(pool.watch(slice).await);
+            verdicts.extend(pool.wait_for_slice(slice).await);
         }
-        end_at_first_stop(&mut verdicts);
+        propagate_first_stop(&mut verdicts);
         verdicts
     }
 
@@ -191,7 +197,7 @@ impl Chain {
     /// through temporary instances, so the statistics, user areas and message numbers of the running ones do
     /// not change.
     pub async fn dry_run(&self, message: ExitMessage) -> Result<Verdict, ExitError> {
-        let pool = Arc::new(self.pool().anew());
+        let pool = Arc::new(self.pool().clone_unstarted());
         let chain = Self { pool: Mutex::new(Arc::clone(&pool)), gate: RwLock::default() };
         pool.start(1).await?;
         let verdict = chain.run(vec![message]).await.pop();
@@ -210,13 +216,13 @@ impl Chain {
     pub async fn reload(&self, other: Self) {
         let new = other.pool();
         let old = {
-            let _alone = self.gate.write().await;
-            std::mem::replace(&mut *locked(&self.pool), Arc::clone(&new))
+            let _exclusive = self.gate.write().await;
+            std::mem::replace(&mut *lock(&self.pool), Arc::clone(&new))
         };
         // Swap the old pool into `other`, because dropping `other` closes the pool that it holds.
-        *locked(&other.pool) = Arc::clone(&old);
+        *lock(&other.pool) = Arc::clone(&old);
         old.close();
-        old.ended().await;
+        old.wait_terminated().await;
     }
 
     /// Shuts down all exits and waits for them, each within its limit. Running batches finish with
@@ -224,11 +230,11 @@ impl Chain {
     pub async fn term(self) {
         let pool = self.pool();
         pool.close();
-        pool.ended().await;
+        pool.wait_terminated().await;
     }
 
     fn pool(&self) -> Arc<Pool> {
-        Arc::clone(&locked(&self.pool))
+        Arc::clone(&lock(&self.pool))
     }
 }
 
@@ -240,7 +246,7 @@ impl Drop for Chain {
 
 /// Replaces every verdict after the first stop with that stop. Slices run concurrently, so later messages may
 /// have passed, but they must also stay at their source.
-fn end_at_first_stop(verdicts: &mut [Verdict]) {
+fn propagate_first_stop(verdicts: &mut [Verdict]) {
     let is_stop =
         |verdict: &Verdict| matches!(verdict, Verdict::CloseChannel { .. } | Verdict::Stopped { .. });
     if let Some(first) = verdicts.iter().position(is_stop) {

@@ -14,10 +14,10 @@
 mod allow_partners;
 mod auto_definition;
 mod deflate;
+mod exit_set;
 mod host;
 mod message;
 mod retry;
-mod exit_set;
 mod security;
 mod segment;
 #[cfg(test)]
@@ -153,19 +153,19 @@ pub enum EndedByExit {
     },
 }
 
-type Make<E> = Arc<dyn Fn(&str) -> Result<Box<E>, ExitError> + Send + Sync>;
+type Factory<E> = Arc<dyn Fn(&str) -> Result<Box<E>, ExitError> + Send + Sync>;
 
 /// Creates an exit from its data string, once per channel instance. See
 /// [`Registry::register_channel_exit`](crate::Registry::register_channel_exit).
 #[derive(Clone)]
-pub struct ChannelExitConstructor(Makes);
+pub struct ChannelExitConstructor(FactoryKind);
 
 #[derive(Clone)]
-enum Makes {
-    Security(Make<dyn SecurityExit>),
-    Segment(Make<dyn SegmentExit>),
-    Retry(Make<dyn RetryExit>),
-    AutoDefinition(Make<dyn AutoDefinitionExit>),
+enum FactoryKind {
+    Security(Factory<dyn SecurityExit>),
+    Segment(Factory<dyn SegmentExit>),
+    Retry(Factory<dyn RetryExit>),
+    AutoDefinition(Factory<dyn AutoDefinitionExit>),
 }
 
 impl ChannelExitConstructor {
@@ -173,35 +173,35 @@ impl ChannelExitConstructor {
     pub fn security<E: SecurityExit>(
         make: impl Fn(&str) -> Result<E, ExitError> + Send + Sync + 'static,
     ) -> Self {
-        Self(Makes::Security(Arc::new(move |data| Ok(Box::new(make(data)?)))))
+        Self(FactoryKind::Security(Arc::new(move |data| Ok(Box::new(make(data)?)))))
     }
 
     /// Wraps the constructor of an exit for SENDEXIT and RCVEXIT.
     pub fn segment<E: SegmentExit>(
         make: impl Fn(&str) -> Result<E, ExitError> + Send + Sync + 'static,
     ) -> Self {
-        Self(Makes::Segment(Arc::new(move |data| Ok(Box::new(make(data)?)))))
+        Self(FactoryKind::Segment(Arc::new(move |data| Ok(Box::new(make(data)?)))))
     }
 
     /// Wraps the constructor of an exit for MREXIT.
     pub fn retry<E: RetryExit>(make: impl Fn(&str) -> Result<E, ExitError> + Send + Sync + 'static) -> Self {
-        Self(Makes::Retry(Arc::new(move |data| Ok(Box::new(make(data)?)))))
+        Self(FactoryKind::Retry(Arc::new(move |data| Ok(Box::new(make(data)?)))))
     }
 
     /// Wraps the constructor of an exit for CHADEXIT, whose data string is always empty.
     pub fn auto_definition<E: AutoDefinitionExit>(
         make: impl Fn(&str) -> Result<E, ExitError> + Send + Sync + 'static,
     ) -> Self {
-        Self(Makes::AutoDefinition(Arc::new(move |data| Ok(Box::new(make(data)?)))))
+        Self(FactoryKind::AutoDefinition(Arc::new(move |data| Ok(Box::new(make(data)?)))))
     }
 
-    pub(crate) fn fits(&self, point: ExitPoint) -> bool {
+    pub(crate) fn supports(&self, point: ExitPoint) -> bool {
         matches!(
             (&self.0, point),
-            (Makes::Security(_), ExitPoint::Security)
-                | (Makes::Segment(_), ExitPoint::Send | ExitPoint::Receive)
-                | (Makes::Retry(_), ExitPoint::Retry)
-                | (Makes::AutoDefinition(_), ExitPoint::AutoDefinition)
+            (FactoryKind::Security(_), ExitPoint::Security)
+                | (FactoryKind::Segment(_), ExitPoint::Send | ExitPoint::Receive)
+                | (FactoryKind::Retry(_), ExitPoint::Retry)
+                | (FactoryKind::AutoDefinition(_), ExitPoint::AutoDefinition)
         )
     }
 }

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_are_those_of_new() {
+    fn parsed_defaults_match_new() {
         assert_eq!(parse("kind = 'header-stamp'"), Ok(ExitConfig::new("header-stamp")));
     }
 
@@ -141,11 +141,11 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named() {
-        let wrong = |text: &str| parse(text).unwrap_err();
-        assert!(wrong("name = 'x'").contains("missing field `kind`"));
-        assert!(wrong("kind = 'a'\ntime_limit = 5").contains("unknown field `time_limit`"));
-        assert!(wrong("kind = 'a'\ntime_limit_ms = 0").contains("not between 1 and"));
-        assert!(wrong("kind = 'a'\non_failure = 'ignore'").contains("unknown variant `ignore`"));
+    fn errors_name_the_problem() {
+        let error = |text: &str| parse(text).unwrap_err();
+        assert!(error("name = 'x'").contains("missing field `kind`"));
+        assert!(error("kind = 'a'\ntime_limit = 5").contains("unknown field `time_limit`"));
+        assert!(error("kind = 'a'\ntime_limit_ms = 0").contains("not between 1 and"));
+        assert!(error("kind = 'a'\non_failure = 'ignore'").contains("unknown variant `ignore`"));
     }
 }

@@ -214,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_user_area_keeps_a_value_of_any_type() {
+    fn user_area_stores_any_type() {
         let mut area = ExitUserArea::default();
         *area.state(|| 7_u32) += 1;
         assert_eq!(*area.state(|| 0_u32), 8);

@@ -51,15 +51,15 @@ impl Decompress {
 
     /// Decompresses `data`. The output is limited to `max + 1` bytes, so that the caller can detect oversized
     /// data.
-    fn unpack(&self, data: &[u8]) -> std::io::Result<Vec<u8>> {
-        let mut unpacked = Vec::new();
+    fn decompress(&self, data: &[u8]) -> std::io::Result<Vec<u8>> {
+        let mut decompressed = Vec::new();
         let limit = self.max + 1;
         match self.format {
-            Format::Gzip => MultiGzDecoder::new(data).take(limit).read_to_end(&mut unpacked)?,
-            Format::Zlib => ZlibDecoder::new(data).take(limit).read_to_end(&mut unpacked)?,
-            Format::Deflate => DeflateDecoder::new(data).take(limit).read_to_end(&mut unpacked)?,
+            Format::Gzip => MultiGzDecoder::new(data).take(limit).read_to_end(&mut decompressed)?,
+            Format::Zlib => ZlibDecoder::new(data).take(limit).read_to_end(&mut decompressed)?,
+            Format::Deflate => DeflateDecoder::new(data).take(limit).read_to_end(&mut decompressed)?,
         };
-        Ok(unpacked)
+        Ok(decompressed)
     }
 }
 
@@ -73,12 +73,12 @@ impl ReceiveExit for Decompress {
         let (described, content) = message.payload_after_mqmde()?;
         let data = content.get(properties_length(described, content)..).unwrap_or(content);
         let head_length = message.payload()?.len() - data.len();
-        let unpacked = match self.unpack(data) {
-            Ok(unpacked) if unpacked.len() as u64 > self.max => {
+        let decompressed = match self.decompress(data) {
+            Ok(decompressed) if decompressed.len() as u64 > self.max => {
                 let why = format!("the decompressed data exceeds {} bytes", self.max);
                 return Ok(ExitResponse::SuppressFunction { reason: Reason::MSG_TOO_BIG_FOR_Q, why });
             }
-            Ok(unpacked) => unpacked,
+            Ok(decompressed) => decompressed,
             Err(_) if !self.fail => return Ok(ExitResponse::Ok),
             Err(error) => {
                 let why = format!("cannot decompress the data: {error}");
@@ -87,7 +87,7 @@ impl ReceiveExit for Decompress {
         };
         let mut payload = message.payload_mut()?;
         payload.truncate(head_length);
-        payload.append(&unpacked);
+        payload.append(&decompressed);
         Ok(ExitResponse::Ok)
     }
 }
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
     use crate::testing::{Harness, TestMessage};
 
-    fn packed(format: Format, data: &[u8]) -> Vec<u8> {
+    fn compress(format: Format, data: &[u8]) -> Vec<u8> {
         let level = Compression::default();
         match format {
             Format::Gzip => {
@@ -134,25 +134,25 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn every_format_is_unpacked() {
+    async fn decompresses_every_format() {
         let data = b"the same again, the same again, the same again".to_vec();
         for (name, format) in [("gzip", Format::Gzip), ("zlib", Format::Zlib), ("deflate", Format::Deflate)] {
-            let unpacked = run(&format!("format={name}"), packed(format, &data)).await;
-            assert_eq!(unpacked, Ok(data.clone()), "{name}");
+            let decompressed = run(&format!("format={name}"), compress(format, &data)).await;
+            assert_eq!(decompressed, Ok(data.clone()), "{name}");
         }
     }
 
     #[tokio::test]
-    async fn an_mqmde_is_kept() {
+    async fn preserves_mqmde() {
         let grouped = |payload: &[u8]| TestMessage::to("Q", "DEV1").payload(payload).in_group().build();
-        let mut message = grouped(&packed(Format::Gzip, b"data"));
+        let mut message = grouped(&compress(Format::Gzip, b"data"));
         Harness::new(Decompress::from_data("").unwrap()).run(&mut message).await.unwrap();
         assert_eq!(message.bytes(), grouped(b"data").bytes());
     }
 
     #[tokio::test]
-    async fn a_bomb_and_what_is_not_packed() {
-        let bomb = packed(Format::Gzip, &vec![0; 10_000_000]);
+    async fn handles_zip_bomb_and_uncompressed_data() {
+        let bomb = compress(Format::Gzip, &vec![0; 10_000_000]);
         assert!(bomb.len() < 20_000);
         assert_eq!(run("max=1000000", bomb.clone()).await, Err(Reason::MSG_TOO_BIG_FOR_Q));
         assert_eq!(run("max=10000000", bomb.clone()).await.map(|data| data.len()), Ok(10_000_000));

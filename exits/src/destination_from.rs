@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use mq_wire::{
-    Described, PropertyValue, QMgrName, QName, Reason, behind_properties, decode_text, properties_of,
+    DataDescription, PropertyValue, QMgrName, QName, Reason, decode_text, parse_properties, skip_properties,
 };
 
 use crate::{DataOptions, Direction, ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit};
@@ -23,8 +23,8 @@ use crate::{DataOptions, Direction, ExitContext, ExitError, ExitMessage, ExitRes
 /// blanks are trimmed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DestinationFrom {
-    device: Place,
-    queue: Option<Place>,
+    device: NameLocation,
+    queue: Option<NameLocation>,
     prefix: String,
     suffix: String,
     pass: bool,
@@ -32,15 +32,15 @@ pub struct DestinationFrom {
 
 /// The location of a name within a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Place {
+enum NameLocation {
     Property(String),
     Bytes { offset: usize, length: usize },
     Json(String),
 }
 
-impl Place {
+impl NameLocation {
     fn parse(option: &str, text: &str) -> Result<Self, ExitError> {
-        let wrong = |why: &str| ExitError::option(option, why);
+        let invalid = |why: &str| ExitError::option(option, why);
         match text.split_once(':') {
             Some(("property", name)) if !name.is_empty() && !name.contains([' ', '"', '\'', '*', '|']) => {
                 Ok(Self::Property(name.to_owned()))
@@ -54,19 +54,19 @@ impl Place {
                     Some((offset, length)) if (1..=48).contains(&length) => {
                         Ok(Self::Bytes { offset, length })
                     }
-                    _ => Err(wrong(
+                    _ => Err(invalid(
                         "bytes:OFFSET+LENGTH takes two numbers, and the length must be from 1 to 48",
                     )),
                 }
             }
-            _ => Err(wrong("must be property:NAME, bytes:OFFSET+LENGTH or json:/POINTER")),
+            _ => Err(invalid("must be property:NAME, bytes:OFFSET+LENGTH or json:/POINTER")),
         }
     }
 
     /// Extracts the trimmed value at this location. Returns `None` if it is missing or empty.
-    fn find(&self, described: Described, payload: &[u8]) -> Option<String> {
+    fn extract(&self, described: DataDescription, payload: &[u8]) -> Option<String> {
         let found = match self {
-            Self::Property(name) => match properties_of(described, payload).get(name)? {
+            Self::Property(name) => match parse_properties(described, payload).get(name)? {
                 PropertyValue::String(text) => text.clone(),
                 PropertyValue::Int8(number) => number.to_string(),
                 PropertyValue::Int16(number) => number.to_string(),
@@ -75,12 +75,12 @@ impl Place {
                 _ => return None,
             },
             Self::Bytes { offset, length } => {
-                let (data_as, data) = data_of(described, payload)?;
+                let (data_as, data) = application_data(described, payload)?;
                 let bytes = data.get(*offset..offset.checked_add(*length)?)?;
                 decode_text(bytes, data_as.ccsid)?.into_owned()
             }
             Self::Json(pointer) => {
-                let (data_as, data) = data_of(described, payload)?;
+                let (data_as, data) = application_data(described, payload)?;
                 let json = decode_text(data, data_as.ccsid)?;
                 let json: serde_json::Value = serde_json::from_str(&json).ok()?;
                 match json.pointer(pointer)? {
@@ -96,8 +96,8 @@ impl Place {
 }
 
 /// Returns the application data after the properties, with its format, encoding and code page.
-fn data_of(described: Described, payload: &[u8]) -> Option<(Described, &[u8])> {
-    let (data_as, at) = behind_properties(described, payload);
+fn application_data(described: DataDescription, payload: &[u8]) -> Option<(DataDescription, &[u8])> {
+    let (data_as, at) = skip_properties(described, payload);
     Some((data_as, payload.get(at..)?))
 }
 
@@ -108,9 +108,9 @@ impl DestinationFrom {
     /// Creates the exit from its data string.
     pub fn from_data(data: &str) -> Result<Self, ExitError> {
         let mut options = DataOptions::parse(data)?;
-        let mut place =
-            |option: &str| options.take(option).map(|text| Place::parse(option, &text)).transpose();
-        let (device, queue) = (place("device")?, place("queue")?);
+        let mut location =
+            |option: &str| options.take(option).map(|text| NameLocation::parse(option, &text)).transpose();
+        let (device, queue) = (location("device")?, location("queue")?);
         let device = device.ok_or_else(|| {
             ExitError::option("device", "is required: specify where in the message the device name is")
         })?;
@@ -135,14 +135,14 @@ impl DestinationFrom {
     /// valid name.
     fn destination(
         &self,
-        described: Described,
+        described: DataDescription,
         payload: &[u8],
     ) -> Result<Option<(Option<QName>, QMgrName)>, String> {
-        let Some(device) = self.device.find(described, payload) else { return Ok(None) };
+        let Some(device) = self.device.extract(described, payload) else { return Ok(None) };
         let name = format!("{}{device}{}", self.prefix, self.suffix);
         let device = QMgrName::new(&name).map_err(|error| format!("the device {name:?}: {error}"))?;
-        let Some(place) = &self.queue else { return Ok(Some((None, device))) };
-        let Some(queue) = place.find(described, payload) else { return Ok(None) };
+        let Some(location) = &self.queue else { return Ok(Some((None, device))) };
+        let Some(queue) = location.extract(described, payload) else { return Ok(None) };
         let queue = QName::new(&queue).map_err(|error| format!("the queue {queue:?}: {error}"))?;
         Ok(Some((Some(queue), device)))
     }
@@ -156,8 +156,8 @@ impl ReceiveExit for DestinationFrom {
         message: &mut ExitMessage,
     ) -> Result<ExitResponse, ExitError> {
         let header = message.xqh()?;
-        let ours = cx.gateway_names().contains(&header.remote_q_mgr_name);
-        if cx.direction() != Direction::FromMq || !ours {
+        let is_for_gateway = cx.gateway_names().contains(&header.remote_q_mgr_name);
+        if cx.direction() != Direction::FromMq || !is_for_gateway {
             return Ok(ExitResponse::Ok);
         }
         let (described, payload) = message.payload_after_mqmde()?;
@@ -182,7 +182,9 @@ impl ReceiveExit for DestinationFrom {
 #[cfg(test)]
 mod tests {
     use bytes::{Bytes, BytesMut};
-    use mq_wire::{Ccsid, Coding, Encoding, FormatName, Mqrfh2, Properties, Writer, encode_text, rfh2_of};
+    use mq_wire::{
+        Ccsid, Coding, Encoding, FormatName, Mqrfh2, Properties, Writer, encode_text, prepend_properties,
+    };
 
     use super::*;
     use crate::testing::{Harness, TestMessage};
@@ -203,31 +205,41 @@ mod tests {
         Ok((queue.to_owned(), device.to_owned()))
     }
 
-    fn to(payload: impl Into<Vec<u8>>) -> TestMessage {
+    fn message_with(payload: impl Into<Vec<u8>>) -> TestMessage {
         TestMessage::to("ORDERS", "GATE1").payload(payload)
     }
 
     #[tokio::test]
-    async fn from_the_body() {
+    async fn reads_destination_from_body() {
         let json = r#"{"to":{"device":42,"queue":"INBOX"}}"#;
-        assert_eq!(destination("device=json:/to/device prefix=DEV", to(json)).await, pair("ORDERS", "DEV42"));
+        assert_eq!(
+            destination("device=json:/to/device prefix=DEV", message_with(json)).await,
+            pair("ORDERS", "DEV42")
+        );
         let both = "device=json:/to/device queue=json:/to/queue prefix=DEV suffix=X";
-        assert_eq!(destination(both, to(json)).await, pair("INBOX", "DEV42X"));
-        assert_eq!(destination("device=bytes:2+8", to("x,DEV7    ,rest")).await, pair("ORDERS", "DEV7"));
+        assert_eq!(destination(both, message_with(json)).await, pair("INBOX", "DEV42X"));
+        assert_eq!(
+            destination("device=bytes:2+8", message_with("x,DEV7    ,rest")).await,
+            pair("ORDERS", "DEV7")
+        );
         // DEV7 in EBCDIC.
-        let ebcdic = to([0xC4, 0xC5, 0xE5, 0xF7]).descriptor(|md| md.ccsid = Ccsid(500));
+        let ebcdic = message_with([0xC4, 0xC5, 0xE5, 0xF7]).descriptor(|md| md.ccsid = Ccsid(500));
         assert_eq!(destination("device=bytes:0+4", ebcdic.clone()).await, pair("ORDERS", "DEV7"));
         assert_eq!(destination("device=bytes:0+4", ebcdic.in_group()).await, pair("ORDERS", "DEV7"));
-        assert_eq!(destination("device=json:/to/queue", to(json).in_group()).await, pair("ORDERS", "INBOX"));
+        assert_eq!(
+            destination("device=json:/to/queue", message_with(json).in_group()).await,
+            pair("ORDERS", "INBOX")
+        );
     }
 
     #[tokio::test]
-    async fn from_a_property() {
+    async fn reads_destination_from_property() {
         let mut properties = Properties::default();
         properties.set("device", PropertyValue::String("DEV9".to_owned())).unwrap();
-        let of = Described { format: FormatName::STRING, encoding: Encoding::NATIVE, ccsid: Ccsid::UTF_8 };
-        let (of, payload) = rfh2_of(&properties, of, &Bytes::from_static(b"data"));
-        let message = to(payload.to_vec()).descriptor(|md| {
+        let of =
+            DataDescription { format: FormatName::STRING, encoding: Encoding::NATIVE, ccsid: Ccsid::UTF_8 };
+        let (of, payload) = prepend_properties(&properties, of, &Bytes::from_static(b"data"));
+        let message = message_with(payload.to_vec()).descriptor(|md| {
             (md.format, md.encoding, md.ccsid) = (of.format, of.encoding, of.ccsid);
         });
         assert_eq!(destination("device=property:device", message.clone()).await, pair("ORDERS", "DEV9"));
@@ -239,16 +251,16 @@ mod tests {
 
     /// The MQRFH2 header uses a different code page than the data after it.
     #[tokio::test]
-    async fn from_data_in_ebcdic_behind_properties() {
+    async fn reads_ebcdic_data_after_properties() {
         let data = encode_text(r#"{"device":"DEV9"}"#, Ccsid(500)).unwrap().into_owned();
-        let plain = to(data.clone()).descriptor(|md| md.ccsid = Ccsid(500));
+        let plain = message_with(data.clone()).descriptor(|md| md.ccsid = Ccsid(500));
         assert_eq!(destination("device=json:/device", plain).await, pair("ORDERS", "DEV9"));
         let mut header = Mqrfh2 { ccsid: Ccsid(500), format: FormatName::STRING, ..Mqrfh2::default() };
         header.folders = vec!["<usr><colour>green</colour></usr>".to_owned()];
         let mut body = BytesMut::new();
         header.encode(&mut Writer::new(&mut body, Coding::of(Encoding::NATIVE, Ccsid::UTF_8)));
         body.extend_from_slice(&data);
-        let message = to(body.to_vec()).descriptor(|md| {
+        let message = message_with(body.to_vec()).descriptor(|md| {
             (md.format, md.encoding, md.ccsid) = (FormatName::RF_HEADER_2, Encoding::NATIVE, Ccsid::UTF_8);
         });
         assert_eq!(destination("device=json:/device", message.clone()).await, pair("ORDERS", "DEV9"));
@@ -256,23 +268,29 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_missing_or_no_name_is_undelivered_or_passes() {
-        assert!(destination("device=property:device", to("x")).await.is_err());
-        assert!(destination("device=json:/device", to("no json")).await.is_err());
-        assert!(destination("device=bytes:0+9", to("short")).await.is_err());
-        assert!(destination("device=bytes:0+5", to("A B C")).await.is_err());
-        assert_eq!(destination("device=json:/d on_missing=pass", to("{}")).await, pair("ORDERS", "GATE1"));
+    async fn handles_missing_and_invalid_names() {
+        assert!(destination("device=property:device", message_with("x")).await.is_err());
+        assert!(destination("device=json:/device", message_with("no json")).await.is_err());
+        assert!(destination("device=bytes:0+9", message_with("short")).await.is_err());
+        assert!(destination("device=bytes:0+5", message_with("A B C")).await.is_err());
+        assert_eq!(
+            destination("device=json:/d on_missing=pass", message_with("{}")).await,
+            pair("ORDERS", "GATE1")
+        );
         let elsewhere = TestMessage::to("ORDERS", "DEV1").payload("DEV7");
         assert_eq!(destination("device=bytes:0+4", elsewhere).await, pair("ORDERS", "DEV1"));
     }
 
     #[test]
-    fn mistakes_name_the_option() {
-        let wrong = |data: &str| DestinationFrom::from_data(data).unwrap_err().to_string();
+    fn errors_name_the_option() {
+        let invalid = |data: &str| DestinationFrom::from_data(data).unwrap_err().to_string();
         for data in
             ["", "device=x", "device=bytes:1", "device=bytes:0+49", "device=json:x", "device=json:/x queue=y"]
         {
-            assert!(wrong(data).contains("option device") || wrong(data).contains("option queue"), "{data}");
+            assert!(
+                invalid(data).contains("option device") || invalid(data).contains("option queue"),
+                "{data}"
+            );
         }
     }
 }

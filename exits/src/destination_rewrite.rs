@@ -161,7 +161,7 @@ impl RewriteOptions {
 pub struct DestinationRewrite {
     options: RewriteOptions,
     /// The options for puts from devices.
-    of_devices: RewriteOptions,
+    device_options: RewriteOptions,
 }
 
 impl DestinationRewrite {
@@ -170,8 +170,8 @@ impl DestinationRewrite {
 
     /// Creates the exit with these options.
     pub fn new(options: RewriteOptions) -> Self {
-        let of_devices = RewriteOptions { only_if_qmgr: OnlyIfQMgr::Gateway, ..options.clone() };
-        Self { options, of_devices }
+        let device_options = RewriteOptions { only_if_qmgr: OnlyIfQMgr::Gateway, ..options.clone() };
+        Self { options, device_options }
     }
 
     /// Creates the exit from its data string.
@@ -194,13 +194,13 @@ impl ReceiveExit for DestinationRewrite {
         }
         let options = match cx.direction() {
             Direction::FromMq => &self.options,
-            Direction::FromDevice => &self.of_devices,
+            Direction::FromDevice => &self.device_options,
         };
         // Split first, so that the message is copied only if it changes.
         match split(message.bytes(), options, cx.gateway_names()) {
             Ok(destination) => destination.write(message.bytes_mut()),
             Err(outcome) => {
-                if let Some(reason) = reason(outcome)
+                if let Some(reason) = error_reason(outcome)
                     && options.on_error == OnError::Fail
                 {
                     return Ok(ExitResponse::SuppressFunction { reason, why: outcome.to_string() });
@@ -213,7 +213,7 @@ impl ReceiveExit for DestinationRewrite {
 
 /// Returns the reason code that MQOPEN would return for such a name, or `None` if the outcome is not an
 /// error.
-fn reason(outcome: Outcome) -> Option<Reason> {
+fn error_reason(outcome: Outcome) -> Option<Reason> {
     match outcome {
         Outcome::EmptyQueue | Outcome::BadName(Part::Queue) => Some(Reason::UNKNOWN_OBJECT_NAME),
         Outcome::EmptyQMgr | Outcome::NameTooLong | Outcome::BadName(Part::QMgr) => {

@@ -110,7 +110,7 @@ impl ExitError {
         }
     }
 
-    pub(crate) fn starting(self, exit: &str) -> Self {
+    pub(crate) fn during_startup(self, exit: &str) -> Self {
         Self::Start { exit: exit.to_owned(), source: Box::new(self) }
     }
 }

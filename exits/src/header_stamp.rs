@@ -27,8 +27,8 @@ impl HeaderStamp {
     pub fn from_data(data: &str) -> Result<Self, ExitError> {
         let mut options = DataOptions::parse(data)?;
         let stamp = Self {
-            identity: text(&mut options, "identity")?,
-            origin: text(&mut options, "origin")?,
+            identity: take_text(&mut options, "identity")?,
+            origin: take_text(&mut options, "origin")?,
             overwrite: options.take_choice("overwrite", &[("no", false), ("yes", true)])?,
         };
         options.finish(&["identity", "origin", "overwrite"])?;
@@ -36,7 +36,7 @@ impl HeaderStamp {
     }
 
     fn stamp(&self, header: &mut Mqxqh, cx: &ExitContext) {
-        let own_name = || cx.gateway_names().first().map(|name| Chars::cut(&name.to_string()));
+        let own_name = || cx.gateway_names().first().map(|name| Chars::truncated(&name.to_string()));
         let identity = match (self.identity, self.origin) {
             (None, None) => own_name(),
             (identity, _) => identity,
@@ -60,12 +60,12 @@ impl ReceiveExit for HeaderStamp {
     }
 }
 
-fn text<const N: usize>(options: &mut DataOptions, option: &str) -> Result<Option<Chars<N>>, ExitError> {
+fn take_text<const N: usize>(options: &mut DataOptions, option: &str) -> Result<Option<Chars<N>>, ExitError> {
     let Some(text) = options.take(option) else { return Ok(None) };
     if text.len() > N || !text.bytes().all(|b| b == b' ' || b.is_ascii_graphic()) {
         return Err(ExitError::option(option, format!("takes at most {N} ASCII characters")));
     }
-    Ok(Some(Chars::cut(&text)))
+    Ok(Some(Chars::truncated(&text)))
 }
 
 fn set<const N: usize>(field: &mut Chars<N>, text: Option<Chars<N>>, overwrite: bool) {
@@ -88,7 +88,7 @@ mod tests {
         let origin = Origin::new("XMITQ", Direction::FromMq);
         let init = InitContext::new(data, &[QMgrName::new("GATE1").unwrap()]);
         let mut cx = ExitContext::new(init, origin.clone());
-        let msg_desc = Mqmd { appl_identity_data: Chars::cut(identity_before), ..Mqmd::default() };
+        let msg_desc = Mqmd { appl_identity_data: Chars::truncated(identity_before), ..Mqmd::default() };
         let mut message = ExitMessage::wrap(origin, &Mqxqh { msg_desc, ..Mqxqh::default() }, b"payload");
         assert_eq!(exit.receive(&mut cx, &mut message).await.unwrap(), ExitResponse::Ok);
         assert_eq!(message.payload().unwrap(), b"payload");
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn stamps_what_the_data_string_says() {
+    async fn stamps_configured_values() {
         let pair = |identity: &str, origin: &str| (identity.to_owned(), origin.to_owned());
         assert_eq!(stamped("", "").await, pair("GATE1", ""));
         assert_eq!(stamped("", "payroll").await, pair("payroll", ""));
@@ -107,18 +107,18 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_name_the_option() {
-        let wrong = |data: &str| HeaderStamp::from_data(data).unwrap_err().to_string();
+    fn errors_name_the_option() {
+        let error = |data: &str| HeaderStamp::from_data(data).unwrap_err().to_string();
         assert_eq!(
-            wrong("origin=GATE1"),
+            error("origin=GATE1"),
             "option origin of the exit's data: takes at most 4 ASCII characters"
         );
-        assert!(wrong("overwrite=maybe").contains("overwrite"));
-        assert!(wrong("text=a").contains("valid options are identity, origin, overwrite"));
+        assert!(error("overwrite=maybe").contains("overwrite"));
+        assert!(error("text=a").contains("valid options are identity, origin, overwrite"));
     }
 
     #[tokio::test]
-    async fn a_message_without_header_passes_unchanged() {
+    async fn message_without_header_passes_unchanged() {
         let exit = HeaderStamp::from_data("").unwrap();
         let origin = Origin::new("XMITQ", Direction::FromMq);
         let mut cx = ExitContext::new(InitContext::new("", &[]), origin.clone());

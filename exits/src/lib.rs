@@ -24,6 +24,7 @@ mod message;
 mod options;
 mod rate_limit;
 mod registry;
+mod released;
 mod size_limit;
 pub mod testing;
 mod undelivered;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use mq_wire::{
-    Chars, Coding, DecodeError, Described, FieldInfo, FormatName, Mqmd, Mqmde, Mqxqh, Reader, Writer,
+    Chars, Coding, DataDescription, DecodeError, FieldInfo, FormatName, Mqmd, Mqmde, Mqxqh, Reader, Writer,
 };
 
 use crate::{Direction, Origin};
@@ -16,16 +16,16 @@ use crate::{Direction, Origin};
 pub struct ExitMessage {
     origin: Origin,
     descriptor: Arc<Mqmd>,
-    /// The bytes shared with clones. Empty while `own` is set.
+    /// The bytes shared with clones. Empty while `owned` is set.
     shared: Bytes,
     /// A private copy of the bytes, made on the first modification.
-    own: Option<BytesMut>,
+    owned: Option<BytesMut>,
 }
 
 impl ExitMessage {
     /// Creates a message as read from a transmission queue.
     pub fn new(origin: Origin, descriptor: Mqmd, bytes: impl Into<Bytes>) -> Self {
-        Self { origin, descriptor: Arc::new(descriptor), shared: bytes.into(), own: None }
+        Self { origin, descriptor: Arc::new(descriptor), shared: bytes.into(), owned: None }
     }
 
     /// Creates a message by prepending a transmission header in the native encoding. Used for device puts and
@@ -50,7 +50,7 @@ impl ExitMessage {
 
     /// MQFMT_XMIT_Q_HEADER: the format of a message that starts with an MQXQH.
     pub fn transmission_format() -> FormatName {
-        Chars::cut("MQXMIT")
+        Chars::truncated("MQXMIT")
     }
 
     /// Returns where the message came from.
@@ -77,14 +77,14 @@ impl ExitMessage {
 
     /// Returns all bytes, starting with the MQXQH.
     pub fn bytes(&self) -> &[u8] {
-        self.own.as_deref().unwrap_or(&self.shared)
+        self.owned.as_deref().unwrap_or(&self.shared)
     }
 
     /// Returns all bytes for modification. The first change copies them, so that the chain keeps the original
     /// message.
     pub fn bytes_mut(&mut self) -> &mut BytesMut {
         let shared = &mut self.shared;
-        self.own.get_or_insert_with(|| std::mem::take(shared).into())
+        self.owned.get_or_insert_with(|| std::mem::take(shared).into())
     }
 
     /// Returns whether the bytes start with the MQXQH identifier and are long enough for the header.
@@ -123,8 +123,8 @@ impl ExitMessage {
     /// Returns the payload as the application put it, and its format. On a transmission queue, an MQMDE
     /// precedes the data of a message that is in a group or allows segmentation. A device's put never gets
     /// one.
-    pub(crate) fn payload_after_mqmde(&self) -> Result<(Described, &[u8]), DecodeError> {
-        let (described, payload) = (Described::by(&self.xqh()?.msg_desc), self.payload()?);
+    pub(crate) fn payload_after_mqmde(&self) -> Result<(DataDescription, &[u8]), DecodeError> {
+        let (described, payload) = (DataDescription::from_md(&self.xqh()?.msg_desc), self.payload()?);
         if described.format != FormatName::MD_EXTENSION || self.origin.direction() != Direction::FromMq {
             return Ok((described, payload));
         }
@@ -134,7 +134,7 @@ impl ExitMessage {
         let Ok(Mqmde { format, encoding, ccsid, .. }) = Mqmde::decode(&mut reader) else {
             return Ok((described, payload));
         };
-        Ok((Described { format, encoding, ccsid }, reader.rest()))
+        Ok((DataDescription { format, encoding, ccsid }, reader.rest()))
     }
 
     /// Returns a mutable view of the bytes after the MQXQH.
@@ -156,7 +156,7 @@ impl ExitMessage {
 
     /// Freezes modified bytes, so that clones are cheap again.
     pub(crate) fn share(&mut self) {
-        if let Some(own) = self.own.take() {
+        if let Some(own) = self.owned.take() {
             self.shared = own.freeze();
         }
     }
@@ -220,11 +220,11 @@ fn encoded(header: &Mqxqh, coding: Coding) -> BytesMut {
 
 /// Returns the byte ranges of the two names and of the embedded descriptor's version 1 fields.
 fn changeable_fields() -> impl Iterator<Item = std::ops::Range<usize>> {
-    let place =
+    let byte_range =
         |base: usize| move |field: &FieldInfo| base + field.offset..base + field.offset + field.length;
     let names = Mqxqh::FIELDS.iter().filter(|field| field.version == 1 && field.name != "msg_desc");
     let descriptor = Mqmd::FIELDS.iter().filter(|field| field.version == 1);
-    names.map(place(0)).chain(descriptor.map(place(Mqxqh::MSG_DESC_OFFSET)))
+    names.map(byte_range(0)).chain(descriptor.map(byte_range(Mqxqh::MSG_DESC_OFFSET)))
 }
 
 /// A mutable view of the bytes after the MQXQH, which can be edited in place, replaced, truncated or
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_of_fields_that_nobody_changed_stay() {
+    fn unchanged_fields_keep_their_bytes() {
         let mut message = message(Encoding::BIG, EBCDIC);
         // Put a byte that the EBCDIC tables do not map into the embedded descriptor's UserIdentifier.
         let user_identifier = Mqxqh::MSG_DESC_OFFSET + 196;
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_header_is_an_error_and_never_a_panic() {
+    fn invalid_header_fails_without_panic() {
         let whole = message(Encoding::BIG, Ccsid::LATIN_1);
         for length in 0..Mqxqh::LENGTH {
             let bytes = Bytes::copy_from_slice(&whole.bytes()[..length]);
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn payload_is_changed_replaced_and_cut() {
+    fn payload_is_edited_replaced_and_truncated() {
         let mut message = message(Encoding::BIG, Ccsid::LATIN_1);
         let mut payload = message.payload_mut().unwrap();
         payload.make_ascii_uppercase();
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrapped_message_reads_as_it_was_given() {
+    fn wrapped_message_round_trips() {
         let header = Mqxqh { remote_q_name: QName::new("Q").unwrap(), ..Mqxqh::default() };
         let message = ExitMessage::wrap(Origin::new("DEV1", Direction::FromDevice), &header, b"x");
         assert_eq!(message.xqh().unwrap(), header);

@@ -89,9 +89,9 @@ impl DataOptions {
     ) -> Result<Option<Vec<String>>, ExitError> {
         let checked = |pattern: &str| {
             let pattern = pattern.trim();
-            let wrong =
+            let error =
                 |why| format!("has {pattern:?}, which can never match: {why}; separate entries with |");
-            check(pattern).map_err(|why| ExitError::option(option, wrong(why)))
+            check(pattern).map_err(|why| ExitError::option(option, error(why)))
         };
         self.take(option).map(|list| list.split('|').map(checked).collect()).transpose()
     }
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn pairs_with_blanks_commas_and_quotes() {
+    fn parses_blanks_commas_and_quotes() {
         let pair = |option: &str, value: &str| (option.to_owned(), value.to_owned());
         assert_eq!(pairs(""), Ok(vec![]));
         assert_eq!(
@@ -130,23 +130,23 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_name_the_option() {
-        let wrong = |data: &str| pairs(data).unwrap_err();
-        assert_eq!(wrong("sep"), "option sep of the exit's data: is not followed by = and a value");
-        assert_eq!(wrong("fast sep=%"), "option fast of the exit's data: is not followed by = and a value");
-        assert_eq!(wrong("a=1 a=2"), "option a of the exit's data: is given twice");
+    fn errors_name_the_option() {
+        let error = |data: &str| pairs(data).unwrap_err();
+        assert_eq!(error("sep"), "option sep of the exit's data: is not followed by = and a value");
+        assert_eq!(error("fast sep=%"), "option fast of the exit's data: is not followed by = and a value");
+        assert_eq!(error("a=1 a=2"), "option a of the exit's data: is given twice");
         assert_eq!(
-            wrong("a=\"1"),
+            error("a=\"1"),
             "option a of the exit's data: has text after the closing quote, or no closing quote"
         );
         assert_eq!(
-            wrong("a=\"1\"2"),
+            error("a=\"1\"2"),
             "option a of the exit's data: has text after the closing quote, or no closing quote"
         );
     }
 
     #[test]
-    fn a_choice_defaults_to_the_first() {
+    fn choice_defaults_to_first() {
         let mut options = DataOptions::parse("b=two c=three").unwrap();
         let choices = [("one", 1), ("two", 2)];
         assert_eq!(options.take_choice("a", &choices).unwrap(), 1);

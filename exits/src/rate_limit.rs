@@ -13,7 +13,7 @@ use crate::{DataOptions, Direction, ExitContext, ExitError, ExitMessage, ExitRes
 /// unbounded.
 const DEVICES_MAX: usize = 100_000;
 /// The minimum interval between scans for full buckets. A scan visits every bucket.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 /// The key of the shared bucket, used with `per=total` and for devices beyond [`DEVICES_MAX`].
 const SHARED: &str = "";
 
@@ -40,8 +40,8 @@ pub struct RateLimit {
 
 #[derive(Debug, Default)]
 struct Buckets {
-    of: HashMap<String, Bucket>,
-    looked: Option<Instant>,
+    by_device: HashMap<String, Bucket>,
+    last_scan: Option<Instant>,
 }
 
 /// A token bucket's level at time `at`. The level is negative while messages wait for tokens.
@@ -76,18 +76,18 @@ impl RateLimit {
     /// is not taken.
     fn take(&self, name: String, now: Instant) -> Duration {
         let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
-        let name = if buckets.of.len() < DEVICES_MAX || buckets.of.contains_key(&name) {
+        let name = if buckets.by_device.len() < DEVICES_MAX || buckets.by_device.contains_key(&name) {
             name
         } else {
-            let due = |at: Instant| now.saturating_duration_since(at) >= LOOK_AGAIN;
-            if buckets.looked.is_none_or(due) {
-                buckets.looked = Some(now);
-                buckets.of.retain(|_, bucket| self.filled(*bucket, now) < self.burst);
+            let due = |at: Instant| now.saturating_duration_since(at) >= SCAN_INTERVAL;
+            if buckets.last_scan.is_none_or(due) {
+                buckets.last_scan = Some(now);
+                buckets.by_device.retain(|_, bucket| self.tokens_at(*bucket, now) < self.burst);
             }
-            if buckets.of.len() < DEVICES_MAX { name } else { SHARED.to_owned() }
+            if buckets.by_device.len() < DEVICES_MAX { name } else { SHARED.to_owned() }
         };
-        let bucket = buckets.of.entry(name).or_insert(Bucket { tokens: self.burst, at: now });
-        let tokens = self.filled(*bucket, now) - 1.0;
+        let bucket = buckets.by_device.entry(name).or_insert(Bucket { tokens: self.burst, at: now });
+        let tokens = self.tokens_at(*bucket, now) - 1.0;
         if tokens < 0.0 && self.refuses {
             return Duration::from_secs_f64(-tokens / self.per_second);
         }
@@ -95,7 +95,7 @@ impl RateLimit {
         Duration::from_secs_f64((-tokens / self.per_second).max(0.0))
     }
 
-    fn filled(&self, bucket: Bucket, now: Instant) -> f64 {
+    fn tokens_at(&self, bucket: Bucket, now: Instant) -> f64 {
         let since = now.saturating_duration_since(bucket.at).as_secs_f64();
         (bucket.tokens + since * self.per_second).min(self.burst)
     }
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn or_are_refused_and_what_was_refused_costs_nothing() {
+    async fn refused_messages_consume_no_tokens() {
         let data = "per_second=10 burst=1 per=total action=refuse";
         let mut harness = Harness::new(RateLimit::from_data(data).unwrap());
         let mut passes = async |device: &str| {
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn names_without_end_share_a_bucket_until_others_are_quiet() {
+    fn excess_devices_share_a_bucket() {
         let exit = RateLimit::from_data("per_second=1 burst=1 action=refuse").unwrap();
         let now = Instant::now();
         for device in 0..DEVICES_MAX {
@@ -172,17 +172,17 @@ mod tests {
         }
         assert!(exit.take("NEW1".to_owned(), now).is_zero());
         assert!(!exit.take("NEW2".to_owned(), now).is_zero(), "it shares with NEW1");
-        assert_eq!(exit.buckets.lock().unwrap().of.len(), DEVICES_MAX + 1);
+        assert_eq!(exit.buckets.lock().unwrap().by_device.len(), DEVICES_MAX + 1);
         let later = now + Duration::from_secs(2);
         for device in ["NEW1", "NEW2", "NEW3"] {
             assert!(exit.take(device.to_owned(), later).is_zero());
         }
-        assert_eq!(exit.buckets.lock().unwrap().of.len(), 3);
+        assert_eq!(exit.buckets.lock().unwrap().by_device.len(), 3);
     }
 
     #[test]
-    fn mistakes_name_the_option() {
-        let wrong = |data: &str| RateLimit::from_data(data).unwrap_err().to_string();
-        assert!(wrong("").contains("per_second") && wrong("per_second=0").contains("from 1 to 1000000"));
+    fn errors_name_the_option() {
+        let error = |data: &str| RateLimit::from_data(data).unwrap_err().to_string();
+        assert!(error("").contains("per_second") && error("per_second=0").contains("from 1 to 1000000"));
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use crate::chain::caught;
+use crate::chain::catch_panic;
 use crate::channel::{AllowPartners, ChannelExitConstructor, Deflate, ExitPoint};
 use crate::undelivered::{Compat, Dlq, Fleet, Rule, UndeliveredRule};
 use crate::{
@@ -50,14 +50,15 @@ impl Registry {
         registry.register(SizeLimit::KIND, |config| Ok(Arc::new(SizeLimit::from_data(&config.data)?)));
         registry.register(Decompress::KIND, |config| Ok(Arc::new(Decompress::from_data(&config.data)?)));
         // All instances of these two exits share one object.
-        let shared = Shared::new();
+        let shared = SharedExits::new();
         registry.register(RateLimit::KIND, move |config| {
-            let buckets = shared.of(config, || RateLimit::from_data(&config.data).map(Arc::new))?;
+            let buckets =
+                shared.get_or_create(config, || RateLimit::from_data(&config.data).map(Arc::new))?;
             Ok(buckets)
         });
-        let shared = Shared::new();
+        let shared = SharedExits::new();
         registry.register(Audit::KIND, move |config| {
-            let audit = shared.of(config, || Audit::from_data(&config.data).map(Arc::new))?;
+            let audit = shared.get_or_create(config, || Audit::from_data(&config.data).map(Arc::new))?;
             Ok(audit)
         });
         registry.register_channel_exit(
@@ -133,7 +134,7 @@ impl Registry {
         })?;
         Ok(Rule::new(
             kind,
-            caught("the rule's constructor", || constructor(data)).flatten()?,
+            catch_panic("the rule's constructor", || constructor(data)).flatten()?,
             *shipped,
             limit,
         ))
@@ -143,7 +144,7 @@ impl Registry {
     /// started.
     pub fn check(&self, config: &ExitConfig) -> Result<(), ExitError> {
         let constructor = self.constructor(&config.kind)?;
-        caught("its constructor", || constructor(config)).flatten().map(drop)
+        catch_panic("its constructor", || constructor(config)).flatten().map(drop)
     }
 
     /// Returns the kinds of exits, sorted.
@@ -158,7 +159,7 @@ impl Registry {
         }
         self.channel_exits
             .iter()
-            .filter(|(_, found)| found.fits(point))
+            .filter(|(_, found)| found.supports(point))
             .map(|(kind, _)| kind.as_str())
             .collect()
     }
@@ -168,7 +169,7 @@ impl Registry {
         kind: &str,
         point: ExitPoint,
     ) -> Result<&ChannelExitConstructor, ExitError> {
-        let found = self.channel_exits.get(kind).filter(|found| found.fits(point));
+        let found = self.channel_exits.get(kind).filter(|found| found.supports(point));
         found.ok_or_else(|| ExitError::UnknownKind {
             kind: kind.to_owned(),
             known: self.kinds_at(point).join(", "),
@@ -186,26 +187,26 @@ impl Registry {
 /// A cache of exit objects that all instances share, keyed by name and data, so that a limit applies across
 /// instances. An object survives a reload that keeps its name and data, because the new instances start
 /// before the old ones stop. It is dropped with its last instance.
-struct Shared<T>(Mutex<BTreeMap<(String, String), Weak<T>>>);
+struct SharedExits<T>(Mutex<BTreeMap<(String, String), Weak<T>>>);
 
-impl<T> Shared<T> {
+impl<T> SharedExits<T> {
     fn new() -> Self {
         Self(Mutex::default())
     }
 
-    fn of(
+    fn get_or_create(
         &self,
         config: &ExitConfig,
         make: impl FnOnce() -> Result<Arc<T>, ExitError>,
     ) -> Result<Arc<T>, ExitError> {
-        let mut made = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut exits = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (config.display_name().to_owned(), config.data.clone());
-        if let Some(found) = made.get(&key).and_then(Weak::upgrade) {
+        if let Some(found) = exits.get(&key).and_then(Weak::upgrade) {
             return Ok(found);
         }
         let new = make()?;
-        made.retain(|_, exit| exit.strong_count() > 0);
-        made.insert(key, Arc::downgrade(&new));
+        exits.retain(|_, exit| exit.strong_count() > 0);
+        exits.insert(key, Arc::downgrade(&new));
         Ok(new)
     }
 }

@@ -51,7 +51,7 @@ mod tests {
     use crate::testing::{Harness, TestMessage};
 
     #[tokio::test]
-    async fn what_is_longer_is_refused() {
+    async fn refuses_oversized_message() {
         let mut harness = Harness::new(SizeLimit::from_data("max=4").unwrap());
         for (payload, passes) in [("", true), ("four", true), ("fives", false)] {
             let message = TestMessage::to("Q", "DEV1").payload(payload);
@@ -63,8 +63,8 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_name_the_option() {
-        let wrong = |data: &str| SizeLimit::from_data(data).unwrap_err().to_string();
-        assert!(wrong("").contains("option max") && wrong("max=x").contains("from 0 to 104857600"));
+    fn errors_name_the_option() {
+        let error = |data: &str| SizeLimit::from_data(data).unwrap_err().to_string();
+        assert!(error("").contains("option max") && error("max=x").contains("from 0 to 104857600"));
     }
 }

@@ -52,8 +52,8 @@ impl TestMessage {
     pub fn to(queue: &str, q_mgr: &str) -> Self {
         let msg_desc = Mqmd { format: FormatName::STRING, ccsid: Ccsid::UTF_8, ..Mqmd::default() };
         let header = Mqxqh {
-            remote_q_name: QName(Chars::cut(queue)),
-            remote_q_mgr_name: QMgrName(Chars::cut(q_mgr)),
+            remote_q_name: QName(Chars::truncated(queue)),
+            remote_q_mgr_name: QMgrName(Chars::truncated(q_mgr)),
             msg_desc,
             ..Mqxqh::default()
         };
@@ -79,8 +79,10 @@ impl TestMessage {
     #[cfg(test)]
     pub(crate) fn in_group(mut self) -> Self {
         let md = &mut self.header.msg_desc;
-        let mqmde =
-            mq_wire::Mqmde { msg_flags: mq_wire::MessageFlags::LAST_MSG_IN_GROUP, ..mq_wire::Mqmde::of(md) };
+        let mqmde = mq_wire::Mqmde {
+            msg_flags: mq_wire::MessageFlags::LAST_MSG_IN_GROUP,
+            ..mq_wire::Mqmde::from_md(md)
+        };
         (md.format, md.encoding, md.ccsid) = (FormatName::MD_EXTENSION, Encoding::NATIVE, Ccsid::UTF_8);
         let mut bytes = BytesMut::new();
         mqmde.encode(&mut Writer::new(&mut bytes, Coding::NATIVE));
@@ -190,7 +192,7 @@ impl TestMessage {
 /// assert_eq!(outbound.partner.to_string(), "HQ");
 /// ```
 pub fn channel_context(name: &str, partner: &str) -> ChannelContext {
-    let (name, partner) = (ChannelName(Chars::cut(name)), QMgrName(Chars::cut(partner)));
+    let (name, partner) = (ChannelName(Chars::truncated(name)), QMgrName(Chars::truncated(partner)));
     ChannelContext { name, partner, address: Ipv4Addr::LOCALHOST.into(), calls: false }
 }
 
@@ -231,11 +233,11 @@ pub struct Harness<E> {
 impl<E: ReceiveExit> Harness<E> {
     /// Wraps an exit, for a gateway named GATE1.
     pub fn new(exit: E) -> Self {
-        Self::of_gateway(exit, "", &[QMgrName(Chars::cut("GATE1"))])
+        Self::with_gateway(exit, "", &[QMgrName(Chars::truncated("GATE1"))])
     }
 
     /// Wraps an exit, with the given data string and gateway names.
-    pub fn of_gateway(exit: E, data: &str, names: &[QMgrName]) -> Self {
+    pub fn with_gateway(exit: E, data: &str, names: &[QMgrName]) -> Self {
         let init = InitContext::new(data, names);
         let context = ExitContext::new(init.clone(), Origin::new("GATE1", Direction::FromMq));
         Self { exit, init, context, calls: 0 }

@@ -76,7 +76,7 @@ const ABANDONED_MAX: usize = 2;
 /// limit.
 const GRACE: Duration = Duration::from_millis(200);
 
-type Answer = oneshot::Receiver<Result<UndeliveredAction, ExitError>>;
+type DecisionReceiver = oneshot::Receiver<Result<UndeliveredAction, ExitError>>;
 
 /// An [`UndeliveredRule`] that is guarded against panics and timeouts.
 pub struct Rule {
@@ -87,7 +87,7 @@ pub struct Rule {
     limit: Duration,
     failures: AtomicU64,
     /// The result channels of abandoned calls. Completed calls are removed at the next check.
-    abandoned: Mutex<Vec<Answer>>,
+    abandoned: Mutex<Vec<DecisionReceiver>>,
 }
 
 impl Rule {
@@ -110,8 +110,11 @@ impl Rule {
     ///
     /// Requires a tokio runtime with the time driver enabled.
     pub async fn decide(&self, undelivered: UndeliveredMessage) -> UndeliveredAction {
-        let decided =
-            if self.shipped { self.rule.decide(&undelivered).await } else { self.ask(undelivered).await };
+        let decided = if self.shipped {
+            self.rule.decide(&undelivered).await
+        } else {
+            self.decide_on_thread(undelivered).await
+        };
         decided.unwrap_or_else(|error| {
             self.failures.fetch_add(1, Relaxed);
             tracing::error!(rule = self.kind, %error, "the undelivered rule failed; applying the message's report options");
@@ -121,7 +124,10 @@ impl Rule {
 
     /// Calls the rule on a dedicated thread, where it may block. The runtime's blocking pool is not used
     /// because shutdown waits for it, so a hung rule would prevent the process from exiting.
-    async fn ask(&self, undelivered: UndeliveredMessage) -> Result<UndeliveredAction, ExitError> {
+    async fn decide_on_thread(
+        &self,
+        undelivered: UndeliveredMessage,
+    ) -> Result<UndeliveredAction, ExitError> {
         if self.abandoned() >= ABANDONED_MAX {
             return Err(ExitError::failed(format!(
                 "{ABANDONED_MAX} calls have not returned; the rule is skipped until one does"
@@ -129,19 +135,19 @@ impl Rule {
         }
         let (rule, limit) = (Arc::clone(&self.rule), self.limit);
         let runtime = tokio::runtime::Handle::current();
-        let (reply, answer) = oneshot::channel();
+        let (reply, decision) = oneshot::channel();
         let call = move || {
             let decided = runtime.block_on(guarded("decide", limit, || rule.decide(&undelivered)));
             let _ = reply.send(decided);
         };
         thread::Builder::new().name("undelivered".to_owned()).spawn(call).map_err(ExitError::Thread)?;
-        let mut asked = Asked { rule: self, answer: Some(answer) };
-        let Some(answer) = &mut asked.answer else {
+        let mut pending = PendingCall { rule: self, decision: Some(decision) };
+        let Some(decision) = &mut pending.decision else {
             return Err(ExitError::failed("the rule was not called"));
         };
-        let decided = tokio::time::timeout(limit + GRACE, answer).await;
+        let decided = tokio::time::timeout(limit + GRACE, decision).await;
         if decided.is_ok() {
-            asked.answer = None;
+            pending.decision = None;
         }
         match decided {
             Ok(Ok(decided)) => decided,
@@ -153,22 +159,22 @@ impl Rule {
     /// Returns the number of abandoned calls that are still running.
     fn abandoned(&self) -> usize {
         let mut abandoned = self.abandoned.lock().unwrap_or_else(PoisonError::into_inner);
-        abandoned.retain_mut(|answer| matches!(answer.try_recv(), Err(TryRecvError::Empty)));
+        abandoned.retain_mut(|decision| matches!(decision.try_recv(), Err(TryRecvError::Empty)));
         abandoned.len()
     }
 }
 
 /// A call in progress. If it is dropped early, after a timeout or because its source stopped, the call counts
 /// as abandoned until it returns.
-struct Asked<'a> {
+struct PendingCall<'a> {
     rule: &'a Rule,
-    answer: Option<Answer>,
+    decision: Option<DecisionReceiver>,
 }
 
-impl Drop for Asked<'_> {
+impl Drop for PendingCall<'_> {
     fn drop(&mut self) {
-        if let Some(answer) = self.answer.take() {
-            self.rule.abandoned.lock().unwrap_or_else(PoisonError::into_inner).push(answer);
+        if let Some(decision) = self.decision.take() {
+            self.rule.abandoned.lock().unwrap_or_else(PoisonError::into_inner).push(decision);
         }
     }
 }

@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use async_trait::async_trait;
 use axum::http::StatusCode;
 
-use crate::audit::{Audit, Who};
+use crate::audit::{Actor, Audit};
 use crate::report::{
     BackupReport, BackupRequest, DeviceDiagnosis, DeviceQuery, DeviceReport, ExitReport, HaReport,
     HealthReport, MessageContent, MessageQuery, MessageReport, MqscAnswer, MqscRequest, Operation,
@@ -33,7 +33,7 @@ use crate::report::{
 };
 
 pub use crate::report::Problem;
-pub(crate) use api::{Api, Call, Nothing};
+pub(crate) use api::{ApiBuilder, Nothing, RequestContext};
 pub use endpoints::{ENDPOINTS_FILE, Endpoints, Stage, read_endpoints, write_endpoints};
 pub(crate) use operators::{Operators, Role};
 #[cfg(test)]
@@ -102,7 +102,7 @@ pub trait AdminBackend: std::any::Any + Send + Sync {
     /// Returns whether the next message on a queue would fire its trigger. Fails if the queue does not exist.
     async fn trigger(&self, queue: &str) -> Result<TriggerReport, String>;
     /// Runs an MQSC command. Fails on a syntax error.
-    async fn mqsc(&self, request: &MqscRequest, who: Who) -> Result<MqscAnswer, String>;
+    async fn mqsc(&self, request: &MqscRequest, who: Actor) -> Result<MqscAnswer, String>;
     /// Exports the objects that match a type and a possibly generic name as MQSC.
     async fn definitions(&self, kind: &str, name: &str) -> Result<String, String>;
     /// Performs an operation. The error explains why it was refused.
@@ -137,10 +137,10 @@ pub trait AdminBackend: std::any::Any + Send + Sync {
     }
     #[doc(hidden)]
     async fn try_trigger(&self, queue: &str) -> Result<TriggerReport, Problem> {
-        self.trigger(queue).await.map_err(Problem::of_lookup)
+        self.trigger(queue).await.map_err(Problem::from_lookup_error)
     }
     #[doc(hidden)]
-    async fn try_mqsc(&self, request: &MqscRequest, who: Who) -> Result<MqscAnswer, Problem> {
+    async fn try_mqsc(&self, request: &MqscRequest, who: Actor) -> Result<MqscAnswer, Problem> {
         Ok(self.mqsc(request, who).await?)
     }
     #[doc(hidden)]

@@ -19,14 +19,17 @@ use serde_json::{Value, json};
 use crate::report::Problem;
 use crate::{clock, system};
 
+#[doc(hidden)]
+pub use crate::released::audit::*;
+
 /// The file that records operator actions.
-const ACTS_FILE: &str = "audit.jsonl";
+const ACTIONS_FILE: &str = "audit.jsonl";
 /// The file that records accepted and refused logins.
 const ACCESS_FILE: &str = "audit-access.jsonl";
 /// The number of rotated files that are kept for each audit file. `.1` is the newest.
-const OLD_FILES: u32 = 7;
+const ROTATED_FILES: u32 = 7;
 /// The maximum size of the access lines that are buffered for writing. Further lines are dropped and counted.
-const WAITING_BYTES_MAX: usize = 4 << 20;
+const BUFFERED_BYTES_MAX: usize = 4 << 20;
 /// String values are redacted if their key contains one of these words.
 const SECRET_WORDS: [&str; 4] = ["token", "password", "secret", "credential"];
 
@@ -39,7 +42,7 @@ pub struct Audit(Option<Arc<Trail>>);
 pub(crate) struct Entry {
     act: String,
     outcome: &'static str,
-    who: Who,
+    who: Actor,
     #[serde(skip_serializing_if = "Value::is_null")]
     details: Value,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -50,7 +53,7 @@ pub(crate) struct Entry {
 
 /// The actor of an audited event.
 #[derive(Debug, Clone, Serialize)]
-pub struct Who {
+pub struct Actor {
     /// The interface used: `admin-api`, `console`, `command-server`, `data-directory`, `mq` or `device`.
     pub(crate) via: &'static str,
     /// The named operator whose token was presented.
@@ -75,13 +78,13 @@ struct Trail {
 #[derive(Debug, Default)]
 struct State {
     /// The buffered lines for the access file. While this is not empty, a task is scheduled to write them.
-    waiting: String,
-    left_out: u64,
+    buffered: String,
+    dropped: u64,
     /// The error of the last write, if it failed.
     failure: Option<String>,
 }
 
-impl Who {
+impl Actor {
     pub(crate) fn named(via: &'static str, name: impl ToString) -> Self {
         Self { via, operator: None, name: Some(name.to_string()), address: None }
     }
@@ -101,7 +104,7 @@ pub(crate) fn login_name() -> String {
 }
 
 /// Splits an operation into the action name and the details that the audit trail records.
-pub(crate) fn act_and_details(operation: &crate::report::Operation) -> (String, Value) {
+pub(crate) fn action_and_details(operation: &crate::report::Operation) -> (String, Value) {
     let mut details = json!(operation);
     let act = details.as_object_mut().and_then(|details| details.remove("do")).unwrap_or_default();
     (act.as_str().unwrap_or_default().to_owned(), details)
@@ -109,13 +112,13 @@ pub(crate) fn act_and_details(operation: &crate::report::Operation) -> (String, 
 
 impl Entry {
     /// Creates an entry with the outcome `done`. Secrets in `details` are redacted.
-    pub(crate) fn new(who: Who, act: &str, mut details: Value) -> Self {
-        hide_secrets(&mut details, false);
+    pub(crate) fn new(who: Actor, act: &str, mut details: Value) -> Self {
+        redact_secrets(&mut details, false);
         Self { act: act.to_owned(), outcome: "done", who, details, reason: None, result: Value::Null }
     }
 
     /// Marks an action that was requested and is about to be performed.
-    pub(crate) fn asked(self) -> Self {
+    pub(crate) fn requested(self) -> Self {
         Self { outcome: "asked", ..self }
     }
 
@@ -130,16 +133,16 @@ impl Entry {
     }
 
     /// Adds the outcome of an operation, and its result.
-    pub(crate) fn performed<T: Serialize>(self, outcome: &Result<T, Problem>) -> Self {
+    pub(crate) fn with_outcome_and_result<T: Serialize>(self, outcome: &Result<T, Problem>) -> Self {
         let entry = match outcome {
             Err(problem) if problem.is_unavailable() => self.unknown(problem),
-            _ => self.ended(outcome),
+            _ => self.with_outcome(outcome),
         };
         entry.with_result(json!(outcome.as_ref().ok()))
     }
 
     /// Marks the entry as refused if `outcome` is an error.
-    pub(crate) fn ended<T, E: std::fmt::Display>(self, outcome: &Result<T, E>) -> Self {
+    pub(crate) fn with_outcome<T, E: std::fmt::Display>(self, outcome: &Result<T, E>) -> Self {
         match outcome {
             Ok(_) => self,
             Err(reason) => self.refused(reason),
@@ -149,7 +152,7 @@ impl Entry {
     /// Adds the result to an action's second line. Lists with more than one item are removed from the
     /// details, because the first line has them.
     pub(crate) fn with_result(mut self, mut result: Value) -> Self {
-        hide_secrets(&mut result, false);
+        redact_secrets(&mut result, false);
         if let Some(details) = self.details.as_object_mut() {
             details.retain(|_, value| value.as_array().is_none_or(|list| list.len() <= 1));
         }
@@ -185,9 +188,9 @@ impl Audit {
     ) -> Result<T, Problem> {
         // Ignore a write error, because a full disk must not stop an operator from freeing space. The line is
         // then in the log.
-        let _ = self.record(entry.clone().asked()).await;
+        let _ = self.record(entry.clone().requested()).await;
         let outcome = work.await;
-        self.record_unsynced(entry.performed(&outcome)).await;
+        self.record_unsynced(entry.with_outcome_and_result(&outcome)).await;
         outcome
     }
 
@@ -199,7 +202,7 @@ impl Audit {
 
     /// Like `record`, but blocks, for use outside an async runtime.
     pub(crate) fn record_blocking(&self, entry: &Entry) -> io::Result<()> {
-        self.0.as_ref().map_or(Ok(()), |trail| trail.write_act(entry, true))
+        self.0.as_ref().map_or(Ok(()), |trail| trail.write_action(entry, true))
     }
 
     /// Writes an operator action without syncing. The line survives a process crash, but may not survive a
@@ -207,28 +210,28 @@ impl Audit {
     pub(crate) async fn record_unsynced(&self, entry: Entry) {
         if let Some(trail) = self.0.clone() {
             // A failure is logged, and reported in the status.
-            let _ = system::blocking(move || trail.write_act(&entry, false)).await;
+            let _ = system::blocking(move || trail.write_action(&entry, false)).await;
         }
     }
 
     /// Records an accepted or refused login. Never blocks on I/O, so the core may call it.
-    pub(crate) fn access(&self, entry: &Entry) {
+    pub(crate) fn record_access(&self, entry: &Entry) {
         let Some(trail) = &self.0 else { return };
-        let mut state = locked(&trail.state);
-        if state.waiting.len() >= WAITING_BYTES_MAX {
-            state.left_out += 1;
+        let mut state = lock(&trail.state);
+        if state.buffered.len() >= BUFFERED_BYTES_MAX {
+            state.dropped += 1;
             return;
         }
-        if state.waiting.is_empty() {
+        if state.buffered.is_empty() {
             let trail = Arc::clone(trail);
             tokio::spawn(system::blocking(move || trail.write_access()));
         }
-        state.waiting.push_str(&entry.line());
+        state.buffered.push_str(&entry.line());
     }
 
     /// Returns a problem for the status report if the last write failed.
     pub(crate) fn problem(&self) -> Option<String> {
-        let failure = locked(&self.0.as_ref()?.state).failure.clone()?;
+        let failure = lock(&self.0.as_ref()?.state).failure.clone()?;
         Some(format!(
             "cannot write the audit trail ({failure}); operations are recorded only in the log; check \
              the disk"
@@ -237,23 +240,24 @@ impl Audit {
 }
 
 impl Trail {
-    fn write_act(&self, entry: &Entry, sync: bool) -> io::Result<()> {
-        let _writing = locked(&self.writing);
+    fn write_action(&self, entry: &Entry, sync: bool) -> io::Result<()> {
+        let _writing = lock(&self.writing);
         let line = entry.line();
-        let written = self.append(ACTS_FILE, &line, sync);
-        locked(&self.state).failure = written.as_ref().err().map(|error| format!("{ACTS_FILE}: {error}"));
+        let written = self.append(ACTIONS_FILE, &line, sync);
+        lock(&self.state).failure = written.as_ref().err().map(|error| format!("{ACTIONS_FILE}: {error}"));
         written.inspect_err(
             |error| tracing::error!(%error, line = line.trim(), "event not recorded in the audit trail"),
         )
     }
 
     fn write_access(&self) {
-        let _writing = locked(&self.writing);
-        let mut state = locked(&self.state);
-        let (mut lines, left_out) = (std::mem::take(&mut state.waiting), std::mem::take(&mut state.left_out));
+        let _writing = lock(&self.writing);
+        let mut state = lock(&self.state);
+        let (mut lines, left_out) = (std::mem::take(&mut state.buffered), std::mem::take(&mut state.dropped));
         drop(state);
         if left_out > 0 {
-            lines += &Entry::new(Who::this_process(), "lines-left-out", json!({ "lines": left_out })).line();
+            lines +=
+                &Entry::new(Actor::this_process(), "lines-left-out", json!({ "lines": left_out })).line();
         }
         if let Err(error) = self.append(ACCESS_FILE, &lines, false) {
             tracing::warn!(%error, lines = lines.lines().count(), "cannot write {ACCESS_FILE}");
@@ -264,7 +268,7 @@ impl Trail {
         let path = self.directory.join(name);
         if fs::metadata(&path).is_ok_and(|file| file.len() >= self.file_bytes_max) {
             let old = |number: u32| self.directory.join(format!("{name}.{number}"));
-            for number in (1..OLD_FILES).rev().filter(|number| old(*number).exists()) {
+            for number in (1..ROTATED_FILES).rev().filter(|number| old(*number).exists()) {
                 fs::rename(old(number), old(number + 1))?;
             }
             fs::rename(&path, old(1))?;
@@ -287,17 +291,17 @@ impl Trail {
     }
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn hide_secrets(value: &mut Value, is_secret: bool) {
+fn redact_secrets(value: &mut Value, is_secret: bool) {
     match value {
         Value::String(text) if is_secret => *text = "********".to_owned(),
-        Value::Array(values) => values.iter_mut().for_each(|value| hide_secrets(value, is_secret)),
+        Value::Array(values) => values.iter_mut().for_each(|value| redact_secrets(value, is_secret)),
         Value::Object(fields) => {
             for (key, value) in fields {
-                hide_secrets(value, is_secret || SECRET_WORDS.iter().any(|word| key.contains(word)));
+                redact_secrets(value, is_secret || SECRET_WORDS.iter().any(|word| key.contains(word)));
             }
         }
         _ => {}
@@ -309,7 +313,7 @@ mod tests {
     use super::*;
 
     fn entry(details: Value) -> Entry {
-        Entry::new(Who::named("device", "A\nB"), "try", details)
+        Entry::new(Actor::named("device", "A\nB"), "try", details)
     }
 
     fn lines(directory: &Path, name: &str) -> Vec<Value> {
@@ -318,14 +322,14 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_one_line_and_has_no_secret() {
+    fn entry_is_single_line_without_secrets() {
         let details = json!({ "devices": [{ "name": "D1", "token": "hush" }], "old_passwords": ["hush"] });
         let line = entry(details).line();
         assert!(line.contains("D1") && !line.contains("hush") && line.lines().count() == 1, "{line}");
     }
 
     #[test]
-    fn full_files_are_kept_up_to_a_number() {
+    fn rotation_keeps_limited_number_of_files() {
         let folder = tempfile::tempdir().unwrap();
         let audit = Audit::new(folder.path(), 1);
         (0..10).for_each(|number| audit.record_blocking(&entry(json!(number))).unwrap());
@@ -335,19 +339,19 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_was_cut_off_spoils_no_other() {
+    fn truncated_line_does_not_corrupt_next() {
         let folder = tempfile::tempdir().unwrap();
-        fs::write(folder.path().join(ACTS_FILE), "{\"time\":").unwrap();
+        fs::write(folder.path().join(ACTIONS_FILE), "{\"time\":").unwrap();
         Audit::new(folder.path(), u64::MAX).record_blocking(&entry(json!(1))).unwrap();
-        assert_eq!(lines(folder.path(), ACTS_FILE).len(), 1);
+        assert_eq!(lines(folder.path(), ACTIONS_FILE).len(), 1);
     }
 
     #[tokio::test]
-    async fn a_flood_is_bounded_and_counted() {
+    async fn excess_access_lines_are_dropped_and_counted() {
         let folder = tempfile::tempdir().unwrap();
         let audit = Audit::new(folder.path(), u64::MAX);
-        let long = entry(json!("x".repeat(WAITING_BYTES_MAX / 2)));
-        (0..5).for_each(|_| audit.access(&long));
+        let long = entry(json!("x".repeat(BUFFERED_BYTES_MAX / 2)));
+        (0..5).for_each(|_| audit.record_access(&long));
         audit.0.unwrap().write_access();
         let lines = lines(folder.path(), ACCESS_FILE);
         assert_eq!((lines.len(), &lines[2]["details"]["lines"]), (3, &json!(3)));

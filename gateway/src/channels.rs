@@ -17,13 +17,13 @@
 
 mod address;
 mod auto_definition;
-mod inbound;
-mod outbound;
 mod doubt;
 mod error;
 mod exits;
+mod inbound;
 pub(crate) mod instances;
 mod link;
+mod outbound;
 mod outgoing;
 mod receiving;
 mod sending;
@@ -33,21 +33,21 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use mq_channel::message::{AgreedTerms, MessageTerms, Opened};
+use mq_channel::message::{AgreedTerms, MessageTerms, OpenChannel};
 use mq_wire::{Ccsid, ChannelName, Chars, QMgrName};
 use mqe_exits::channel::{EndedByExit, ExitHost};
 use mqe_exits::{Direction, Origin};
 use mqsc::{Attribute, Attributes, Keyword};
-use qmgr::{ChannelBound, ChannelEnding, ChannelRun};
+use qmgr::{ChannelEnding, ChannelRun, NegotiatedParameters};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use crate::core::{Bodies, ChannelCommand, Command, ConnectionCount, CoreHandle, Lane, Stopped};
 use crate::net::{Certificates, Pipe};
 
-pub(crate) use inbound::serve;
-pub(crate) use doubt::{Order, resolve};
+pub(crate) use doubt::{ResolveRequest, resolve};
 pub(crate) use exits::{exit_names, named_exits};
+pub(crate) use inbound::serve;
 pub(crate) use starter::Starter;
 
 use error::ChannelError;
@@ -80,38 +80,38 @@ pub(crate) struct ChannelServer {
     /// Cancelled to stop all channels immediately.
     pub(crate) stop: CancellationToken,
     /// The time allowed for channel negotiation.
-    pub(crate) patience: Duration,
+    pub(crate) handshake_timeout: Duration,
     /// The time after which a partner that reads nothing is disconnected.
     pub(crate) write_stall: Duration,
     /// The connection count that status reports. It includes the channels that this end started.
     pub(crate) count: Arc<ConnectionCount>,
-    pub(crate) at_work: AtWork,
+    pub(crate) running: RunningChannels,
     /// The sockets of server-connection channels.
     pub(crate) clients: instances::Instances,
 }
 
 /// Cancellation handles for the running channels.
 #[derive(Debug, Default)]
-pub(crate) struct AtWork(Mutex<HashMap<ChannelRun, Ends>>);
+pub(crate) struct RunningChannels(Mutex<HashMap<ChannelRun, StopTokens>>);
 
 /// The tokens that stop one channel.
 #[derive(Debug, Clone)]
-pub(crate) struct Ends {
+pub(crate) struct StopTokens {
     /// Stops the channel between batches.
     quiesce: CancellationToken,
-    at_once: CancellationToken,
+    immediate: CancellationToken,
 }
 
-impl AtWork {
-    fn lock(&self) -> MutexGuard<'_, HashMap<ChannelRun, Ends>> {
+impl RunningChannels {
+    fn lock(&self) -> MutexGuard<'_, HashMap<ChannelRun, StopTokens>> {
         // Ignore poisoning, because each critical section is one map operation, which leaves no partial
         // state.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn stop(&self, run: ChannelRun, at_once: bool) {
-        if let Some(ends) = self.lock().get(&run) {
-            if at_once { ends.at_once.cancel() } else { ends.quiesce.cancel() }
+    fn stop(&self, run: ChannelRun, immediate: bool) {
+        if let Some(stop_tokens) = self.lock().get(&run) {
+            if immediate { stop_tokens.immediate.cancel() } else { stop_tokens.quiesce.cancel() }
         }
     }
 }
@@ -128,10 +128,11 @@ impl ChannelServer {
     }
 
     /// Registers a channel as running, and returns its stop tokens.
-    fn enter(&self, run: ChannelRun) -> Ends {
-        let ends = Ends { quiesce: self.quiesce.child_token(), at_once: self.stop.child_token() };
-        self.at_work.lock().insert(run, ends.clone());
-        ends
+    fn register(&self, run: ChannelRun) -> StopTokens {
+        let stop_tokens =
+            StopTokens { quiesce: self.quiesce.child_token(), immediate: self.stop.child_token() };
+        self.running.lock().insert(run, stop_tokens.clone());
+        stop_tokens
     }
 
     /// Returns the terms that a channel definition proposes to the partner.
@@ -143,7 +144,7 @@ impl ChannelServer {
             channel,
             qmgr_name: self.q_mgr,
             qmgr_id: self.q_mgr_id,
-            product_id: Chars::cut(PRODUCT),
+            product_id: Chars::truncated(PRODUCT),
             // The CCSID of the headers (mq_wire::Coding::NATIVE), regardless of the CCSID of the queue
             // manager's messages.
             ccsid: Ccsid::LATIN_1,
@@ -164,8 +165,8 @@ impl ChannelServer {
 const LENGTH_MAX: u32 = 104_857_600;
 
 /// Converts the negotiated terms to the queue manager's type.
-fn bound(terms: &AgreedTerms) -> ChannelBound {
-    ChannelBound {
+fn to_channel_bound(terms: &AgreedTerms) -> NegotiatedParameters {
+    NegotiatedParameters {
         partner: terms.partner.qmgr_name,
         product: terms.partner.product_id,
         batch_messages: terms.batch_messages,
@@ -176,7 +177,7 @@ fn bound(terms: &AgreedTerms) -> ChannelBound {
 }
 
 /// Sends a channel command to the core, and waits for the response.
-async fn ask<T>(
+async fn ask_core<T>(
     core: &CoreHandle,
     command: impl FnOnce(oneshot::Sender<T>) -> ChannelCommand,
 ) -> Result<T, Stopped> {
@@ -190,29 +191,31 @@ struct Channel<'a> {
     run: ChannelRun,
     name: ChannelName,
     attributes: &'a Attributes,
-    ends: &'a Ends,
+    stop_tokens: &'a StopTokens,
 }
 
 impl Channel<'_> {
     /// Transfers messages on a negotiated channel until it stops.
-    async fn open(&self, mut opened: Opened, mut link: Link) -> Result<(), ChannelError> {
-        let terms = bound(opened.terms());
+    async fn transfer(&self, mut opened: OpenChannel, mut link: Link) -> Result<(), ChannelError> {
+        let terms = to_channel_bound(opened.terms());
         let partner = terms.partner;
-        let (standing, needs) =
-            ask(self.core, |answer| ChannelCommand::Bound { run: self.run, bound: terms, answer }).await?;
-        let standing = standing.ok_or(ChannelError::Stopped { in_doubt: false })?;
-        let standing = standing.map_err(|other| ChannelError::DoubtWith { partner, other })?;
+        let (sync_state, after_durable) =
+            ask_core(self.core, |answer| ChannelCommand::Bound { run: self.run, bound: terms, answer })
+                .await?;
+        let sync_state = sync_state.ok_or(ChannelError::Stopped { in_doubt: false })?;
+        let sync_state = sync_state.map_err(|other| ChannelError::InDoubtWithOther { partner, other })?;
         // Wait for durability, because the sender forgets a batch once its outcome is reported to it.
-        let durable = self.ends.at_once.run_until_cancelled(self.core.durable(Some(needs))).await;
+        let durable =
+            self.stop_tokens.immediate.run_until_cancelled(self.core.durable(Some(after_durable))).await;
         durable
             .ok_or(ChannelError::Stopped { in_doubt: false })?
             .map_err(|_| ChannelError::Core { in_doubt: false })?;
         link.open(&mut opened);
         tracing::info!(%partner, sends = opened.sends(), "channel started");
         let outcome = if opened.sends() {
-            sending::send(self, opened, standing, &mut link).await
+            sending::send(self, opened, sync_state, &mut link).await
         } else {
-            receiving::receive(self, opened, standing, &mut link).await
+            receiving::receive(self, opened, sync_state, &mut link).await
         };
         link.close().await;
         outcome
@@ -223,14 +226,14 @@ impl Channel<'_> {
         Origin::new(&self.name.to_string(), Direction::FromMq)
     }
 
-    async fn tell(&self, command: ChannelCommand) -> Result<(), ChannelError> {
+    async fn notify_core(&self, command: ChannelCommand) -> Result<(), ChannelError> {
         Ok(self.core.send(Lane::Complete, Command::MessageChannel(command)).await?)
     }
 
     /// Logs how the channel stopped, and reports it to the queue manager.
-    async fn over(&self, outcome: Result<(), ChannelError>) {
-        self.server.at_work.lock().remove(&self.run);
-        let in_doubt = outcome.as_ref().is_err_and(ChannelError::leaves_doubt);
+    async fn finish(&self, outcome: Result<(), ChannelError>) {
+        self.server.running.lock().remove(&self.run);
+        let in_doubt = outcome.as_ref().is_err_and(ChannelError::is_in_doubt);
         let ending = match &outcome {
             _ if self.server.quiesce.is_cancelled() => ChannelEnding::WithQueueManager { in_doubt },
             Ok(()) => ChannelEnding::InOrder,
@@ -242,10 +245,10 @@ impl Channel<'_> {
         };
         match outcome {
             Ok(()) => tracing::info!("AMQ9001: channel ended"),
-            Err(error) if error.is_ordinary() => tracing::info!("{error}"),
+            Err(error) if error.is_benign() => tracing::info!("{error}"),
             Err(error) => tracing::warn!("{error}"),
         }
         // Ignore the error: if the core has stopped, it has no record of the channel.
-        let _ = self.tell(ChannelCommand::Ended { run: self.run, ending }).await;
+        let _ = self.notify_core(ChannelCommand::Ended { run: self.run, ending }).await;
     }
 }

@@ -10,12 +10,12 @@ mod ha;
 mod http;
 mod init;
 mod links;
+mod location;
 mod manual;
 mod mq;
 mod operators;
 mod owner;
 mod password;
-mod location;
 mod preflight;
 mod response;
 mod run;
@@ -32,9 +32,9 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use mqe_exits::Registry;
-use user_input::Capped;
+use user_input::CappedErrors;
 
-use mq::unsupported::Instead;
+use mq::unsupported::UnsupportedCommand;
 
 use crate::settings::Problems;
 use crate::telemetry;
@@ -139,17 +139,17 @@ enum Command {
     /// Generate man pages
     Man(manual::ManArgs),
     #[command(hide = true, about = "Not needed with mqe-gateway; prints the equivalent")]
-    Crtmqm(mq::unsupported::InsteadArgs),
+    Crtmqm(mq::unsupported::UnsupportedArgs),
     #[command(hide = true, about = "Not needed with mqe-gateway; prints the equivalent")]
-    Strmqm(mq::unsupported::InsteadArgs),
+    Strmqm(mq::unsupported::UnsupportedArgs),
     #[command(hide = true, about = "Not needed with mqe-gateway; prints the equivalent")]
-    Endmqm(mq::unsupported::InsteadArgs),
+    Endmqm(mq::unsupported::UnsupportedArgs),
     #[command(hide = true, about = "Not needed with mqe-gateway; prints the equivalent")]
-    Runmqchi(mq::unsupported::InsteadArgs),
+    Runmqchi(mq::unsupported::UnsupportedArgs),
     #[command(hide = true, about = "Not needed with mqe-gateway; prints the equivalent")]
-    Runmqlsr(mq::unsupported::InsteadArgs),
+    Runmqlsr(mq::unsupported::UnsupportedArgs),
     #[command(hide = true, about = "Not needed with mqe-gateway; prints the equivalent")]
-    Dltmqm(mq::unsupported::InsteadArgs),
+    Dltmqm(mq::unsupported::UnsupportedArgs),
 }
 
 impl Cli {
@@ -157,7 +157,7 @@ impl Cli {
     /// the tool's name.
     fn parse_args(args: Vec<OsString>) -> Result<Self, clap::Error> {
         let (mut command, args) = links::command_line(definition(), args);
-        let matches = user_input::args::parse(command.clone(), mq::authority::protect_removals(args))?;
+        let matches = user_input::args::parse(command.clone(), mq::authority::escape_revocations(args))?;
         Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
     }
 }
@@ -216,8 +216,8 @@ fn dispatch(registry: Registry) -> ExitCode {
         Command::Setmqaut(args) => mq::authority::set(&args),
         Command::Dspmqaut(args) => mq::authority::display(&args),
         Command::Dmpmqaut(args) => mq::authority::dump(&args),
-        Command::Runmqlsr(_) => mq::unsupported::run(Instead::Runmqlsr),
-        Command::Dltmqm(_) => mq::unsupported::run(Instead::Dltmqm),
+        Command::Runmqlsr(_) => mq::unsupported::run(UnsupportedCommand::Runmqlsr),
+        Command::Dltmqm(_) => mq::unsupported::run(UnsupportedCommand::Dltmqm),
         Command::Amqsput(args) => mq::amqsput::run(&args),
         Command::Amqsget(args) => mq::amqsget::run(&args),
         Command::Amqsbcg(args) => mq::amqsbcg::run(&args),
@@ -227,10 +227,10 @@ fn dispatch(registry: Registry) -> ExitCode {
         Command::InstallLinks(args) => links::run(&args, &Cli::command()),
         Command::Completions(args) => manual::completions(&args, Cli::command()),
         Command::Man(args) => manual::pages(&args, Cli::command()),
-        Command::Crtmqm(_) => mq::unsupported::run(Instead::Crtmqm),
-        Command::Strmqm(_) => mq::unsupported::run(Instead::Strmqm),
-        Command::Endmqm(_) => mq::unsupported::run(Instead::Endmqm),
-        Command::Runmqchi(_) => mq::unsupported::run(Instead::Runmqchi),
+        Command::Crtmqm(_) => mq::unsupported::run(UnsupportedCommand::Crtmqm),
+        Command::Strmqm(_) => mq::unsupported::run(UnsupportedCommand::Strmqm),
+        Command::Endmqm(_) => mq::unsupported::run(UnsupportedCommand::Endmqm),
+        Command::Runmqchi(_) => mq::unsupported::run(UnsupportedCommand::Runmqchi),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -240,13 +240,13 @@ fn dispatch(registry: Registry) -> ExitCode {
 
 /// Returns `true` if the program acts as the IBM MQ command `name` when it is invoked under that name.
 pub(crate) fn is_tool(name: &str) -> bool {
-    links::called_by(&Cli::command(), Some(name.as_ref())).is_some()
+    links::invoked_as(&Cli::command(), Some(name.as_ref())).is_some()
 }
 
 /// The error of a command that has already printed its own diagnostics.
 #[derive(Debug, thiserror::Error)]
 #[error("failed")]
-struct Said;
+struct AlreadyReported;
 
 fn report(error: &anyhow::Error) -> ExitCode {
     let io = error.chain().find_map(|cause| cause.downcast_ref::<io::Error>());
@@ -259,19 +259,19 @@ fn report(error: &anyhow::Error) -> ExitCode {
         for problem in problems {
             telemetry::print_error(format_args!("{PROGRAM}: {problem}"));
         }
-    } else if let Some(errors) = error.downcast_ref::<Capped>() {
-        let context = error.chain().take_while(|cause| !cause.is::<Capped>()).map(ToString::to_string);
+    } else if let Some(errors) = error.downcast_ref::<CappedErrors>() {
+        let context = error.chain().take_while(|cause| !cause.is::<CappedErrors>()).map(ToString::to_string);
         for line in context.chain(errors.lines()) {
             telemetry::print_error(format_args!("{PROGRAM}: {line}"));
         }
-    } else if error.downcast_ref::<Said>().is_none() {
-        telemetry::print_error(format_args!("{PROGRAM}: {}", one_line(&chain(error))));
+    } else if error.downcast_ref::<AlreadyReported>().is_none() {
+        telemetry::print_error(format_args!("{PROGRAM}: {}", one_line(&format_chain(error))));
     }
     ExitCode::FAILURE
 }
 
 /// Formats an error and its causes, omitting any cause that the preceding text already contains.
-fn chain(error: &anyhow::Error) -> String {
+fn format_chain(error: &anyhow::Error) -> String {
     let mut text = String::new();
     for cause in error.chain().map(ToString::to_string) {
         if text.is_empty() {

@@ -28,7 +28,7 @@ const JUMPED: i64 = i64::MIN;
 const DRIFT_MS_MAX: u64 = 1_000;
 
 impl Shared {
-    fn offset_of(&self, moment: Moment) -> i64 {
+    fn offset_at(&self, moment: Moment) -> i64 {
         moment.wall_ms as i64 - moment.instant.saturating_duration_since(self.started).as_millis() as i64
     }
 
@@ -98,7 +98,7 @@ impl Alarm {
 pub(crate) fn now() -> Moment {
     let moment = system_now();
     let differs = |shared: &&Shared| {
-        shared.offset_of(moment).abs_diff(shared.offset_ms.load(Ordering::Relaxed)) > DRIFT_MS_MAX
+        shared.offset_at(moment).abs_diff(shared.offset_ms.load(Ordering::Relaxed)) > DRIFT_MS_MAX
     };
     let Some(shared) = GUARD.get().filter(differs) else { return moment };
     let mut guard = shared.guard();
@@ -107,7 +107,7 @@ pub(crate) fn now() -> Moment {
     let (wall_ms, change) = guard.read(moment.wall_ms, instant);
     shared
         .offset_ms
-        .store(if guard.jump.is_some() { JUMPED } else { shared.offset_of(moment) }, Ordering::Relaxed);
+        .store(if guard.jump.is_some() { JUMPED } else { shared.offset_at(moment) }, Ordering::Relaxed);
     drop(guard);
     match change {
         None => {}
@@ -115,8 +115,8 @@ pub(crate) fn now() -> Moment {
             seconds = by_ms / 1_000,
             "the system clock jumped; expiry and age limits ignore the jump for ten minutes, or until `accept-clock`"
         ),
-        Some(Change::Returned) => tracing::warn!("the system clock is back at the expected time"),
-        Some(Change::Followed(by_ms)) => {
+        Some(Change::Reverted) => tracing::warn!("the system clock is back at the expected time"),
+        Some(Change::Accepted(by_ms)) => {
             tracing::warn!(seconds = by_ms / 1_000, "the service now uses the new system time");
         }
     }
@@ -146,19 +146,19 @@ pub(crate) fn accept_jump() -> Option<Jump> {
 }
 
 /// Returns the number of jumps that were accepted since startup.
-pub(crate) fn jumps_followed() -> u64 {
-    GUARD.get().map_or(0, |shared| shared.guard().followed)
+pub(crate) fn jumps_accepted() -> u64 {
+    GUARD.get().map_or(0, |shared| shared.guard().accepted)
 }
 
 fn system_now() -> Moment {
-    let wall_ms = u64::try_from(since_1970().as_millis()).unwrap_or(u64::MAX);
+    let wall_ms = u64::try_from(since_unix_epoch().as_millis()).unwrap_or(u64::MAX);
     // Use tokio's clock, because tests can pause it.
     Moment { wall_ms, instant: tokio::time::Instant::now().into_std() }
 }
 
-fn since_1970() -> Duration {
+fn since_unix_epoch() -> Duration {
     #[cfg(test)]
-    if let Some(since) = crate::tests::simulation::since_1970() {
+    if let Some(since) = crate::tests::simulation::since_epoch() {
         return since;
     }
     // A time before 1970 means that the host has no working clock. Messages are then dated 1970, and nothing
@@ -167,7 +167,7 @@ fn since_1970() -> Duration {
 }
 
 /// Returns the Expiry field, in tenths of a second, of a message that expires at this wall clock time.
-pub(crate) fn expiry_left(expiry_ms: u64) -> i32 {
+pub(crate) fn remaining_expiry(expiry_ms: u64) -> i32 {
     let tenths = expiry_ms.saturating_sub(now().wall_ms).div_ceil(100);
     i32::try_from(tenths).unwrap_or(i32::MAX).max(1)
 }

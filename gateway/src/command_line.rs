@@ -8,21 +8,21 @@ use std::os::unix::ffi::OsStringExt;
 
 /// The reason why a command line cannot be split without a shell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum NotWords {
+pub(crate) enum SplitError {
     /// A shell metacharacter that is not quoted or escaped.
     #[error("{0:?} is a shell metacharacter; quote it to use it literally")]
-    Shell(char),
+    Metacharacter(char),
     /// An unclosed quote.
     #[error("unclosed quote {0:?}")]
-    Open(char),
+    UnclosedQuote(char),
     /// A backslash at the end of the line.
     #[error("trailing backslash")]
-    Backslash,
+    TrailingBackslash,
 }
 
 /// Splits a command line into arguments at spaces and tabs, honouring shell quotes and backslashes
 /// (POSIX.1-2017, Shell Command Language, 2.2).
-pub(crate) fn words(line: &[u8]) -> Result<Vec<OsString>, NotWords> {
+pub(crate) fn split_command_line(line: &[u8]) -> Result<Vec<OsString>, SplitError> {
     let mut words = Vec::new();
     let mut word: Option<Vec<u8>> = None;
     let mut rest = line.iter().copied();
@@ -31,12 +31,12 @@ pub(crate) fn words(line: &[u8]) -> Result<Vec<OsString>, NotWords> {
             b' ' | b'\t' => words.extend(word.take().map(OsString::from_vec)),
             b'\'' => single_quoted(&mut rest, word.get_or_insert_default())?,
             b'"' => double_quoted(&mut rest, word.get_or_insert_default())?,
-            b'\\' => word.get_or_insert_default().push(rest.next().ok_or(NotWords::Backslash)?),
+            b'\\' => word.get_or_insert_default().push(rest.next().ok_or(SplitError::TrailingBackslash)?),
             b'|' | b'&' | b';' | b'<' | b'>' | b'(' | b')' | b'$' | b'`' | b'*' | b'?' | b'[' | b'\n' => {
-                return Err(NotWords::Shell(byte.into()));
+                return Err(SplitError::Metacharacter(byte.into()));
             }
             // At the start of a word, a shell treats these as a home directory and a comment.
-            b'~' | b'#' if word.is_none() => return Err(NotWords::Shell(byte.into())),
+            b'~' | b'#' if word.is_none() => return Err(SplitError::Metacharacter(byte.into())),
             _ => word.get_or_insert_default().push(byte),
         }
     }
@@ -44,22 +44,22 @@ pub(crate) fn words(line: &[u8]) -> Result<Vec<OsString>, NotWords> {
     Ok(words)
 }
 
-fn single_quoted(rest: &mut impl Iterator<Item = u8>, word: &mut Vec<u8>) -> Result<(), NotWords> {
+fn single_quoted(rest: &mut impl Iterator<Item = u8>, word: &mut Vec<u8>) -> Result<(), SplitError> {
     for byte in rest {
         if byte == b'\'' {
             return Ok(());
         }
         word.push(byte);
     }
-    Err(NotWords::Open('\''))
+    Err(SplitError::UnclosedQuote('\''))
 }
 
-fn double_quoted(rest: &mut impl Iterator<Item = u8>, word: &mut Vec<u8>) -> Result<(), NotWords> {
+fn double_quoted(rest: &mut impl Iterator<Item = u8>, word: &mut Vec<u8>) -> Result<(), SplitError> {
     while let Some(byte) = rest.next() {
         match byte {
             b'"' => return Ok(()),
-            b'$' | b'`' => return Err(NotWords::Shell(byte.into())),
-            b'\\' => match rest.next().ok_or(NotWords::Open('"'))? {
+            b'$' | b'`' => return Err(SplitError::Metacharacter(byte.into())),
+            b'\\' => match rest.next().ok_or(SplitError::UnclosedQuote('"'))? {
                 escaped @ (b'$' | b'`' | b'"' | b'\\') => word.push(escaped),
                 b'\n' => {}
                 other => word.extend([b'\\', other]),
@@ -67,7 +67,7 @@ fn double_quoted(rest: &mut impl Iterator<Item = u8>, word: &mut Vec<u8>) -> Res
             _ => word.push(byte),
         }
     }
-    Err(NotWords::Open('"'))
+    Err(SplitError::UnclosedQuote('"'))
 }
 
 #[cfg(test)]
@@ -75,10 +75,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_as_a_shell_reads_them() {
+    fn splits_with_shell_quoting_rules() {
         let check = |line: &str, expected: &[&str]| {
             let expected: Vec<OsString> = expected.iter().map(OsString::from).collect();
-            assert_eq!(words(line.as_bytes()), Ok(expected), "{line}");
+            assert_eq!(split_command_line(line.as_bytes()), Ok(expected), "{line}");
         };
         check("", &[]);
         check("  \t ", &[]);
@@ -94,10 +94,11 @@ mod tests {
     }
 
     #[test]
-    fn what_only_a_shell_can_do_is_refused() {
-        let check =
-            |line: &str, expected: NotWords| assert_eq!(words(line.as_bytes()), Err(expected), "{line}");
-        for (line, sign) in [
+    fn rejects_shell_only_syntax() {
+        let check = |line: &str, expected: SplitError| {
+            assert_eq!(split_command_line(line.as_bytes()), Err(expected), "{line}")
+        };
+        for (line, metacharacter) in [
             ("serve &", '&'),
             ("serve < rules", '<'),
             ("serve >> log 2>&1", '>'),
@@ -112,19 +113,19 @@ mod tests {
             ("~/serve", '~'),
             ("serve # it", '#'),
         ] {
-            check(line, NotWords::Shell(sign));
+            check(line, SplitError::Metacharacter(metacharacter));
         }
-        check("serve 'a", NotWords::Open('\''));
-        check("serve \"a\\\"", NotWords::Open('"'));
-        check("serve \"a\\", NotWords::Open('"'));
-        check("serve \\", NotWords::Backslash);
+        check("serve 'a", SplitError::UnclosedQuote('\''));
+        check("serve \"a\\\"", SplitError::UnclosedQuote('"'));
+        check("serve \"a\\", SplitError::UnclosedQuote('"'));
+        check("serve \\", SplitError::TrailingBackslash);
     }
 
     /// Single-quoted text is one argument, preserved byte for byte.
     #[test]
-    fn any_bytes_in_quotes() {
+    fn single_quotes_preserve_any_bytes() {
         let all: Vec<u8> = (1..=255).filter(|byte| *byte != b'\'').collect();
         let line = [b"'", all.as_slice(), b"'"].concat();
-        assert_eq!(words(&line), Ok(vec![OsString::from_vec(all)]));
+        assert_eq!(split_command_line(&line), Ok(vec![OsString::from_vec(all)]));
     }
 }

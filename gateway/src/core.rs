@@ -17,48 +17,48 @@ mod command_server;
 mod delivery;
 mod devices;
 mod effects;
+mod event_loop;
 mod handle;
 mod jms;
 mod lanes;
-mod watch;
 mod operator;
 mod reload;
 mod storage;
 #[cfg(test)]
 pub(crate) mod tests;
-mod event_loop;
+mod watch;
 mod wiring;
 
 pub(crate) use application::Application;
 pub(crate) use channels::{ChannelCommand, NextMessages, ToChannels};
 pub(crate) use command::{
-    BatchLimits, ChannelTerms, Command, DeadLetter, Delivery, DeviceLogin, DevicePut, DevicePutBody,
-    HandOver, HandedOver, LockedBody, MqReply, MqscResult, PutTerms, Refused, RefusedBy, TakenKey, ToDevice,
-    ToMq,
+    BatchLimits, ChannelSettings, Command, DeadLetter, Delivery, DeviceLogin, DevicePut, DevicePutBody,
+    DevicePutOptions, LockedBody, MessageKey, MqReply, MqscResult, Refused, RefusedBy, ToDevice, ToMq,
+    Transfer, TransferResult,
 };
-pub(crate) use command_server::{Exchange, Shown};
-pub(crate) use delivery::dead_letter::{dead_letter, split};
-pub(crate) use delivery::transfer::{APPL_NAME, dead_letter_by, dead_letter_message};
-pub(crate) use delivery::outbox::{EndedHere, NextBatch, NextEntry, OutboxBell, OutboxCommand};
-pub(crate) use delivery::reports::EXPIRED;
+pub(crate) use command_server::{DisplayPage, Exchange};
+pub(crate) use delivery::dead_letter::{dead_letter, split_xqh};
+pub(crate) use delivery::outbox::{LocalOutcome, NextBatch, NextEntry, OutboxCommand, OutboxShared};
 pub(crate) use delivery::redrive::redrive_queue;
 pub(crate) use delivery::remote::{RemoteBatch, RemoteState};
+pub(crate) use delivery::reports::FALLBACK_EXPIRY;
 pub(crate) use delivery::tokens::reply_token;
+pub(crate) use delivery::transfer::{APPL_NAME, dead_letter_message, dead_letter_message_as};
 pub(crate) use devices::hosted::HostedCommand;
 pub(crate) use devices::moving::PeerCommand;
 pub(crate) use devices::rights::{DeviceRights, TopicRules};
-pub(crate) use handle::{ConnectionCount, CoreHandle, Farewell};
+pub(crate) use event_loop::Core;
+pub(crate) use handle::{ConnectionCount, CoreHandle, DisconnectGuard};
 pub(crate) use jms::JmsCommand;
 pub(crate) use lanes::{Lane, Stopped};
 pub(crate) use operator::exposure::{DEVELOPER_CHANNELS, developer_warning};
-pub(crate) use operator::inspect::{EntryWork, Found, Holder, Inspection};
+pub(crate) use operator::inspect::{InspectedMessage, Inspection, MessageOperation, MessageOwner};
 pub(crate) use operator::listing::Listing;
 pub(crate) use operator::status::{CoreHealth, STALLED_AFTER};
 pub(crate) use reload::Reconfiguration;
-pub(crate) use storage::bodies::{Bodies, Records, Share, has_same_end, read, write_long};
-pub(crate) use storage::durable::{Announcer, Durable};
+pub(crate) use storage::bodies::{Bodies, MemoryPermit, Records, has_same_tail, read, write_body_file};
+pub(crate) use storage::durable::{DurabilityNotifier, Durable};
 pub(crate) use storage::identity::Identity;
-pub(crate) use storage::recovery::{Machinery, Machines};
+pub(crate) use storage::recovery::{StateFactory, StateMachines};
 pub(crate) use storage::uptime::Uptime;
-pub(crate) use event_loop::Core;
 pub(crate) use wiring::Wiring;

@@ -15,11 +15,11 @@
 mod browse;
 mod forecast;
 mod handler;
+mod keywords;
 mod lines;
 mod pattern;
 mod rule;
 mod table;
-mod keywords;
 
 #[cfg(test)]
 mod tests;
@@ -36,7 +36,7 @@ pub(crate) use handler::{Settings, Totals};
 pub(crate) use table::Table;
 
 /// Runs the handler on `queue`, or on the queue manager's dead-letter queue by default.
-pub(crate) async fn work(
+pub(crate) async fn run_handler(
     mut connection: Connection,
     queue: Option<QName>,
     settings: Settings,

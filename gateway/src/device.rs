@@ -2,17 +2,17 @@
 //! moves bytes between its socket and its protocol implementation. All protocols reach the core through
 //! `core_connection` and `puts`.
 
-mod core_connection;
 mod bucket;
 mod connection;
+mod core_connection;
 mod http;
-mod pending_logins;
 mod metadata;
 mod mover;
 mod mqtt;
 mod pacing;
 mod parts;
 mod peer_link;
+mod pending_logins;
 mod policy;
 mod puts;
 mod secure;
@@ -30,10 +30,10 @@ use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use mqtt::refuse_unavailable as refuse_mqtt;
-pub(crate) use parts::Parts;
+pub(crate) use parts::MultipartPuts;
 pub(crate) use peer_link::peers;
 pub(crate) use policy::{fleet_rules, token_digest};
-pub(crate) use puts::Names;
+pub(crate) use puts::AddressingRules;
 pub(crate) use traffic::Traffic;
 
 use crate::clock::Moment;
@@ -53,7 +53,7 @@ pub(crate) struct DeviceServer {
     /// The connection and rate limits that all devices share.
     pub(crate) traffic: Traffic,
     pub(crate) incoming: IncomingBudget,
-    pub(crate) parts: Parts,
+    pub(crate) parts: MultipartPuts,
     /// The peer gateways that may also connect to the native listener.
     pub(crate) peers: Vec<Peer>,
     pub(crate) certificates: Arc<Certificates>,
@@ -65,7 +65,7 @@ pub(crate) struct DeviceServer {
     pub(crate) bodies: Bodies,
     /// The exit chain that puts run through.
     pub(crate) chain: Arc<Chain>,
-    pub(crate) names: Names,
+    pub(crate) names: AddressingRules,
     /// The time after which an MQTT client that acknowledges nothing is disconnected.
     pub(crate) ack_timeout: Duration,
     /// The web origins that may use the HTTP listener.
@@ -124,11 +124,14 @@ fn listen<F: Future<Output = ()> + Send + 'static>(
     let sockets = Arc::new(Semaphore::new(Semaphore::MAX_PERMITS));
     let (server, stop) = (Arc::clone(server), server.quiesce.clone());
     let serve = move |accepted| serve(Arc::clone(&server), accepted);
-    tasks.spawn(name, net::accept((listener, net::Use::Device), sockets, tasks.tracker.clone(), stop, serve));
+    tasks.spawn(
+        name,
+        net::accept((listener, net::SocketKind::Device), sockets, tasks.tracker.clone(), stop, serve),
+    );
 }
 
 /// Builds the device store from the configuration and the recovered state.
-pub(crate) fn area(
+pub(crate) fn build_area(
     config: &Config,
     rules: FleetRules,
     identity: &Identity,

@@ -34,6 +34,7 @@ mod tests;
 
 mod channels;
 mod clock;
+mod command_line;
 mod core;
 mod dead_letters;
 mod device;
@@ -42,6 +43,7 @@ mod message_dump;
 mod mq;
 mod net;
 mod outbox;
+mod released;
 mod remote;
 mod service;
 #[allow(unreachable_pub, reason = "`config` exports a part of it")]
@@ -51,7 +53,6 @@ mod standby;
 mod supervisor;
 mod system;
 mod users;
-mod command_line;
 
 use std::process::ExitCode;
 use std::sync::Arc;

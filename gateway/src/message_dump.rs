@@ -3,25 +3,25 @@
 
 pub(crate) mod chain;
 pub(crate) mod dump;
+mod field;
 pub(crate) mod json;
 mod pcf;
-mod field;
 mod structures;
 pub(crate) mod text;
 
 #[cfg(test)]
 mod tests;
 
-use mq_client::Got;
-use mq_wire::{Ccsid, Converter, Described, EbcdicNewline, FormatName, Mqmd};
+use mq_client::GetResult;
+use mq_wire::{Ccsid, Converter, DataDescription, EbcdicNewline, FormatName, Mqmd};
 
 use self::chain::Parts;
-use self::field::Shown;
+use self::field::Field;
 
 /// A message decoded for display.
 pub(crate) struct Message<'a> {
     number: u64,
-    descriptor: Vec<Shown>,
+    descriptor: Vec<Field>,
     parts: Parts,
     /// The headers and data that were retrieved, which may be truncated to the channel's limit.
     whole: &'a [u8],
@@ -32,13 +32,13 @@ pub(crate) struct Message<'a> {
 
 impl<'a> Message<'a> {
     fn new(number: u64, md: &Mqmd, whole: &'a [u8]) -> Self {
-        let parts = Parts::of(Described::by(md), whole);
+        let parts = Parts::parse(DataDescription::from_md(md), whole);
         let total_length = whole.len();
         Self { number, descriptor: structures::md(md), parts, whole, total_length, max_bytes: None }
     }
 
     /// Decodes a browsed message. At most `max_bytes` of its data will be shown.
-    pub(crate) fn browsed(number: u64, got: &'a Got, max_bytes: Option<usize>) -> Self {
+    pub(crate) fn browsed(number: u64, got: &'a GetResult, max_bytes: Option<usize>) -> Self {
         let total_length = got.data.len().max(got.total_length as usize);
         Self { total_length, max_bytes, ..Self::new(number, &got.md, &got.data) }
     }
@@ -50,32 +50,35 @@ impl<'a> Message<'a> {
 
     /// Returns the full length of the data after the headers.
     fn data_length(&self) -> usize {
-        self.total_length - self.parts.at
+        self.total_length - self.parts.data_offset
     }
 
     /// Returns the retrieved data after the headers, limited to `max_bytes`.
     fn data(&self) -> &'a [u8] {
-        let data = &self.whole[self.parts.at..];
+        let data = &self.whole[self.parts.data_offset..];
         &data[..data.len().min(self.max_bytes.unwrap_or(usize::MAX))]
     }
 }
 
 /// Returns `data` as text with control characters escaped, or `None` if it is binary. The data may be
 /// truncated in the middle of a character.
-pub(crate) fn as_text(data: &[u8], Described { format, encoding, ccsid }: Described) -> Option<String> {
+pub(crate) fn as_text(
+    data: &[u8],
+    DataDescription { format, encoding, ccsid }: DataDescription,
+) -> Option<String> {
     let is_string = format == FormatName::STRING;
     let ccsid = if is_string && ccsid.is_known() { ccsid } else { Ccsid::UTF_8 };
     let converter =
         Converter::new((ccsid, encoding), (Ccsid::UTF_8, encoding), EbcdicNewline::default()).ok()?;
-    let decode = |cut: usize| {
+    let decode = |trimmed: usize| {
         let mut utf_8 = Vec::new();
-        converter.convert(&data[..data.len().checked_sub(cut)?], &mut utf_8).ok()?;
+        converter.convert(&data[..data.len().checked_sub(trimmed)?], &mut utf_8).ok()?;
         String::from_utf8(utf_8).ok()
     };
     // Assume that short data was not truncated, so an incomplete character at its end means that it is not
     // text.
-    let cut_max = if data.len() < 1_024 { 0 } else { 3 };
-    let text = (0..=cut_max).find_map(decode)?.replace("\r\n", "\n");
+    let trimmed_max = if data.len() < 1_024 { 0 } else { 3 };
+    let text = (0..=trimmed_max).find_map(decode)?.replace("\r\n", "\n");
     let is_binary = !is_string && text.chars().any(|c| c.is_control() && !c.is_whitespace());
     (!is_binary).then(|| user_input::escape_lines(&text).into_owned())
 }

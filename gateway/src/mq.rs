@@ -15,8 +15,8 @@ mod conversation;
 mod convert;
 mod deliver;
 mod exits;
-mod socket;
 mod pending;
+mod socket;
 
 use std::time::Duration;
 

@@ -24,10 +24,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use descriptors::Slot;
-pub(crate) use descriptors::{DESCRIPTORS, Use};
-pub(crate) use incoming::{Charge, IncomingBudget, Partial, Sender, Upload, UploadError};
-pub(crate) use pipe_io::{PipeIo, Receipt};
-use send_queue::{SendQueue, Stall, was_read_to_the_end};
+pub(crate) use descriptors::{DESCRIPTORS, SocketKind};
+pub(crate) use incoming::{Charge, IncomingBudget, PartialMessage, SenderKind, Upload, UploadError};
+pub(crate) use pipe_io::{PipeIo, ReadReceipt};
+use send_queue::{SendQueue, StallDetector, peer_read_all_output};
 pub(crate) use tls::{Certificates, handshake_counts};
 
 use crate::clock;
@@ -49,7 +49,7 @@ const READ_BYTES_MAX: usize = 64 * 1024;
 
 /// The TCP keepalive settings: the idle time before the first probe, the probe interval, and the probe count.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);
-const KEEPALIVE_EVERY: Duration = Duration::from_secs(10);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_PROBES: u32 = 3;
 
 /// The maximum time that input is drained when a connection is closed.
@@ -131,7 +131,7 @@ pub(crate) fn empty_connections() -> u64 {
 
 /// Accepts connections until `stop` is cancelled, and spawns a task on `tracker` for each.
 pub(crate) async fn accept<F, Fut>(
-    (listener, kind): (Listener, Use),
+    (listener, kind): (Listener, SocketKind),
     connections: Arc<Semaphore>,
     tracker: TaskTracker,
     stop: CancellationToken,
@@ -202,7 +202,7 @@ pub(crate) async fn dial(address: SocketAddr, locals: &[SocketAddr]) -> io::Resu
         }
         let stream = Stream::Tcp(socket.connect(address).await?);
         stream.set_up()?;
-        Ok(Pipe::own(stream))
+        Ok(Pipe::with_own_slot(stream))
     };
     let mut outcome = connect(locals.first()).await;
     for local in locals.iter().skip(1) {
@@ -260,7 +260,7 @@ fn set_options(socket: &Socket) -> io::Result<()> {
     socket.set_tcp_nodelay(true)?;
     let keepalive = TcpKeepalive::new()
         .with_time(KEEPALIVE_AFTER)
-        .with_interval(KEEPALIVE_EVERY)
+        .with_interval(KEEPALIVE_INTERVAL)
         .with_retries(KEEPALIVE_PROBES);
     socket.set_tcp_keepalive(&keepalive)
 }
@@ -353,16 +353,16 @@ pub(crate) struct Pipe {
     /// Input that has been received, such as during a write, but not yet returned.
     buffer: BytesMut,
     /// Whether the peer has closed its sending side.
-    ended: bool,
+    is_eof: bool,
     /// Whether input from the peer extends the stall timeout of a write.
-    patient: bool,
+    input_extends_writes: bool,
     /// Whether a blocked write waits while the kernel's buffers drain.
     tolerates_slow_link: bool,
     /// The buffer size for the next read.
     read_bytes: usize,
     /// Whether the peer has sent anything.
-    heard: bool,
-    wanted_tls: bool,
+    has_received: bool,
+    client_attempted_tls: bool,
     /// Declared after the stream, so that the socket is closed before its slot is released.
     _slot: Option<Slot>,
 }
@@ -373,19 +373,19 @@ impl Pipe {
         Self {
             stream,
             buffer,
-            ended: false,
-            patient: false,
+            is_eof: false,
+            input_extends_writes: false,
             tolerates_slow_link: false,
             read_bytes,
-            heard: false,
-            wanted_tls: false,
+            has_received: false,
+            client_attempted_tls: false,
             _slot: None,
         }
     }
 
     /// Wraps a socket that did not come from an accept loop, and counts it in the descriptor budget.
-    pub(crate) fn own(stream: Stream) -> Self {
-        Self { _slot: DESCRIPTORS.take(Use::Own), ..Self::new(stream) }
+    pub(crate) fn with_own_slot(stream: Stream) -> Self {
+        Self { _slot: DESCRIPTORS.take(SocketKind::Own), ..Self::new(stream) }
     }
 
     /// Returns the TLS session, if there is one.
@@ -411,8 +411,8 @@ impl Pipe {
         match tokio::time::timeout(limit, stream.peek(&mut first)).await {
             Ok(Ok(1..)) => return Some(mqe_tls::is_handshake(first[0])),
             Ok(_) => {
-                self.ended = true;
-                self.count_if_empty();
+                self.is_eof = true;
+                self.count_if_no_input();
                 tracing::debug!("closed without sending anything");
             }
             Err(_) => {
@@ -423,8 +423,8 @@ impl Pipe {
     }
 
     /// Returns `true` if a plain connection started with a TLS handshake.
-    pub(crate) fn wanted_tls(&self) -> bool {
-        self.wanted_tls
+    pub(crate) fn client_attempted_tls(&self) -> bool {
+        self.client_attempted_tls
     }
 
     /// Runs the server's end of a TLS handshake. If it fails, this logs why and returns `None`.
@@ -439,12 +439,12 @@ impl Pipe {
         handshake: impl FnOnce(TcpStream) -> F,
     ) -> Result<Self, TlsError> {
         let Stream::Tcp(socket) = self.stream else { return Err(TlsError::NotTls) };
-        Ok(Self { stream: Stream::Tls(Box::new(handshake(socket).await?)), heard: true, ..self })
+        Ok(Self { stream: Stream::Tls(Box::new(handshake(socket).await?)), has_received: true, ..self })
     }
 
     /// Counts the connection if the peer closed it without sending a byte, and returns whether it did.
-    pub(crate) fn count_if_empty(&self) -> bool {
-        let is_empty = self.ended && !self.heard;
+    pub(crate) fn count_if_no_input(&self) -> bool {
+        let is_empty = self.is_eof && !self.has_received;
         EMPTY_CONNECTIONS.fetch_add(is_empty.into(), Ordering::Relaxed);
         is_empty
     }
@@ -460,8 +460,8 @@ impl Pipe {
     }
 
     /// Makes a blocked write wait as long as the peer keeps sending.
-    pub(crate) fn bear_with_a_peer_that_speaks(&mut self) {
-        self.patient = true;
+    pub(crate) fn extend_writes_on_input(&mut self) {
+        self.input_extends_writes = true;
     }
 
     /// Makes a blocked write wait as long as the peer accepts data, however slowly.
@@ -471,25 +471,25 @@ impl Pipe {
 
     /// Returns the number of written bytes that have not reached the peer, or `None` if there are none.
     pub(crate) fn backlog(&self) -> Option<u32> {
-        SendQueue::of(self.stream.socket()?)?.backlog()
+        SendQueue::for_socket(self.stream.socket()?)?.backlog()
     }
 
     /// Returns whether the peer had read everything. Call it when [`Pipe::read`] has returned the end of the
     /// stream.
-    pub(crate) fn was_read_to_the_end(&self) -> bool {
+    pub(crate) fn peer_read_all_output(&self) -> bool {
         #[cfg(test)]
         if let Stream::Simulated(stream) = &self.stream {
-            return stream.was_read_to_the_end();
+            return stream.peer_read_all_output();
         }
-        was_read_to_the_end(self.stream.socket())
+        peer_read_all_output(self.stream.socket())
     }
 
     /// Returns the next input, or `None` at the end of the stream. Cancel safe. An idle connection holds no
     /// buffer.
     pub(crate) async fn read(&mut self) -> io::Result<Option<Bytes>> {
-        while self.buffer.is_empty() && !self.ended {
+        while self.buffer.is_empty() && !self.is_eof {
             self.stream.ready(Interest::READABLE).await?;
-            self.take_in()?;
+            self.fill_buffer()?;
         }
         if self.buffer.is_empty() {
             return Ok(None);
@@ -504,13 +504,14 @@ impl Pipe {
     /// deadlock.
     pub(crate) async fn write(&mut self, mut bytes: Bytes, stall_max: Duration) -> io::Result<()> {
         let mut deadline = clock::now().instant + stall_max;
-        let (mut left_then, mut stall) = (bytes.len(), Stall::default());
+        let (mut remaining_at_progress, mut stall) = (bytes.len(), StallDetector::default());
         while bytes.has_remaining() || self.tls().is_some_and(mqe_tls::Stream::has_buffered_output) {
-            let reads = !self.ended && self.buffer.len() < READ_WHILE_WRITING_BYTES_MAX;
+            let reads = !self.is_eof && self.buffer.len() < READ_WHILE_WRITING_BYTES_MAX;
             let interest = if reads { Interest::READABLE | Interest::WRITABLE } else { Interest::WRITABLE };
             let Ok(ready) = tokio::time::timeout_at(deadline.into(), self.stream.ready(interest)).await
             else {
-                if self.tolerates_slow_link && stall.is_excused(self.stream.socket(), !self.buffer.is_empty())
+                if self.tolerates_slow_link
+                    && stall.should_keep_waiting(self.stream.socket(), !self.buffer.is_empty())
                 {
                     deadline = clock::now().instant + stall_max;
                     continue;
@@ -524,9 +525,9 @@ impl Pipe {
                     Ok(0) if bytes.has_remaining() => return Err(io::ErrorKind::WriteZero.into()),
                     Ok(written) => {
                         bytes.advance(written);
-                        if left_then - bytes.len() >= WRITE_BYTES_MIN {
+                        if remaining_at_progress - bytes.len() >= WRITE_BYTES_MIN {
                             deadline = clock::now().instant + stall_max;
-                            (left_then, stall) = (bytes.len(), Stall::default());
+                            (remaining_at_progress, stall) = (bytes.len(), StallDetector::default());
                         }
                     }
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
@@ -535,8 +536,8 @@ impl Pipe {
             }
             if reads && ready.is_readable() {
                 let before = self.buffer.len();
-                self.take_in()?;
-                if self.patient && self.buffer.len() > before {
+                self.fill_buffer()?;
+                if self.input_extends_writes && self.buffer.len() > before {
                     deadline = clock::now().instant + stall_max;
                 }
             }
@@ -557,22 +558,23 @@ impl Pipe {
     }
 
     /// Reads the available input into the buffer, without waiting.
-    fn take_in(&mut self) -> io::Result<()> {
+    fn fill_buffer(&mut self) -> io::Result<()> {
         let before = self.buffer.len();
         if self.tls().is_none() {
             self.buffer.reserve(self.read_bytes);
         }
         match self.stream.try_read_buf(&mut self.buffer) {
             Ok(read) => {
-                self.ended = read == 0;
-                if !self.heard && read > 0 {
-                    (self.heard, self.wanted_tls) = (true, mqe_tls::is_handshake(self.buffer[before]));
+                self.is_eof = read == 0;
+                if !self.has_received && read > 0 {
+                    (self.has_received, self.client_attempted_tls) =
+                        (true, mqe_tls::is_handshake(self.buffer[before]));
                 }
                 self.read_bytes = if read < READ_BYTES_MIN { READ_BYTES_MIN } else { READ_BYTES_MAX };
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             Err(error) => {
-                self.ended = true;
+                self.is_eof = true;
                 return Err(error);
             }
         }
@@ -585,7 +587,7 @@ impl Pipe {
     /// Shuts down the sending side, and drains input until the peer closes or [`DRAIN_MAX`] has passed.
     /// Closing with unread input would reset the connection, and the peer might miss the last output.
     pub(crate) async fn close(mut self) {
-        if self.ended {
+        if self.is_eof {
             return;
         }
         let drain = async {
@@ -610,7 +612,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn backlog_bounds_the_connections_that_wait() {
+    async fn backlog_limits_pending_connections() {
         let listener = listen("mq", "127.0.0.1:0".parse().unwrap()).unwrap();
         set_backlog(&listener, Some(1)).unwrap();
         let address = listener.local_addr().unwrap();
@@ -620,7 +622,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn kaint_says_when_the_system_probes() {
+    async fn kaint_sets_tcp_keepalive_time() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         for (kaint, seconds) in [(-1, 60), (0, 60), (7, 7), (99_999, 32_767)] {
             let pipe = dial(listener.local_addr().unwrap(), &[]).await.unwrap();

@@ -25,15 +25,16 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock;
 use crate::core::{
-    Command, CoreHandle, EndedHere, Lane, NextBatch, NextEntry, OutboxBell, OutboxCommand, Stopped, read,
+    Command, CoreHandle, Lane, LocalOutcome, NextBatch, NextEntry, OutboxCommand, OutboxShared, Stopped, read,
 };
 use crate::remote::{
-    Backoff, Failed, Found, Letters, Link, RemoteSettings, SyncDirection, SyncKey, SyncQueue, UnitLimit,
+    Backoff, DeadLetterWriter, Link, LinkError, RemoteSettings, SyncDirection, SyncKey, SyncLookup,
+    SyncQueue, UnitLimit,
 };
 use crate::settings::PutsWhenStopped;
-use crate::source::{SourceControl, State, Wanted, rest, something_else};
+use crate::source::{DesiredState, SourceControl, State, stop_or_pause_requested, wait_to_resume};
 
-use put::{Counts, End, Put};
+use put::{Counts, EntryOutcome, PutResult};
 
 /// Forwards the entries of an outbox to its queue manager.
 pub(crate) struct OutboxTask {
@@ -42,13 +43,13 @@ pub(crate) struct OutboxTask {
     /// The store's identity.
     store: [u8; 16],
     control: Arc<SourceControl>,
-    bell: Arc<OutboxBell>,
+    shared: Arc<OutboxShared>,
     /// The maximum number of messages and bytes in a unit of work.
     limits: (usize, u64),
     stop: CancellationToken,
     backoff: Backoff,
     unit_limit: UnitLimit,
-    open: Option<Open>,
+    open: Option<OpenConnection>,
     /// The reason why one device's puts are held back while others continue.
     held: Option<String>,
     /// The number and counts of a batch whose MQCMIT has no known outcome.
@@ -56,24 +57,24 @@ pub(crate) struct OutboxTask {
 }
 
 /// The state of an open connection.
-struct Open {
+struct OpenConnection {
     link: Link,
     sync: SyncQueue,
-    letters: Letters,
+    letters: DeadLetterWriter,
     /// Cancelled when the core's generation ends, which invalidates the comparison with the sync message.
     generation_ended: CancellationToken,
 }
 
 /// The reason why the task stops forwarding batches.
-enum Pause {
+enum Interruption {
     /// The core's generation has ended.
     Recovery,
-    Wanted,
+    Operator,
     Retry(String),
     Stop(String),
 }
 
-impl From<Stopped> for Pause {
+impl From<Stopped> for Interruption {
     fn from(_: Stopped) -> Self {
         Self::Recovery
     }
@@ -85,7 +86,7 @@ impl OutboxTask {
         settings: Arc<RemoteSettings>,
         store: [u8; 16],
         control: Arc<SourceControl>,
-        bell: Arc<OutboxBell>,
+        shared: Arc<OutboxShared>,
         limits: (usize, u64),
         stop: CancellationToken,
     ) -> Self {
@@ -95,7 +96,7 @@ impl OutboxTask {
             settings,
             store,
             control,
-            bell,
+            shared,
             limits,
             stop,
             backoff,
@@ -108,117 +109,117 @@ impl OutboxTask {
 
     /// Runs until the service stops.
     pub(crate) async fn run(mut self) {
-        let mut wanted = self.control.watch();
+        let mut desired = self.control.watch();
         loop {
-            let now_wanted = *wanted.borrow_and_update();
+            let current = *desired.borrow_and_update();
             let refuses = self.settings.puts_when_stopped == PutsWhenStopped::Refuse;
-            self.bell.closed.store(refuses && now_wanted == Wanted::Stop, Ordering::Release);
-            let pause = match now_wanted {
-                Wanted::Run => {
+            self.shared.closed.store(refuses && current == DesiredState::Stop, Ordering::Release);
+            let interruption = match current {
+                DesiredState::Run => {
                     let stop = self.stop.clone();
                     tokio::select! {
                         biased;
                         () = stop.cancelled() => break,
-                        pause = self.run_once(&mut wanted) => pause,
+                        interruption = self.run_once(&mut desired) => interruption,
                     }
                 }
-                Wanted::Pause => {
+                DesiredState::Pause => {
                     self.control.set_by_operator(State::Paused);
-                    Pause::Stop(String::new())
+                    Interruption::Stop(String::new())
                 }
-                Wanted::Stop => {
+                DesiredState::Stop => {
                     self.close().await;
                     self.control.set_by_operator(State::Stopped);
-                    Pause::Stop(String::new())
+                    Interruption::Stop(String::new())
                 }
             };
-            let until = match pause {
-                Pause::Recovery => {
+            let until = match interruption {
+                Interruption::Recovery => {
                     // The next generation has no record of the open unit of work, so close the socket to back
                     // it out.
                     self.open = None;
                     continue;
                 }
-                Pause::Wanted => continue,
-                Pause::Retry(why) => {
+                Interruption::Operator => continue,
+                Interruption::Retry(why) => {
                     self.open = None;
                     let at = clock::now().instant + self.backoff.next();
                     self.control.set(State::Retrying, Some(why), Some(at));
                     Some(at)
                 }
-                Pause::Stop(why) => {
-                    if now_wanted == Wanted::Run {
+                Interruption::Stop(why) => {
+                    if current == DesiredState::Run {
                         self.close().await;
                         self.control.set(State::Stopped, Some(why), None);
                     }
                     None
                 }
             };
-            if !rest(until, &mut wanted, &self.stop).await {
+            if !wait_to_resume(until, &mut desired, &self.stop).await {
                 break;
             }
         }
         self.close().await;
     }
 
-    async fn run_once(&mut self, wanted: &mut watch::Receiver<Wanted>) -> Pause {
+    async fn run_once(&mut self, desired: &mut watch::Receiver<DesiredState>) -> Interruption {
         // The core has stopped, so the service is shutting down.
-        let Ok(core) = self.core.newest().await else { return Pause::Stop(String::new()) };
+        let Ok(core) = self.core.live_connection().await else { return Interruption::Stop(String::new()) };
         tokio::select! {
             biased;
-            () = core.ended() => Pause::Recovery,
-            pause = self.batches(&core, wanted) => pause.err().unwrap_or(Pause::Wanted),
+            () = core.ended() => Interruption::Recovery,
+            interruption = self.forward_batches(&core, desired) => interruption.err().unwrap_or(Interruption::Operator),
         }
     }
 
     /// Forwards batches until an error or an operator interrupts.
-    async fn batches(
+    async fn forward_batches(
         &mut self,
         core: &CoreHandle,
-        wanted: &mut watch::Receiver<Wanted>,
-    ) -> Result<(), Pause> {
+        desired: &mut watch::Receiver<DesiredState>,
+    ) -> Result<(), Interruption> {
         loop {
-            if *wanted.borrow() != Wanted::Run {
+            if *desired.borrow() != DesiredState::Run {
                 return Ok(());
             }
             // An unresponsive queue manager must not block an operator's request.
             tokio::select! {
                 biased;
-                () = something_else(wanted) => return Ok(()),
-                ready = self.ready(core) => ready?,
+                () = stop_or_pause_requested(desired) => return Ok(()),
+                ready = self.ensure_connected(core) => ready?,
             }
-            let batch = self.next(core).await?;
+            let batch = self.next_batch(core).await?;
             if batch.due.is_none() {
                 self.held = None;
             }
             self.control.set(State::Running, self.held.clone(), None);
             if batch.entries.is_empty() {
-                let look = clock::now().instant + LOOK_EVERY;
+                let probe_at = clock::now().instant + PROBE_EVERY;
                 tokio::select! {
                     biased;
-                    () = something_else(wanted) => return Ok(()),
-                    () = self.bell.rung.notified() => {}
+                    () = stop_or_pause_requested(desired) => return Ok(()),
+                    () = self.shared.wakeup.notified() => {}
                     () = clock::until(batch.due) => {}
-                    () = clock::until(Some(look)) => self.look().await?,
+                    () = clock::until(Some(probe_at)) => self.probe().await?,
                 }
                 continue;
             }
-            core.durable(Some(batch.needs)).await.map_err(|_| Pause::Recovery)?;
+            core.durable(Some(batch.after_durable)).await.map_err(|_| Interruption::Recovery)?;
             let messages = batch.entries.len();
-            if let Err(failed) = self.bring(core, batch).await? {
+            if let Err(failed) = self.put_batch(core, batch).await? {
                 self.unit_limit.failed(&self.settings.name, &failed, messages);
-                return Err(Pause::Retry(failed.why().to_owned()));
+                return Err(Interruption::Retry(failed.why().to_owned()));
             }
         }
     }
 
     /// Checks that the queue manager is still reachable, which an idle outbox would not notice otherwise.
-    async fn look(&mut self) -> Result<(), Pause> {
-        let Some(Open { link, sync, .. }) = &mut self.open else { return Ok(()) };
-        sync.depth(link).await.map(drop).map_err(|failed| Pause::Retry(failed.why().to_owned()))
+    async fn probe(&mut self) -> Result<(), Interruption> {
+        let Some(OpenConnection { link, sync, .. }) = &mut self.open else { return Ok(()) };
+        sync.depth(link).await.map(drop).map_err(|failed| Interruption::Retry(failed.why().to_owned()))
     }
 
-    async fn next(&self, core: &CoreHandle) -> Result<NextBatch, Pause> {
+    async fn next_batch(&self, core: &CoreHandle) -> Result<NextBatch, Interruption> {
         let source = self.settings.name.clone();
         let (messages_max, bytes_max) = (self.unit_limit.apply(self.limits.0), self.limits.1);
         let next = |answer| Command::Outbox {
@@ -228,8 +229,14 @@ impl OutboxTask {
     }
 
     /// Puts a batch in one unit of work.
-    async fn bring(&mut self, core: &CoreHandle, batch: NextBatch) -> Result<Result<(), Failed>, Pause> {
-        let Some(open) = &mut self.open else { return Ok(Err(Failed::Gone("no connection".to_owned()))) };
+    async fn put_batch(
+        &mut self,
+        core: &CoreHandle,
+        batch: NextBatch,
+    ) -> Result<Result<(), LinkError>, Interruption> {
+        let Some(open) = &mut self.open else {
+            return Ok(Err(LinkError::Disconnected("no connection".to_owned())));
+        };
         let source = &self.settings.name;
         // `held` has the lanes in which an entry was deferred, so that their later entries wait.
         let (mut done, mut held, mut counts) = (Vec::new(), BTreeSet::new(), Counts::default());
@@ -237,17 +244,17 @@ impl OutboxTask {
         match open.put_asynchronously(&self.settings, &self.control, &entries).await {
             Ok(true) => {
                 done.extend(entries.drain(..).map(|entry| entry.id));
-                done.iter().for_each(|_| counts.add(End::Put));
+                done.iter().for_each(|_| counts.add(EntryOutcome::Forwarded));
             }
             Ok(false) => {}
             Err(failed) => return Ok(Err(failed)),
         }
         for NextEntry { id, body, lane, awaited } in entries {
-            self.control.stepped(Duration::ZERO);
+            self.control.record_progress(Duration::ZERO);
             if held.contains(&lane) {
                 continue;
             }
-            let entry = match entry(body).await {
+            let entry = match read_entry(body).await {
                 Ok(entry) => entry,
                 Err(why) => {
                     let what = format!(
@@ -264,16 +271,18 @@ impl OutboxTask {
             };
             let queue = entry.message.queue;
             let why = match open.put(&self.settings, &entry, awaited).await {
-                Ok(Put::Done(end)) => {
+                Ok(PutResult::Done(end)) => {
                     counts.add(end);
                     done.push(id);
                     continue;
                 }
-                Ok(Put::Later(reason)) => format!("the destination cannot accept it now: {reason}"),
-                Ok(Put::Never(reason, why)) => match end_here(core, source, id, reason, entry).await? {
+                Ok(PutResult::Deferred(reason)) => format!("the destination cannot accept it now: {reason}"),
+                Ok(PutResult::Refused(reason, why)) => match resolve_locally(core, source, id, reason, entry)
+                    .await?
+                {
                     Ok(ended) => {
                         tracing::warn!(source, %id, %queue, %reason, why, ?ended, "outbox message permanently refused by the queue manager");
-                        self.control.edit(|report| put::tell_ended(ended, report));
+                        self.control.edit(|report| put::count_local_outcome(ended, report));
                         continue;
                     }
                     Err(kept) => format!("refused remotely with {reason} ({why}), and locally with {kept}"),
@@ -286,19 +295,19 @@ impl OutboxTask {
             held.insert(lane);
         }
         if done.is_empty() {
-            return Ok(open.link.connection.back().await.map_err(Failed::from));
+            return Ok(open.link.connection.back().await.map_err(LinkError::from));
         }
         match open.sync.replace(&mut open.link, batch.number, &done).await {
             Ok(true) => {}
             Ok(false) => {
-                return Ok(Err(Failed::Gone(
+                return Ok(Err(LinkError::Disconnected(
                     "the sync message is missing; its queue may have been cleared".to_owned(),
                 )));
             }
             Err(failed) => return Ok(Err(failed)),
         }
         open.letters.count_dropped(core).await?;
-        match open.link.connection.commit().await.map_err(Failed::from) {
+        match open.link.connection.commit().await.map_err(LinkError::from) {
             Ok(()) => open.sync.committed(),
             // Whatever the error, the sync message shows the outcome after reconnecting.
             Err(failed) => {
@@ -310,7 +319,7 @@ impl OutboxTask {
         self.unit_limit.committed();
         let number = batch.number;
         self.control.add_remote_dead_letters(counts.dead_lettered);
-        end(core, source, number, done).await?;
+        complete_batch(core, source, number, done).await?;
         self.count(number, &counts);
         Ok(Ok(()))
     }
@@ -318,13 +327,13 @@ impl OutboxTask {
     /// Counts a committed batch.
     fn count(&self, number: u64, counts: &Counts) {
         self.control.edit(|report| {
-            counts.tell(report);
+            counts.add_to_report(report);
             report.batch = number;
         });
     }
 
     /// Connects and resolves the last batch, unless already connected.
-    async fn ready(&mut self, core: &CoreHandle) -> Result<(), Pause> {
+    async fn ensure_connected(&mut self, core: &CoreHandle) -> Result<(), Interruption> {
         // A recovery during a pause may have lost the record of the last batch.
         if self
             .open
@@ -337,26 +346,29 @@ impl OutboxTask {
         let source = self.settings.name.clone();
         let restored = |answer| Command::Outbox { command: OutboxCommand::Restored { source, answer } };
         if let Some(why) = core.ask(Lane::Control, restored).await? {
-            return Err(Pause::Stop(why));
+            return Err(Interruption::Stop(why));
         }
         self.control.set(State::Starting, None, None);
-        let mut link =
-            Link::connect(&self.settings, self.settings.asynchronous_puts).await.map_err(Pause::Retry)?;
+        let mut link = Link::connect(&self.settings, self.settings.asynchronous_puts)
+            .await
+            .map_err(Interruption::Retry)?;
         self.control.edit(|report| {
             report.queue_manager = link.q_mgr.to_string();
             report.address.clone_from(&link.address);
         });
-        core.source_connected(&self.settings.name, link.q_mgr, &link.q_mgr_id).await?.map_err(Pause::Stop)?;
+        core.source_connected(&self.settings.name, link.q_mgr, &link.q_mgr_id)
+            .await?
+            .map_err(Interruption::Stop)?;
         let Some(queue) = self.settings.sync_queue else {
-            return Err(Pause::Stop("exactly-once puts require a sync queue".to_owned()));
+            return Err(Interruption::Stop("exactly-once puts require a sync queue".to_owned()));
         };
         let source = self.settings.name.clone();
         let key = SyncKey { store: self.store, source, direction: SyncDirection::Outbox };
         let sync = SyncQueue::open(&mut link, queue, key).await;
-        let mut sync = sync.map_err(|failed| Pause::Retry(failed.why().to_owned()))?;
+        let mut sync = sync.map_err(|failed| Interruption::Retry(failed.why().to_owned()))?;
         self.recover(core, &mut link, &mut sync).await?;
-        let letters = Letters::new(self.settings.dead_letter_queue.or(link.dead_letter_queue));
-        self.open = Some(Open { link, sync, letters, generation_ended: core.end_token() });
+        let letters = DeadLetterWriter::new(self.settings.dead_letter_queue.or(link.dead_letter_queue));
+        self.open = Some(OpenConnection { link, sync, letters, generation_ended: core.end_token() });
         Ok(())
     }
 
@@ -365,50 +377,50 @@ impl OutboxTask {
         core: &CoreHandle,
         link: &mut Link,
         sync: &mut SyncQueue,
-    ) -> Result<(), Pause> {
+    ) -> Result<(), Interruption> {
         let source = self.settings.name.clone();
         let state = |answer| Command::Outbox { command: OutboxCommand::State { source, answer } };
         let TargetState { q_mgr_id, committed, in_flight } = core.ask(Lane::Control, state).await?;
         let name = &self.settings.name;
         if !q_mgr_id.is_empty() && q_mgr_id != link.q_mgr_id {
-            return Err(Pause::Stop(format!(
+            return Err(Interruption::Stop(format!(
                 "the queue manager is {}, but the last batch was with {q_mgr_id}; if it was replaced, \
                  run `sources start {name} --new-queue-manager`",
                 link.q_mgr_id
             )));
         }
-        let retry = |failed: Failed| Pause::Retry(failed.why().to_owned());
+        let retry = |failed: LinkError| Interruption::Retry(failed.why().to_owned());
         match sync.find(link).await.map_err(retry)? {
-            Found::Message { number, entries } if number == committed + 1 => {
+            SyncLookup::Message { number, entries } if number == committed + 1 => {
                 tracing::info!(source = name, batch = number, "the queue manager had committed the batch");
-                end(core, name, number, entries).await?;
+                complete_batch(core, name, number, entries).await?;
                 if let Some((_, counts)) = self.in_doubt.take().filter(|(batch, _)| *batch == number) {
                     self.count(number, &counts);
                 }
                 Ok(())
             }
-            Found::Message { number, .. } if number == committed => {
+            SyncLookup::Message { number, .. } if number == committed => {
                 if q_mgr_id.is_empty() {
                     self.begin(core, link, number).await?;
                 }
                 Ok(())
             }
-            Found::Message { number, .. } => Err(Pause::Stop(format!(
+            SyncLookup::Message { number, .. } => Err(Interruption::Stop(format!(
                 "the sync message has batch {number}, but the store has {committed}; cannot recover: the \
                  store is an older copy, or another gateway uses the same name"
             ))),
-            Found::Foreign => Err(Pause::Stop(
+            SyncLookup::Foreign => Err(Interruption::Stop(
                 "the sync message belongs to a different store; check whether the store was copied or \
                  another gateway uses the same name"
                     .to_owned(),
             )),
-            Found::Unsettled => {
+            SyncLookup::Unsettled => {
                 let why = "recovery is waiting for an earlier unit of work to finish";
-                Err(Pause::Retry(why.to_owned()))
+                Err(Interruption::Retry(why.to_owned()))
             }
-            Found::None => {
+            SyncLookup::None => {
                 if !q_mgr_id.is_empty() && !in_flight.is_empty() {
-                    return Err(Pause::Stop(format!(
+                    return Err(Interruption::Stop(format!(
                         "the sync message was cleared while {} puts were in flight; check whether they \
                          reached {}, then run `sources start {name} --outbox drained` if they did, or \
                          `--outbox again` if not",
@@ -424,30 +436,30 @@ impl OutboxTask {
         }
     }
 
-    async fn begin(&self, core: &CoreHandle, link: &Link, number: u64) -> Result<(), Pause> {
+    async fn begin(&self, core: &CoreHandle, link: &Link, number: u64) -> Result<(), Interruption> {
         let (source, q_mgr_id) = (self.settings.name.clone(), link.q_mgr_id.clone());
         let begin =
             |answer| Command::Outbox { command: OutboxCommand::Begin { source, q_mgr_id, number, answer } };
-        let needs = core.ask(Lane::Complete, begin).await?;
-        core.durable(Some(needs)).await.map_err(|_| Pause::Recovery)
+        let after_durable = core.ask(Lane::Complete, begin).await?;
+        core.durable(Some(after_durable)).await.map_err(|_| Interruption::Recovery)
     }
 
     /// Closes the connection. Backs out first, because MQDISC would commit an open unit of work.
     async fn close(&mut self) {
-        let Some(Open { mut link, .. }) = self.open.take() else { return };
+        let Some(OpenConnection { mut link, .. }) = self.open.take() else { return };
         if link.connection.is_usable() && link.connection.back().await.is_ok() {
-            let _ = tokio::time::timeout(LAST_WORD_MAX, link.connection.disconnect()).await;
+            let _ = tokio::time::timeout(DISCONNECT_TIMEOUT, link.connection.disconnect()).await;
         }
     }
 }
 
 /// The interval at which an idle connection is probed.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const PROBE_EVERY: Duration = Duration::from_secs(10);
 /// The timeout for MQDISC.
-const LAST_WORD_MAX: Duration = Duration::from_secs(5);
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reads an outbox entry from its record.
-async fn entry(body: BodyRef) -> Result<OutboxEntry, String> {
+async fn read_entry(body: BodyRef) -> Result<OutboxEntry, String> {
     let record = read(body).await.map_err(|error| error.to_string())?;
     let entry = OutboxEntry::from_record(&record.envelope, record.body).map_err(|error| error.to_string())?;
     let mut message = entry.message.with_file(record.file);
@@ -459,20 +471,20 @@ async fn entry(body: BodyRef) -> Result<OutboxEntry, String> {
     Ok(OutboxEntry { message, ..entry })
 }
 
-async fn hold(core: &CoreHandle, source: &str, id: Id) -> Result<(), Pause> {
+async fn hold(core: &CoreHandle, source: &str, id: Id) -> Result<(), Interruption> {
     let command = OutboxCommand::Hold { source: source.to_owned(), id };
     Ok(core.send(Lane::Complete, Command::Outbox { command }).await?)
 }
 
 /// Asks the core to resolve an entry that can never be put remotely. The inner error is the reason why it
 /// must stay in the outbox.
-async fn end_here(
+async fn resolve_locally(
     core: &CoreHandle,
     source: &str,
     id: Id,
     reason: Reason,
     entry: OutboxEntry,
-) -> Result<Result<EndedHere, Reason>, Pause> {
+) -> Result<Result<LocalOutcome, Reason>, Interruption> {
     let (source, entry) = (source.to_owned(), Box::new(entry));
     let ended = |answer| Command::Outbox {
         command: OutboxCommand::Undelivered { source, id, reason, entry, answer },
@@ -480,7 +492,12 @@ async fn end_here(
     Ok(core.ask(Lane::Complete, ended).await?)
 }
 
-async fn end(core: &CoreHandle, source: &str, number: u64, ids: Vec<Id>) -> Result<(), Pause> {
+async fn complete_batch(
+    core: &CoreHandle,
+    source: &str,
+    number: u64,
+    ids: Vec<Id>,
+) -> Result<(), Interruption> {
     let source = source.to_owned();
     let end = |answer| Command::Outbox { command: OutboxCommand::End { source, number, ids, answer } };
     // No need to wait for the disk here: the next batch is recorded after this, and is awaited before any

@@ -1,8 +1,8 @@
 //! Code shared by remote sources and outboxes: the connection, retry backoff and the sync message.
 
 mod backoff;
-mod endpoint;
 mod dead_letters;
+mod endpoint;
 mod link;
 mod reasons;
 mod settings;
@@ -10,10 +10,10 @@ mod sync;
 mod unit_limit;
 
 pub(crate) use backoff::Backoff;
+pub(crate) use dead_letters::{DeadLetterWriter, Refusal, qmgr_now};
 pub(crate) use endpoint::{Endpoint, certificate_files};
-pub(crate) use dead_letters::{Letters, Refusal, qmgr_now};
-pub(crate) use link::{Failed, Link, is_shutdown, supports_properties};
+pub(crate) use link::{Link, LinkError, is_shutdown, supports_properties};
 pub(crate) use reasons::is_temporary;
 pub(crate) use settings::RemoteSettings;
-pub(crate) use sync::{Found, SyncDirection, SyncKey, SyncQueue};
+pub(crate) use sync::{SyncDirection, SyncKey, SyncLookup, SyncQueue};
 pub(crate) use unit_limit::UnitLimit;

@@ -6,24 +6,29 @@ mod ha;
 mod health;
 pub(crate) mod human;
 mod index;
+mod messages;
 mod operation;
 pub(crate) mod problem;
 mod registry;
 mod store;
-mod messages;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use dead_letters::{DeadLetter, DeadLetterContent, DeadLetterQuery, ReDriveRequest};
 pub(crate) use definitions::{definition_filter, full_type_name};
-pub(crate) use ha::{FullStatus, problems_of_nodes};
+pub(crate) use ha::{FullStatus, node_problems};
 pub use ha::{HaReport, NodeReport, NodeRole};
 pub use health::{
     CertificateHealth, ChannelHealth, HealthReport, IncomingReport, LastBackup, ListenerReport, ListenerTls,
     StalledSource,
 };
 pub use index::IndexReport;
+pub use messages::{
+    DeviceDiagnosis, DeviceOrder, DeviceQuery, MessageContent, MessageQuery, MessageReport, Page, TraceEvent,
+    TraceReport,
+};
+pub(crate) use messages::{FullTrace, NEVER_SEEN};
 pub(crate) use operation::ADOPT;
 pub use operation::{
     ClearedOutbox, MqscAnswer, MqscRequest, Operation, OperationReport, ParkAct, ParkedReport, RouteReport,
@@ -35,11 +40,6 @@ pub(crate) use registry::long_name_warning;
 pub use registry::{ClassReport, DeviceIdentity, DeviceToken, Intake, RemoveMode};
 pub(crate) use store::RECORD_KINDS;
 pub use store::{BackupReport, BackupRequest, HistogramReport, SegmentReport, StoreReport};
-pub use messages::{
-    DeviceDiagnosis, DeviceOrder, DeviceQuery, MessageContent, MessageQuery, MessageReport, Page, TraceEvent,
-    TraceReport,
-};
-pub(crate) use messages::{FullTrace, NEVER_SEEN};
 
 /// The state of the service, as shown by `status`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]

@@ -4,47 +4,47 @@
 mod backend;
 pub(crate) mod backup_target;
 mod command_server;
-mod execute;
 mod dead_letters;
+mod dry_run;
+mod execute;
 mod health;
 mod initiator;
 mod listeners;
-mod state_factory;
+mod messages;
 mod move_messages;
 mod node;
 mod offline;
 mod operations;
 mod programs;
-pub(crate) mod routes;
 mod reload;
 mod retire;
-mod dry_run;
+pub(crate) mod routes;
 mod runners;
 pub(crate) mod scripts;
 mod signals;
 mod sockets;
 mod sources;
 mod startup;
+mod state_factory;
 mod systemd;
 #[cfg(test)]
 mod tests;
 mod trigger;
-mod messages;
 
 use crate::core::Identity;
 use backend::Backend;
 use command_server::CommandServer;
-use health::Health;
-use state_factory::FromConfig;
+use dry_run::RouteContext;
+use health::HealthMonitor;
 use node::Term;
 pub(crate) use offline::Offline;
 pub(crate) use reload::Invocation;
 use reload::Reloader;
-use dry_run::Ways;
 pub(crate) use scripts::read as read_script_file;
-use signals::{Asked, Signals};
+use signals::{SignalRequest, Signals};
 pub(crate) use sockets::Sockets;
 use sources::SourceTasks;
+use state_factory::ConfigStateFactory;
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -66,11 +66,11 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::admin::{self, Endpoints, Stage};
-use crate::channels::{AtWork, ChannelServer, Starter, exit_names};
+use crate::channels::{ChannelServer, RunningChannels, Starter, exit_names};
 use crate::clock;
 use crate::core::{
-    Announcer, Bodies, Command, ConnectionCount, Core, CoreHandle, Durable, Lane, OutboxBell, ToChannels,
-    Wiring,
+    Bodies, Command, ConnectionCount, Core, CoreHandle, DurabilityNotifier, Durable, Lane, OutboxShared,
+    ToChannels, Wiring,
 };
 use crate::device::{self, DeviceServer};
 use crate::mq::{self, MqServer};
@@ -82,7 +82,7 @@ use crate::users::Users;
 
 /// Runs the service until a signal stops it or it fails. A node of a mirrored gateway validates its
 /// configuration with `check` first, so that a standby does not discover an error only when it takes over.
-pub(crate) fn run(config: Config, invocation: Invocation, check: node::Check) -> anyhow::Result<()> {
+pub(crate) fn run(config: Config, invocation: Invocation, check: node::ConfigCheck) -> anyhow::Result<()> {
     if config.ha.is_on() {
         return node::run(config, invocation, check);
     }
@@ -102,7 +102,7 @@ fn runtime() -> anyhow::Result<Runtime> {
 }
 
 /// The reason why the service exited without an error.
-enum Ended {
+enum ExitReason {
     /// A signal stopped the service.
     Stopped,
     /// The node's term as the active node ended.
@@ -115,14 +115,14 @@ async fn serve(
     invocation: Invocation,
     signals: &mut Signals,
     term: Option<&Term>,
-) -> anyhow::Result<Ended> {
+) -> anyhow::Result<ExitReason> {
     let directory = config.store.directory.clone();
     let active = term.map(|term| term.active.clone());
     let lease = active.as_ref().map(|active| Arc::clone(active.lease()));
     let open = offline::open_indexed(&config, active);
     let (mut core, mut parts) = start_core(&config, exit_names(&invocation.registry), open, lease).await?;
     parts.node = term.map(|term| Arc::clone(&term.state));
-    core.keep_history(&config).context("cannot start the message history")?;
+    core.start_history(&config).context("cannot start the message history")?;
     let registry = &invocation.registry;
     let chain = start_chain(&config, registry).await?;
     let rule = undelivered_rule(&config, registry)?;
@@ -132,17 +132,17 @@ async fn serve(
     let started = tokio::select! {
         outcome = service.start(&config) => outcome,
         failed = &mut core_task => return Err(service.fail(failed).await),
-        () = signals.end() => {
-            service.end(Duration::ZERO).await;
-            return close_finally(core_task, term).await;
+        () = signals.wait_for_stop() => {
+            service.shut_down(Duration::ZERO).await;
+            return close_after_signal(core_task, term).await;
         }
     };
     if let Err(error) = started {
-        service.end(Duration::ZERO).await;
+        service.shut_down(Duration::ZERO).await;
         close(core_task).await?;
         return Err(error);
     }
-    service.say_ready(&directory);
+    service.announce_ready(&directory);
     let tasks = service.tasks.clone();
     let (watchdog, retirement) =
         (systemd::feed_watchdog(service.core.connection()), retire::run(Arc::clone(&service.backend)));
@@ -153,16 +153,16 @@ async fn serve(
     loop {
         tokio::select! {
             signal = signals.next() => match signal {
-                Asked::End => break,
-                Asked::Reload => service.reload_in_background(),
+                SignalRequest::Stop => break,
+                SignalRequest::Reload => service.reload_in_background(),
             },
-            Some(()) = async { term?.over().await; Some(()) } => {
+            Some(()) = async { term?.wait_for_end().await; Some(()) } => {
                 service.step_down().await;
-                return close(core_task).await.map(|()| Ended::SteppedDown);
+                return close(core_task).await.map(|()| ExitReason::SteppedDown);
             }
             failed = &mut core_task => return Err(service.fail(failed).await),
             failed = tasks.failure() => {
-                service.end(Duration::ZERO).await;
+                service.shut_down(Duration::ZERO).await;
                 // Tasks also return when the core fails. In that case, report the core's error as the cause.
                 close(core_task).await?;
                 return Err(failed.into());
@@ -172,35 +172,35 @@ async fn serve(
     tracing::info!("stopping");
     systemd::stopping();
     let endpoints = service.endpoints();
-    say_stage(&directory, Stage::Running, &Endpoints { stage: Stage::Quiescing, ..endpoints.clone() });
+    record_stage(&directory, Stage::Running, &Endpoints { stage: Stage::Quiescing, ..endpoints.clone() });
     let grace = Duration::from_secs(config.limits.grace_seconds.into());
     tokio::select! {
-        () = service.end(grace) => {}
-        () = signals.end() => {
+        () = service.shut_down(grace) => {}
+        () = signals.wait_for_stop() => {
             tracing::warn!("stopping immediately");
             let ended = Endpoints { stage: Stage::EndedImmediately, ..endpoints };
-            say_stage(&directory, Stage::Quiescing, &ended);
+            record_stage(&directory, Stage::Quiescing, &ended);
             crate::telemetry::flush();
             std::process::exit(0);
         }
     }
-    let ended = close_finally(core_task, term).await?;
-    say_stage(&directory, Stage::Quiescing, &Endpoints { stage: Stage::Ended, ..endpoints });
+    let ended = close_after_signal(core_task, term).await?;
+    record_stage(&directory, Stage::Quiescing, &Endpoints { stage: Stage::Ended, ..endpoints });
     tracing::info!("stopped");
     Ok(ended)
 }
 
 /// Closes the store after a stop signal. A node only logs a failure, so that it stops even if it has lost the
 /// lease meanwhile.
-async fn close_finally(
+async fn close_after_signal(
     core_task: JoinHandle<anyhow::Result<Core>>,
     term: Option<&Term>,
-) -> anyhow::Result<Ended> {
+) -> anyhow::Result<ExitReason> {
     match close(core_task).await {
         Err(error) if term.is_some() => tracing::warn!("the store was not closed cleanly: {error:#}"),
         closed => closed?,
     }
-    Ok(Ended::Stopped)
+    Ok(ExitReason::Stopped)
 }
 
 /// Enables the clock-jump guard and sets up the file descriptor budget. Logs if the budget is below the
@@ -241,10 +241,10 @@ pub(crate) fn undelivered_rule(config: &Config, registry: &Registry) -> anyhow::
 const WORKERS_MIN: usize = 2;
 
 /// How long shutdown waits for clients to receive the responses to the calls that it interrupts.
-const LAST_WORDS: Duration = Duration::from_millis(500);
+const FINAL_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The handles to the core that the service's other tasks need.
-pub(crate) struct Parts {
+pub(crate) struct CoreParts {
     core: CoreHandle,
     identity: Identity,
     bodies: Bodies,
@@ -254,8 +254,8 @@ pub(crate) struct Parts {
     commands: Arc<Notify>,
     run_requests: mpsc::UnboundedReceiver<RunRequest>,
     channel_requests: mpsc::UnboundedReceiver<ToChannels>,
-    in_force: FromConfig,
-    outboxes: BTreeMap<String, Arc<OutboxBell>>,
+    state_factory: ConfigStateFactory,
+    outboxes: BTreeMap<String, Arc<OutboxShared>>,
     serving: Arc<AtomicBool>,
     node: Option<Arc<node::NodeState>>,
 }
@@ -266,40 +266,41 @@ async fn start_core(
     exits: ExitNames,
     open: impl FnOnce(OpenOptions) -> Result<(Journal, Recovered), StoreError> + Send + 'static,
     lease: Option<Arc<Lease>>,
-) -> anyhow::Result<(Core, Parts)> {
-    let (announcer, durable) = Announcer::new();
+) -> anyhow::Result<(Core, CoreParts)> {
+    let (notifier, durable) = DurabilityNotifier::new();
     let options = OpenOptions {
         segment_bytes: config.store.segment_bytes,
-        ..OpenOptions::new(config.store.directory.clone(), Arc::<Announcer>::clone(&announcer))
+        ..OpenOptions::new(config.store.directory.clone(), Arc::<DurabilityNotifier>::clone(&notifier))
     };
     let (journal, recovered): (Journal, Recovered) =
         tokio::task::spawn_blocking(move || open(options)).await.context("cannot open the store")??;
-    core_on(config, exits, Box::new(journal), recovered, announcer, durable, lease).await
+    start_core_with_store(config, exits, Box::new(journal), recovered, notifier, durable, lease).await
 }
 
-pub(crate) async fn core_on(
+pub(crate) async fn start_core_with_store(
     config: &Arc<Config>,
     exits: ExitNames,
     store: Box<dyn Store>,
     recovered: Recovered,
-    announcer: Arc<Announcer>,
+    notifier: Arc<DurabilityNotifier>,
     durable: Durable,
     lease: Option<Arc<Lease>>,
-) -> anyhow::Result<(Core, Parts)> {
+) -> anyhow::Result<(Core, CoreParts)> {
     let bodies = Bodies::new(config.limits.in_flight_bytes_max);
     let (arrived, commands, serving) = <(Arc<Notify>, Arc<Notify>, Arc<AtomicBool>)>::default();
     let (redriven, tasks) = <(Arc<Notify>, Supervisor)>::default();
-    let bell = |source: &SourceSection| OutboxBell {
+    let outbox_shared = |source: &SourceSection| OutboxShared {
         put_wait: source.put_wait,
         q_mgr: source.queue_manager,
-        starts: source.start,
-        ..OutboxBell::default()
+        auto_start: source.start,
+        ..OutboxShared::default()
     };
-    let bells = config.sources.iter().map(|source| (config.source_name(source), Arc::new(bell(source))));
-    let outboxes: BTreeMap<String, Arc<OutboxBell>> = bells.collect();
+    let outbox_entries =
+        config.sources.iter().map(|source| (config.source_name(source), Arc::new(outbox_shared(source))));
+    let outboxes: BTreeMap<String, Arc<OutboxShared>> = outbox_entries.collect();
     let (runs, run_requests) = mpsc::unbounded_channel();
     let (channels, channel_requests) = mpsc::unbounded_channel();
-    let in_force = FromConfig {
+    let state_factory = ConfigStateFactory {
         config: Arc::clone(config),
         rules: device::fleet_rules(config)?,
         exits,
@@ -307,7 +308,7 @@ pub(crate) async fn core_on(
     };
     let wiring = Wiring {
         audit: crate::audit::Audit::new(&config.store.directory, config.admin.audit_file_bytes_max),
-        announcer,
+        notifier,
         arrived: Arc::clone(&arrived),
         redriven: Arc::clone(&redriven),
         tasks: tasks.clone(),
@@ -319,13 +320,13 @@ pub(crate) async fn core_on(
         names: config.gateway_names(),
         outboxes: outboxes.clone(),
         device_puts: config.device_puts(),
-        device_rights: crate::core::DeviceRights::of(config),
+        device_rights: crate::core::DeviceRights::from_config(config),
         serving: Arc::clone(&serving),
         lease,
-        machinery: Arc::new(in_force.clone()),
+        state_factory: Arc::new(state_factory.clone()),
     };
     let (core, identity) = Core::start(store, recovered, durable, wiring).await?;
-    let parts = Parts {
+    let parts = CoreParts {
         core: core.handle(),
         identity,
         bodies,
@@ -334,7 +335,7 @@ pub(crate) async fn core_on(
         tasks,
         commands,
         run_requests,
-        in_force,
+        state_factory,
         channel_requests,
         outboxes,
         serving,
@@ -363,7 +364,7 @@ pub(crate) struct Service {
     /// Closes all connections, including those with a call in progress.
     connections: CancellationToken,
     /// Stops the admin API. Cancelled last.
-    last: CancellationToken,
+    admin_stop: CancellationToken,
     tasks: Supervisor,
     names: (String, String),
     optional_listeners: String,
@@ -372,7 +373,7 @@ pub(crate) struct Service {
 impl Service {
     pub(crate) fn new(
         config: &Config,
-        parts: Parts,
+        parts: CoreParts,
         chain: Arc<Chain>,
         rule: Arc<Rule>,
         invocation: Invocation,
@@ -382,7 +383,7 @@ impl Service {
         let (source_tasks, sources) = SourceTasks::new(config, &parts, &chain, &rule)?;
         source_tasks.watch_certificates(&certificates);
         parts.node.iter().for_each(|node| node.watch_certificates(&certificates));
-        let Parts { core, identity, bodies, tasks, in_force, .. } = parts;
+        let CoreParts { core, identity, bodies, tasks, state_factory, .. } = parts;
         let listeners = sockets.addresses()?;
         let (intake, connections) = (tasks.stopping.clone(), CancellationToken::new());
         let write_stall = Duration::from_secs(config.limits.write_stall_seconds_max.into());
@@ -403,10 +404,10 @@ impl Service {
             bodies: bodies.clone(),
             quiesce: intake.clone(),
             stop: connections.clone(),
-            patience: handshake,
+            handshake_timeout: handshake,
             write_stall,
             count: Arc::clone(&count),
-            at_work: AtWork::default(),
+            running: RunningChannels::default(),
             clients: crate::channels::instances::Instances::default(),
         });
         let mq = Arc::new(MqServer {
@@ -414,7 +415,7 @@ impl Service {
             core: core.connection(),
             config: Arc::new(mq::server_config(&config.queue_manager, identity.qmgr_id, handshake)?),
             bodies: bodies.clone(),
-            users: Arc::clone(&in_force.users),
+            users: Arc::clone(&state_factory.users),
             quiesce: intake.clone(),
             stop: connections.clone(),
             count,
@@ -427,7 +428,7 @@ impl Service {
             limits: device::limits(config),
             peers: device::peers(config)?,
             traffic: device::Traffic::new(&config.limits),
-            parts: device::Parts::new(incoming.clone()),
+            parts: device::MultipartPuts::new(incoming.clone()),
             incoming,
             certificates: Arc::clone(&certificates),
             certificate_name: config.devices.certificate_name,
@@ -435,7 +436,7 @@ impl Service {
             ack_timeout: Duration::from_secs(config.mqtt.ack_seconds_max.into()),
             origins: config.http.origins.clone(),
             wills: Notify::new(),
-            names: device::Names::of(config),
+            names: device::AddressingRules::from_config(config),
             bodies: bodies.clone(),
             chain: Arc::clone(&chain),
             quiesce: intake.clone(),
@@ -459,7 +460,7 @@ impl Service {
             listeners,
             listening: Arc::default(),
             devices: Arc::clone(&devices.count),
-            health: Health::new(config, Arc::clone(&sources), Arc::clone(&certificates)),
+            health: HealthMonitor::new(config, Arc::clone(&sources), Arc::clone(&certificates)),
             sources,
             mq_server: Arc::clone(&mq),
             tasks: tasks.clone(),
@@ -467,13 +468,13 @@ impl Service {
             directory: config.store.directory.clone(),
             backup: Arc::default(),
             gateway: config.gateway.name.to_string(),
-            ways: Ways::new(config, core.connection(), Arc::clone(&chain)),
+            routing: RouteContext::new(config, core.connection(), Arc::clone(&chain)),
             reloader: Arc::new(Reloader {
                 invocation,
                 core: core.connection(),
                 chain: Arc::clone(&chain),
                 certificates: Arc::clone(&certificates),
-                in_force: in_force.into(),
+                current: state_factory.into(),
                 changed: Notify::new(),
                 needs_restart: Default::default(),
             }),
@@ -499,7 +500,7 @@ impl Service {
             certificates,
             intake,
             connections,
-            last: CancellationToken::new(),
+            admin_stop: CancellationToken::new(),
             tasks,
             names: (config.queue_manager.name.to_string(), config.gateway.name.to_string()),
         })
@@ -509,7 +510,7 @@ impl Service {
     pub(crate) async fn start(&mut self, config: &Config) -> anyhow::Result<()> {
         let connections = Arc::new(Semaphore::new(config.limits.mq_connections_max as usize));
         if let Some(requests) = self.run_requests.take() {
-            let runs = self.runs(requests, Arc::clone(&connections), &config.store.directory)?;
+            let runs = self.object_runner(requests, Arc::clone(&connections), &config.store.directory)?;
             self.tasks.spawn("runner of listeners and services", runs.run());
         }
         if let Some(starter) = self.channels.take() {
@@ -529,15 +530,20 @@ impl Service {
         }
         std::mem::take(&mut self.source_tasks).start(&self.tasks);
         let Some(sockets) = self.sockets.take() else { return Ok(()) };
-        self.list_listeners(config, &sockets)?;
+        self.register_listeners(config, &sockets)?;
         self.tasks.spawn("certificate watcher", Arc::clone(&self.certificates).poll(self.intake.clone()));
         let mq = Arc::clone(&self.mq);
         let serve = move |accepted| mq::serve(Arc::clone(&mq), accepted);
         // Keep accepting while the queue manager quiesces, so that new clients get the reason in response to
         // MQCONN.
         let stop = self.connections.clone();
-        let accept =
-            net::accept((sockets.mq, net::Use::Mq), connections, self.tasks.tracker.clone(), stop, serve);
+        let accept = net::accept(
+            (sockets.mq, net::SocketKind::Mq),
+            connections,
+            self.tasks.tracker.clone(),
+            stop,
+            serve,
+        );
         self.tasks.spawn("MQ listener", accept);
         device::start(&self.devices, sockets.devices, (sockets.mqtt, sockets.http), &self.tasks)?;
         sockets.admin.map_or(Ok(()), |listener| self.start_admin(config, listener, token))
@@ -550,7 +556,7 @@ impl Service {
     }
 
     /// Sets whether the service is serving. A failed journal is recovered only while it is.
-    pub(crate) fn serving(&self, serving: bool) {
+    pub(crate) fn set_serving(&self, serving: bool) {
         self.backend.serving.store(serving, Ordering::Release);
     }
 
@@ -561,8 +567,8 @@ impl Service {
     }
 
     /// Marks the service as ready, notifies systemd, and prints the `ready` line that scripts wait for.
-    fn say_ready(&self, directory: &Path) {
-        self.serving(true);
+    fn announce_ready(&self, directory: &Path) {
+        self.set_serving(true);
         systemd::ready();
         let Listeners { mq, devices, admin } = &self.backend.listeners;
         let (queue_manager, gateway) = &self.names;
@@ -577,7 +583,7 @@ impl Service {
         let reloader = Arc::clone(&self.backend.reloader);
         self.tasks.spawn_job("reload", async move {
             systemd::reloading();
-            reloader.hang_up().await;
+            reloader.on_sighup().await;
             systemd::ready();
         });
     }
@@ -588,41 +594,41 @@ impl Service {
         if self.backend.node.is_some() {
             self.step_down().await;
         }
-        core_ended(ended)
+        core_exit_error(ended)
     }
 
     /// Shuts down without notifying clients that the queue manager is stopping, so that they reconnect to the
     /// next node.
     async fn step_down(self) {
         self.connections.cancel();
-        self.end(Duration::ZERO).await;
+        self.shut_down(Duration::ZERO).await;
     }
 
     /// Shuts down gracefully: refuses new connections, waits up to `grace` for work in progress, then closes
     /// the remaining connections.
-    async fn end(self, grace: Duration) {
-        self.serving(false);
+    async fn shut_down(self, grace: Duration) {
+        self.set_serving(false);
         self.intake.cancel();
-        tell(&self.core, Command::Quiesce).await;
+        send_shutdown_command(&self.core, Command::Quiesce).await;
         self.tasks.tracker.close();
         // Admin connections are not waited for. The admin API stays available during a slow shutdown.
-        let quiet = async || {
-            while self.mq.count.now() + self.devices.count.now() + self.programs.now() > 0 {
+        let wait_until_idle = async || {
+            while self.mq.count.current() + self.devices.count.current() + self.programs.current() > 0 {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        if tokio::time::timeout(grace, quiet()).await.is_err() && grace > Duration::ZERO {
+        if tokio::time::timeout(grace, wait_until_idle()).await.is_err() && grace > Duration::ZERO {
             tracing::warn!(
-                mq = self.mq.count.now(),
-                devices = self.devices.count.now(),
+                mq = self.mq.count.current(),
+                devices = self.devices.count.current(),
                 "grace period expired; closing the remaining connections"
             );
             // Fail the calls that are still waiting with reason 2162, and give clients a moment to read that.
-            tell(&self.core, Command::Stopping).await;
-            let _ = tokio::time::timeout(LAST_WORDS, quiet()).await;
+            send_shutdown_command(&self.core, Command::Stopping).await;
+            let _ = tokio::time::timeout(FINAL_RESPONSE_TIMEOUT, wait_until_idle()).await;
         }
         self.connections.cancel();
-        self.last.cancel();
+        self.admin_stop.cancel();
         if tokio::time::timeout(Duration::from_secs(5), self.tasks.tracker.wait()).await.is_err() {
             tracing::warn!(tasks = self.tasks.tracker.len(), "tasks did not stop in time");
         }
@@ -631,7 +637,7 @@ impl Service {
         if let Some(chain) = Arc::into_inner(chain) {
             chain.term().await;
         }
-        tell(&core, Command::Stop).await;
+        send_shutdown_command(&core, Command::Stop).await;
     }
 }
 
@@ -645,17 +651,17 @@ fn print_line(start: &str, Listeners { mq, devices, admin }: &Listeners, optiona
 
 /// Sends a shutdown command. Waits for a core that is recovering, and does nothing if the core has already
 /// stopped.
-async fn tell(core: &CoreHandle, command: Command) {
-    if let Ok(core) = core.newest().await {
+async fn send_shutdown_command(core: &CoreHandle, command: Command) {
+    if let Ok(core) = core.live_connection().await {
         let _ = core.send(Lane::Control, command).await;
     }
 }
 
 /// Records a shutdown stage in the endpoints file, if the file is still at stage `before`. The data directory
 /// is already unlocked at the end of a shutdown, so a new process may have rewritten the file.
-fn say_stage(directory: &Path, before: Stage, endpoints: &Endpoints) {
+fn record_stage(directory: &Path, before: Stage, endpoints: &Endpoints) {
     let expected = Endpoints { stage: before, ..endpoints.clone() };
-    if admin::read_endpoints(directory).is_ok_and(|there| there == expected)
+    if admin::read_endpoints(directory).is_ok_and(|current| current == expected)
         && let Err(error) = admin::write_endpoints(directory, endpoints)
     {
         tracing::warn!(%error, "cannot record the shutdown state for dspmq");
@@ -668,7 +674,7 @@ async fn close(core_task: JoinHandle<anyhow::Result<Core>>) -> anyhow::Result<()
     tokio::task::spawn_blocking(move || core.close()).await.context("cannot close the store")?
 }
 
-fn core_ended(ended: Result<anyhow::Result<Core>, tokio::task::JoinError>) -> anyhow::Error {
+fn core_exit_error(ended: Result<anyhow::Result<Core>, tokio::task::JoinError>) -> anyhow::Error {
     match ended {
         Ok(Err(error)) => error,
         Ok(Ok(_)) => anyhow::anyhow!("the core stopped unexpectedly"),

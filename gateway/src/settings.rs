@@ -56,7 +56,7 @@ pub use values::{
     WhenFull,
 };
 
-pub(crate) use changes::settings_of;
+pub(crate) use changes::section_values;
 pub(crate) use secret_file::SecretFile;
 use section::read_section;
 
@@ -172,7 +172,7 @@ impl Config {
         let file = file_to_read(file);
         let (mut config, mut problems) = file.as_deref().map(Self::read).unwrap_or_default();
         config.apply(overrides);
-        problems.extend(config.contradictions());
+        problems.extend(config.conflicts());
         (file, config, problems)
     }
 
@@ -187,7 +187,7 @@ impl Config {
         {
             source.syntax_error(error.span().unwrap_or_default(), error.message());
             let mut problems = source.finish();
-            problems.push(Problem::of_values(format!(
+            problems.push(Problem::without_location(format!(
                 "{}: only the first error of so large a file is shown",
                 file.display()
             )));
@@ -213,7 +213,7 @@ impl Config {
     }
 
     /// Returns the name patterns of the additional transmission queues that the gateway drains.
-    pub(crate) fn further(&self) -> Arc<[Pattern]> {
+    pub(crate) fn further_queue_patterns(&self) -> Arc<[Pattern]> {
         self.gateway.further_transmission_queues.iter().map(|pattern| pattern.0).collect()
     }
 
@@ -260,7 +260,9 @@ impl Config {
     pub fn exposed(&self) -> Vec<(&'static str, SocketAddr)> {
         let reachable = self.listeners().into_iter().filter(|(_, address)| !address.ip().is_loopback());
         let is_secured = |section| match section {
-            _ if Self::is_for_devices(section) => self.requires_tokens() || self.devices.require_certificate,
+            _ if Self::is_device_listener(section) => {
+                self.requires_tokens() || self.devices.require_certificate
+            }
             Admin::NAME => self.admin.tls,
             _ => false,
         };
@@ -278,7 +280,7 @@ impl Config {
             Ok(text) => Self::parse(file, &text),
             Err(error) => {
                 let message = format!("cannot read the configuration {}: {error}", file.display());
-                (Self::default(), vec![Problem::of_values(message)])
+                (Self::default(), vec![Problem::without_location(message)])
             }
         }
     }
@@ -360,7 +362,7 @@ impl Config {
     }
 
     /// Returns the conflicts between settings that are each valid on their own.
-    fn contradictions(&self) -> Vec<Problem> {
+    fn conflicts(&self) -> Vec<Problem> {
         let mut problems = Vec::new();
         let listeners = self.listeners();
         for (index, (name, address)) in listeners.iter().enumerate() {
@@ -368,7 +370,7 @@ impl Config {
                 if address == same && address.port() != 0 {
                     let message =
                         format!("[{other}] and [{name}] both listen on {address}; change one of the ports");
-                    problems.push(Problem::of_values(message));
+                    problems.push(Problem::without_location(message));
                 }
             }
         }
@@ -378,24 +380,24 @@ impl Config {
                 "the queue manager and the gateway are both named {name}: messages for {name} would stay \
                  in the queue manager"
             );
-            problems.push(Problem::of_values(message));
+            problems.push(Problem::without_location(message));
         }
-        self.contradictions_of_sources(&mut problems);
-        self.contradictions_of_devices(&mut problems);
-        self.contradictions_of_peers(&mut problems);
-        self.contradictions_of_tls(&mut problems);
-        self.contradictions_of_ha(&mut problems);
+        self.check_source_conflicts(&mut problems);
+        self.check_device_conflicts(&mut problems);
+        self.check_peer_conflicts(&mut problems);
+        self.check_tls_conflicts(&mut problems);
+        self.check_ha_conflicts(&mut problems);
         for (index, exit) in self.exits.iter().enumerate() {
             let name = exit.display_name();
             if self.exits[..index].iter().any(|before| before.display_name() == name) {
-                problems.push(Problem::of_values(format!("two exits are named {name:?}; rename one")));
+                problems.push(Problem::without_location(format!("two exits are named {name:?}; rename one")));
             }
         }
         problems
     }
 
-    fn contradictions_of_sources(&self, problems: &mut Vec<Problem>) {
-        let mut problem = |message: String| problems.push(Problem::of_values(message));
+    fn check_source_conflicts(&self, problems: &mut Vec<Problem>) {
+        let mut problem = |message: String| problems.push(Problem::without_location(message));
         for (index, source) in self.sources.iter().enumerate() {
             let name = self.source_name(source);
             let before = &self.sources[..index];
@@ -499,7 +501,7 @@ fn read_exits(value: &Spanned<DeValue<'_>>, source: &mut Source<'_>) -> Vec<Exit
         match ExitConfig::deserialize(table.clone().into_deserializer()) {
             Ok(exit) => exits.push(exit),
             Err(error) => {
-                let message = format!("[[exit]] {}", explain(error.message()));
+                let message = format!("[[exit]] {}", rewrite_serde_error(error.message()));
                 source.problem(error.span().unwrap_or(table.span()), message);
             }
         }
@@ -508,7 +510,7 @@ fn read_exits(value: &Spanned<DeValue<'_>>, source: &mut Source<'_>) -> Vec<Exit
 }
 
 /// Rewrites serde's error for an unknown key or value, suggesting the closest known one.
-fn explain(message: &str) -> String {
+fn rewrite_serde_error(message: &str) -> String {
     let message = message.replace("unknown field", "unknown key").replace("unknown variant", "unknown value");
     let mut words = message.split('`').skip(1).step_by(2);
     match (message.starts_with("unknown "), words.next()) {

@@ -16,13 +16,15 @@ use std::time::Duration;
 
 use mq_wire::Reason;
 
-pub(crate) use address::{Addressing, delivery};
-pub(crate) use control::{SourceControl, SourceKind, Sources, State, Wanted, rest, something_else};
+pub(crate) use address::{Addressing, resolve_delivery};
+pub(crate) use control::{
+    DesiredState, SourceControl, SourceKind, Sources, State, stop_or_pause_requested, wait_to_resume,
+};
 pub(crate) use exits::{Exits, exit_reports};
 pub(crate) use listener::Listener;
 pub(crate) use local::LocalQueue;
 pub(crate) use remote::RemoteQueue;
-pub(crate) use undelivered::Undelivered;
+pub(crate) use undelivered::UndeliveredHandler;
 
 /// The name of the source that drains the re-drive queue.
 pub(crate) const REDRIVE_SOURCE: &str = "(re-drive)";

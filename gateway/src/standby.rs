@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use mq_channel::message::{Called, FirstSegment};
+use mq_channel::message::{ChannelResponder, FirstSegment};
 use mq_channel::{Event, ServerConfig, ServerConnection};
 use mq_wire::{Chars, StatusCode};
 use mqe::RequestId;
@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::net::{self, Accepted, Certificates, Listener, Pipe, Use};
+use crate::net::{self, Accepted, Certificates, Listener, Pipe, SocketKind};
 use crate::settings::Config;
 use crate::{clock, device, mq};
 
@@ -62,12 +62,13 @@ pub(crate) async fn refuse(
     let tracker = TaskTracker::new();
     let listen = async |listener: Option<Listener>, protocol: Protocol, acceptor: &Option<Acceptor>| {
         let Some(listener) = listener else { return };
-        let kind = if matches!(protocol, Protocol::Mq(_)) { Use::Mq } else { Use::Device };
+        let kind = if matches!(protocol, Protocol::Mq(_)) { SocketKind::Mq } else { SocketKind::Device };
         let serve = |Accepted { pipe, peer, over_limit, permit, .. }| {
-            let (answer, stop) = (answer(pipe, protocol.clone(), acceptor.clone(), limit), stop.clone());
+            let (refusal, stop) =
+                (send_refusal(pipe, protocol.clone(), acceptor.clone(), limit), stop.clone());
             async move {
                 if over_limit.is_none() {
-                    let outcome = stop.run_until_cancelled(tokio::time::timeout(limit, answer)).await;
+                    let outcome = stop.run_until_cancelled(tokio::time::timeout(limit, refusal)).await;
                     tracing::debug!(%peer, ?outcome, "refused: this node is a standby");
                 }
                 drop(permit);
@@ -89,7 +90,7 @@ pub(crate) async fn refuse(
 
 /// Sends the refusal on one connection. A client without TLS gets it in plain text even if the listener
 /// requires TLS, because the refusal is not secret.
-async fn answer(
+async fn send_refusal(
     mut pipe: Pipe,
     protocol: Protocol,
     acceptor: Option<Acceptor>,
@@ -128,10 +129,10 @@ async fn read_until(pipe: &mut Pipe, refusal: impl Fn(&[u8]) -> Option<Bytes>) -
 /// needed. Malformed data gets the same response as on the active node.
 fn mq_refusal(config: &Arc<ServerConfig>, greeting: &[u8]) -> Option<Bytes> {
     let now = clock::now().instant;
-    let output: Vec<Bytes> = match FirstSegment::of(greeting) {
+    let output: Vec<Bytes> = match FirstSegment::detect(greeting) {
         FirstSegment::Unclear => return None,
         FirstSegment::MessageChannel => {
-            let mut machine = Called::new(now, config.handshake_timeout);
+            let mut machine = ChannelResponder::new(now, config.handshake_timeout);
             if machine.handle_bytes(now, greeting).is_ok() {
                 machine.call()?;
                 machine.refuse(now, StatusCode::STANDBY_Q_MGR);

@@ -45,7 +45,7 @@ impl Supervisor {
         task: impl Future<Output = ()> + Send + 'static,
     ) {
         let stopping = self.stopping.clone();
-        self.tracker.spawn(self.watch(
+        self.tracker.spawn(self.supervise(
             name.into(),
             move || stop.is_cancelled() || stopping.is_cancelled(),
             task,
@@ -55,7 +55,7 @@ impl Supervisor {
     /// Starts a task that may return at any time. A panic is still a failure, because it would leave the
     /// task's work unfinished.
     pub(crate) fn spawn_job(&self, name: &str, task: impl Future<Output = ()> + Send + 'static) {
-        self.tracker.spawn(self.watch(name.to_owned(), || true, task));
+        self.tracker.spawn(self.supervise(name.to_owned(), || true, task));
     }
 
     /// Waits until a task fails.
@@ -69,7 +69,7 @@ impl Supervisor {
 
     /// Wraps a task so that a panic or an early return is reported. The future is boxed so that tokio's task
     /// code is compiled once, not once per caller.
-    fn watch(
+    fn supervise(
         &self,
         name: String,
         may_return: impl FnOnce() -> bool + Send + 'static,
@@ -77,7 +77,7 @@ impl Supervisor {
     ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         let supervisor = self.clone();
         Box::pin(async move {
-            let watch = Watch { supervisor, name };
+            let watch = TaskGuard { supervisor, name };
             task.await;
             if !may_return() {
                 watch.fail("returned unexpectedly");
@@ -87,19 +87,19 @@ impl Supervisor {
 }
 
 /// A guard that lives as long as its task, and reports a failure if a panic drops it.
-struct Watch {
+struct TaskGuard {
     supervisor: Supervisor,
     name: String,
 }
 
-impl Watch {
+impl TaskGuard {
     fn fail(&self, what: &'static str) {
         self.supervisor.failure.get_or_init(|| TaskFailed { task: self.name.clone(), what });
         self.supervisor.failed.cancel();
     }
 }
 
-impl Drop for Watch {
+impl Drop for TaskGuard {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.fail("panicked");
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_panic_or_an_early_return_is_a_failure() {
+    async fn panic_or_early_return_is_failure() {
         let panicked = failure(|tasks| tasks.spawn("source hq", async { panic!("a bug") })).await;
         assert_eq!(panicked, Some(("source hq".to_owned(), "panicked")));
         let job = failure(|tasks| tasks.spawn_job("reader", async { panic!("a bug") })).await;
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_task_that_was_stopped_may_return() {
+    async fn stopped_task_may_return() {
         let stopped = |tasks: &Supervisor| {
             let stop = CancellationToken::new();
             tasks.spawn_until("listener", stop.clone(), async move { stop.cancel() });

@@ -89,7 +89,7 @@ where
     let lines = tracing_subscriber::fmt::layer().with_writer(writer).log_internal_errors(false);
     let lines = match log.format {
         LogFormat::Text => {
-            lines.with_ansi(stderr().is_terminal()).fmt_fields(debug_fn(field).delimited(" ")).boxed()
+            lines.with_ansi(stderr().is_terminal()).fmt_fields(debug_fn(write_field).delimited(" ")).boxed()
         }
         LogFormat::Json => lines.json().flatten_event(true).boxed(),
     };
@@ -98,7 +98,7 @@ where
 }
 
 /// Writes a field of a text log. Its value may come from a device or an application, so it is escaped.
-fn field(
+fn write_field(
     writer: &mut Writer<'_>,
     field: &tracing::field::Field,
     value: &dyn std::fmt::Debug,

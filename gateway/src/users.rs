@@ -39,7 +39,7 @@ const CHECKS_MAX: usize = 2;
 /// A running service's view of the users. The file is checked for changes whenever a client connects.
 pub(crate) struct Users {
     file: PathBuf,
-    known: Mutex<Known>,
+    cache: Mutex<Cache>,
     /// Incremented whenever the file is reloaded.
     version: AtomicU64,
     checks: Semaphore,
@@ -48,13 +48,13 @@ pub(crate) struct Users {
 }
 
 #[derive(Default)]
-struct Known {
+struct Cache {
     users: Arc<UserTable>,
     /// The file's identity when it was last read.
     stamp: Option<Stamp>,
     /// A digest of each user's last verified password, keyed with this process's secrets. When thousands of
     /// clients reconnect after an outage, Argon2 then runs once per user instead of once per connection.
-    right: HashMap<String, [u64; 2]>,
+    verified: HashMap<String, [u64; 2]>,
 }
 
 /// Identifies a version of the file by inode, modification time and length. This is sufficient because the
@@ -70,80 +70,80 @@ impl Users {
     pub(crate) fn open(directory: &Path) -> anyhow::Result<Self> {
         let users = Self {
             file: directory.join(USERS_FILE),
-            known: Mutex::default(),
+            cache: Mutex::default(),
             version: AtomicU64::new(1),
             checks: Semaphore::new(CHECKS_MAX),
             secrets: [RandomState::new(), RandomState::new()],
         };
-        users.look()?;
+        users.reload_if_changed()?;
         Ok(users)
     }
 
     /// Returns `true` if no users are defined.
     pub(crate) fn is_empty(&self) -> bool {
-        self.known().users.is_empty()
+        self.cache().users.is_empty()
     }
 
     /// Reloads the file if it has changed. If it cannot be read, the previous users are kept.
     pub(crate) fn refresh(&self) {
-        if let Err(error) = self.look() {
+        if let Err(error) = self.reload_if_changed() {
             tracing::error!("keeping the previous users: {error:#}");
         }
     }
 
-    fn look(&self) -> anyhow::Result<()> {
+    fn reload_if_changed(&self) -> anyhow::Result<()> {
         let found = match std::fs::metadata(&self.file) {
             Ok(metadata) => Some(stamp(&metadata)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(anyhow::Error::new(error).context(self.file.display().to_string())),
         };
-        let mut known = self.known();
-        if known.stamp == found {
+        let mut cache = self.cache();
+        if cache.stamp == found {
             return Ok(());
         }
         // Update the stamp first, so that an invalid file is reported only once.
-        known.stamp = found;
-        known.users = Arc::new(file::read_file(&self.file)?);
-        known.right.clear();
+        cache.stamp = found;
+        cache.users = Arc::new(file::read_file(&self.file)?);
+        cache.verified.clear();
         self.version.fetch_add(1, Ordering::Release);
         Ok(())
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn cache(&self) -> MutexGuard<'_, Cache> {
         // Poisoning is harmless, because no update leaves the state inconsistent.
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Identifies a client by its claimed name, and verifies its password if it sent one. A name that is not
     /// defined as written is converted to lower case, because other systems send names in upper case.
     pub(crate) async fn log_in(self: Arc<Self>, user: &str, password: Option<Password>) -> (UserId, Login) {
         self.refresh();
-        let users = Arc::clone(&self.known().users);
+        let users = Arc::clone(&self.cache().users);
         let name = if users.contains_key(user) { user.to_owned() } else { user.to_ascii_lowercase() };
-        let id = UserId::cut(&name);
+        let id = UserId::truncated(&name);
         let Some(password) = password else { return (id, Login::None) };
         if users.is_empty() {
             return (id, Login::Unknown);
         }
         let defined = users.get(&name).map(|user| user.password.clone());
         let digest = defined.as_ref().map(|defined| self.digest(defined, &password));
-        if digest.is_some() && self.known().right.get(&name) == digest.as_ref() {
+        if digest.is_some() && self.cache().verified.get(&name) == digest.as_ref() {
             return (id, Login::Right);
         }
         // The number of waiters is bounded by `mq_connections_max`. The semaphore is never closed.
         let Ok(_permit) = self.checks.acquire().await else { return (id, Login::Wrong) };
         let is_defined = defined.is_some();
         // Verify a dummy hash for an unknown user, so that timing does not reveal which names exist.
-        let against = defined.unwrap_or_else(|| hash::NOBODY.to_owned());
-        let right = system::blocking(move || hash::is_right(&against, password.as_bytes())).await;
-        match (is_defined, right.unwrap_or(false)) {
+        let stored_hash = defined.unwrap_or_else(|| hash::DUMMY_HASH.to_owned());
+        let is_valid = system::blocking(move || hash::verify(&stored_hash, password.as_bytes())).await;
+        match (is_defined, is_valid.unwrap_or(false)) {
             (false, _) => (id, Login::Unknown),
             (true, false) => (id, Login::Wrong),
             (true, true) => {
-                let mut known = self.known();
+                let mut cache = self.cache();
                 // Cache the result only if the file has not changed meanwhile.
-                if let Some(digest) = digest.filter(|_| Arc::ptr_eq(&known.users, &users)) {
-                    known.right.insert(name, digest);
+                if let Some(digest) = digest.filter(|_| Arc::ptr_eq(&cache.users, &users)) {
+                    cache.verified.insert(name, digest);
                 }
                 (id, Login::Right)
             }
@@ -157,12 +157,12 @@ impl Users {
 
 impl Accounts for Users {
     fn groups(&self, user: &UserId) -> Vec<String> {
-        let users = Arc::clone(&self.known().users);
+        let users = Arc::clone(&self.cache().users);
         users.get(&user.to_string()).map(|user| user.groups.iter().cloned().collect()).unwrap_or_default()
     }
 
     fn is_defined(&self, user: &UserId) -> bool {
-        self.known().users.contains_key(&user.to_string())
+        self.cache().users.contains_key(&user.to_string())
     }
 
     fn is_empty(&self) -> bool {
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_logs_in() {
+    async fn login_uses_current_users_file() {
         let folder = tempfile::tempdir().unwrap();
         let users = Arc::new(Users::open(folder.path()).unwrap());
         let is = |user: &str, login| (user.to_owned(), login);
@@ -210,7 +210,7 @@ mod tests {
         assert!(users.version() > before);
         assert_eq!(log_in(&users, "ann", None).await, is("ann", Login::None));
         assert_eq!(log_in(&users, "bob", Some("right")).await, is("bob", Login::Unknown));
-        assert_eq!(users.groups(&UserId::cut("ann")), ["mqm"]);
+        assert_eq!(users.groups(&UserId::truncated("ann")), ["mqm"]);
         change(folder.path(), |table| {
             table.insert("ann".to_owned(), User::new(b"new", [].into())?);
             Ok(())
@@ -218,7 +218,7 @@ mod tests {
         .unwrap();
         assert_eq!(log_in(&users, "ann", Some("right")).await, is("ann", Login::Wrong));
         assert_eq!(log_in(&users, "ann", Some("new")).await, is("ann", Login::Right));
-        assert_eq!(users.groups(&UserId::cut("ann")), [""; 0]);
+        assert_eq!(users.groups(&UserId::truncated("ann")), [""; 0]);
         // An invalid file leaves the users unchanged.
         std::fs::write(folder.path().join(USERS_FILE), "[ann\n").unwrap();
         assert_eq!(log_in(&users, "ann", Some("new")).await, is("ann", Login::Right));

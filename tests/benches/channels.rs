@@ -18,13 +18,13 @@ use mq_wire::{GetOptions, Mqmd, OpenOptions, Persistence, PutOptions};
 
 const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
 const BODY_BYTES: usize = 1024;
-const UNIT: usize = 50;
-const SINGLE: usize = 200;
+const UNIT_MESSAGES: usize = 50;
+const LATENCY_SAMPLES: usize = 200;
 const CHANNELS: usize = 200;
-const EACH: usize = 500;
+const MESSAGES_PER_CHANNEL: usize = 500;
 const ROUNDS: usize = 9;
-const PING: Sizes = Sizes { question: 64, answer: 64 };
-const TIME: Duration = Duration::from_secs(120);
+const PING: Sizes = Sizes { request: 64, response: 64 };
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Puts `count` messages in units of work, and returns the rate in messages per second.
 fn put(app: &mut Mq, queue: &str, q_mgr: &str, md: &Mqmd, count: usize) -> f64 {
@@ -33,7 +33,7 @@ fn put(app: &mut Mq, queue: &str, q_mgr: &str, md: &Mqmd, count: usize) -> f64 {
     let begun = Instant::now();
     for number in 1..=count {
         app.put(handle, md.clone(), PutOptions::SYNCPOINT, body.clone()).unwrap();
-        if number % UNIT == 0 {
+        if number % UNIT_MESSAGES == 0 {
             app.commit().unwrap();
         }
     }
@@ -50,16 +50,16 @@ fn drain(pair: &Pair, attributes: &str, md: &Mqmd, messages: usize) -> f64 {
     for attributes in ["BATCHSZ(50) MSGEXIT(' ') SENDEXIT(' ') RCVEXIT(' ')", attributes] {
         Pair::CHANNEL.alter((one, attributes), (two, attributes));
     }
-    let (mut first, mut last) = (app(one), app(two));
-    put(&mut first, "DEV.QUEUE.1", "QM.TWO", md, messages);
+    let (mut sender, mut receiver) = (app(one), app(two));
+    put(&mut sender, "DEV.QUEUE.1", "QM.TWO", md, messages);
     // A marker message. Its arrival shows that all earlier messages have arrived.
-    put(&mut first, "DEV.QUEUE.2", "QM.TWO", md, 1);
-    let end = last.open("DEV.QUEUE.2", "", OpenOptions::INPUT_SHARED).unwrap();
+    put(&mut sender, "DEV.QUEUE.2", "QM.TWO", md, 1);
+    let end = receiver.open("DEV.QUEUE.2", "", OpenOptions::INPUT_SHARED).unwrap();
     let begun = Instant::now();
     Pair::CHANNEL.start(one, two);
-    last.get_one(end, TIME);
+    receiver.get_one(end, TIMEOUT);
     let rate = messages as f64 / begun.elapsed().as_secs_f64();
-    pair.halt();
+    pair.stop_channel();
     assert_eq!(two.depth("DEV.QUEUE.1"), messages as u64);
     two.mqsc("CLEAR QLOCAL(DEV.QUEUE.1)");
     rate
@@ -77,21 +77,21 @@ fn main() {
     });
     Pair::CHANNEL.define((&one, one.mq()), (&two, two.mq()), "");
     one.mqsc("ALTER QLOCAL(QM.TWO) MAXDEPTH(999999999)");
-    let mut first = app(&one);
+    let mut sender = app(&one);
     let mut pair = Pair { one, two };
     let fast = Mqmd { persistence: Persistence::NOT_PERSISTENT, ..persistent() };
-    let ways = [
+    let variants = [
         ("BATCHSZ(50)", persistent()),
         ("MSGEXIT('when-told','when-told','when-told')", persistent()),
         ("SENDEXIT('idle','idle') RCVEXIT('idle','idle')", persistent()),
         ("BATCHSZ(200)", persistent()),
         ("NPMSPEED(FAST)", fast),
     ];
-    let (mut local, mut rates) = (Vec::new(), ways.each_ref().map(|_| Vec::new()));
+    let (mut local, mut rates) = (Vec::new(), variants.each_ref().map(|_| Vec::new()));
     for _ in 0..ROUNDS {
-        local.push(put(&mut first, "DEV.QUEUE.1", "", &persistent(), messages));
+        local.push(put(&mut sender, "DEV.QUEUE.1", "", &persistent(), messages));
         pair.one.mqsc("CLEAR QLOCAL(DEV.QUEUE.1)");
-        for ((attributes, md), rates) in ways.iter().zip(&mut rates) {
+        for ((attributes, md), rates) in variants.iter().zip(&mut rates) {
             rates.push(drain(&pair, attributes, md, messages));
         }
     }
@@ -101,53 +101,53 @@ fn main() {
     };
     let (local, rates) = (median(local), rates.map(median));
     println!(
-        "puts to a local queue, persistent, {BODY_BYTES} bytes, units of {UNIT}: {local:.0}/s; medians of {ROUNDS}, in turns"
+        "puts to a local queue, persistent, {BODY_BYTES} bytes, units of {UNIT_MESSAGES}: {local:.0}/s; medians of {ROUNDS}, in turns"
     );
-    for ((attributes, _), rate) in ways.iter().zip(rates) {
+    for ((attributes, _), rate) in variants.iter().zip(rates) {
         println!(
             "{attributes:48}{rate:8.0}/s, {:.2} of the local puts, {:.2} of the first",
             rate / local,
             rate / rates[0]
         );
     }
-    singles(&pair.one, &pair.two, &mut first);
-    many(&pair.one, &mut pair.two, &mut first);
+    measure_latency(&pair.one, &pair.two, &mut sender);
+    measure_many_channels(&pair.one, &mut pair.two, &mut sender);
 }
 
 /// Measures latency by putting one message at a time, and getting it at the other end before the next put.
-fn singles(one: &Service, two: &Service, first: &mut Mq) {
+fn measure_latency(one: &Service, two: &Service, sender: &mut Mq) {
     Pair::CHANNEL.start(one, two);
-    let mut last = app(two);
-    let to = first.open("DEV.QUEUE.1", "QM.TWO", OpenOptions::OUTPUT).unwrap();
-    let from = last.open("DEV.QUEUE.1", "", OpenOptions::INPUT_SHARED).unwrap();
-    let local = first.open("DEV.QUEUE.2", "", OpenOptions::OUTPUT).unwrap();
-    let (mut there, mut here) = (Vec::new(), Vec::new());
-    for _ in 0..SINGLE {
+    let mut receiver = app(two);
+    let to = sender.open("DEV.QUEUE.1", "QM.TWO", OpenOptions::OUTPUT).unwrap();
+    let from = receiver.open("DEV.QUEUE.1", "", OpenOptions::INPUT_SHARED).unwrap();
+    let local = sender.open("DEV.QUEUE.2", "", OpenOptions::OUTPUT).unwrap();
+    let (mut remote_time, mut local_time) = (Vec::new(), Vec::new());
+    for _ in 0..LATENCY_SAMPLES {
         let begun = Instant::now();
-        first.put(local, persistent(), PutOptions::NO_SYNCPOINT, vec![b'x'; BODY_BYTES]).unwrap();
-        here.push(begun.elapsed());
+        sender.put(local, persistent(), PutOptions::NO_SYNCPOINT, vec![b'x'; BODY_BYTES]).unwrap();
+        local_time.push(begun.elapsed());
         let begun = Instant::now();
-        first.put(to, persistent(), PutOptions::NO_SYNCPOINT, vec![b'x'; BODY_BYTES]).unwrap();
-        last.get(from, GetOptions::SYNCPOINT, TIME).unwrap().unwrap();
-        there.push(begun.elapsed());
-        last.commit().unwrap();
+        sender.put(to, persistent(), PutOptions::NO_SYNCPOINT, vec![b'x'; BODY_BYTES]).unwrap();
+        receiver.get(from, GetOptions::SYNCPOINT, TIMEOUT).unwrap().unwrap();
+        remote_time.push(begun.elapsed());
+        receiver.commit().unwrap();
     }
     let mut ping = Ping::connect(echo(PING), PING);
     let span = Duration::from_millis(500);
-    let ping_us = span.as_secs_f64() * 1e6 / ping.rounds(span) as f64;
-    let [there, here] = [there, here].map(|mut all| {
+    let ping_us = span.as_secs_f64() * 1e6 / ping.round_trips_for(span) as f64;
+    let [remote_time, local_time] = [remote_time, local_time].map(|mut all| {
         all.sort();
-        all[SINGLE / 2].as_secs_f64() * 1e6
+        all[LATENCY_SAMPLES / 2].as_secs_f64() * 1e6
     });
     println!(
-        "put here to got there, one by one, median: {there:.0} us; a put with its sync {here:.0} us, a TCP ping-pong \
+        "put here to got there, one by one, median: {remote_time:.0} us; a put with its sync {local_time:.0} us, a TCP ping-pong \
          {ping_us:.0} us: {:.1} ping-pongs beside two syncs",
-        (there - 2.0 * here).max(0.0) / ping_us
+        (remote_time - 2.0 * local_time).max(0.0) / ping_us
     );
 }
 
 /// Starts many channels at once, each with its own transmission queue.
-fn many(one: &Service, two: &mut Service, first: &mut Mq) {
+fn measure_many_channels(one: &Service, two: &mut Service, sender: &mut Mq) {
     for number in 0..CHANNELS {
         two.mqsc(&format!("DEFINE QLOCAL(Q{number})"));
         two.mqsc(&format!("DEFINE CHANNEL(C{number}) CHLTYPE(RCVR)"));
@@ -157,23 +157,25 @@ fn many(one: &Service, two: &mut Service, first: &mut Mq) {
         one.mqsc(&format!(
             "DEFINE CHANNEL(C{number}) CHLTYPE(SDR) CONNAME('127.0.0.1({port})') XMITQ(X{number})"
         ));
-        put(first, &format!("Q{number}"), "", &persistent(), EACH);
+        put(sender, &format!("Q{number}"), "", &persistent(), MESSAGES_PER_CHANNEL);
     }
     let before = two.resident_kib();
     // Freeze the receiver so that no channel has a head start.
-    two.process().held(|| {
+    two.process().while_frozen(|| {
         for number in 0..CHANNELS {
             one.mqsc(&format!("START CHANNEL(C{number})"));
         }
     });
     let begun = Instant::now();
     let mut done = vec![None; CHANNELS];
-    wait::until("all channels", TIME, || {
+    wait::until("all channels", TIMEOUT, || {
         let status = two.status();
         for queue in status["queues"].as_array().unwrap() {
             let number =
                 queue["name"].as_str().and_then(|name| name.strip_prefix('Q')?.parse::<usize>().ok());
-            if let Some(number) = number.filter(|_| queue["depth"].as_u64() == Some(EACH as u64)) {
+            if let Some(number) =
+                number.filter(|_| queue["depth"].as_u64() == Some(MESSAGES_PER_CHANNEL as u64))
+            {
                 done[number].get_or_insert(begun.elapsed());
             }
         }
@@ -182,7 +184,7 @@ fn many(one: &Service, two: &mut Service, first: &mut Mq) {
     let times: Vec<Duration> = done.into_iter().flatten().collect();
     let (fastest, slowest) = (times.iter().min().unwrap(), times.iter().max().unwrap());
     println!(
-        "{CHANNELS} channels with {EACH} messages each: first done after {fastest:.0?}, last after {slowest:.0?}; {} KiB of memory for \
+        "{CHANNELS} channels with {MESSAGES_PER_CHANNEL} messages each: first done after {fastest:.0?}, last after {slowest:.0?}; {} KiB of memory for \
          each receiver",
         two.resident_kib().saturating_sub(before) / CHANNELS as u64
     );

@@ -30,7 +30,7 @@ fn main() {
     std::fs::write(service.folder().join("names"), names).unwrap();
     run(&service, GATEWAY, "devices enrol --file names --out tokens --data data");
 
-    let console = Console::of(&service);
+    let console = Console::log_in(&service);
     for page in ["", "devices", "devices?after=0:SHOP099000", "devices?sort=waiting", "devices?name=99999"] {
         let times = (0..21).map(|_| console.load(page).as_secs_f64() * 1e3).collect();
         println!("/console/{page}: {:.1} ms", median(times));
@@ -67,7 +67,7 @@ fn restart(service: &mut Service, console: bool) {
 /// Returns the time that 200 devices take to receive 200,000 messages.
 fn deliver(service: &Service, is_open: bool) -> Duration {
     let (done, waiting) = mpsc::channel::<()>();
-    let console = is_open.then(|| Console::of(service));
+    let console = is_open.then(|| Console::log_in(service));
     let operator = std::thread::spawn(move || {
         while let Some(console) = &console {
             OPEN_PAGES.iter().for_each(|page| _ = console.load(page));
@@ -101,7 +101,7 @@ struct Console {
 }
 
 impl Console {
-    fn of(service: &Service) -> Self {
+    fn log_in(service: &Service) -> Self {
         let token = std::fs::read_to_string(service.data().join("admin.token")).unwrap();
         Self { address: service.admin(), cookie: log_in(service.admin(), token.trim()) }
     }

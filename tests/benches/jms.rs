@@ -19,7 +19,7 @@ const WARM_UP: usize = 2;
 /// The journal buffer timeouts for Artemis. Its installer tunes this value to the disk, so both are run and
 /// the better result counts.
 const JOURNAL_BUFFER_NS: [&str; 2] = ["0", "300000"];
-const TIME: Duration = Duration::from_secs(1_800);
+const TIMEOUT: Duration = Duration::from_secs(1_800);
 
 fn main() {
     let service = jms::service(env!("CARGO_BIN_EXE_mqe-gateway-under-test"), "");
@@ -30,13 +30,13 @@ fn main() {
         let (folder, port) = (process::folder(), free_address().port().to_string());
         let mut broker =
             java.start_measured(&[""; 0], "Artemis", &[port.clone(), timeout.to_owned()], folder.path());
-        while broker.line(TIME).unwrap() != "ready" {}
+        while broker.line(TIMEOUT).unwrap() != "ready" {}
         args.push(port);
         (broker, folder)
     });
     let options = [format!("-Dport={}", service.mq().port())];
     let output =
-        java.start_measured(&options, "Throughput", &args, service.folder()).wait(TIME).succeeded().stdout;
+        java.start_measured(&options, "Throughput", &args, service.folder()).wait(TIMEOUT).succeeded().stdout;
     let mut rates: BTreeMap<(&str, &str, usize), Vec<f64>> = BTreeMap::new();
     for line in output.lines() {
         let words: Vec<_> = line.split(' ').collect();
@@ -53,13 +53,13 @@ fn main() {
         [("send", "gateway", 0), ("asynchronous send", "gateway-async", 0), ("receive", "gateway", 1)]
     {
         for threads in ["1", "10"] {
-            let [ours, floor, first, second] =
+            let [gateway, floor, first, second] =
                 [provider, "floor", "artemis-1", "artemis-2"].map(|name| median((name, threads, column)));
             let artemis = first.max(second);
             println!(
-                "{what}, {threads} threads: {ours:.0}/s; {:.2} of Artemis ({artemis:.0}/s); {:.2} of a ping-pong ({floor:.0}/s)",
-                ours / artemis,
-                ours / floor
+                "{what}, {threads} threads: {gateway:.0}/s; {:.2} of Artemis ({artemis:.0}/s); {:.2} of a ping-pong ({floor:.0}/s)",
+                gateway / artemis,
+                gateway / floor
             );
         }
     }

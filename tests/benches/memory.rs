@@ -1,12 +1,12 @@
 //! Measures the cost of a backlog: resident memory, the time from startup to the first delivery, and disk
 //! space after a drain.
 //!
-//! `cargo bench -p integration-tests --bench memory [-- [short] [backlog] [rebuild] [disk]]`
+//! `cargo bench -p integration-tests --bench memory [-- [short] [measure_backlog] [measure_rebuild] [measure_disk_usage]]`
 //!
-//! - `backlog`: 100,000 devices with 1 million waiting messages, and then with 10 million. It needs about 12
+//! - `measure_backlog`: 100,000 devices with 1 million waiting messages, and then with 10 million. It needs about 12
 //!   GB of disk.
-//! - `rebuild`: the peak memory of a start with 2 million waiting messages, with and without `index/`.
-//! - `disk`: the disk space still in use after 1 GiB of messages was stored and drained.
+//! - `measure_rebuild`: the peak memory of a start with 2 million waiting messages, with and without `index/`.
+//! - `measure_disk_usage`: the disk space still in use after 1 GiB of messages was stored and drained.
 //!
 //! `short` uses a tenth of each. The data is under `TMPDIR`, which must be on a disk.
 
@@ -16,7 +16,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use integration_tests::service::Service;
-use integration_tests::swarm::{self, Lean};
+use integration_tests::swarm::{self, LeanDevice};
 use integration_tests::wait;
 
 const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
@@ -25,29 +25,29 @@ const BODY_BYTES: usize = 256;
 const STARTS: usize = 5;
 /// The idle time before a measurement. It exceeds the ten seconds within which jemalloc returns freed pages,
 /// and after which the journal deletes its spare segments.
-const REST: Duration = Duration::from_secs(15);
+const SETTLE_TIME: Duration = Duration::from_secs(15);
 const MIB: f64 = (1 << 20) as f64;
 
 fn main() {
     let has = |word: &str| std::env::args().any(|arg| arg == word);
-    let is_wanted = |part: &str| has(part) || !PARTS.into_iter().any(has);
+    let is_selected = |part: &str| has(part) || !PARTS.into_iter().any(has);
     let part = if has("short") { 10 } else { 1 };
     swarm::runtime().block_on(async {
-        if is_wanted("backlog") {
-            backlog(100_000 / part).await;
+        if is_selected("backlog") {
+            measure_backlog(100_000 / part).await;
         }
-        if is_wanted("rebuild") {
+        if is_selected("rebuild") {
             for devices in [100_000, 1_000] {
-                rebuild(devices / part, 2_000_000 / devices).await;
+                measure_rebuild(devices / part, 2_000_000 / devices).await;
             }
         }
-        if is_wanted("disk") {
-            disk(10_000 / part).await;
+        if is_selected("disk") {
+            measure_disk_usage(10_000 / part).await;
         }
     });
 }
 
-async fn backlog(devices: usize) {
+async fn measure_backlog(devices: usize) {
     println!(
         "{devices} offline devices, messages of {BODY_BYTES} bytes put round robin; medians of {STARTS} starts"
     );
@@ -62,13 +62,13 @@ async fn backlog(devices: usize) {
         }
         let rate = ((each - stored) * devices) as f64 / begun.elapsed().as_secs_f64();
         stored = each;
-        wait::pause(REST);
+        wait::pause(SETTLE_TIME);
         let [after_work, peak] =
             [service.resident_kib(), service.process().peak_kib()].map(|kib| kib as f64 / 1024.0);
         let mut starts = Vec::new();
         for device in unused.by_ref().take(STARTS) {
             service.stop().succeeded();
-            starts.push(first_delivery(&mut service, device, each).await);
+            starts.push(time_first_delivery(&mut service, device, each).await);
         }
         starts.sort_by(f64::total_cmp);
         let after_start = service.resident_kib() as f64 / 1024.0;
@@ -76,11 +76,11 @@ async fn backlog(devices: usize) {
         // Kill an active store: some devices have drained, and new messages are not flushed yet.
         let drained: Vec<usize> = unused.by_ref().take(devices / 100).collect();
         let begun = Instant::now();
-        swarm::drain(Lean::many(&service, &drained, 64), 50, each).await;
+        swarm::drain(LeanDevice::many(&service, &drained, 64), 50, each).await;
         let drain_rate = (drained.len() * each) as f64 / begun.elapsed().as_secs_f64();
         swarm::feed(&service, &drained, each, BODY_BYTES).await;
         service.kill();
-        let after_kill = first_delivery(&mut service, drained[0], each).await;
+        let after_kill = time_first_delivery(&mut service, drained[0], each).await;
         let start = starts[STARTS / 2];
         println!(
             "  {} messages: put at {rate:.0}/s, drained from sled at {drain_rate:.0}/s; sled has {sled:.0} MiB in {runs} runs\n    \
@@ -97,7 +97,7 @@ async fn backlog(devices: usize) {
     );
 }
 
-async fn rebuild(devices: usize, each: usize) {
+async fn measure_rebuild(devices: usize, each: usize) {
     let (mut service, numbers) = (Service::start(GATEWAY), Vec::from_iter(0..devices));
     for _ in 0..20 {
         swarm::feed(&service, &numbers, each / 20, BODY_BYTES).await;
@@ -105,7 +105,7 @@ async fn rebuild(devices: usize, each: usize) {
     // Wait for compaction to finish, because it would inflate the results of the normal start.
     let mut written = -1.0;
     while std::mem::replace(&mut written, service.metric("mqe_store_written_bytes_total")) < written {
-        wait::pause(REST);
+        wait::pause(SETTLE_TIME);
     }
     let [(normal, normal_s), (rebuilt, rebuilt_s)] = [true, false].map(|has_index| {
         service.stop().succeeded();
@@ -116,10 +116,10 @@ async fn rebuild(devices: usize, each: usize) {
         service.restart();
         let seconds = begun.elapsed().as_secs_f64();
         // The indexer merges its runs in the background.
-        wait::pause(REST);
+        wait::pause(SETTLE_TIME);
         (service.process().peak_kib() as f64 / 1024.0, seconds)
     });
-    swarm::drain(Lean::many(&service, &[0], 100), 1, each).await;
+    swarm::drain(LeanDevice::many(&service, &[0], 100), 1, each).await;
     println!(
         "{} messages for {devices} devices: a start peaks at {normal:.0} MiB and is ready after {normal_s:.2} s; \
          without the index {rebuilt:.0} MiB and {rebuilt_s:.2} s, {:.2} x the memory (target 2)",
@@ -129,18 +129,18 @@ async fn rebuild(devices: usize, each: usize) {
 }
 
 /// Starts the service, and returns the seconds until a device has received and confirmed its messages.
-async fn first_delivery(service: &mut Service, device: usize, messages: usize) -> f64 {
+async fn time_first_delivery(service: &mut Service, device: usize, messages: usize) -> f64 {
     let begun = Instant::now();
     service.restart();
-    swarm::drain(Lean::many(service, &[device], 100), 1, messages).await;
+    swarm::drain(LeanDevice::many(service, &[device], 100), 1, messages).await;
     begun.elapsed().as_secs_f64()
 }
 
-async fn disk(devices: usize) {
-    const EACH: usize = 105;
+async fn measure_disk_usage(devices: usize) {
+    const MESSAGES_PER_DEVICE: usize = 105;
     const BYTES: usize = 1024;
     let (service, numbers) = (Service::start(GATEWAY), Vec::from_iter(0..devices));
-    let bodies = (devices * EACH * BYTES) as f64;
+    let bodies = (devices * MESSAGES_PER_DEVICE * BYTES) as f64;
     println!("{:.0} MiB of messages for {devices} devices are stored and drained", bodies / MIB);
     let row = |when: &str| {
         let [all, sled, history] =
@@ -152,13 +152,13 @@ async fn disk(devices: usize) {
             share * 100.0
         );
     };
-    for _ in 0..EACH / 5 {
+    for _ in 0..MESSAGES_PER_DEVICE / 5 {
         swarm::feed(&service, &numbers, 5, BYTES).await;
     }
-    wait::pause(REST);
+    wait::pause(SETTLE_TIME);
     row("stored");
-    swarm::drain(Lean::many(&service, &numbers, 64), 50, EACH).await;
-    wait::pause(2 * REST);
+    swarm::drain(LeanDevice::many(&service, &numbers, 64), 50, MESSAGES_PER_DEVICE).await;
+    wait::pause(2 * SETTLE_TIME);
     row("30 s after the drain (target 10 %)");
 }
 

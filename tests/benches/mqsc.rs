@@ -3,10 +3,10 @@
 //!
 //! | Part | Comparison |
 //! |---|---|
-//! | `define` | Definitions from a script at startup (`--mqsc`), against writing and syncing as many bytes in groups |
-//! | `runmqsc` | Sequential definitions over the admin listener and over the command server, against one TCP round trip and one sync each |
+//! | `measure_define` | Definitions from a script at startup (`--mqsc`), against writing and syncing as many bytes in groups |
+//! | `measure_runmqsc` | Sequential definitions over the admin listener and over the command server, against one TCP round trip and one sync each |
 //! | `start` | A start with many objects, against that of an empty queue manager |
-//! | `display` | Puts while all objects are displayed repeatedly, against puts on an idle queue manager. Also reports the memory used |
+//! | `measure_display` | Puts while all objects are displayed repeatedly, against puts on an idle queue manager. Also reports the memory used |
 //!
 //! `cargo bench -p integration-tests --bench mqsc [-- [--short]]`. `--short` uses a tenth of the objects. The
 //! data directory is under `TMPDIR`, which must be on a disk for the results to be meaningful.
@@ -29,24 +29,24 @@ use mq_wire::{Mqmd, OpenOptions, PutOptions};
 const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
 /// The size of one journal write under load.
 const GROUP_BYTES: usize = 1 << 20;
-const SLICE: Duration = Duration::from_secs(2);
+const SAMPLE_TIME: Duration = Duration::from_secs(2);
 /// The sizes of a definition command and its response.
-const PING: Sizes = Sizes { question: 512, answer: 256 };
+const PING: Sizes = Sizes { request: 512, response: 256 };
 
 fn main() {
     let short = std::env::args().any(|arg| arg == "--short");
     let (script, singles, many) = if short { (2_000, 200, 10_000) } else { (10_000, 1_000, 100_000) };
     println!("{}", if short { "short: not for comparison" } else { "" });
-    let (mut service, empty) = empty();
+    let (mut service, empty) = empty_service();
     println!("start of an empty queue manager: {:.2} s", empty.as_secs_f64());
-    define(&mut service, script, empty);
-    runmqsc(&service, singles);
-    start(&mut service, many, empty);
-    display(&mut service, many);
+    measure_define(&mut service, script, empty);
+    measure_runmqsc(&service, singles);
+    measure_start(&mut service, many, empty);
+    measure_display(&mut service, many);
 }
 
 /// Returns a service with only the default objects, and the time that it takes to start.
-fn empty() -> (Service, Duration) {
+fn empty_service() -> (Service, Duration) {
     let mut service = Service::start(GATEWAY);
     service.stop().succeeded();
     let time = restart(&mut service);
@@ -60,7 +60,7 @@ fn restart(service: &mut Service) -> Duration {
 }
 
 /// Starts the service once with a script of `count` definitions, and returns the time until it was ready.
-fn apply(service: &mut Service, prefix: &str, count: usize) -> Duration {
+fn start_with_definitions(service: &mut Service, prefix: &str, count: usize) -> Duration {
     let mut script = String::new();
     for number in 0..count {
         writeln!(script, "DEFINE QLOCAL({prefix}.{number:06}) DESCR('one of many') REPLACE").unwrap();
@@ -83,17 +83,18 @@ fn apply(service: &mut Service, prefix: &str, count: usize) -> Duration {
     time
 }
 
-fn define(service: &mut Service, count: usize, empty: Duration) {
+fn measure_define(service: &mut Service, count: usize, empty: Duration) {
     let used = |service: &Service| {
         let store: serde_json::Value = serde_json::from_str(&service.get("/store").1).unwrap();
         store["live_bytes"].as_u64().unwrap()
     };
     let before = used(service);
-    let time = apply(service, "SCRIPT", count).saturating_sub(empty).max(Duration::from_millis(1));
+    let time =
+        start_with_definitions(service, "SCRIPT", count).saturating_sub(empty).max(Duration::from_millis(1));
     let bytes = (used(service) - before) as usize / count;
     let mut file = File::create(service.folder().join("floor")).unwrap();
     let (group, begun, mut groups) = (vec![b'f'; GROUP_BYTES], Instant::now(), 0);
-    while begun.elapsed() < SLICE {
+    while begun.elapsed() < SAMPLE_TIME {
         file.write_all(&group).unwrap();
         file.sync_data().unwrap();
         groups += 1;
@@ -106,13 +107,13 @@ fn define(service: &mut Service, count: usize, empty: Duration) {
     );
 }
 
-fn runmqsc(service: &Service, count: usize) {
+fn measure_runmqsc(service: &Service, count: usize) {
     let mut ping = Ping::connect(echo(PING), PING);
     let mut file = File::create(service.folder().join("floor")).unwrap();
     let begun = Instant::now();
     let mut rounds = 0;
-    while begun.elapsed() < SLICE {
-        ping.round();
+    while begun.elapsed() < SAMPLE_TIME {
+        ping.round_trip();
         file.write_all(&[b'f'; 2_000]).unwrap();
         file.sync_data().unwrap();
         rounds += 1;
@@ -128,7 +129,7 @@ fn runmqsc(service: &Service, count: usize) {
         let file = service.folder().join("single.mqsc");
         std::fs::write(&file, script).unwrap();
         let begun = Instant::now();
-        run(&service.data(), &args, &file);
+        run_script(&service.data(), &args, &file);
         let rate = count as f64 / begun.elapsed().as_secs_f64();
         println!(
             "{count} definitions by runmqsc over {how}: {rate:.0}/s; a ping-pong and a sync each: {floor:.0}/s; {:.2} of that (at least 0.3)",
@@ -137,14 +138,14 @@ fn runmqsc(service: &Service, count: usize) {
     }
 }
 
-fn run(data: &Path, args: &[&str], script: &Path) {
+fn run_script(data: &Path, args: &[&str], script: &Path) {
     let mut command = Command::new(GATEWAY);
     command.args(["runmqsc", "-e", "-f"]).arg(script).args(args).arg("--data").arg(data);
     assert!(command.stdout(Stdio::null()).status().unwrap().success());
 }
 
-fn start(service: &mut Service, many: usize, empty: Duration) {
-    apply(service, "MANY", many);
+fn measure_start(service: &mut Service, many: usize, empty: Duration) {
+    start_with_definitions(service, "MANY", many);
     service.stop().succeeded();
     let full = restart(service);
     println!(
@@ -154,9 +155,9 @@ fn start(service: &mut Service, many: usize, empty: Duration) {
     );
 }
 
-fn display(service: &mut Service, many: usize) {
+fn measure_display(service: &mut Service, many: usize) {
     let before = service.resident_kib();
-    let quiet = put_p99(service, SLICE);
+    let quiet = put_p99(service, SAMPLE_TIME);
     let script = service.folder().join("display.mqsc");
     std::fs::write(&script, "DISPLAY QLOCAL(*) ALL\n").unwrap();
     let (data, done) = (service.data(), AtomicBool::new(false));
@@ -165,12 +166,12 @@ fn display(service: &mut Service, many: usize) {
         let displays = scope.spawn(move || {
             let mut rounds = 0;
             while !done.load(Ordering::Relaxed) {
-                run(data, &[], script);
+                run_script(data, &[], script);
                 rounds += 1;
             }
             rounds
         });
-        let busy = put_p99(service, 3 * SLICE);
+        let busy = put_p99(service, 3 * SAMPLE_TIME);
         done.store(true, Ordering::Relaxed);
         (busy, displays.join().unwrap())
     });

@@ -13,21 +13,21 @@ const CHUNK: usize = 64 * 1024;
 
 /// Starts a proxy to `target` that adds half of `round_trip` in each direction, and returns its address. It
 /// runs until the process exits.
-pub fn delayed(target: SocketAddr, round_trip: Duration) -> io::Result<SocketAddr> {
+pub fn start_delay_proxy(target: SocketAddr, round_trip: Duration) -> io::Result<SocketAddr> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let address = listener.local_addr()?;
     thread::spawn(move || {
         for client in listener.incoming().flatten() {
             // If the target refuses the connection, close the client's connection too.
             if let Ok(server) = TcpStream::connect(target) {
-                let _ = pass(&client, &server, round_trip / 2);
+                let _ = forward(&client, &server, round_trip / 2);
             }
         }
     });
     Ok(address)
 }
 
-fn pass(client: &TcpStream, server: &TcpStream, delay: Duration) -> io::Result<()> {
+fn forward(client: &TcpStream, server: &TcpStream, delay: Duration) -> io::Result<()> {
     for (from, to) in [(client, server), (server, client)] {
         to.set_nodelay(true)?;
         let (mut from, mut to) = (from.try_clone()?, to.try_clone()?);

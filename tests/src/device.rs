@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::process::{Finished, Process};
 
 /// The timeout for a device process, generous enough for a heavily loaded host.
-const END: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A simulated device with a persistent store.
 #[derive(Debug, Clone)]
@@ -63,8 +63,8 @@ impl Device {
     #[track_caller]
     pub fn pull_up_to(&self, count: usize, wait: Duration) -> Vec<Value> {
         let (count, wait) = (count.to_string(), wait.as_secs().to_string());
-        let ended = self.start_pull(&["--max", &count, "--wait", &wait]).wait(END).succeeded();
-        parse_lines(&ended)
+        let finished = self.start_pull(&["--max", &count, "--wait", &wait]).wait(TIMEOUT).succeeded();
+        parse_lines(&finished)
     }
 
     /// Starts `device-sim push` with one message for each line.
@@ -80,12 +80,12 @@ impl Device {
     /// Pushes a message for each line, and waits until all are confirmed.
     #[track_caller]
     pub fn push(&self, to: &str, lines: &[String]) -> Finished {
-        self.start_push(to, lines, &[]).wait(END).succeeded()
+        self.start_push(to, lines, &[]).wait(TIMEOUT).succeeded()
     }
 }
 
 #[track_caller]
-fn parse_lines(ended: &Finished) -> Vec<Value> {
+fn parse_lines(finished: &Finished) -> Vec<Value> {
     let parse = |line: &str| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"));
-    ended.stdout.lines().map(parse).collect()
+    finished.stdout.lines().map(parse).collect()
 }

@@ -30,7 +30,7 @@ pub struct Disk {
 impl Disk {
     /// Creates a healthy disk of `mib` MiB. If mounting is not permitted, reports that on standard error and
     /// returns `None`.
-    pub fn sound(mib: u64) -> Option<Self> {
+    pub fn healthy(mib: u64) -> Option<Self> {
         let mut disk = Self::prepare("disk.img")?;
         disk.format(mib);
         disk.mount_image().then_some(disk)
@@ -44,12 +44,12 @@ impl Disk {
             return None;
         }
         disk.format(mib);
-        disk.back_metadata();
-        disk.resize_backing(disk.backed() + backed_mib * MIB);
+        disk.allocate_metadata();
+        disk.resize_backing(disk.backed_bytes() + backed_mib * MIB);
         disk.mount_image().then_some(disk)
     }
 
-    /// Creates a disk that is healthy until [`Disk::break_behind`] is called.
+    /// Creates a disk that is healthy until [`Disk::break_from`] is called.
     pub fn breakable(mib: u64) -> Option<Self> {
         let mut disk = Self::prepare("backing/disk.img")?;
         if !disk.mount_backing(mib) {
@@ -66,7 +66,7 @@ impl Disk {
     }
 
     /// Returns the free space in bytes.
-    pub fn free(&self) -> u64 {
+    pub fn free_bytes(&self) -> u64 {
         let stat = statvfs(self.path()).unwrap();
         stat.f_bavail * stat.f_frsize
     }
@@ -86,7 +86,7 @@ impl Disk {
         let file = OpenOptions::new().create(true).append(true).open(&path).unwrap();
         let mut piece = MIB;
         while piece >= BLOCK {
-            if self.free() < leave + piece {
+            if self.free_bytes() < leave + piece {
                 piece /= 2;
                 continue;
             }
@@ -104,13 +104,13 @@ impl Disk {
     /// blocks.
     ///
     /// The blocks must not hold data yet, because they will read as zeros.
-    pub fn break_behind(&self, file: &Path, offset: u64) -> bool {
+    pub fn break_from(&self, file: &Path, offset: u64) -> bool {
         // Sync first, because blocks under delayed allocation have no physical location yet.
         File::open(file).unwrap().sync_all().unwrap();
         let listed = output(Command::new("filefrag").args(["-e", "-b4096"]).arg(file));
         let image = OpenOptions::new().write(true).open(&self.image).unwrap();
         let mut broken = 0;
-        for extent in listed.lines().filter_map(extent) {
+        for extent in listed.lines().filter_map(parse_extent) {
             let skip = (offset / BLOCK).saturating_sub(extent.logical);
             if skip < extent.count {
                 let (at, count) = (extent.physical + skip, extent.count - skip);
@@ -120,7 +120,7 @@ impl Disk {
             }
         }
         // Shrink the tmpfs to its current usage, so that the holes cannot be filled again.
-        self.resize_backing(self.backed());
+        self.resize_backing(self.backed_bytes());
         broken > 0
     }
 
@@ -171,7 +171,7 @@ impl Disk {
             Err(error) => Some(error.to_string()),
         };
         if let Some(why) = &refused {
-            skipped(why);
+            skip_test(why);
         } else {
             self.mounts.push(path);
         }
@@ -179,7 +179,7 @@ impl Disk {
     }
 
     /// Returns the number of bytes of the image that are allocated on the tmpfs.
-    fn backed(&self) -> u64 {
+    fn backed_bytes(&self) -> u64 {
         let stat = statvfs(self.folder.path().join("backing")).unwrap();
         (stat.f_blocks - stat.f_bfree) * stat.f_frsize
     }
@@ -190,7 +190,7 @@ impl Disk {
     }
 
     /// Allocates backing storage for every block that the file system uses for metadata.
-    fn back_metadata(&self) {
+    fn allocate_metadata(&self) {
         let listed = output(Command::new("dumpe2fs").arg(&self.image));
         let mut from = 0;
         for line in listed.lines().filter_map(|line| line.strip_prefix("  Free blocks: ")) {
@@ -221,11 +221,11 @@ impl Drop for Disk {
 }
 
 /// Skips a test that cannot mount a file system. In CI that needs explicit permission.
-fn skipped(why: &str) {
+fn skip_test(why: &str) {
     let why = format!("cannot mount a file system ({why})");
     match std::env::var_os("MQE_ALLOW_NO_MOUNT") {
         Some(_) => tools::report_skip(&why),
-        None => tools::missing(&why),
+        None => tools::skip_or_fail(&why),
     }
 }
 
@@ -238,7 +238,7 @@ struct Extent {
 
 /// Parses a line of `filefrag -e`: number, logical first..last, physical first..last, length, and further
 /// columns.
-fn extent(line: &str) -> Option<Extent> {
+fn parse_extent(line: &str) -> Option<Extent> {
     let mut parts = line.split(':').map(str::trim);
     parts.next()?.parse::<u32>().ok()?;
     let first = |range: &str| range.split("..").next()?.trim().parse().ok();

@@ -18,26 +18,26 @@ pub fn register(gateway: GatewayBuilder) -> GatewayBuilder {
     gateway
         .channel_exit(
             "watchword",
-            ChannelExitConstructor::security(|data| Ok(Watchword(data.to_owned().into()))),
+            ChannelExitConstructor::security(|data| Ok(PasswordExit(data.to_owned().into()))),
         )
-        .channel_exit("scramble", ChannelExitConstructor::segment(|_| Ok(Scramble)))
-        .channel_exit("idle", ChannelExitConstructor::segment(|_| Ok(Idle)))
+        .channel_exit("scramble", ChannelExitConstructor::segment(|_| Ok(ScrambleExit)))
+        .channel_exit("idle", ChannelExitConstructor::segment(|_| Ok(NoopExit)))
         .channel_exit(
             "tries",
-            ChannelExitConstructor::retry(|data| data.parse().map(Tries).map_err(ExitError::failed)),
+            ChannelExitConstructor::retry(|data| data.parse().map(FixedRetryExit).map_err(ExitError::failed)),
         )
-        .channel_exit("by-name", ChannelExitConstructor::auto_definition(|_| Ok(ByName)))
-        .exit("when-told", |_| Ok(Arc::new(WhenTold)))
+        .channel_exit("by-name", ChannelExitConstructor::auto_definition(|_| Ok(DefineByNameExit)))
+        .exit("when-told", |_| Ok(Arc::new(PayloadCommandExit)))
 }
 
 /// A security exit. The responder asks for the password given as the exit's data, and accepts a caller that
 /// knows it as user `app`.
-struct Watchword(Bytes);
+struct PasswordExit(Bytes);
 
-impl ChannelExit for Watchword {}
+impl ChannelExit for PasswordExit {}
 
 #[async_trait]
-impl SecurityExit for Watchword {
+impl SecurityExit for PasswordExit {
     async fn begin(&mut self, channel: &ChannelContext) -> Result<SecurityResponse, ExitError> {
         Ok(if channel.calls {
             SecurityResponse::Ok
@@ -54,19 +54,19 @@ impl SecurityExit for Watchword {
         Ok(match (channel.calls, message) {
             (true, b"word?") => SecurityResponse::Send(self.0.clone()),
             (true, _) => SecurityResponse::Ok,
-            (false, word) if word == self.0 => SecurityResponse::OkAs(UserId::cut("app")),
+            (false, word) if word == self.0 => SecurityResponse::OkAs(UserId::truncated("app")),
             (false, _) => SecurityResponse::CloseChannel("that is not the word".to_owned()),
         })
     }
 }
 
 /// A segment exit that XORs every byte that an exit may change. Applying it twice restores the segment.
-struct Scramble;
+struct ScrambleExit;
 
-impl ChannelExit for Scramble {}
+impl ChannelExit for ScrambleExit {}
 
 #[async_trait]
-impl SegmentExit for Scramble {
+impl SegmentExit for ScrambleExit {
     async fn send(
         &mut self,
         _: &ChannelContext,
@@ -85,18 +85,18 @@ impl SegmentExit for Scramble {
     }
 }
 
-struct Idle;
+struct NoopExit;
 
-impl ChannelExit for Idle {}
-impl SegmentExit for Idle {}
+impl ChannelExit for NoopExit {}
+impl SegmentExit for NoopExit {}
 
 /// A retry exit that retries a fixed number of times, whatever the reason code.
-struct Tries(u32);
+struct FixedRetryExit(u32);
 
-impl ChannelExit for Tries {}
+impl ChannelExit for FixedRetryExit {}
 
 #[async_trait]
-impl RetryExit for Tries {
+impl RetryExit for FixedRetryExit {
     async fn retry(&mut self, _: &ChannelContext, put: &FailedPut) -> Result<RetryResponse, ExitError> {
         Ok(if put.count < self.0 {
             RetryResponse::After(Duration::from_millis(20))
@@ -107,12 +107,12 @@ impl RetryExit for Tries {
 }
 
 /// An auto-definition exit whose behaviour is selected by the channel name.
-struct ByName;
+struct DefineByNameExit;
 
-impl ChannelExit for ByName {}
+impl ChannelExit for DefineByNameExit {}
 
 #[async_trait]
-impl AutoDefinitionExit for ByName {
+impl AutoDefinitionExit for DefineByNameExit {
     async fn define(
         &mut self,
         channel: &ChannelContext,
@@ -129,10 +129,10 @@ impl AutoDefinitionExit for ByName {
 }
 
 /// A receive exit that executes the command in a message's payload, and passes all other messages unchanged.
-struct WhenTold;
+struct PayloadCommandExit;
 
 #[async_trait]
-impl ReceiveExit for WhenTold {
+impl ReceiveExit for PayloadCommandExit {
     async fn receive(
         &self,
         _: &mut ExitContext,

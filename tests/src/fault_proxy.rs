@@ -2,7 +2,7 @@
 //!
 //! Once armed, it injects one fault. It can disconnect before the n-th request, drop that request's reply and
 //! disconnect, turn a commit into a backout, report a successful commit as failed, or hold a request or reply
-//! until the test releases it ([`Held`]).
+//! until the test releases it ([`HeldSegment`]).
 
 mod held;
 
@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-pub use held::Held;
+pub use held::HeldSegment;
 
 use crate::wait;
 
@@ -22,18 +22,18 @@ use crate::wait;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
     /// Closes the connection instead of forwarding the n-th request.
-    CutBefore(u32),
+    DisconnectBefore(u32),
     /// Forwards the n-th request, then closes the connection instead of forwarding the reply.
-    CutAfter(u32),
+    DisconnectAfter(u32),
     /// Turns the n-th MQCMIT into a backout, and replies with reason 2003.
     BackOut(u32),
     /// Forwards the n-th MQCMIT, but replies with reason 2195, which leaves the outcome unknown to the
     /// client.
-    Deny(u32),
+    ReportFailure(u32),
     /// Holds the n-th request in the proxy.
     HoldRequest(u32),
     /// Forwards the n-th request, and holds its reply in the proxy.
-    HoldAnswer(u32),
+    HoldReply(u32),
     /// Holds the n-th segment from the server, whether or not it is a reply.
     HoldFromServer(u32),
     /// Holds the n-th MQCMIT in the proxy.
@@ -70,12 +70,12 @@ const HANDLE: usize = 12;
 struct State {
     fault: Option<Fault>,
     /// The fault to arm after `fault` has fired. Counting restarts at that point.
-    then: Option<Fault>,
+    next_fault: Option<Fault>,
     requests: u32,
     commits: u32,
     from_server: u32,
     done: bool,
-    held: Option<Held>,
+    held: Option<HeldSegment>,
     /// The number of connections that sent MQDISC, which commits implicitly, with an uncommitted get. Never
     /// reset.
     disconnected_in_unit: u32,
@@ -83,23 +83,23 @@ struct State {
 
 /// A proxy that injects a [`Fault`] into MQ connections.
 #[derive(Debug)]
-pub struct Cuts {
+pub struct FaultProxy {
     address: SocketAddr,
     state: Arc<Mutex<State>>,
 }
 
 /// The action to take for a request.
-enum Todo {
+enum Action {
     Pass,
-    Cut,
+    Disconnect,
     /// Forward the request, and disconnect instead of forwarding the reply.
-    Swallow,
+    DropReply,
     BackOut,
-    Deny,
+    ReportFailure,
     /// Hold the request until the test releases or drops it.
     Hold,
     /// Forward the request, and hold the reply.
-    HoldAnswer,
+    HoldReply,
 }
 
 /// One proxied connection between a client and the queue manager.
@@ -108,11 +108,11 @@ struct Connection {
     client: TcpStream,
     server: TcpStream,
     state: Arc<Mutex<State>>,
-    swallow: AtomicBool,
-    hold_answer: AtomicBool,
+    drop_reply: AtomicBool,
+    hold_reply: AtomicBool,
     /// Whether to keep the server connection open although the client has disconnected.
-    alone: AtomicBool,
-    ended: AtomicBool,
+    client_detached: AtomicBool,
+    closed: AtomicBool,
     /// Whether a message was retrieved since the last MQCMIT or MQBACK. `queue` is the handle of the unit's
     /// first get.
     in_unit: AtomicBool,
@@ -123,7 +123,7 @@ struct Connection {
 /// A pending change to a reply: the segment type to match, and the new completion and reason codes.
 type Rewrite = Mutex<Option<(u8, u32, u32)>>;
 
-impl Cuts {
+impl FaultProxy {
     /// Listens on an ephemeral port and forwards connections to `target`.
     pub fn start(target: SocketAddr) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
@@ -152,12 +152,12 @@ impl Cuts {
 
     /// Waits until a segment is held, and returns it.
     #[track_caller]
-    pub fn held(&self, within: Duration) -> Held {
+    pub fn wait_for_held(&self, within: Duration) -> HeldSegment {
         wait::until("something that is held", within, || self.try_held())
     }
 
     /// Returns the held segment, if there is one.
-    pub fn try_held(&self) -> Option<Held> {
+    pub fn try_held(&self) -> Option<HeldSegment> {
         locked(&self.state).held.take()
     }
 
@@ -167,7 +167,7 @@ impl Cuts {
     }
 
     /// Returns `true` once all armed faults have fired.
-    pub fn done(&self) -> bool {
+    pub fn all_fired(&self) -> bool {
         locked(&self.state).done
     }
 }
@@ -177,9 +177,9 @@ fn locked(state: &Mutex<State>) -> MutexGuard<'_, State> {
 }
 
 impl State {
-    fn arm(&mut self, fault: Option<Fault>, then: Option<Fault>) {
+    fn arm(&mut self, fault: Option<Fault>, next_fault: Option<Fault>) {
         let Self { held, disconnected_in_unit, .. } = std::mem::take(self);
-        *self = Self { fault, then, held, disconnected_in_unit, ..Self::default() };
+        *self = Self { fault, next_fault, held, disconnected_in_unit, ..Self::default() };
     }
 
     /// Counts a segment from the server, and returns whether to hold it.
@@ -188,23 +188,23 @@ impl State {
         self.fault.take_if(|fault| *fault == Fault::HoldFromServer(self.from_server)).is_some()
     }
 
-    fn request(&mut self, kind: u8) -> Todo {
+    fn action_for_request(&mut self, kind: u8) -> Action {
         self.requests += 1;
         self.commits += u32::from(kind == MQCMIT);
         let (requests, commits) = (self.requests, self.commits);
-        let todo = match self.fault {
-            Some(Fault::CutBefore(n)) if n == requests => Todo::Cut,
-            Some(Fault::CutAfter(n)) if n == requests => Todo::Swallow,
-            Some(Fault::BackOut(n)) if kind == MQCMIT && n == commits => Todo::BackOut,
-            Some(Fault::Deny(n)) if kind == MQCMIT && n == commits => Todo::Deny,
-            Some(Fault::HoldRequest(n)) if n == requests => Todo::Hold,
-            Some(Fault::HoldAnswer(n)) if n == requests => Todo::HoldAnswer,
-            Some(Fault::HoldCommit(n)) if kind == MQCMIT && n == commits => Todo::Hold,
-            _ => return Todo::Pass,
+        let action = match self.fault {
+            Some(Fault::DisconnectBefore(n)) if n == requests => Action::Disconnect,
+            Some(Fault::DisconnectAfter(n)) if n == requests => Action::DropReply,
+            Some(Fault::BackOut(n)) if kind == MQCMIT && n == commits => Action::BackOut,
+            Some(Fault::ReportFailure(n)) if kind == MQCMIT && n == commits => Action::ReportFailure,
+            Some(Fault::HoldRequest(n)) if n == requests => Action::Hold,
+            Some(Fault::HoldReply(n)) if n == requests => Action::HoldReply,
+            Some(Fault::HoldCommit(n)) if kind == MQCMIT && n == commits => Action::Hold,
+            _ => return Action::Pass,
         };
-        self.arm(self.then, None);
+        self.arm(self.next_fault, None);
         self.done = self.fault.is_none();
-        todo
+        action
     }
 }
 
@@ -216,39 +216,39 @@ fn serve(client: TcpStream, server: TcpStream, state: &Arc<Mutex<State>>) -> io:
         client,
         server,
         state: Arc::clone(state),
-        swallow: AtomicBool::default(),
-        hold_answer: AtomicBool::default(),
-        alone: AtomicBool::default(),
-        ended: AtomicBool::default(),
+        drop_reply: AtomicBool::default(),
+        hold_reply: AtomicBool::default(),
+        client_detached: AtomicBool::default(),
+        closed: AtomicBool::default(),
         in_unit: AtomicBool::default(),
         queue: AtomicU32::default(),
         rewrite: Rewrite::default(),
     });
-    let answers = Arc::clone(&connection);
-    thread::spawn(move || connection.pass_requests(from_client));
-    thread::spawn(move || answers.pass_answers(from_server));
+    let replies = Arc::clone(&connection);
+    thread::spawn(move || connection.forward_requests(from_client));
+    thread::spawn(move || replies.forward_replies(from_server));
     Ok(())
 }
 
 impl Connection {
-    fn pass_requests(self: &Arc<Self>, mut from_client: TcpStream) {
-        while let Some(mut segment) = read(&mut from_client) {
-            let at = kind_at(&segment);
-            self.note_request(&segment);
-            let todo = locked(&self.state).request(segment[at]);
-            match todo {
-                Todo::Pass => {}
-                Todo::Cut => break,
-                Todo::Swallow => self.swallow.store(true, Ordering::SeqCst),
-                Todo::BackOut => {
+    fn forward_requests(self: &Arc<Self>, mut from_client: TcpStream) {
+        while let Some(mut segment) = read_segment(&mut from_client) {
+            let at = type_offset(&segment);
+            self.track_request(&segment);
+            let action = locked(&self.state).action_for_request(segment[at]);
+            match action {
+                Action::Pass => {}
+                Action::Disconnect => break,
+                Action::DropReply => self.drop_reply.store(true, Ordering::SeqCst),
+                Action::BackOut => {
                     segment[at] = MQBACK;
                     self.rewrite(MQBACK_REPLY, MQCC_WARNING, MQRC_BACKED_OUT);
                 }
-                Todo::Deny => self.rewrite(MQCMIT_REPLY, MQCC_FAILED, MQRC_UNEXPECTED_ERROR),
-                Todo::HoldAnswer => self.hold_answer.store(true, Ordering::SeqCst),
-                Todo::Hold if self.hold(&segment) => {}
-                Todo::Hold => {
-                    self.end();
+                Action::ReportFailure => self.rewrite(MQCMIT_REPLY, MQCC_FAILED, MQRC_UNEXPECTED_ERROR),
+                Action::HoldReply => self.hold_reply.store(true, Ordering::SeqCst),
+                Action::Hold if self.hold(&segment) => {}
+                Action::Hold => {
+                    self.close();
                     return;
                 }
             }
@@ -257,19 +257,19 @@ impl Connection {
             }
         }
         // If the server connection is being kept open, the last reply closes it instead.
-        if !self.alone.load(Ordering::SeqCst) {
-            self.end();
+        if !self.client_detached.load(Ordering::SeqCst) {
+            self.close();
         }
     }
 
-    fn pass_answers(self: &Arc<Self>, mut from_server: TcpStream) {
-        while let Some(mut segment) = read(&mut from_server) {
-            if self.swallow.load(Ordering::SeqCst) {
+    fn forward_replies(self: &Arc<Self>, mut from_server: TcpStream) {
+        while let Some(mut segment) = read_segment(&mut from_server) {
+            if self.drop_reply.load(Ordering::SeqCst) {
                 break;
             }
-            let at = kind_at(&segment);
+            let at = type_offset(&segment);
             let kind = segment[at];
-            if self.alone.load(Ordering::SeqCst) {
+            if self.client_detached.load(Ordering::SeqCst) {
                 match kind {
                     MQCLOSE_REPLY => continue,
                     _ => break,
@@ -279,27 +279,27 @@ impl Connection {
                 self.rewrite.lock().unwrap_or_else(PoisonError::into_inner).take_if(|(of, ..)| *of == kind);
             if let Some((_, completion, reason)) = rewrite {
                 segment[at] = MQCMIT_REPLY;
-                set_number(&mut segment, COMPLETION, completion);
-                set_number(&mut segment, REASON, reason);
+                write_field(&mut segment, COMPLETION, completion);
+                write_field(&mut segment, REASON, reason);
             }
-            if kind == MQGET_REPLY && number(&segment, COMPLETION) != MQCC_FAILED {
+            if kind == MQGET_REPLY && read_field(&segment, COMPLETION) != MQCC_FAILED {
                 self.in_unit.store(true, Ordering::SeqCst);
             }
             let holds = locked(&self.state).holds_from_server();
-            if (holds || self.hold_answer.swap(false, Ordering::SeqCst)) && !self.hold(&segment) {
+            if (holds || self.hold_reply.swap(false, Ordering::SeqCst)) && !self.hold(&segment) {
                 break;
             }
             if (&self.client).write_all(&segment).is_err() {
                 break;
             }
         }
-        self.end();
+        self.close();
     }
 
-    fn note_request(&self, segment: &[u8]) {
+    fn track_request(&self, segment: &[u8]) {
         let in_unit = self.in_unit.load(Ordering::SeqCst);
-        match segment[kind_at(segment)] {
-            MQGET if !in_unit => self.queue.store(number(segment, HANDLE), Ordering::SeqCst),
+        match segment[type_offset(segment)] {
+            MQGET if !in_unit => self.queue.store(read_field(segment, HANDLE), Ordering::SeqCst),
             MQCMIT | MQBACK => self.in_unit.store(false, Ordering::SeqCst),
             MQDISC => locked(&self.state).disconnected_in_unit += u32::from(in_unit),
             _ => {}
@@ -309,7 +309,7 @@ impl Connection {
     /// Blocks until the test releases the segment. Returns `false` if the connection must be closed instead.
     fn hold(self: &Arc<Self>, segment: &[u8]) -> bool {
         let (pass, passed) = channel();
-        locked(&self.state).held = Some(Held::new(self, segment, pass));
+        locked(&self.state).held = Some(HeldSegment::new(self, segment, pass));
         passed.recv().is_ok()
     }
 
@@ -317,27 +317,27 @@ impl Connection {
         *self.rewrite.lock().unwrap_or_else(PoisonError::into_inner) = Some((kind, completion, reason));
     }
 
-    fn end(&self) {
+    fn close(&self) {
         let _ = self.client.shutdown(Shutdown::Both);
         let _ = self.server.shutdown(Shutdown::Both);
-        self.ended.store(true, Ordering::SeqCst);
+        self.closed.store(true, Ordering::SeqCst);
     }
 }
 
 /// Returns the offset of the segment type.
-fn kind_at(segment: &[u8]) -> usize {
+fn type_offset(segment: &[u8]) -> usize {
     TYPE[usize::from(segment[3] == b'M')]
 }
 
 /// Reads a field of the API header, in the segment's byte order.
-fn number(segment: &[u8], field: usize) -> u32 {
+fn read_field(segment: &[u8], field: usize) -> u32 {
     let wide = usize::from(segment[3] == b'M');
     let at = HEADER[wide] + field;
     let bytes = segment.get(at..at + 4).and_then(|bytes| bytes.try_into().ok()).unwrap_or_default();
     if segment[TYPE[wide] - 1] == 2 { u32::from_le_bytes(bytes) } else { u32::from_be_bytes(bytes) }
 }
 
-fn set_number(segment: &mut [u8], field: usize, value: u32) {
+fn write_field(segment: &mut [u8], field: usize, value: u32) {
     let wide = usize::from(segment[3] == b'M');
     let at = HEADER[wide] + field;
     let little = segment[TYPE[wide] - 1] == 2;
@@ -345,7 +345,7 @@ fn set_number(segment: &mut [u8], field: usize, value: u32) {
 }
 
 /// Reads the next segment. Returns `None` at the end of the stream, or if the length is invalid.
-fn read(stream: &mut TcpStream) -> Option<Vec<u8>> {
+fn read_segment(stream: &mut TcpStream) -> Option<Vec<u8>> {
     let mut head = [0; 8];
     stream.read_exact(&mut head).ok()?;
     let length = u32::from_be_bytes([head[4], head[5], head[6], head[7]]) as usize;

@@ -16,11 +16,11 @@ use crate::wait;
 
 /// The number of times that the gateway is killed.
 pub const KILLS: u64 = 5;
-const TIME: Duration = Duration::from_secs(900);
+const TIMEOUT: Duration = Duration::from_secs(900);
 
 /// The results of a successful run.
 #[derive(Debug)]
-pub struct Ordeal {
+pub struct StressResult {
     /// The fleet's JSON report.
     pub report: Value,
     /// The report in human-readable form.
@@ -31,7 +31,7 @@ pub struct Ordeal {
     pub simulator_kib: u64,
 }
 
-/// Runs the stress test with the given binaries, and writes `fleet.json` and `fleet.svg` to `results`. Panics
+/// Runs the stress test with the given binaries, and writes `fleet.run_json` and `fleet.svg` to `results`. Panics
 /// unless the fleet's ledger is exact and the gateway's counters agree with it.
 pub fn run(
     gateway: &str,
@@ -39,7 +39,7 @@ pub fn run(
     (protocol, devices): (&str, u64),
     seed: u64,
     results: &Path,
-) -> Ordeal {
+) -> StressResult {
     let mut service = Service::prepare(gateway).with_protocols();
     service.restart();
     service.mqsc("ALTER QLOCAL(DEV.QUEUE.1) MAXDEPTH(1000000)");
@@ -61,7 +61,7 @@ pub fn run(
     let delivered = |service: &Service| service.status()["area"]["ends"]["delivered"].as_u64().unwrap_or(0);
     let (mut service_kib, mut simulator_kib) = (Vec::new(), 0);
     for kill in 1..=KILLS {
-        wait::until("the time for a kill", TIME, || {
+        wait::until("the time for a kill", TIMEOUT, || {
             assert!(fleet.is_running(), "the fleet has ended early:\n{}", fleet.log());
             // Poll less often for a large fleet, because `status` visits every device.
             wait::pause(Duration::from_micros(devices * 10));
@@ -72,8 +72,8 @@ pub fn run(
         service.kill();
         service.restart();
     }
-    let ended = fleet.wait(TIME);
-    assert!(ended.status.success(), "{}\n{}", ended.stdout, ended.stderr);
+    let finished = fleet.wait(TIMEOUT);
+    assert!(finished.status.success(), "{}\n{}", finished.stdout, finished.stderr);
     service_kib.push(service.process().peak_kib());
     assert_eq!(delivered(&service), messages);
     assert_eq!(service.status()["area"]["messages"], 0);
@@ -81,5 +81,5 @@ pub fn run(
         assert_eq!(service.depth(queue), 0, "{queue}");
     }
     let report = serde_json::from_slice(&std::fs::read(results.join("fleet.json")).unwrap()).unwrap();
-    Ordeal { report, table: ended.stderr + &ended.stdout, service_kib, simulator_kib }
+    StressResult { report, table: finished.stderr + &finished.stdout, service_kib, simulator_kib }
 }

@@ -10,11 +10,11 @@ use mqe::frame::{Decoded, FRAME_BYTES_MAX, Frame, Hello, Put, PutOutcome, Splitt
 use mqe::{DeviceMessage, Incarnation, RequestId, Sequence, SessionId, Uid};
 
 /// The timeout for a response.
-const TIME: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A device connection to the gateway. Unless created by `open`, it has completed HELLO and RESUME.
 #[derive(Debug)]
-pub struct Frames {
+pub struct FrameClient {
     stream: TcpStream,
     splitter: Splitter,
     request: u32,
@@ -22,7 +22,7 @@ pub struct Frames {
     session: SessionId,
 }
 
-impl Frames {
+impl FrameClient {
     /// Connects a device with the given store incarnation and last resumed session. Both are 0 for a new
     /// device.
     #[track_caller]
@@ -43,7 +43,7 @@ impl Frames {
     #[track_caller]
     pub fn open(gateway: SocketAddr) -> Self {
         let stream = TcpStream::connect(gateway).unwrap();
-        stream.set_read_timeout(Some(TIME)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         Self {
             stream,
             splitter: Splitter::new(FRAME_BYTES_MAX),
@@ -86,18 +86,18 @@ impl Frames {
     pub fn resume(gateway: SocketAddr, hello: Hello, stored: Vec<Uid>) -> Self {
         let mut frames = Self::open(gateway);
         frames.send(&Frame::Hello(hello));
-        let answer = frames.receive();
-        let Frame::Welcome(Welcome { incarnation, session, .. }) = answer else { panic!("{answer:?}") };
+        let response = frames.receive();
+        let Frame::Welcome(Welcome { incarnation, session, .. }) = response else { panic!("{response:?}") };
         (frames.incarnation, frames.session) = (incarnation, session);
         frames.send(&Frame::Resume { stored, refused: Vec::new() });
-        let answer = frames.receive();
-        assert!(matches!(answer, Frame::Resumed { .. }), "{answer:?}");
+        let response = frames.receive();
+        assert!(matches!(response, Frame::Resumed { .. }), "{response:?}");
         frames
     }
 
     /// Opens a new connection for the same device.
     #[track_caller]
-    pub fn again(&self, gateway: SocketAddr, name: &str) -> Self {
+    pub fn reconnect(&self, gateway: SocketAddr, name: &str) -> Self {
         Self::connect(gateway, name, self.incarnation, self.session)
     }
 

@@ -14,7 +14,7 @@ use crate::wait;
 
 /// The lease duration, unless the test's configuration sets one.
 pub const LEASE_MS: i64 = 3_000;
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Returns the path of a file in `gateway/examples/ha`.
 pub fn example(name: &str) -> PathBuf {
@@ -50,11 +50,16 @@ impl Node {
     /// `config` is the rest of the configuration. Keys in its `[ha]` section replace those set here.
     pub fn new(service: Service, cluster: &Cluster, name: &str, config: &str) -> Self {
         let replication = if cluster.size() == 1 { "external" } else { "synchronous" };
-        Self::at(service, (&cluster.connection(), replication), name, config)
+        Self::with_database(service, (&cluster.connection(), replication), name, config)
     }
 
     /// Like `new`, but for any database, given its connection string and the value of `replication`.
-    pub fn at(service: Service, (connection, replication): (&str, &str), name: &str, config: &str) -> Self {
+    pub fn with_database(
+        service: Service,
+        (connection, replication): (&str, &str),
+        name: &str,
+        config: &str,
+    ) -> Self {
         let password = service.folder().join("db.password");
         std::fs::write(&password, postgres::PASSWORD).unwrap();
         std::fs::set_permissions(&password, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
@@ -96,7 +101,7 @@ impl Node {
         if !self.service.is_running() {
             return Role::Down;
         }
-        while let Some(line) = self.service.process().line_now() {
+        while let Some(line) = self.service.process().try_line() {
             match line.split(' ').next() {
                 Some("standby") => self.role = Role::Standby,
                 Some("ready") => self.role = Role::Active,
@@ -109,7 +114,7 @@ impl Node {
     /// Waits until the node has `role`.
     #[track_caller]
     pub fn wait_until(&mut self, role: Role) {
-        wait::until(&format!("node {} is {role:?}", self.name), PATIENCE, || {
+        wait::until(&format!("node {} is {role:?}", self.name), TIMEOUT, || {
             let now = self.role();
             assert!(now == role || now != Role::Down, "node {} has ended", self.name);
             (now == role).then_some(())
@@ -148,7 +153,7 @@ impl Node {
     /// Runs `mqe-gateway ha ARGS` to completion.
     #[track_caller]
     pub fn ha(&self, args: &[&str]) -> Finished {
-        Process::run("ha", self.ha_command(args), process::folder().path(), PATIENCE)
+        Process::run("ha", self.ha_command(args), process::folder().path(), TIMEOUT)
     }
 }
 
@@ -192,14 +197,14 @@ impl Nodes {
     }
 
     /// Returns the index of an active node that is not frozen, if there is one.
-    pub fn active_now(&mut self) -> Option<usize> {
+    pub fn try_active(&mut self) -> Option<usize> {
         self.0.iter_mut().position(|node| node.role() == Role::Active && !node.is_frozen)
     }
 
     /// Waits for an active node that is not frozen, and returns its index.
     #[track_caller]
     pub fn active(&mut self) -> usize {
-        wait::until("an active node", PATIENCE, || self.active_now())
+        wait::until("an active node", TIMEOUT, || self.try_active())
     }
 
     /// Returns the MQ listeners of all nodes as a CONNAME.

@@ -10,7 +10,7 @@ use crate::tools;
 /// The version of IBM's clients that the wire protocol was recorded with.
 const VERSION: &str = "9.4.1.0";
 /// The timeout for compiling the programs.
-const COMPILE: Duration = Duration::from_secs(120);
+const COMPILE_TIMEOUT: Duration = Duration::from_secs(120);
 /// JVM options that reduce startup time, which dominates short programs.
 pub const QUICK_START: [&str; 3] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData"];
 
@@ -41,7 +41,7 @@ impl Java {
         command.args(QUICK_START.map(|option| format!("-J{option}"))).arg("-proc:none");
         command.args(options).args(["-encoding", "UTF-8", "-cp", &class_path, "-d"]).arg(&classes);
         command.args(files(sources, "java"));
-        Process::run("javac", command, folder, COMPILE).succeeded();
+        Process::run("javac", command, folder, COMPILE_TIMEOUT).succeeded();
         Some(Self { java, class_path })
     }
 
@@ -78,7 +78,7 @@ impl Java {
 
     /// Runs a program with the JVM's default options, for measuring its speed.
     #[track_caller]
-    pub fn run_fast(&self, program: &str, args: &[String], folder: &Path, within: Duration) -> Finished {
+    pub fn run_measured(&self, program: &str, args: &[String], folder: &Path, within: Duration) -> Finished {
         self.start_measured(&[""; 0], program, args, folder).wait(within)
     }
 
@@ -101,7 +101,7 @@ pub(crate) fn client_jars(artifact: &str, api: &str) -> Option<Vec<PathBuf>> {
     let jars = |folder: &str| files(&home.join(".m2/repository").join(folder), "jar");
     let client = jars(&format!("com/ibm/mq/{artifact}/{VERSION}"));
     if client.is_empty() {
-        tools::missing(&format!(
+        tools::skip_or_fail(&format!(
             "IBM's classes are not in the Maven repository: mvn dependency:get -Dartifact=com.ibm.mq:{artifact}:{VERSION}"
         ));
         return None;

@@ -14,7 +14,7 @@ use crate::tools;
 /// The number of queues named `DEV.JMS.n`. Each check uses fresh ones.
 const QUEUES: usize = 250;
 /// The timeout for Maven, which may have to download dependencies first.
-const MAVEN: Duration = Duration::from_secs(900);
+const MAVEN_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// One of IBM's two JMS clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,7 +62,7 @@ pub fn service(program: &str, config: &str) -> Service {
     (1..=QUEUES)
         .for_each(|number| writeln!(script, "DEFINE QLOCAL(DEV.JMS.{number}) MAXDEPTH(999999)").unwrap());
     std::fs::write(&file, script).unwrap();
-    let mut service = service.with(&["--mqsc", &file.display().to_string()]);
+    let mut service = service.with_args(&["--mqsc", &file.display().to_string()]);
     service.restart();
     service
 }
@@ -76,8 +76,8 @@ pub fn maven(project: &Path, args: &[&str], log_folder: &Path) -> Option<()> {
         "MAVEN_OPTS",
         format!("{} {}", std::env::var("MAVEN_OPTS").unwrap_or_default(), java::QUICK_START.join(" ")),
     );
-    let ended = Process::run("mvn", command, log_folder, MAVEN);
-    assert!(ended.status.success(), "{}{}", ended.stdout, ended.stderr);
+    let finished = Process::run("mvn", command, log_folder, MAVEN_TIMEOUT);
+    assert!(finished.status.success(), "{}{}", finished.stdout, finished.stderr);
     Some(())
 }
 

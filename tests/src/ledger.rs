@@ -6,38 +6,38 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The outcome of a put, as seen by the application.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Put {
+pub enum PutStatus {
     /// The message is durable on its device, which may not have sent it yet. It must arrive exactly once.
-    Kept,
+    StoredOnDevice,
     /// The put was acknowledged. The message must arrive exactly once.
-    Taken,
+    Acknowledged,
     /// The put was refused or backed out. The message must not arrive.
     Refused,
     /// The connection broke before the response. Either all messages of the unit of work arrive, or none do.
-    Doubtful,
+    InDoubt,
 }
 
 /// The record of puts and gets, shared by all applications in a test.
 #[derive(Debug, Default)]
 pub struct Ledger {
-    books: Mutex<Books>,
+    state: Mutex<LedgerState>,
 }
 
 #[derive(Debug, Default)]
-struct Books {
+struct LedgerState {
     entries: BTreeMap<String, Entry>,
     units: u64,
     /// The highest number received in each sequence.
     newest: BTreeMap<String, u64>,
-    wrong: Vec<String>,
+    errors: Vec<String>,
 }
 
 #[derive(Debug, Default)]
 struct Entry {
-    put: Option<(Put, u64)>,
-    got: u32,
+    put: Option<(PutStatus, u64)>,
+    received: u32,
     /// The number of times the message was retrieved in a unit of work whose outcome is unknown.
-    perhaps: u32,
+    maybe_received: u32,
     /// Whether a getter has started to commit the message.
     is_committing: bool,
 }
@@ -62,69 +62,71 @@ fn body(name: &str, size: usize) -> Vec<u8> {
 
 impl Ledger {
     /// Records the outcome of the puts in one unit of work.
-    pub fn put(&self, names: &[String], put: Put) {
-        let mut books = self.books();
-        books.units += 1;
-        let unit = books.units;
+    pub fn record_put(&self, names: &[String], put: PutStatus) {
+        let mut state = self.state();
+        state.units += 1;
+        let unit = state.units;
         for name in names {
-            books.entries.entry(name.clone()).or_default().put = Some((put, unit));
+            state.entries.entry(name.clone()).or_default().put = Some((put, unit));
         }
     }
 
     /// Records a committed get. The message must not arrive again.
-    pub fn got(&self, bytes: &[u8]) {
-        let mut books = self.books();
-        let Some(name) = books.name(bytes) else { return };
-        let (sequence, number) = parts(&name);
-        let newest = books.newest.entry(sequence.to_owned()).or_default();
+    pub fn record_get(&self, bytes: &[u8]) {
+        let mut state = self.state();
+        let Some(name) = state.verified_name(bytes) else { return };
+        let (sequence, number) = parse_name(&name);
+        let newest = state.newest.entry(sequence.to_owned()).or_default();
         if number <= *newest {
             let line = format!("{name} came after number {newest}");
-            books.wrong.push(line);
+            state.errors.push(line);
         } else {
             *newest = number;
         }
-        books.entries.entry(name).or_default().got += 1;
+        state.entries.entry(name).or_default().received += 1;
     }
 
     /// Records a get whose outcome is unknown. The message may arrive again.
-    pub fn perhaps_got(&self, bytes: &[u8]) {
-        let mut books = self.books();
-        if let Some(name) = books.name(bytes) {
-            books.entries.entry(name).or_default().perhaps += 1;
+    pub fn record_in_doubt_get(&self, bytes: &[u8]) {
+        let mut state = self.state();
+        if let Some(name) = state.verified_name(bytes) {
+            state.entries.entry(name).or_default().maybe_received += 1;
         }
     }
 
     /// Records that a getter is about to commit a message, so the store may delete it before the getter
     /// learns of that.
-    pub fn committing(&self, bytes: &[u8]) {
-        let mut books = self.books();
-        if let Some(name) = books.name(bytes) {
-            books.entries.entry(name).or_default().is_committing = true;
+    pub fn record_commit_start(&self, bytes: &[u8]) {
+        let mut state = self.state();
+        if let Some(name) = state.verified_name(bytes) {
+            state.entries.entry(name).or_default().is_committing = true;
         }
     }
 
     /// Returns the number of messages that must arrive but have not.
     pub fn missing(&self) -> usize {
-        self.books().entries.values().filter(|entry| entry.is_missing()).count()
+        self.state().entries.values().filter(|entry| entry.is_missing()).count()
     }
 
     /// Returns the number of messages that have arrived.
     pub fn arrived(&self) -> usize {
-        self.books().entries.values().filter(|entry| entry.got > 0).count()
+        self.state().entries.values().filter(|entry| entry.received > 0).count()
     }
 
     /// Returns the number of messages whose put had the given outcome.
-    pub fn count(&self, put: Put) -> usize {
-        self.books().entries.values().filter(|entry| entry.put.is_some_and(|known| known.0 == put)).count()
+    pub fn count(&self, put: PutStatus) -> usize {
+        self.state().entries.values().filter(|entry| entry.put.is_some_and(|known| known.0 == put)).count()
     }
 
     /// Returns the names of the acknowledged messages that the store must still have.
-    pub fn awaited(&self) -> Vec<String> {
-        let books = self.books();
+    pub fn must_be_stored(&self) -> Vec<String> {
+        let state = self.state();
         let is_awaited = |entry: &Entry| {
-            entry.is_missing() && !entry.is_committing && entry.put.is_some_and(|(put, _)| put == Put::Taken)
+            entry.is_missing()
+                && !entry.is_committing
+                && entry.put.is_some_and(|(put, _)| put == PutStatus::Acknowledged)
         };
-        let missing = books.entries.iter().filter(|(_, entry)| is_awaited(entry));
+        let missing = state.entries.iter().filter(|(_, entry)| is_awaited(entry));
         missing.map(|(name, _)| name.clone()).collect()
     }
 
@@ -133,13 +135,13 @@ impl Ledger {
     #[must_use]
     pub fn expecting(must: &[String], others: &Ledger) -> Self {
         let ledger = Self::default();
-        for (name, entry) in &others.books().entries {
-            if entry.put.is_none_or(|(put, _)| put != Put::Refused) {
-                ledger.put(std::slice::from_ref(name), Put::Doubtful);
+        for (name, entry) in &others.state().entries {
+            if entry.put.is_none_or(|(put, _)| put != PutStatus::Refused) {
+                ledger.record_put(std::slice::from_ref(name), PutStatus::InDoubt);
             }
         }
         for name in must {
-            ledger.put(std::slice::from_ref(name), Put::Taken);
+            ledger.record_put(std::slice::from_ref(name), PutStatus::Acknowledged);
         }
         ledger
     }
@@ -148,65 +150,66 @@ impl Ledger {
     /// arrived.
     #[track_caller]
     pub fn assert_exact(&self) {
-        let books = self.books();
-        let mut wrong = books.wrong.clone();
+        let state = self.state();
+        let mut errors = state.errors.clone();
         let mut units: BTreeMap<u64, [usize; 2]> = BTreeMap::new();
-        for (name, entry) in &books.entries {
-            let Entry { put, got, perhaps, .. } = entry;
+        for (name, entry) in &state.entries {
+            let Entry { put, received, maybe_received, .. } = entry;
             let Some((put, unit)) = put else {
-                wrong.push(format!("{name} came, and nobody put it"));
+                errors.push(format!("{name} came, and nobody put it"));
                 continue;
             };
             if entry.is_missing() {
-                wrong.push(format!("{name} is lost"));
+                errors.push(format!("{name} is lost"));
             }
-            if *got > 1 {
-                wrong.push(format!("{name} came {got} times"));
+            if *received > 1 {
+                errors.push(format!("{name} came {received} times"));
             }
-            if *put == Put::Refused && got + perhaps > 0 {
-                wrong.push(format!("{name} was refused, and came"));
+            if *put == PutStatus::Refused && received + maybe_received > 0 {
+                errors.push(format!("{name} was refused, and came"));
             }
-            if *put == Put::Doubtful {
-                units.entry(*unit).or_default()[usize::from(got + perhaps > 0)] += 1;
+            if *put == PutStatus::InDoubt {
+                units.entry(*unit).or_default()[usize::from(received + maybe_received > 0)] += 1;
             }
         }
         let torn = units.values().filter(|[absent, present]| *absent > 0 && *present > 0).count();
         if torn > 0 {
-            wrong.push(format!("{torn} units of work came in part"));
+            errors.push(format!("{torn} units of work came in part"));
         }
-        let shown = wrong.iter().take(20).cloned().collect::<Vec<_>>().join("\n");
-        assert!(wrong.is_empty(), "{} things are wrong:\n{shown}", wrong.len());
+        let shown = errors.iter().take(20).cloned().collect::<Vec<_>>().join("\n");
+        assert!(errors.is_empty(), "{} things are wrong:\n{shown}", errors.len());
     }
 
-    fn books(&self) -> MutexGuard<'_, Books> {
-        self.books.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, LedgerState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Entry {
     fn is_missing(&self) -> bool {
-        self.put.is_some_and(|(put, _)| matches!(put, Put::Kept | Put::Taken)) && self.got + self.perhaps == 0
+        self.put.is_some_and(|(put, _)| matches!(put, PutStatus::StoredOnDevice | PutStatus::Acknowledged))
+            && self.received + self.maybe_received == 0
     }
 }
 
-impl Books {
+impl LedgerState {
     /// Returns the name of an intact message. Records an error and returns `None` if the message is
     /// corrupted.
-    fn name(&mut self, bytes: &[u8]) -> Option<String> {
+    fn verified_name(&mut self, bytes: &[u8]) -> Option<String> {
         let name = bytes.split(|byte| *byte == b' ').next().and_then(|name| std::str::from_utf8(name).ok());
         let size = name.and_then(|name| name.rsplit('/').next()?.parse().ok());
         match (name, size) {
             (Some(name), Some(size)) if body(name, size) == bytes => Some(name.to_owned()),
             _ => {
                 let begin = String::from_utf8_lossy(&bytes[..bytes.len().min(60)]).into_owned();
-                self.wrong.push(format!("a message of {} bytes was changed: {begin:?}", bytes.len()));
+                self.errors.push(format!("a message of {} bytes was changed: {begin:?}", bytes.len()));
                 None
             }
         }
     }
 }
 
-fn parts(name: &str) -> (&str, u64) {
+fn parse_name(name: &str) -> (&str, u64) {
     let mut parts = name.rsplitn(3, '/');
     let number = parts.nth(1).and_then(|number| number.parse().ok()).unwrap_or(0);
     (parts.next().unwrap_or(name), number)
@@ -216,41 +219,41 @@ fn parts(name: &str) -> (&str, u64) {
 mod tests {
     use super::*;
 
-    /// Puts one unit of two messages with outcome `put`, receives the messages numbered in `come`, and checks
+    /// Puts one unit of two messages with outcome `put`, receives the messages numbered in `received`, and checks
     /// the ledger's verdict.
-    fn check(put: Put, come: &[u64], expected: bool) {
+    fn check(put: PutStatus, received: &[u64], expected: bool) {
         let ledger = Ledger::default();
         let made = [1, 2].map(|number| message("s", number, 100));
-        ledger.put(&made.clone().map(|(name, _)| name), put);
-        for number in come {
-            ledger.got(&message("s", *number, 100).1);
+        ledger.record_put(&made.clone().map(|(name, _)| name), put);
+        for number in received {
+            ledger.record_get(&message("s", *number, 100).1);
         }
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| ledger.assert_exact()));
-        assert_eq!(outcome.is_ok(), expected, "{put:?} {come:?}");
+        assert_eq!(outcome.is_ok(), expected, "{put:?} {received:?}");
     }
 
     #[test]
-    fn the_ledger_finds_what_is_lost_doubled_swapped_torn_and_strange() {
-        check(Put::Taken, &[1, 2], true);
-        check(Put::Taken, &[1], false);
-        check(Put::Kept, &[1], false);
-        check(Put::Kept, &[1, 2], true);
-        check(Put::Taken, &[1, 2, 2], false);
-        check(Put::Taken, &[2, 1], false);
-        check(Put::Doubtful, &[], true);
-        check(Put::Doubtful, &[1, 2], true);
-        check(Put::Doubtful, &[2], false);
-        check(Put::Refused, &[], true);
-        check(Put::Refused, &[1], false);
-        check(Put::Taken, &[1, 2, 3], false);
+    fn detects_loss_duplication_reordering_and_corruption() {
+        check(PutStatus::Acknowledged, &[1, 2], true);
+        check(PutStatus::Acknowledged, &[1], false);
+        check(PutStatus::StoredOnDevice, &[1], false);
+        check(PutStatus::StoredOnDevice, &[1, 2], true);
+        check(PutStatus::Acknowledged, &[1, 2, 2], false);
+        check(PutStatus::Acknowledged, &[2, 1], false);
+        check(PutStatus::InDoubt, &[], true);
+        check(PutStatus::InDoubt, &[1, 2], true);
+        check(PutStatus::InDoubt, &[2], false);
+        check(PutStatus::Refused, &[], true);
+        check(PutStatus::Refused, &[1], false);
+        check(PutStatus::Acknowledged, &[1, 2, 3], false);
         let ledger = Ledger::default();
-        ledger.put(&["s/1/100".to_owned()], Put::Kept);
-        assert_eq!((ledger.missing(), ledger.awaited().len()), (1, 0), "it may not be there yet");
-        ledger.put(&["s/1/100".to_owned()], Put::Taken);
-        assert_eq!((ledger.missing(), ledger.awaited().len()), (1, 1));
+        ledger.record_put(&["s/1/100".to_owned()], PutStatus::StoredOnDevice);
+        assert_eq!((ledger.missing(), ledger.must_be_stored().len()), (1, 0), "it may not be there yet");
+        ledger.record_put(&["s/1/100".to_owned()], PutStatus::Acknowledged);
+        assert_eq!((ledger.missing(), ledger.must_be_stored().len()), (1, 1));
         let mut changed = message("s", 1, 100).1;
         changed[99] ^= 1;
-        ledger.got(&changed);
+        ledger.record_get(&changed);
         assert_eq!(ledger.arrived(), 0);
         assert!(std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| ledger.assert_exact())).is_err());
     }

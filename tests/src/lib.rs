@@ -9,11 +9,12 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "helpers of tests fail loudly")]
 
 pub mod console;
-pub mod fault_proxy;
 pub mod delay;
 pub mod device;
 pub mod disk;
 pub mod exits;
+pub mod fault_proxy;
+pub mod fleet_stress;
 pub mod frames;
 pub mod ha;
 pub mod java;
@@ -22,7 +23,6 @@ pub mod ledger;
 pub mod linked;
 pub mod mq;
 pub mod mqtt;
-pub mod fleet_stress;
 pub mod pcap;
 pub mod peers;
 pub mod ping;

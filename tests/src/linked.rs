@@ -10,7 +10,7 @@ use crate::service::Service;
 use crate::wait;
 
 /// The timeout for an operation between queue managers.
-const TIME: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Prepares a queue manager called `name`, without starting it.
 pub fn queue_manager(program: &str, name: &'static str) -> Service {
@@ -21,15 +21,15 @@ pub fn queue_manager(program: &str, name: &'static str) -> Service {
 /// Connects an application with administrator permissions.
 #[track_caller]
 pub fn app(service: &Service) -> Mq {
-    wait::until("a connection", TIME, || Mq::connect(&service.connect_options("DEV.ADMIN.SVRCONN")).ok())
+    wait::until("a connection", TIMEOUT, || Mq::connect(&service.connect_options("DEV.ADMIN.SVRCONN")).ok())
 }
 
 /// Gets `count` messages from a queue, and returns their texts in arrival order.
 #[track_caller]
-pub fn texts(app: &mut Mq, queue: &str, count: usize) -> Vec<String> {
+pub fn get_texts(app: &mut Mq, queue: &str, count: usize) -> Vec<String> {
     let handle = app.open(queue, "", OpenOptions::INPUT_SHARED).unwrap();
     let all =
-        (0..count).map(|_| String::from_utf8(app.get_one(handle, TIME).data.to_vec()).unwrap()).collect();
+        (0..count).map(|_| String::from_utf8(app.get_one(handle, TIMEOUT).data.to_vec()).unwrap()).collect();
     app.close(handle).unwrap();
     all
 }
@@ -37,7 +37,7 @@ pub fn texts(app: &mut Mq, queue: &str, count: usize) -> Vec<String> {
 /// Waits until the service's log contains `text`.
 #[track_caller]
 pub fn wait_for_log(service: &Service, text: &str) {
-    wait::until(text, TIME, || service.log().contains(text).then_some(()));
+    wait::until(text, TIMEOUT, || service.log().contains(text).then_some(()));
 }
 
 /// Two queue managers, with a sender channel from QM.ONE to a receiver channel on QM.TWO.
@@ -64,15 +64,15 @@ impl Pair {
 
     /// Restarts the channel after altering the given attributes at each end.
     #[track_caller]
-    pub fn run_with(&self, sender: &str, receiver: &str) {
-        self.halt();
+    pub fn restart_channel_with(&self, sender: &str, receiver: &str) {
+        self.stop_channel();
         Self::CHANNEL.alter((&self.one, sender), (&self.two, receiver));
         Self::CHANNEL.start(&self.one, &self.two);
     }
 
     /// Makes the sender inactive.
     #[track_caller]
-    pub fn halt(&self) {
+    pub fn stop_channel(&self) {
         self.one.mqsc("STOP CHANNEL(ONE.TWO) STATUS(INACTIVE) IGNSTATE(YES)");
         Self::CHANNEL.wait_until(&self.one, "INACTIVE");
     }
@@ -86,7 +86,7 @@ impl Pair {
     /// Asserts that the next messages on `queue` of QM.TWO are `expected`.
     #[track_caller]
     pub fn expect(&self, queue: &str, expected: &[&str]) {
-        assert_eq!(texts(&mut app(&self.two), queue, expected.len()), expected);
+        assert_eq!(get_texts(&mut app(&self.two), queue, expected.len()), expected);
     }
 }
 
@@ -179,7 +179,7 @@ impl Channel {
     pub fn wait_until(self, sending: &Service, state: &str) {
         let command = format!("DISPLAY CHSTATUS({})", self.name);
         let wanted = format!("STATUS({state})");
-        wait::until(&format!("{} {state}", self.name), TIME, || {
+        wait::until(&format!("{} {state}", self.name), TIMEOUT, || {
             let (text, _) = sending.try_mqsc(&command);
             let inactive = state == "INACTIVE" && text.contains("AMQ8420");
             (text.contains(&wanted) || inactive).then_some(())

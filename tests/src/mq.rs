@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use mq_client::{ClientError, ConnectOptions, Connection, Got, TlsOptions};
+use mq_client::{ClientError, ConnectOptions, Connection, GetResult, TlsOptions};
 use mq_wire::{
     Chars, Coding, FormatName, GetOptions, Mqdlh, Mqgmo, Mqmd, Mqod, Mqpmo, OpenOptions, Persistence,
     PutOptions, Reader, Reason, Selector,
@@ -109,7 +109,7 @@ impl Mq {
         handle: i32,
         options: GetOptions,
         wait: Duration,
-    ) -> Result<Option<Got>, ClientError> {
+    ) -> Result<Option<GetResult>, ClientError> {
         let wait_interval = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
         let options = if wait.is_zero() { options } else { options | GetOptions::WAIT };
         let gmo = Mqgmo { options, wait_interval, ..Mqgmo::default() };
@@ -117,25 +117,30 @@ impl Mq {
     }
 
     /// Gets a message with the given options and a descriptor to match.
-    pub fn get_by(&mut self, handle: i32, md: Mqmd, gmo: Mqgmo) -> Result<Option<Got>, ClientError> {
+    pub fn get_matching(
+        &mut self,
+        handle: i32,
+        md: Mqmd,
+        gmo: Mqgmo,
+    ) -> Result<Option<GetResult>, ClientError> {
         self.runtime.block_on(self.connection.get(handle, md, gmo, BUFFER))
     }
 
     /// Gets the next message, whatever its length.
     #[track_caller]
-    pub fn get_whole(&mut self, handle: i32) -> Option<Got> {
+    pub fn get_whole(&mut self, handle: i32) -> Option<GetResult> {
         self.runtime.block_on(self.connection.get_whole(handle, Mqmd::default(), Mqgmo::default())).unwrap()
     }
 
     /// Gets the next message outside of a unit of work. Panics if none arrives within `wait`.
     #[track_caller]
-    pub fn get_one(&mut self, handle: i32, wait: Duration) -> Got {
+    pub fn get_one(&mut self, handle: i32, wait: Duration) -> GetResult {
         self.get(handle, GetOptions::NO_SYNCPOINT, wait).unwrap().expect("a message")
     }
 
     /// Gets all messages that are on a queue, in order.
     #[track_caller]
-    pub fn drain(&mut self, queue: &str) -> Vec<Got> {
+    pub fn drain(&mut self, queue: &str) -> Vec<GetResult> {
         let handle = self.open(queue, "", OpenOptions::INPUT_SHARED).unwrap();
         let mut all = Vec::new();
         while let Some(got) = self.get(handle, GetOptions::NO_SYNCPOINT, Duration::ZERO).unwrap() {
@@ -160,12 +165,12 @@ impl Mq {
     }
 
     /// Inquires about integer attributes of an object.
-    pub fn integers(&mut self, handle: i32, selectors: &[Selector]) -> Result<Vec<i32>, ClientError> {
+    pub fn inquire_integers(&mut self, handle: i32, selectors: &[Selector]) -> Result<Vec<i32>, ClientError> {
         Ok(self.runtime.block_on(self.connection.inquire(handle, selectors.to_vec(), 0))?.ints)
     }
 
     /// Inquires about a character attribute, and trims its trailing blanks.
-    pub fn characters(
+    pub fn inquire_text(
         &mut self,
         handle: i32,
         selector: Selector,
@@ -183,12 +188,12 @@ impl Mq {
 
 /// Splits a dead letter into its header and the original data.
 #[track_caller]
-pub fn dead_letter(got: &Got) -> (Mqdlh, Bytes) {
+pub fn dead_letter(got: &GetResult) -> (Mqdlh, Bytes) {
     assert_eq!(got.md.format, FormatName::DEAD_LETTER_HEADER, "no dead letter: {:?}", got.md);
     let mut reader = Reader::new(&got.data, Coding::of(got.md.encoding, got.md.ccsid));
     let header = Mqdlh::decode(&mut reader).unwrap();
-    let behind = got.data.slice(reader.position()..);
-    (header, behind)
+    let data = got.data.slice(reader.position()..);
+    (header, data)
 }
 
 /// Returns the reason code of a call that must have failed.
@@ -206,8 +211,8 @@ pub fn as_dead_letter(reason: Reason, queue: &str, md: Mqmd, data: &[u8]) -> (Mq
         encoding: md.encoding,
         ccsid: md.ccsid,
         format: md.format,
-        put_date: Chars::cut("20261224"),
-        put_time: Chars::cut("20150000"),
+        put_date: Chars::truncated("20261224"),
+        put_time: Chars::truncated("20150000"),
         ..Mqdlh::default()
     };
     let mut letter = bytes::BytesMut::new();

@@ -11,7 +11,7 @@ pub use rumqttc::v5::mqttbytes::v5::*;
 
 use crate::service::Service;
 
-const TIME: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A connection to a service's MQTT listener.
 #[derive(Debug)]
@@ -61,7 +61,7 @@ impl Client {
     /// Opens the socket and sends nothing.
     pub fn open(service: &Service) -> Self {
         let stream = TcpStream::connect(service.mqtt()).unwrap();
-        stream.set_read_timeout(Some(TIME)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         stream.set_nodelay(true).unwrap();
         Self { stream, input: BytesMut::new() }
     }
@@ -142,7 +142,7 @@ impl Client {
     #[track_caller]
     pub fn disconnected(mut self) -> DisconnectReasonCode {
         // Parse only the reason code, because rumqttc miscounts the properties of this packet.
-        let rest = self.rest();
+        let rest = self.read_to_end();
         assert_eq!(rest.first(), Some(&0xE0), "{rest:?}");
         rest[if rest[1] < 128 { 2 } else { 3 }].try_into().unwrap()
     }
@@ -180,7 +180,7 @@ impl Client {
 
     /// Receives all remaining bytes, until the gateway closes the connection.
     #[track_caller]
-    pub fn rest(&mut self) -> Vec<u8> {
+    pub fn read_to_end(&mut self) -> Vec<u8> {
         while self.fill() {}
         self.input.split().into()
     }

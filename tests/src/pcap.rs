@@ -14,7 +14,7 @@ const ETHERNET: u32 = 1;
 /// The maximum size of a record, in bytes.
 const SNAPLEN: u32 = 65_535;
 /// The maximum payload of a TCP segment over Ethernet, in bytes.
-const SEGMENT: usize = 1460;
+const SEGMENT_BYTES_MAX: usize = 1460;
 
 const FIN: u8 = 0x01;
 const SYN: u8 = 0x02;
@@ -59,7 +59,7 @@ impl Capture {
     }
 
     /// Records the three-way handshake of a new connection.
-    pub fn connected(&mut self, client: SocketAddrV4, server: SocketAddrV4) -> io::Result<Flow> {
+    pub fn record_connect(&mut self, client: SocketAddrV4, server: SocketAddrV4) -> io::Result<Flow> {
         let mut flow = Flow { client, server, next: [1000, 2000] };
         self.segment(&mut flow, Sender::Client, SYN, &[])?;
         self.segment(&mut flow, Sender::Server, SYN | ACK, &[])?;
@@ -68,12 +68,12 @@ impl Capture {
     }
 
     /// Records data sent by `sender`.
-    pub fn sent(&mut self, flow: &mut Flow, sender: Sender, bytes: &[u8]) -> io::Result<()> {
-        bytes.chunks(SEGMENT).try_for_each(|chunk| self.segment(flow, sender, PSH | ACK, chunk))
+    pub fn record_data(&mut self, flow: &mut Flow, sender: Sender, bytes: &[u8]) -> io::Result<()> {
+        bytes.chunks(SEGMENT_BYTES_MAX).try_for_each(|chunk| self.segment(flow, sender, PSH | ACK, chunk))
     }
 
     /// Records a FIN from `sender`, and flushes the file.
-    pub fn ended(&mut self, flow: &mut Flow, sender: Sender) -> io::Result<()> {
+    pub fn record_close(&mut self, flow: &mut Flow, sender: Sender) -> io::Result<()> {
         self.segment(flow, sender, FIN | ACK, &[])?;
         self.file.flush()
     }
@@ -140,21 +140,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_checksum_of_ip_adds_up() {
+    fn ip_header_checksum_is_valid() {
         let header = ip_header(Ipv4Addr::new(127, 0, 0, 1), Ipv4Addr::new(10, 1, 2, 3), 1500);
         let sum: u32 = header.chunks(2).map(|pair| u32::from(u16::from_be_bytes([pair[0], pair[1]]))).sum();
         assert_eq!((sum & 0xFFFF) + (sum >> 16), 0xFFFF);
     }
 
     #[test]
-    fn a_capture_has_a_header_and_a_record_for_each_segment() {
+    fn capture_has_one_record_per_segment() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a.pcap");
         let mut capture = Capture::create(&path).unwrap();
         let [client, server] = [5000, 1414].map(|port| SocketAddrV4::new(Ipv4Addr::LOCALHOST, port));
-        let mut flow = capture.connected(client, server).unwrap();
-        capture.sent(&mut flow, Sender::Client, &[7; 2000]).unwrap();
-        capture.ended(&mut flow, Sender::Server).unwrap();
+        let mut flow = capture.record_connect(client, server).unwrap();
+        capture.record_data(&mut flow, Sender::Client, &[7; 2000]).unwrap();
+        capture.record_close(&mut flow, Sender::Server).unwrap();
         // Six segments: three for the handshake, two with data, and one FIN.
         assert_eq!(std::fs::read(&path).unwrap().len(), 24 + 6 * (16 + 54) + 2000);
         assert_eq!(flow.next, [1000 + 1 + 2000, 2000 + 1 + 1]);

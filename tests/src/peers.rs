@@ -18,27 +18,27 @@ const HANDSHAKE_FRAMES: usize = 2;
 
 /// A pending hold: the number of frames still to forward, and the channel on which to deliver the held
 /// frame's handle.
-type Trap = Arc<Mutex<Option<(usize, Sender<Held>)>>>;
+type PendingHold = Arc<Mutex<Option<(usize, Sender<HeldFrame>)>>>;
 
 /// The handle of a held frame. Sending on it forwards the frame. Dropping it discards the frame and closes
 /// the link.
-pub type Held = Sender<()>;
+pub type HeldFrame = Sender<()>;
 
 /// A proxy for the links between gateways that can hold one of their frames.
 #[derive(Debug, Default)]
-pub struct Switch(Trap);
+pub struct LinkProxy(PendingHold);
 
-impl Switch {
+impl LinkProxy {
     /// Starts a listener that forwards to `target` through this proxy, and returns its address.
-    pub fn to(&self, target: SocketAddr) -> SocketAddr {
+    pub fn forward_to(&self, target: SocketAddr) -> SocketAddr {
         relay(target, Arc::clone(&self.0))
     }
 
     /// Forwards `frames` requests and responses, then holds the next one. The receiver yields its handle.
-    pub fn hold_after(&self, frames: usize) -> Receiver<Held> {
-        let (tell, told) = mpsc::channel();
-        *self.0.lock().unwrap() = Some((frames, tell));
-        told
+    pub fn hold_after(&self, frames: usize) -> Receiver<HeldFrame> {
+        let (sender, receiver) = mpsc::channel();
+        *self.0.lock().unwrap() = Some((frames, sender));
+        receiver
     }
 }
 
@@ -46,54 +46,57 @@ impl Switch {
 #[derive(Debug)]
 pub struct Peers {
     /// The two gateways.
-    pub gates: [Service; 2],
+    pub gateways: [Service; 2],
     /// The proxy that their links pass through.
-    pub switch: Switch,
+    pub proxy: LinkProxy,
 }
 
 impl Peers {
     /// Starts both gateways.
     pub fn start(program: &'static str) -> Self {
-        let (one, two, switch) = (Service::prepare(program), Service::prepare(program), Switch::default());
+        let (one, two, proxy) = (Service::prepare(program), Service::prepare(program), LinkProxy::default());
         let (at_one, at_two) = (one.devices(), two.devices());
-        let gates = [(one, "GATE1", "GATE2", at_two), (two, "GATE2", "GATE1", at_one)].map(|(service, own, other, address)| {
+        let gateways = [(one, "GATE1", "GATE2", at_two), (two, "GATE2", "GATE1", at_one)].map(|(service, own, other, address)| {
             std::fs::write(service.folder().join(SECRET_FILE), "0123456789abcdef".repeat(2)).unwrap();
             let mut service = service.named("QM1", own).with_config(&format!(
                 "[gateway]\nname = '{own}'\n[store]\nsegment_bytes = 1048576\n[[peer]]\nname = '{other}'\naddress = '{}'\n\
                  address_for_devices = '{address}'\nsecret_file = '{SECRET_FILE}'",
-                switch.to(address)
+                proxy.forward_to(address)
             ));
             service.restart();
             service
         });
-        Self { gates, switch }
+        Self { gateways, proxy }
     }
 
-    /// Runs `devices move` on gateway `at`, with the space-separated arguments in `words`.
-    pub fn move_device(&self, at: usize, words: &str) -> Finished {
-        move_device(&self.gates[at], words)
+    /// Runs `devices move` on gateway `at`, with the space-separated arguments in `args`.
+    pub fn move_device(&self, at: usize, args: &str) -> Finished {
+        move_device(&self.gateways[at], args)
     }
 }
 
-/// Runs `devices move` with the space-separated arguments in `words`.
-pub fn move_device(gate: &Service, words: &str) -> Finished {
-    let mut command = Command::new(gate.program());
-    command.args(["devices", "move"]).args(words.split(' ')).arg("--data").arg(gate.data());
-    Process::run("move", command, gate.folder(), Duration::from_secs(90))
+/// Runs `devices move` with the space-separated arguments in `args`.
+pub fn move_device(gateway: &Service, args: &str) -> Finished {
+    let mut command = Command::new(gateway.program());
+    command.args(["devices", "move"]).args(args.split(' ')).arg("--data").arg(gateway.data());
+    Process::run("move", command, gateway.folder(), Duration::from_secs(90))
 }
 
-fn relay(target: SocketAddr, trap: Trap) -> SocketAddr {
+fn relay(target: SocketAddr, hold: PendingHold) -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let address = listener.local_addr().unwrap();
     thread::spawn(move || {
         for caller in listener.incoming().flatten() {
             let Ok(called) = TcpStream::connect(target) else { continue };
             for (from, to) in [(caller.try_clone().unwrap(), called.try_clone().unwrap()), (called, caller)] {
-                let trap = Arc::clone(&trap);
+                let hold = Arc::clone(&hold);
                 thread::spawn(move || {
                     // Close both sides, whatever the reason that forwarding stopped.
-                    let _ =
-                        (pass(&from, &to, &trap), from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both));
+                    let _ = (
+                        forward_frames(&from, &to, &hold),
+                        from.shutdown(Shutdown::Both),
+                        to.shutdown(Shutdown::Both),
+                    );
                 });
             }
         }
@@ -101,7 +104,7 @@ fn relay(target: SocketAddr, trap: Trap) -> SocketAddr {
     address
 }
 
-fn pass(mut from: &TcpStream, mut to: &TcpStream, trap: &Trap) -> io::Result<()> {
+fn forward_frames(mut from: &TcpStream, mut to: &TcpStream, hold: &PendingHold) -> io::Result<()> {
     for count in 0.. {
         let mut length = [0; 4];
         from.read_exact(&mut length)?;
@@ -110,10 +113,10 @@ fn pass(mut from: &TcpStream, mut to: &TcpStream, trap: &Trap) -> io::Result<()>
         let is_due = |(left, _): &mut (usize, _)| {
             count >= HANDSHAKE_FRAMES && std::mem::replace(left, left.saturating_sub(1)) == 0
         };
-        let sprung = trap.lock().unwrap().take_if(is_due);
-        if let Some((_, tell)) = sprung {
+        let due = hold.lock().unwrap().take_if(is_due);
+        if let Some((_, sender)) = due {
             let (held, dropped) = mpsc::channel();
-            tell.send(held).unwrap();
+            sender.send(held).unwrap();
             if dropped.recv().is_err() {
                 break;
             }

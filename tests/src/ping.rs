@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sizes {
     /// The size of a request, in bytes.
-    pub question: usize,
+    pub request: usize,
     /// The size of a response, in bytes.
-    pub answer: usize,
+    pub response: usize,
 }
 
 /// Starts a server that responds to every request, with one thread per connection, and returns its address.
@@ -22,9 +22,9 @@ pub fn echo(sizes: Sizes) -> SocketAddr {
     std::thread::spawn(move || {
         while let Ok((mut stream, _)) = listener.accept() {
             std::thread::spawn(move || {
-                let (mut question, answer) = (vec![0; sizes.question], vec![0; sizes.answer]);
+                let (mut request, response) = (vec![0; sizes.request], vec![0; sizes.response]);
                 stream.set_nodelay(true).ok();
-                while stream.read_exact(&mut question).is_ok() && stream.write_all(&answer).is_ok() {}
+                while stream.read_exact(&mut request).is_ok() && stream.write_all(&response).is_ok() {}
             });
         }
     });
@@ -35,8 +35,8 @@ pub fn echo(sizes: Sizes) -> SocketAddr {
 #[derive(Debug)]
 pub struct Ping {
     stream: TcpStream,
-    question: Vec<u8>,
-    answer: Vec<u8>,
+    request: Vec<u8>,
+    response: Vec<u8>,
 }
 
 impl Ping {
@@ -44,21 +44,21 @@ impl Ping {
     pub fn connect(address: SocketAddr, sizes: Sizes) -> Self {
         let stream = TcpStream::connect(address).expect("the echo listens");
         stream.set_nodelay(true).expect("it is a socket");
-        Self { stream, question: vec![0; sizes.question], answer: vec![0; sizes.answer] }
+        Self { stream, request: vec![0; sizes.request], response: vec![0; sizes.response] }
     }
 
     /// Sends one request and reads its response.
-    pub fn round(&mut self) {
-        self.stream.write_all(&self.question).expect("the echo reads");
-        self.stream.read_exact(&mut self.answer).expect("the echo answers");
+    pub fn round_trip(&mut self) {
+        self.stream.write_all(&self.request).expect("the echo reads");
+        self.stream.read_exact(&mut self.response).expect("the echo answers");
     }
 
     /// Makes round trips for the duration `span`, and returns their number.
-    pub fn rounds(&mut self, span: Duration) -> usize {
+    pub fn round_trips_for(&mut self, span: Duration) -> usize {
         let begun = Instant::now();
         let mut rounds = 0;
         while begun.elapsed() < span {
-            self.round();
+            self.round_trip();
             rounds += 1;
         }
         rounds

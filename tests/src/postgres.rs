@@ -27,9 +27,9 @@ pub const DATABASE: &str = "mqe";
 
 /// PostgreSQL refuses to run as root, so root runs it as `nobody`.
 const NOBODY: u32 = 65_534;
-const MEMORY: &str = "/dev/shm";
-const MEMORY_BYTES_MIN: u64 = 4 << 30;
-const PATIENCE: Duration = Duration::from_secs(90);
+const TMPFS: &str = "/dev/shm";
+const TMPFS_BYTES_MIN: u64 = 4 << 30;
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 const SETTINGS: &str = "listen_addresses = '127.0.0.1'\nshared_buffers = 32MB\n\
     wal_keep_size = 256MB\nwal_retrieve_retry_interval = 200ms\ndynamic_shared_memory_type = mmap\n";
@@ -39,12 +39,12 @@ const ACCESS: &str =
 /// Returns the `bin` directory of the newest PostgreSQL server installed by Debian. Reports a skip and
 /// returns `None` if there is none.
 #[track_caller]
-pub fn programs() -> Option<PathBuf> {
+pub fn bin_dir() -> Option<PathBuf> {
     let versions = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let folders = versions.map(|version| version.path().join("bin"));
     let found = folders.filter(|folder| folder.join("initdb").is_file()).max();
     if found.is_none() {
-        tools::missing("PostgreSQL is not installed in /usr/lib/postgresql");
+        tools::skip_or_fail("PostgreSQL is not installed in /usr/lib/postgresql");
     }
     found
 }
@@ -52,7 +52,7 @@ pub fn programs() -> Option<PathBuf> {
 /// Returns a directory in which [`unprivileged`] commands can write.
 pub fn private_folder() -> TempDir {
     let folder = process::folder();
-    give_away(folder.path());
+    chown_to_nobody(folder.path());
     folder
 }
 
@@ -61,9 +61,9 @@ pub fn private_folder() -> TempDir {
 /// On a disk, the syncs of clusters that start together stall each other for longer than a lease. The tests
 /// only kill processes, so they do not need durable syncs.
 fn memory_folder() -> Option<TempDir> {
-    let space = rustix::fs::statvfs(MEMORY).ok()?;
-    let has_space = !tools::full() && space.f_bavail * space.f_frsize >= MEMORY_BYTES_MIN;
-    has_space.then(|| tempfile::tempdir_in(MEMORY).ok())?.inspect(|folder| give_away(folder.path()))
+    let space = rustix::fs::statvfs(TMPFS).ok()?;
+    let has_space = !tools::is_full_run() && space.f_bavail * space.f_frsize >= TMPFS_BYTES_MIN;
+    has_space.then(|| tempfile::tempdir_in(TMPFS).ok())?.inspect(|folder| chown_to_nobody(folder.path()))
 }
 
 /// Returns a command that does not run as root, and that receives SIGQUIT when the thread that started it
@@ -78,7 +78,7 @@ pub fn unprivileged(program: impl AsRef<Path>, folder: &Path) -> Command {
     command
 }
 
-fn give_away(path: &Path) {
+fn chown_to_nobody(path: &Path) {
     if rustix::process::geteuid().is_root() {
         chown(path, Some(NOBODY), Some(NOBODY)).unwrap();
     }
@@ -101,7 +101,7 @@ fn try_run(command: &mut Command, input: &[u8]) -> Result<Vec<u8>, String> {
 
 #[track_caller]
 fn run(command: &mut Command, input: &[u8]) -> Vec<u8> {
-    try_run(command, input).unwrap_or_else(|complaint| panic!("{command:?}: {complaint}"))
+    try_run(command, input).unwrap_or_else(|error| panic!("{command:?}: {error}"))
 }
 
 /// A copy of a server's directory.
@@ -120,11 +120,11 @@ impl Backup {
     }
 
     /// Returns the data directory that every server starts from. `initdb` runs once per test binary.
-    fn initial(programs: &Path) -> &'static Self {
+    fn initial(bin_dir: &Path) -> &'static Self {
         static INITIAL: OnceLock<Backup> = OnceLock::new();
         INITIAL.get_or_init(|| {
             let folder = private_folder();
-            let command = |name| unprivileged(programs.join(name), folder.path());
+            let command = |name| unprivileged(bin_dir.join(name), folder.path());
             run(
                 command("initdb").args([
                     "-D",
@@ -161,7 +161,7 @@ struct Server {
 pub struct Cluster {
     servers: Vec<Server>,
     primary: usize,
-    programs: PathBuf,
+    bin_dir: PathBuf,
     uses_tls: bool,
     folder: TempDir,
 }
@@ -178,9 +178,9 @@ impl Cluster {
     #[track_caller]
     pub fn start_in(replicas: usize, folder: TempDir) -> Option<Self> {
         let servers = (0..=replicas).map(|_| Server { port: free_address().port(), process: None }).collect();
-        let mut cluster = Self { servers, primary: 0, programs: programs()?, uses_tls: false, folder };
+        let mut cluster = Self { servers, primary: 0, bin_dir: bin_dir()?, uses_tls: false, folder };
         for server in 0..=replicas {
-            cluster.restore(server, Backup::initial(&cluster.programs));
+            cluster.restore(server, Backup::initial(&cluster.bin_dir));
             if replicas > 0 {
                 cluster.append_setting(server, "synchronous_standby_names = 'ANY 1 (*)'");
             }
@@ -200,7 +200,7 @@ impl Cluster {
             for (from, to) in [("server.pem", "server.crt"), ("server.key", "server.key")] {
                 let file = self.directory(server).join(to);
                 std::fs::copy(pki.file(from), &file).unwrap();
-                give_away(&file);
+                chown_to_nobody(&file);
             }
             self.set(server, "ssl", "on");
         }
@@ -235,7 +235,7 @@ impl Cluster {
     /// Runs statements in [`DATABASE`] as the superuser. Returns the rows, with `|` between columns.
     #[track_caller]
     pub fn sql(&self, server: usize, statements: &str) -> String {
-        self.try_sql(server, statements).unwrap_or_else(|complaint| panic!("{statements}: {complaint}"))
+        self.try_sql(server, statements).unwrap_or_else(|error| panic!("{statements}: {error}"))
     }
 
     /// Like `sql`, but returns the error message if a statement fails.
@@ -247,7 +247,7 @@ impl Cluster {
     }
 
     /// Starts statements as [`USER`], without waiting for them.
-    pub fn begin_sql(&self, server: usize, statements: &str) -> Process {
+    pub fn spawn_sql(&self, server: usize, statements: &str) -> Process {
         let mut psql = self.client("psql", server);
         psql.args(["-X", "-U", USER, "-c", statements, DATABASE]);
         Process::start("psql", psql, self.folder.path())
@@ -256,9 +256,9 @@ impl Cluster {
     /// Waits until `query` returns `expected`.
     #[track_caller]
     pub fn wait_until_sql(&self, server: usize, query: &str, expected: &str) {
-        wait::until(&format!("{query} = {expected}"), PATIENCE, || {
-            let is_so = self.try_sql(server, query).is_ok_and(|rows| rows == expected);
-            is_so.then_some(()).or_else(|| {
+        wait::until(&format!("{query} = {expected}"), TIMEOUT, || {
+            let matches = self.try_sql(server, query).is_ok_and(|rows| rows == expected);
+            matches.then_some(()).or_else(|| {
                 wait::pause(Duration::from_millis(30));
                 None
             })
@@ -292,12 +292,12 @@ impl Cluster {
     #[track_caller]
     pub fn start_server(&mut self, server: usize) {
         assert!(self.servers[server].process.is_none(), "server {server} is running");
-        let mut command = unprivileged(self.programs.join("postgres"), self.folder.path());
+        let mut command = unprivileged(self.bin_dir.join("postgres"), self.folder.path());
         command.arg("-D").arg(self.directory(server)).arg("-k").arg(self.folder.path());
         command.args(["-p", &self.port(server).to_string()]);
         self.servers[server].process =
             Some(Process::start_tied(&format!("postgres-{server}"), command, self.folder.path()));
-        wait::until("a server that answers", PATIENCE, || {
+        wait::until("a server that answers", TIMEOUT, || {
             let is_running = self.servers[server].process.as_mut().is_some_and(Process::is_running);
             assert!(is_running, "server {server} has ended");
             self.try_sql(server, "SELECT 1").ok()
@@ -307,13 +307,13 @@ impl Cluster {
     /// Shuts a server down cleanly.
     #[track_caller]
     pub fn stop_server(&mut self, server: usize) {
-        self.end(server, Signal::INT);
+        self.stop_with(server, Signal::INT);
     }
 
     /// Stops a server and its backends immediately, so that its next start is a crash recovery.
     #[track_caller]
     pub fn kill_server(&mut self, server: usize) {
-        self.end(server, Signal::QUIT);
+        self.stop_with(server, Signal::QUIT);
     }
 
     /// Promotes a replica, and points the other running replicas at it. The old primary is left as it is.
@@ -379,7 +379,7 @@ impl Cluster {
     }
 
     fn client(&self, name: &str, server: usize) -> Command {
-        let mut command = unprivileged(self.programs.join(name), self.folder.path());
+        let mut command = unprivileged(self.bin_dir.join(name), self.folder.path());
         command.arg("-h").arg(self.folder.path()).args([
             "-U",
             "postgres",
@@ -405,10 +405,10 @@ impl Cluster {
     }
 
     #[track_caller]
-    fn end(&mut self, server: usize, signal: Signal) {
+    fn stop_with(&mut self, server: usize, signal: Signal) {
         let process = self.servers[server].process.take().expect("the server is running");
         process.signal(signal);
-        process.wait(PATIENCE);
+        process.wait(TIMEOUT);
     }
 }
 
@@ -416,7 +416,7 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         // SIGKILL would leak the backends and the shared memory.
         for process in self.servers.iter_mut().filter_map(|server| server.process.as_mut()) {
-            process.end_with(Signal::QUIT);
+            process.stop_with(Signal::QUIT);
         }
     }
 }

@@ -24,7 +24,7 @@ pub struct Process {
     lines: Receiver<String>,
     log: PathBuf,
     stdout: String,
-    ended: Option<ExitStatus>,
+    exit_status: Option<ExitStatus>,
 }
 
 /// Returns the CPU time used so far by all threads of a process. See proc(5): fields 14 and 15 of `stat`, in
@@ -81,7 +81,7 @@ impl Process {
                 }
             }
         });
-        Self { name: name.to_owned(), child, lines, log, stdout: String::new(), ended: None }
+        Self { name: name.to_owned(), child, lines, log, stdout: String::new(), exit_status: None }
     }
 
     /// Starts the command from a thread that never exits, so that a parent-death signal is sent only when the
@@ -120,13 +120,13 @@ impl Process {
             }
             Err(RecvTimeoutError::Disconnected) => None,
             Err(RecvTimeoutError::Timeout) => {
-                panic!("{} printed nothing for {within:?}; its log ends with\n{}", self.name, self.log_end())
+                panic!("{} printed nothing for {within:?}; its log ends with\n{}", self.name, self.log_tail())
             }
         }
     }
 
     /// Returns the next line of standard output if one is available, without waiting.
-    pub fn line_now(&mut self) -> Option<String> {
+    pub fn try_line(&mut self) -> Option<String> {
         let line = self.lines.try_recv().ok()?;
         self.stdout.push_str(&line);
         self.stdout.push('\n');
@@ -142,10 +142,10 @@ impl Process {
 
     /// Returns `true` if the process has not exited.
     pub fn is_running(&mut self) -> bool {
-        if self.ended.is_none() {
-            self.ended = self.child.try_wait().unwrap();
+        if self.exit_status.is_none() {
+            self.exit_status = self.child.try_wait().unwrap();
         }
-        self.ended.is_none()
+        self.exit_status.is_none()
     }
 
     /// Waits for the process to exit, and returns its status and output.
@@ -155,7 +155,7 @@ impl Process {
         while self.line(deadline.saturating_duration_since(Instant::now())).is_some() {}
         let what = format!("the end of {}", self.name);
         let status = wait::until(&what, within, || self.child.try_wait().unwrap());
-        self.ended = Some(status);
+        self.exit_status = Some(status);
         Finished { status, stdout: std::mem::take(&mut self.stdout), stderr: self.log() }
     }
 
@@ -170,7 +170,7 @@ impl Process {
     }
 
     /// Runs `work` while the process is suspended with SIGSTOP.
-    pub fn held<T>(&self, work: impl FnOnce() -> T) -> T {
+    pub fn while_frozen<T>(&self, work: impl FnOnce() -> T) -> T {
         self.freeze();
         let outcome = work();
         self.resume();
@@ -193,10 +193,10 @@ impl Process {
     }
 
     /// Sends a terminating signal, and waits for the process to exit.
-    pub fn end_with(&mut self, signal: Signal) {
+    pub fn stop_with(&mut self, signal: Signal) {
         if self.is_running() {
             self.signal(signal);
-            self.ended = self.child.wait().ok();
+            self.exit_status = self.child.wait().ok();
         }
     }
 
@@ -210,7 +210,7 @@ impl Process {
     pub fn kill(&mut self) {
         if self.is_running() {
             self.child.kill().unwrap();
-            self.ended = Some(self.child.wait().unwrap());
+            self.exit_status = Some(self.child.wait().unwrap());
         }
     }
 
@@ -238,7 +238,7 @@ impl Process {
         File::open(&self.log).unwrap()
     }
 
-    fn log_end(&self) -> String {
+    fn log_tail(&self) -> String {
         let log = self.log();
         let lines: Vec<&str> = log.lines().collect();
         lines[lines.len().saturating_sub(LINES_SHOWN)..].join("\n")
@@ -249,7 +249,7 @@ impl Drop for Process {
     fn drop(&mut self) {
         self.kill();
         if std::thread::panicking() {
-            eprintln!("the log of {} ends with\n{}\n", self.name, self.log_end());
+            eprintln!("the log of {} ends with\n{}\n", self.name, self.log_tail());
         }
     }
 }

@@ -17,12 +17,12 @@ const CHUNK: usize = 64 * 1024;
 pub struct Relay {
     address: SocketAddr,
     capture: Arc<Mutex<Capture>>,
-    passed: Arc<Passed>,
+    traffic: Arc<Traffic>,
 }
 
 /// The number of bytes forwarded, by sender.
 #[derive(Debug, Default)]
-struct Passed {
+struct Traffic {
     client: AtomicUsize,
     server: AtomicUsize,
     /// The bytes that clients have sent since [`Relay::record`] started.
@@ -36,17 +36,17 @@ impl Relay {
         let address = listener.local_addr()?;
         let capture = Arc::new(Mutex::new(Capture::create(file)?));
         let shared = Arc::clone(&capture);
-        let passed = Arc::new(Passed::default());
-        let counted = Arc::clone(&passed);
+        let traffic = Arc::new(Traffic::default());
+        let counted = Arc::clone(&traffic);
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 // If the target refuses the connection, close the client's connection too.
                 if let Ok(server) = TcpStream::connect(target) {
-                    let _ = pass(client, server, &shared, &counted);
+                    let _ = forward(client, server, &shared, &counted);
                 }
             }
         });
-        Ok(Self { address, capture, passed })
+        Ok(Self { address, capture, traffic })
     }
 
     /// Returns the address that clients connect to, which is the server address in the capture.
@@ -56,12 +56,12 @@ impl Relay {
 
     /// Returns the number of bytes forwarded so far, from clients and to clients.
     pub fn bytes(&self) -> (usize, usize) {
-        (self.passed.client.load(Ordering::Relaxed), self.passed.server.load(Ordering::Relaxed))
+        (self.traffic.client.load(Ordering::Relaxed), self.traffic.server.load(Ordering::Relaxed))
     }
 
     /// Runs a client, and returns the bytes that it sent up to its last reply.
     pub fn record(&self, client: impl FnOnce()) -> Vec<u8> {
-        let recording = || self.passed.recording.lock().expect("no relay thread panics");
+        let recording = || self.traffic.recording.lock().expect("no relay thread panics");
         *recording() = Some(Vec::new());
         client();
         recording().take().unwrap_or_default()
@@ -69,35 +69,35 @@ impl Relay {
 
     /// Runs `read` while writes to the capture file are blocked. The file is flushed whenever one side of a
     /// connection closes.
-    pub fn flushed<T>(&self, read: impl FnOnce() -> T) -> T {
+    pub fn with_capture_locked<T>(&self, read: impl FnOnce() -> T) -> T {
         let _guard = self.capture.lock().expect("no relay thread panics");
         read()
     }
 }
 
-fn pass(
+fn forward(
     client: TcpStream,
     server: TcpStream,
     capture: &Arc<Mutex<Capture>>,
-    passed: &Arc<Passed>,
+    traffic: &Arc<Traffic>,
 ) -> io::Result<()> {
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
     let (SocketAddr::V4(from), SocketAddr::V4(to)) = (client.peer_addr()?, client.local_addr()?) else {
         return Err(io::Error::other("the relay is for IPv4"));
     };
-    let flow = Arc::new(Mutex::new(begin(capture, from, to)?));
+    let flow = Arc::new(Mutex::new(begin_flow(capture, from, to)?));
     for (reader, writer, sender) in
         [(client.try_clone()?, server.try_clone()?, Sender::Client), (server, client, Sender::Server)]
     {
-        let (capture, flow, passed) = (Arc::clone(capture), Arc::clone(&flow), Arc::clone(passed));
-        thread::spawn(move || pump(reader, writer, sender, &flow, &capture, &passed));
+        let (capture, flow, traffic) = (Arc::clone(capture), Arc::clone(&flow), Arc::clone(traffic));
+        thread::spawn(move || pump(reader, writer, sender, &flow, &capture, &traffic));
     }
     Ok(())
 }
 
-fn begin(capture: &Mutex<Capture>, from: SocketAddrV4, to: SocketAddrV4) -> io::Result<Flow> {
-    capture.lock().expect("no relay thread panics").connected(from, to)
+fn begin_flow(capture: &Mutex<Capture>, from: SocketAddrV4, to: SocketAddrV4) -> io::Result<Flow> {
+    capture.lock().expect("no relay thread panics").record_connect(from, to)
 }
 
 /// Forwards one direction of a connection. Data is captured before it is forwarded, so that the capture has
@@ -108,11 +108,11 @@ fn pump(
     sender: Sender,
     flow: &Mutex<Flow>,
     capture: &Mutex<Capture>,
-    passed: &Passed,
+    traffic: &Traffic,
 ) {
     let counter = match sender {
-        Sender::Client => &passed.client,
-        Sender::Server => &passed.server,
+        Sender::Client => &traffic.client,
+        Sender::Server => &traffic.server,
     };
     let mut buffer = vec![0; CHUNK];
     loop {
@@ -121,13 +121,13 @@ fn pump(
             let mut capture = capture.lock().expect("no relay thread panics");
             let mut flow = flow.lock().expect("no relay thread panics");
             counter.fetch_add(read, Ordering::Relaxed);
-            let mut recording = passed.recording.lock().expect("no relay thread panics");
+            let mut recording = traffic.recording.lock().expect("no relay thread panics");
             if let (Sender::Client, Some(recording)) = (sender, recording.as_mut()) {
                 recording.extend_from_slice(&buffer[..read]);
             }
             match read {
-                0 => capture.ended(&mut flow, sender),
-                _ => capture.sent(&mut flow, sender, &buffer[..read]),
+                0 => capture.record_close(&mut flow, sender),
+                _ => capture.record_data(&mut flow, sender, &buffer[..read]),
             }
         };
         if read == 0 || written.is_err() || to.write_all(&buffer[..read]).is_err() {

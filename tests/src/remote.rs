@@ -17,7 +17,7 @@ pub fn queue_manager(program: &str) -> Service {
     let service = Service::prepare(program).named("HQ", "GATEHQ").with_config(QUEUE_MANAGER);
     let script = service.folder().join("gateway.mqsc");
     std::fs::write(&script, DEFINITIONS).unwrap();
-    service.with(&["--mqsc", &script.display().to_string()])
+    service.with_args(&["--mqsc", &script.display().to_string()])
 }
 
 /// Prepares a gateway with `hq` as its source, without starting it. `source` holds extra keys for

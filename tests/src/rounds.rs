@@ -13,16 +13,16 @@ impl Rounds {
     /// Runs and records one round. `server` is the server's process id.
     pub async fn time<T>(&mut self, server: u32, work: impl Future<Output = T>) -> T {
         let begun = Instant::now();
-        let look = || [begun.elapsed(), processor_time(server), processor_time(std::process::id())];
-        let before = look();
+        let sample = || [begun.elapsed(), processor_time(server), processor_time(std::process::id())];
+        let before = sample();
         let outcome = work.await;
-        let after = look();
+        let after = sample();
         self.0.push(std::array::from_fn(|kind| (after[kind] - before[kind]).as_secs_f64()));
         outcome
     }
 
     /// Returns the medians in microseconds per operation, for rounds of `count` operations.
-    pub fn each(&self, count: usize) -> [f64; 3] {
+    pub fn micros_per_op(&self, count: usize) -> [f64; 3] {
         std::array::from_fn(|kind| {
             median(self.0.iter().map(|round| round[kind]).collect()) * 1e6 / count as f64
         })
@@ -30,8 +30,8 @@ impl Rounds {
 
     /// Formats the medians for rounds of `count` messages.
     pub fn row(&self, name: &str, count: usize) -> String {
-        let [passed, server, clients] = self.each(count);
-        let rate = 1e6 / passed;
+        let [elapsed, server, clients] = self.micros_per_op(count);
+        let rate = 1e6 / elapsed;
         format!("  {name:<20} {rate:>7.0} messages/s, CPU {server:>5.1} us each (clients {clients:>4.1})")
     }
 }

@@ -21,11 +21,11 @@ impl Seed {
 
     /// Returns a generator for this seed.
     pub fn rng(&self) -> StdRng {
-        self.rng_of(0)
+        self.worker_rng(0)
     }
 
     /// Returns a separate generator for each `worker`.
-    pub fn rng_of(&self, worker: u64) -> StdRng {
+    pub fn worker_rng(&self, worker: u64) -> StdRng {
         StdRng::seed_from_u64(self.number.wrapping_add(worker))
     }
 }

@@ -16,9 +16,9 @@ use crate::process::{Finished, Process};
 use crate::wait;
 
 /// The timeout for startup, including recovery. It is generous because a debug build on a busy host is slow.
-const START: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for a graceful stop: the grace period of ten seconds, plus a margin.
-pub const STOP: Duration = Duration::from_secs(30);
+pub const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A gateway process under test.
 #[derive(Debug)]
@@ -80,12 +80,12 @@ impl Service {
     #[must_use]
     pub fn with_protocols(mut self) -> Self {
         let [mqtt, http] = *self.protocols.insert([free_address(), free_address()]);
-        self.with(&["--listen-mqtt", &mqtt.to_string(), "--listen-http", &http.to_string()])
+        self.with_args(&["--listen-mqtt", &mqtt.to_string(), "--listen-http", &http.to_string()])
     }
 
     /// Adds arguments for every later start.
     #[must_use]
-    pub fn with(mut self, args: &[&str]) -> Self {
+    pub fn with_args(mut self, args: &[&str]) -> Self {
         self.args.extend(args.iter().map(|arg| (*arg).to_owned()));
         self
     }
@@ -93,7 +93,7 @@ impl Service {
     /// Runs `code` in bash before every later start, in the service's own process. Use it to set limits,
     /// redirections and variables.
     #[must_use]
-    pub fn after_shell(mut self, code: &str) -> Self {
+    pub fn with_shell_setup(mut self, code: &str) -> Self {
         self.shell = Some(format!("{code}\nexec \"$0\" \"$@\""));
         self
     }
@@ -110,7 +110,7 @@ impl Service {
     pub fn with_config(self, text: &str) -> Self {
         let file = self.config_file();
         std::fs::write(&file, text).unwrap();
-        self.with(&["--config", &file.display().to_string()])
+        self.with_args(&["--config", &file.display().to_string()])
     }
 
     /// Starts or restarts the service with the same data and addresses, and waits for its `ready` line.
@@ -119,9 +119,9 @@ impl Service {
         assert!(self.process.is_none(), "it runs");
         let mut process = self.spawn();
         self.starts += 1;
-        let line = process.line(START);
+        let line = process.line(START_TIMEOUT);
         let Some(line) = line else {
-            panic!("the service ended instead of being ready:\n{}", process.wait(STOP).stderr);
+            panic!("the service ended instead of being ready:\n{}", process.wait(STOP_TIMEOUT).stderr);
         };
         let (queue_manager, gateway) = self.names;
         let expected = format!(
@@ -193,13 +193,13 @@ impl Service {
     pub fn stop(&mut self) -> Finished {
         let process = self.process.take().expect("it runs");
         process.terminate();
-        process.wait(STOP)
+        process.wait(STOP_TIMEOUT)
     }
 
     /// Waits for the service to exit without being signalled.
     #[track_caller]
-    pub fn ended(&mut self) -> Finished {
-        self.process.take().expect("it was started").wait(STOP)
+    pub fn wait_for_exit(&mut self) -> Finished {
+        self.process.take().expect("it was started").wait(STOP_TIMEOUT)
     }
 
     /// Returns the running process.
@@ -269,10 +269,10 @@ impl Service {
     #[track_caller]
     pub fn try_mqsc(&self, command: &str) -> (String, bool) {
         let body = serde_json::json!({ "command": command }).to_string();
-        let (status, answer) = self.ask("POST", "/mqsc", &body).unwrap();
-        assert_eq!(status, 200, "{command}: {answer}");
-        let answer: Value = serde_json::from_str(&answer).unwrap();
-        (answer["text"].as_str().unwrap_or_default().to_owned(), answer["failed"] == true)
+        let (status, response) = self.admin_request("POST", "/mqsc", &body).unwrap();
+        assert_eq!(status, 200, "{command}: {response}");
+        let response: Value = serde_json::from_str(&response).unwrap();
+        (response["text"].as_str().unwrap_or_default().to_owned(), response["failed"] == true)
     }
 
     /// Returns the number of times that the service was started.
@@ -290,7 +290,9 @@ impl Service {
     /// Waits until the log contains `text`.
     #[track_caller]
     pub fn wait_until_logged(&self, text: &str) {
-        wait::until(&format!("{text:?} in the log"), START, || self.log().contains(text).then_some(()));
+        wait::until(&format!("{text:?} in the log"), START_TIMEOUT, || {
+            self.log().contains(text).then_some(())
+        });
     }
 
     /// Returns the problems that `status` lists, one per line.
@@ -303,7 +305,9 @@ impl Service {
     /// Waits until `status` lists a problem that contains `text`.
     #[track_caller]
     pub fn wait_until_problem(&self, text: &str) {
-        wait::until(&format!("the problem {text:?}"), START, || self.problems().contains(text).then_some(()));
+        wait::until(&format!("the problem {text:?}"), START_TIMEOUT, || {
+            self.problems().contains(text).then_some(())
+        });
     }
 
     /// Returns the value of a metric. `name` includes the labels.
@@ -322,13 +326,13 @@ impl Service {
 
     /// Like `get`, but returns I/O errors.
     pub fn try_get(&self, path: &str) -> std::io::Result<(u16, String)> {
-        self.ask("GET", path, "")
+        self.admin_request("GET", path, "")
     }
 
-    fn ask(&self, method: &str, path: &str, body: &str) -> std::io::Result<(u16, String)> {
+    fn admin_request(&self, method: &str, path: &str, body: &str) -> std::io::Result<(u16, String)> {
         let token = std::fs::read_to_string(self.data().join("admin.token"))?;
         let mut stream = TcpStream::connect(self.admin)?;
-        stream.set_read_timeout(Some(START))?;
+        stream.set_read_timeout(Some(START_TIMEOUT))?;
         let length = body.len();
         let is_open = ["/healthz", "/readyz", "/metrics", "/openapi.json"].contains(&path);
         let api = if is_open { "" } else { "/v1" };
@@ -338,11 +342,11 @@ impl Service {
              Content-Length: {length}\r\n\r\n{body}",
             token.trim()
         )?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
-        let status = answer.split(' ').nth(1).and_then(|status| status.parse().ok());
-        let body = answer.split_once("\r\n\r\n").map(|(_, body)| body.to_owned());
-        status.zip(body).ok_or_else(|| std::io::Error::other(format!("no HTTP: {answer:?}")))
+        let mut response = String::new();
+        stream.read_to_string(&mut response)?;
+        let status = response.split(' ').nth(1).and_then(|status| status.parse().ok());
+        let body = response.split_once("\r\n\r\n").map(|(_, body)| body.to_owned());
+        status.zip(body).ok_or_else(|| std::io::Error::other(format!("no HTTP: {response:?}")))
     }
 
     /// Returns the response of `/status`.
@@ -364,13 +368,13 @@ impl Service {
     /// Waits until the source of the given kind is in `state`.
     #[track_caller]
     pub fn wait_until_source(&self, kind: &str, state: &str) {
-        self.wait_until_source_says(kind, state, "");
+        self.wait_until_source_reason(kind, state, "");
     }
 
     /// Waits until the source of the given kind is in `state`, with a reason that contains `reason`.
     #[track_caller]
-    pub fn wait_until_source_says(&self, kind: &str, state: &str, reason: &str) {
-        wait::until(&format!("{kind} {state} {reason}"), START, || {
+    pub fn wait_until_source_reason(&self, kind: &str, state: &str, reason: &str) {
+        wait::until(&format!("{kind} {state} {reason}"), START_TIMEOUT, || {
             let source = self.source(kind);
             let is_reason = source["reason"].as_str().unwrap_or_default().contains(reason);
             (source["state"] == state && is_reason).then_some(())
@@ -396,11 +400,11 @@ impl Service {
     /// Waits until the transmission queue is empty, so that every message was transferred to a device's queue
     /// or dead-lettered.
     #[track_caller]
-    pub fn wait_until_handed_over(&self) {
+    pub fn wait_until_transferred(&self) {
         // The depth omits the messages that the source is still transferring.
         let is_busy =
             |queue: &Value| queue["name"] == "GATE1" && (queue["depth"] != 0 || queue["uncommitted"] != 0);
-        wait::until("an empty transmission queue", START, || {
+        wait::until("an empty transmission queue", START_TIMEOUT, || {
             (!self.status()["queues"].as_array().unwrap().iter().any(is_busy)).then_some(())
         });
     }

@@ -27,7 +27,7 @@ use crate::wait;
 pub const SENDERS: usize = 4;
 /// The number of messages that a sender puts before it waits for their acknowledgement.
 pub const PIPELINE: usize = 64;
-const TIME: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Returns a single-threaded runtime for all clients, and raises the file descriptor limit to its maximum.
 pub fn runtime() -> Runtime {
@@ -37,14 +37,14 @@ pub fn runtime() -> Runtime {
 }
 
 /// Returns the name of the device with this number.
-pub fn name(number: usize) -> String {
+pub fn device_name(number: usize) -> String {
     format!("DEV{number:07}")
 }
 
-/// Runs `work` for every item, with at most `at_a_time` running concurrently.
-pub async fn each<T: Send + 'static, R: Send + 'static, F: Future<Output = R> + Send>(
+/// Runs `work` for every item, with at most `concurrency` running concurrently.
+pub async fn map_concurrent<T: Send + 'static, R: Send + 'static, F: Future<Output = R> + Send>(
     items: impl IntoIterator<Item = T>,
-    at_a_time: usize,
+    concurrency: usize,
     work: impl Fn(T) -> F + Send + Sync + 'static,
 ) -> Vec<R> {
     let shared = Arc::new((Mutex::new(Vec::from_iter(items).into_iter()), work));
@@ -59,30 +59,32 @@ pub async fn each<T: Send + 'static, R: Send + 'static, F: Future<Output = R> + 
             results
         }
     };
-    let all = (0..at_a_time).map(worker).collect::<JoinSet<_>>().join_all();
-    tokio::time::timeout(TIME, all).await.expect("all are done in time").into_iter().flatten().collect()
+    let all = (0..concurrency).map(worker).collect::<JoinSet<_>>().join_all();
+    tokio::time::timeout(TIMEOUT, all).await.expect("all are done in time").into_iter().flatten().collect()
 }
 
 /// Returns the destination device of each message of one sender, in sending order. Its devices are served
 /// round robin.
-pub fn share(devices: &[usize], sender: usize, messages: usize) -> Vec<usize> {
+pub fn sender_destinations(devices: &[usize], sender: usize, messages: usize) -> Vec<usize> {
     devices.iter().copied().skip(sender).step_by(SENDERS).collect::<Vec<_>>().repeat(messages)
 }
 
 /// Puts `messages` persistent messages for each device, and waits until all are on the devices' own queues.
 pub async fn feed(service: &Service, devices: &[usize], messages: usize, bytes: usize) {
     let (options, body) = (service.connect_options("DEV.APP.SVRCONN"), Bytes::from(vec![b'x'; bytes]));
-    let senders =
-        (0..SENDERS).map(|sender| (options.clone(), body.clone(), share(devices, sender, messages)));
-    each(senders, SENDERS, |(options, body, devices)| async move {
+    let senders = (0..SENDERS)
+        .map(|sender| (options.clone(), body.clone(), sender_destinations(devices, sender, messages)));
+    map_concurrent(senders, SENDERS, |(options, body, devices)| async move {
         let mut app = Connection::connect(&options).await.unwrap();
         app.gather_puts(64 * 1024);
         let pmo = Mqpmo { options: PutOptions::SYNCPOINT | PutOptions::ASYNC_RESPONSE, ..Mqpmo::default() };
         let od = Mqod { object_q_mgr_name: "GATE1".parse().unwrap(), ..Mqod::default() };
         for unit in devices.chunks(PIPELINE) {
             for device in unit {
-                let od =
-                    Mqod { object_name: format!("ORDERS%{}", name(*device)).parse().unwrap(), ..od.clone() };
+                let od = Mqod {
+                    object_name: format!("ORDERS%{}", device_name(*device)).parse().unwrap(),
+                    ..od.clone()
+                };
                 app.put1(od, persistent(), pmo.clone(), body.clone()).await.unwrap();
             }
             app.commit().await.unwrap();
@@ -92,13 +94,13 @@ pub async fn feed(service: &Service, devices: &[usize], messages: usize, bytes: 
     .await;
     // Use MQSC instead of `status`, which visits every device.
     let is_empty = || service.mqsc("DISPLAY QLOCAL(GATE1) CURDEPTH").contains("CURDEPTH(0)");
-    wait::until("an empty transmission queue", TIME, || is_empty().then_some(()));
+    wait::until("an empty transmission queue", TIMEOUT, || is_empty().then_some(()));
 }
 
 /// Makes each device connect, receive and confirm `messages` messages, and disconnect.
-pub async fn drain(devices: Vec<Lean>, at_a_time: usize, messages: usize) -> Vec<Lean> {
-    each(devices, at_a_time, move |mut device| async move {
-        device.take(messages, || {}).await;
+pub async fn drain(devices: Vec<LeanDevice>, concurrency: usize, messages: usize) -> Vec<LeanDevice> {
+    map_concurrent(devices, concurrency, move |mut device| async move {
+        device.receive(messages, || {}).await;
         device.stream = None;
         device
     })
@@ -106,20 +108,20 @@ pub async fn drain(devices: Vec<Lean>, at_a_time: usize, messages: usize) -> Vec
 }
 
 /// Makes each device receive and confirm `messages` messages, and stay connected.
-pub async fn take(devices: Vec<Lean>, at_a_time: usize, messages: usize) -> Vec<Lean> {
-    each(devices, at_a_time, move |mut device| async move {
-        device.take(messages, || {}).await;
+pub async fn receive(devices: Vec<LeanDevice>, concurrency: usize, messages: usize) -> Vec<LeanDevice> {
+    map_concurrent(devices, concurrency, move |mut device| async move {
+        device.receive(messages, || {}).await;
         device
     })
     .await
 }
 
 /// Makes all devices connect at once, receive `messages` messages, and stay connected with a pending GET.
-pub async fn stay(devices: Vec<Lean>, messages: usize) -> Vec<Lean> {
+pub async fn receive_and_wait(devices: Vec<LeanDevice>, messages: usize) -> Vec<LeanDevice> {
     let all = devices.len();
-    each(devices, all, move |mut device| async move {
-        device.take(messages, || {}).await;
-        device.machine.ask(Instant::now());
+    map_concurrent(devices, all, move |mut device| async move {
+        device.receive(messages, || {}).await;
+        device.protocol.ask(Instant::now());
         device.flush().await;
         device
     })
@@ -128,20 +130,20 @@ pub async fn stay(devices: Vec<Lean>, messages: usize) -> Vec<Lean> {
 
 /// Measures fairness. All devices connect at once, and then receive their backlog as fast as they can.
 /// Returns the lowest count that any device had received when the first one finished.
-pub async fn race(devices: Vec<Lean>, backlog: usize) -> usize {
+pub async fn measure_fairness(devices: Vec<LeanDevice>, backlog: usize) -> usize {
     let all = devices.len();
-    let connected = take(devices, all, 0);
+    let connected = receive(devices, all, 0);
     let got: Arc<[AtomicUsize]> = (0..all).map(|_| AtomicUsize::new(0)).collect();
     let least = Arc::new(OnceLock::new());
     let racers =
         connected.await.into_iter().enumerate().map(|racer| (racer, Arc::clone(&got), Arc::clone(&least)));
-    each(racers, all, move |((place, mut device), got, least)| async move {
+    map_concurrent(racers, all, move |((index, mut device), got, least)| async move {
         let count = || {
-            if got[place].fetch_add(1, Ordering::Relaxed) + 1 == backlog {
+            if got[index].fetch_add(1, Ordering::Relaxed) + 1 == backlog {
                 least.get_or_init(|| got.iter().map(|count| count.load(Ordering::Relaxed)).min().unwrap());
             }
         };
-        device.take(backlog, count).await;
+        device.receive(backlog, count).await;
     })
     .await;
     *least.get().unwrap()
@@ -149,32 +151,32 @@ pub async fn race(devices: Vec<Lean>, backlog: usize) -> usize {
 
 /// A minimal device without a store.
 #[derive(Debug)]
-pub struct Lean {
+pub struct LeanDevice {
     gateway: SocketAddr,
-    machine: Box<Device>,
+    protocol: Box<Device>,
     stream: Option<Box<dyn Transport>>,
     /// The TLS settings, if the device connects over TLS.
-    pub tls: Option<Secure>,
+    pub tls: Option<ClientTls>,
 }
 
 /// The TLS settings of a client.
 #[derive(Debug, Clone)]
-pub struct Secure {
+pub struct ClientTls {
     /// The connector, which holds the certificates.
     pub connector: Connector,
     /// Whether the client resumes TLS sessions.
     pub resumes: bool,
 }
 
-impl Lean {
+impl LeanDevice {
     /// Creates new devices that each request up to `window_messages` messages at a time.
     pub fn many(service: &Service, numbers: &[usize], window_messages: u32) -> Vec<Self> {
         let new = |number: &usize| {
-            let defaults = DeviceSettings::new(name(*number).parse().unwrap());
+            let defaults = DeviceSettings::new(device_name(*number).parse().unwrap());
             let settings = DeviceSettings { receive: false, window_messages, ..defaults };
-            let machine =
+            let protocol =
                 Box::new(Device::new(Instant::now(), settings, DeviceState::default()).with_early_get());
-            Self { gateway: service.devices(), machine, stream: None, tls: None }
+            Self { gateway: service.devices(), protocol, stream: None, tls: None }
         };
         numbers.iter().map(new).collect()
     }
@@ -182,37 +184,37 @@ impl Lean {
     /// Receives one message, and returns the time from its arrival to the response to its confirm.
     pub async fn time_confirm(&mut self) -> Duration {
         let arrived = OnceLock::new();
-        self.take(1, || arrived.set(Instant::now()).unwrap()).await;
+        self.receive(1, || arrived.set(Instant::now()).unwrap()).await;
         arrived.get().unwrap().elapsed()
     }
 
     /// Connects if necessary, and returns once `messages` messages have arrived and their confirms are
     /// acknowledged.
-    async fn take(&mut self, mut messages: usize, came: impl Fn()) {
+    async fn receive(&mut self, mut messages: usize, on_message: impl Fn()) {
         loop {
             if self.stream.is_none() {
                 self.stream = Some(connect(self.gateway, self.tls.as_ref()).await);
-                self.machine.connected(Instant::now());
+                self.protocol.connected(Instant::now());
             }
             if messages > 0 {
-                self.machine.ask(Instant::now());
-            } else if self.machine.is_ready() && self.machine.is_settled() {
+                self.protocol.ask(Instant::now());
+            } else if self.protocol.is_ready() && self.protocol.is_settled() {
                 return;
             }
             self.flush().await;
-            let machine = &mut self.machine;
+            let protocol = &mut self.protocol;
             let is_open =
-                read(self.stream.as_mut().unwrap(), |bytes| machine.handle_bytes(Instant::now(), bytes))
+                read(self.stream.as_mut().unwrap(), |bytes| protocol.handle_bytes(Instant::now(), bytes))
                     .await;
             assert!(is_open, "the gateway has hung up");
             let now = Instant::now();
-            while let Some(action) = machine.poll_action() {
+            while let Some(action) = protocol.poll_action() {
                 match action {
-                    Action::Persist { token, .. } => machine.persisted(now, token),
+                    Action::Persist { token, .. } => protocol.persisted(now, token),
                     Action::Deliver { head, .. } => {
                         messages = messages.checked_sub(1).expect("no more come than were put");
-                        machine.stored(now, head.uid);
-                        came();
+                        protocol.stored(now, head.uid);
+                        on_message();
                     }
                     Action::Ended { why, retry_after } => {
                         self.stream = None;
@@ -226,7 +228,7 @@ impl Lean {
     }
 
     async fn flush(&mut self) {
-        let output = std::iter::from_fn(|| self.machine.poll_output()).collect::<Vec<_>>().concat();
+        let output = std::iter::from_fn(|| self.protocol.poll_output()).collect::<Vec<_>>().concat();
         let stream = self.stream.as_mut().unwrap();
         stream.write_all(&output).await.unwrap();
         stream.flush().await.unwrap();
@@ -234,15 +236,15 @@ impl Lean {
 }
 
 /// Connects with `TCP_NODELAY`, over TLS if `tls` is given.
-pub async fn connect(address: SocketAddr, tls: Option<&Secure>) -> Box<dyn Transport> {
+pub async fn connect(address: SocketAddr, tls: Option<&ClientTls>) -> Box<dyn Transport> {
     let stream = TcpStream::connect(address).await.unwrap();
     stream.set_nodelay(true).unwrap();
-    let Some(Secure { connector, resumes }) = tls else { return Box::new(stream) };
+    let Some(ClientTls { connector, resumes }) = tls else { return Box::new(stream) };
     let server = Server::new(address.ip().to_string());
     let handshake = async {
         match resumes {
-            true => connector.connect(stream, &server.host, TIME).await,
-            false => connector.connect_to(stream, &server, TIME).await,
+            true => connector.connect(stream, &server.host, TIMEOUT).await,
+            false => connector.connect_to(stream, &server, TIMEOUT).await,
         }
     };
     Box::new(Box::pin(handshake).await.unwrap())
@@ -252,8 +254,8 @@ pub async fn connect(address: SocketAddr, tls: Option<&Secure>) -> Box<dyn Trans
 /// waiting.
 pub async fn read(stream: &mut impl Transport, mut take: impl FnMut(&[u8])) -> bool {
     std::future::poll_fn(|cx| {
-        let mut room = [const { std::mem::MaybeUninit::uninit() }; 32 * 1024];
-        let mut buffer = ReadBuf::uninit(&mut room);
+        let mut storage = [const { std::mem::MaybeUninit::uninit() }; 32 * 1024];
+        let mut buffer = ReadBuf::uninit(&mut storage);
         std::pin::Pin::new(&mut *stream).poll_read(cx, &mut buffer).map(|read| {
             take(buffer.filled());
             read.is_ok() && !buffer.filled().is_empty()

@@ -13,27 +13,22 @@ mod rust;
 mod text;
 mod tree;
 
-pub use layers::layers;
-pub use manifests::{Package, manifests, members, packages};
+pub use layers::layer_violations;
+pub use manifests::{Package, manifest_violations, members, packages};
 pub use rust::{Path, Source};
-pub use text::{machine_paths, openings_and_lengths, placeholders};
+pub use text::{headers_and_lengths, host_paths, placeholders};
 pub use tree::{File, read_tree};
 
 /// Runs all checks, and returns each violation as `file:line: message`.
 pub fn problems(files: &[File]) -> Vec<String> {
     let members = members(files);
-    let mut problems = manifests(&members);
-    let checks = [
-        modules::module_layers,
-        links::dangling_references,
-        openings_and_lengths,
-        placeholders,
-        machine_paths,
-    ];
+    let mut problems = manifest_violations(&members);
+    let checks =
+        [modules::module_layers, links::dangling_references, headers_and_lengths, placeholders, host_paths];
     // Each check reads every file, so they run in parallel.
     std::thread::scope(|scope| {
         let running = checks.map(|check| scope.spawn(move || check(files)));
-        problems.extend(layers(&packages(&members), &members));
+        problems.extend(layer_violations(&packages(&members), &members));
         problems.extend(running.into_iter().flat_map(|check| check.join().unwrap()));
     });
     problems

@@ -43,7 +43,7 @@ impl Pki {
     }
 
     /// Returns a `[tls]` section that uses the server's certificate and trusts the CA in both directions.
-    pub fn section(&self) -> String {
+    pub fn config_section(&self) -> String {
         let folder = self.folder().display();
         format!(
             "[tls]\ncert_file = '{folder}/server.pem'\nkey_file = '{folder}/server.key'\n\

@@ -3,23 +3,23 @@
 use std::io::Write;
 use std::path::PathBuf;
 
-/// Returns `true` if `MQE_TESTS=full` is set.
-pub fn full() -> bool {
+/// Returns `true` if `MQE_TESTS=is_full_run` is set.
+pub fn is_full_run() -> bool {
     std::env::var("MQE_TESTS").is_ok_and(|tests| tests == "full")
 }
 
-/// Returns `full_count` if `MQE_TESTS=full` is set, and `short_count` otherwise.
+/// Returns `full_count` if `MQE_TESTS=is_full_run` is set, and `short_count` otherwise.
 pub fn count<T>(full_count: T, short_count: T) -> T {
-    if full() { full_count } else { short_count }
+    if is_full_run() { full_count } else { short_count }
 }
 
-/// Returns the path of a program, or `None` after calling [`missing`].
+/// Returns the path of a program, or `None` after calling [`skip_or_fail`].
 #[track_caller]
 pub fn program(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path).map(|folder| folder.join(name)).find(|file| file.is_file());
     if found.is_none() {
-        missing(&format!("the program {name} is not on the PATH"));
+        skip_or_fail(&format!("the program {name} is not on the PATH"));
     }
     found
 }
@@ -27,7 +27,7 @@ pub fn program(name: &str) -> Option<PathBuf> {
 /// Reports that the current test is skipped because something is missing. If `CI` is set, the test fails
 /// instead.
 #[track_caller]
-pub fn missing(what: &str) {
+pub fn skip_or_fail(what: &str) {
     let is_ci = std::env::var("CI").is_ok_and(|value| !["", "0", "false"].contains(&value.as_str()));
     assert!(!is_ci, "{what}; tests are not skipped when CI is set");
     report_skip(what);

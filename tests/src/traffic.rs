@@ -7,26 +7,26 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use device_sim::device::{Device, DeviceOptions, MemoryDisk, NewPut, Place, text_message};
-use mq_client::{ClientError, ConnectOptions, Got};
+use device_sim::device::{Device, DeviceOptions, MemoryDisk, NewPut, StateLocation, text_message};
+use mq_client::{ClientError, ConnectOptions, GetResult};
 use mq_wire::{GetOptions, OpenOptions, PutOptions, QMgrName, Reason};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 use tokio::task::JoinHandle as Task;
 
-use crate::ledger::{Ledger, Put, message};
+use crate::ledger::{Ledger, PutStatus, message};
 use crate::mq::{Mq, persistent};
 
 /// The interval at which a worker checks whether to stop, and retries after a failure.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The time that a stopping device may wait for its outstanding acknowledgements.
-const SETTLE: Duration = Duration::from_secs(30);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The outcome of a unit of work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     /// The unit of work was committed.
-    Done,
+    Committed,
     /// The store is full (reason 2192).
     Full,
     /// The connection was lost or could not be opened.
@@ -35,29 +35,29 @@ pub enum Outcome {
 
 /// A connection with an open queue, established on demand.
 #[derive(Debug)]
-struct Open {
+struct LazyQueue {
     options: ConnectOptions,
     queue: String,
     queue_manager: String,
-    how: OpenOptions,
-    open: Option<(Mq, i32)>,
+    open_options: OpenOptions,
+    connection: Option<(Mq, i32)>,
 }
 
-impl Open {
+impl LazyQueue {
     fn get(&mut self) -> Option<(&mut Mq, i32)> {
-        if self.open.is_none() {
+        if self.connection.is_none() {
             let mut app = Mq::connect(&self.options).ok()?;
-            let handle = app.open(&self.queue, &self.queue_manager, self.how).ok()?;
-            self.open = Some((app, handle));
+            let handle = app.open(&self.queue, &self.queue_manager, self.open_options).ok()?;
+            self.connection = Some((app, handle));
         }
-        self.open.as_mut().map(|(app, handle)| (app, *handle))
+        self.connection.as_mut().map(|(app, handle)| (app, *handle))
     }
 }
 
 /// An application that puts numbered messages to one queue.
 #[derive(Debug)]
 pub struct Putter {
-    open: Open,
+    queue: LazyQueue,
     sequence: String,
     number: u64,
     ledger: Arc<Ledger>,
@@ -73,12 +73,12 @@ impl Putter {
         ledger: &Arc<Ledger>,
     ) -> Self {
         Self {
-            open: Open {
+            queue: LazyQueue {
                 options: options.clone(),
                 queue: queue.to_owned(),
                 queue_manager: queue_manager.to_owned(),
-                how: OpenOptions::OUTPUT,
-                open: None,
+                open_options: OpenOptions::OUTPUT,
+                connection: None,
             },
             sequence: sequence.to_owned(),
             number: 0,
@@ -90,35 +90,37 @@ impl Putter {
     /// syncpoint.
     #[track_caller]
     pub fn put(&mut self, sizes: &[usize]) -> Outcome {
-        let alone = sizes.len() == 1;
-        let options = if alone { PutOptions::NO_SYNCPOINT } else { PutOptions::SYNCPOINT };
-        let Some((app, handle)) = self.open.get() else { return Outcome::Broken };
+        let is_single = sizes.len() == 1;
+        let options = if is_single { PutOptions::NO_SYNCPOINT } else { PutOptions::SYNCPOINT };
+        let Some((app, handle)) = self.queue.get() else { return Outcome::Broken };
         let mut names = Vec::new();
-        let mut ended = Ok(());
+        let mut result = Ok(());
         for size in sizes {
             self.number += 1;
             let (name, bytes) = message(&self.sequence, self.number, *size);
             names.push(name);
-            ended = app.put(handle, persistent(), options, bytes).map(drop);
-            if ended.is_err() {
+            result = app.put(handle, persistent(), options, bytes).map(drop);
+            if result.is_err() {
                 break;
             }
         }
-        let commits = ended.is_ok() && !alone;
+        let commits = result.is_ok() && !is_single;
         if commits {
-            ended = app.commit();
+            result = app.commit();
         }
-        let (put, outcome) = match &ended {
-            Ok(()) => (Put::Taken, Outcome::Done),
-            Err(error) if is_broken(error) && (alone || commits) => (Put::Doubtful, Outcome::Broken),
-            Err(error) if is_broken(error) => (Put::Refused, Outcome::Broken),
-            Err(error) if error.reason() == Reason::STORAGE_MEDIUM_FULL => (Put::Refused, Outcome::Full),
+        let (put, outcome) = match &result {
+            Ok(()) => (PutStatus::Acknowledged, Outcome::Committed),
+            Err(error) if is_broken(error) && (is_single || commits) => (PutStatus::InDoubt, Outcome::Broken),
+            Err(error) if is_broken(error) => (PutStatus::Refused, Outcome::Broken),
+            Err(error) if error.reason() == Reason::STORAGE_MEDIUM_FULL => {
+                (PutStatus::Refused, Outcome::Full)
+            }
             Err(error) => panic!("{}: {error}", self.sequence),
         };
-        if outcome == Outcome::Full && !alone && app.back().is_err() || outcome == Outcome::Broken {
-            self.open.open = None;
+        if outcome == Outcome::Full && !is_single && app.back().is_err() || outcome == Outcome::Broken {
+            self.queue.connection = None;
         }
-        self.ledger.put(&names, put);
+        self.ledger.record_put(&names, put);
         outcome
     }
 
@@ -130,8 +132,8 @@ impl Putter {
                 if until.load(Ordering::Relaxed) {
                     return;
                 }
-                if self.put(sizes) != Outcome::Done {
-                    crate::wait::pause(LOOK);
+                if self.put(sizes) != Outcome::Committed {
+                    crate::wait::pause(POLL_INTERVAL);
                 }
             }
         })
@@ -141,38 +143,38 @@ impl Putter {
 /// An application that gets from one queue, in units of work.
 #[derive(Debug)]
 pub struct Getter {
-    open: Open,
+    queue: LazyQueue,
     ledger: Arc<Ledger>,
 }
 
 impl Getter {
     /// Creates a getter for `queue`.
     pub fn new(options: &ConnectOptions, queue: &str, ledger: &Arc<Ledger>) -> Self {
-        let open = Open {
+        let open = LazyQueue {
             options: options.clone(),
             queue: queue.to_owned(),
             queue_manager: String::new(),
-            how: OpenOptions::INPUT_SHARED,
-            open: None,
+            open_options: OpenOptions::INPUT_SHARED,
+            connection: None,
         };
-        Self { open, ledger: Arc::clone(ledger) }
+        Self { queue: open, ledger: Arc::clone(ledger) }
     }
 
-    /// Gets up to `most` messages and commits. Returns their number, or `None` if the connection broke.
+    /// Gets up to `max_count` messages and commits. Returns their number, or `None` if the connection broke.
     #[track_caller]
-    pub fn get(&mut self, most: usize, wait: Duration) -> Option<usize> {
-        let outcome = self.try_get(most, wait);
+    pub fn get(&mut self, max_count: usize, wait: Duration) -> Option<usize> {
+        let outcome = self.try_get(max_count, wait);
         if outcome.is_none() {
-            self.open.open = None;
+            self.queue.connection = None;
         }
         outcome
     }
 
     #[track_caller]
-    fn try_get(&mut self, most: usize, wait: Duration) -> Option<usize> {
-        let (app, handle) = self.open.get()?;
-        let mut all: Vec<Got> = Vec::new();
-        while all.len() < most {
+    fn try_get(&mut self, max_count: usize, wait: Duration) -> Option<usize> {
+        let (app, handle) = self.queue.get()?;
+        let mut all: Vec<GetResult> = Vec::new();
+        while all.len() < max_count {
             match app.get(handle, GetOptions::SYNCPOINT, wait) {
                 Ok(Some(got)) => all.push(got),
                 Ok(None) => break,
@@ -180,23 +182,25 @@ impl Getter {
                 Err(error) => panic!("get: {error}"),
             }
         }
-        all.iter().for_each(|got| self.ledger.committing(&got.data));
+        all.iter().for_each(|got| self.ledger.record_commit_start(&got.data));
         let committed = app.commit();
         match &committed {
-            Ok(()) => all.iter().for_each(|got| self.ledger.got(&got.data)),
-            Err(error) if is_broken(error) => all.iter().for_each(|got| self.ledger.perhaps_got(&got.data)),
+            Ok(()) => all.iter().for_each(|got| self.ledger.record_get(&got.data)),
+            Err(error) if is_broken(error) => {
+                all.iter().for_each(|got| self.ledger.record_in_doubt_get(&got.data))
+            }
             Err(error) => panic!("commit: {error}"),
         }
         committed.ok().map(|()| all.len())
     }
 
     /// Spawns a thread that gets until `until` is set.
-    pub fn run(mut self, until: &Arc<AtomicBool>, most: usize) -> JoinHandle<Self> {
+    pub fn run(mut self, until: &Arc<AtomicBool>, max_count: usize) -> JoinHandle<Self> {
         let until = Arc::clone(until);
         std::thread::spawn(move || {
             while !until.load(Ordering::Relaxed) {
-                if self.get(most, LOOK).is_none() {
-                    crate::wait::pause(LOOK);
+                if self.get(max_count, POLL_INTERVAL).is_none() {
+                    crate::wait::pause(POLL_INTERVAL);
                 }
             }
             self
@@ -245,7 +249,7 @@ impl Devices {
         self.stop.send_replace(false);
         for (name, (disk, number)) in &mut self.disks {
             let options = DeviceOptions {
-                place: Place::Memory(disk.clone()),
+                place: StateLocation::Memory(disk.clone()),
                 ..DeviceOptions::new(self.gateway.clone(), name.parse().unwrap())
             };
             let sequence = format!("from-{name}");
@@ -253,7 +257,7 @@ impl Devices {
             let messages: Vec<_> = messages.collect();
             *number += puts;
             let (ledger, queue, stop) = (Arc::clone(&self.ledger), queue.to_owned(), self.stop.subscribe());
-            self.running.push(self.runtime.spawn(play(options, queue, messages, ledger, stop)));
+            self.running.push(self.runtime.spawn(run_device(options, queue, messages, ledger, stop)));
         }
     }
 
@@ -267,7 +271,7 @@ impl Devices {
     }
 }
 
-async fn play(
+async fn run_device(
     options: DeviceOptions,
     queue: String,
     messages: Vec<(String, Vec<u8>)>,
@@ -276,30 +280,30 @@ async fn play(
 ) {
     let name = options.name;
     let mut device = Device::open(options).await.unwrap();
-    let mut kept = VecDeque::new();
+    let mut unacknowledged = VecDeque::new();
     for (name, bytes) in messages {
         let queue = queue.parse().unwrap();
         let put = NewPut { queue, queue_manager: QMgrName::BLANK, message: text_message(queue, bytes) };
         device.put(put).await.unwrap();
-        ledger.put(std::slice::from_ref(&name), Put::Kept);
-        kept.push_back(name);
-        note_taken(&device, &mut kept, &ledger);
+        ledger.record_put(std::slice::from_ref(&name), PutStatus::StoredOnDevice);
+        unacknowledged.push_back(name);
+        record_acknowledged(&device, &mut unacknowledged, &ledger);
     }
     while !*stop.borrow() {
-        note_taken(&device, &mut kept, &ledger);
-        let received = device.next(LOOK).await.unwrap_or_else(|error| panic!("{name}: {error}"));
+        record_acknowledged(&device, &mut unacknowledged, &ledger);
+        let received = device.next(POLL_INTERVAL).await.unwrap_or_else(|error| panic!("{name}: {error}"));
         let Some(received) = received else { continue };
-        ledger.got(&received.message.payload);
+        ledger.record_get(&received.message.payload);
         device.used(&[received.uid]).await.unwrap();
     }
     let status = device.status();
-    assert!(device.close(SETTLE).await.unwrap(), "{name} is not settled: {status:?}");
+    assert!(device.close(CLOSE_TIMEOUT).await.unwrap(), "{name} is not settled: {status:?}");
 }
 
 /// Records the puts that the gateway has acknowledged. Acknowledgements arrive in put order.
-fn note_taken(device: &Device, kept: &mut VecDeque<String>, ledger: &Ledger) {
-    let taken = kept.len().saturating_sub(device.status().open_puts);
-    for name in kept.drain(..taken) {
-        ledger.put(&[name], Put::Taken);
+fn record_acknowledged(device: &Device, unacknowledged: &mut VecDeque<String>, ledger: &Ledger) {
+    let acknowledged = unacknowledged.len().saturating_sub(device.status().open_puts);
+    for name in unacknowledged.drain(..acknowledged) {
+        ledger.record_put(&[name], PutStatus::Acknowledged);
     }
 }

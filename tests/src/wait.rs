@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 /// The interval between two checks of a condition.
-const STEP: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Polls `condition` until it returns `Some`. Panics with the description `what` if `within` elapses first.
 #[track_caller]
@@ -14,7 +14,7 @@ pub fn until<T>(what: &str, within: Duration, mut condition: impl FnMut() -> Opt
             return found;
         }
         assert!(Instant::now() < deadline, "not within {within:?}: {what}");
-        pause(STEP);
+        pause(POLL_INTERVAL);
     }
 }
 

@@ -11,13 +11,13 @@ fn workspace() -> io::Result<Vec<File>> {
 }
 
 #[test]
-fn the_workspace_is_tidy() {
+fn workspace_is_tidy() {
     let problems = problems(&workspace().unwrap());
     assert!(problems.is_empty(), "{} problems:\n{}", problems.len(), problems.join("\n"));
 }
 
 #[test]
-fn every_package_is_seen() {
+fn finds_every_package() {
     let files = workspace().unwrap();
     let names: Vec<_> = packages(&files).into_iter().map(|package| package.name).collect();
     for name in ["device-sim", "integration-tests", "mq-wire", "mqe-exits", "mqe-gateway", "qmgr", "store"] {
@@ -29,7 +29,7 @@ fn every_package_is_seen() {
 /// Readers rely on that page's table of rules and their tests, so it must not name a test that was removed or
 /// renamed.
 #[test]
-fn every_test_that_the_exactly_once_page_names_exists() {
+fn tests_named_in_exactly_once_page_exist() {
     let files = workspace().unwrap();
     let document =
         PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../gateway/docs/internals/exactly-once.md");
@@ -50,7 +50,7 @@ fn quoted(line: &str) -> impl Iterator<Item = &str> {
 }
 
 #[test]
-fn a_planted_violation_of_the_real_tree_is_found() {
+fn detects_planted_violations() {
     let mut files = workspace().unwrap();
     files.retain(File::is_manifest);
     let before = problems(&files).len();
@@ -92,7 +92,7 @@ fn stored_formats(files: &[File]) -> Vec<String> {
 /// Operators use the version to decide whether a program can read a data directory, so each version must have
 /// exactly one set of formats.
 #[test]
-fn a_changed_format_needs_a_new_version() {
+fn changed_format_requires_new_version() {
     let (files, version) = (workspace().unwrap(), env!("CARGO_PKG_VERSION"));
     let path = format!("tests/fixtures/formats/{version}.txt");
     let recorded = files.iter().find(|file| file.path == path).map(|file| file.text.trim_end());

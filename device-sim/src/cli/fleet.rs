@@ -24,7 +24,7 @@ use crate::fleet::{
 };
 
 /// The refresh interval of the progress bar.
-const SHOW_EVERY: Duration = Duration::from_millis(100);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 /// The default for `--timeout` when a list of addresses is given.
 const LIST_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -188,16 +188,16 @@ pub(super) async fn run(mut args: Box<FleetArgs>) -> anyhow::Result<ExitCode> {
     if let Some(descriptors) = &fleet.descriptors {
         note!("{descriptors}");
     }
-    let shown = std::io::stderr().is_terminal().then(|| show(fleet.options()));
+    let progress_bar = std::io::stderr().is_terminal().then(|| show_progress(fleet.options()));
     let outcome = tokio::select! {
-        outcome = fleet.play() => outcome,
-        error = kill(&fleet), if fleet.restarts() < fleet.options().faults.kill => {
+        outcome = fleet.run_to_completion() => outcome,
+        error = inject_kill(&fleet), if fleet.restarts() < fleet.options().faults.kill => {
             Err(error).context("cannot restart the simulator")
         }
     };
-    if let Some((playing, shown)) = shown {
-        drop(playing);
-        let _ = tokio::time::timeout(stderr::FLUSH_TIME_MAX, shown).await;
+    if let Some((running, progress_bar)) = progress_bar {
+        drop(running);
+        let _ = tokio::time::timeout(stderr::FLUSH_TIME_MAX, progress_bar).await;
     }
     let report = outcome.with_context(|| format!("the fleet run did not finish (seed={seed})"))?;
     let connect_latency = &fleet.connect_latency();
@@ -220,14 +220,14 @@ pub(super) async fn run(mut args: Box<FleetArgs>) -> anyhow::Result<ExitCode> {
     }
     printed.context("cannot print the report")?;
     fleet.close(&report);
-    Ok(status(&report))
+    Ok(exit_status(&report))
 }
 
-/// Injects the `kill` fault when enough progress has been made. Like SIGKILL, `exec` stops all threads at an
+/// Injects the `inject_kill` fault when enough progress has been made. Like SIGKILL, `exec` stops all threads at an
 /// arbitrary point and closes all sockets, but the parent can keep waiting for the same process.
-async fn kill(fleet: &Fleet) -> std::io::Error {
+async fn inject_kill(fleet: &Fleet) -> std::io::Error {
     let options = fleet.options();
-    let at = steps(options) / (u64::from(options.faults.kill) + 1) * u64::from(fleet.restarts() + 1);
+    let at = total_steps(options) / (u64::from(options.faults.kill) + 1) * u64::from(fleet.restarts() + 1);
     while options.progress.total() < at {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
@@ -239,11 +239,11 @@ async fn kill(fleet: &Fleet) -> std::io::Error {
 }
 
 /// Returns the value of [`Progress::total`] at the end of a run.
-fn steps(options: &FleetOptions) -> u64 {
+fn total_steps(options: &FleetOptions) -> u64 {
     2 * (options.expected(Way::Down) + options.expected(Way::Up) + u64::from(options.devices))
 }
 
-fn status(report: &Report) -> ExitCode {
+fn exit_status(report: &Report) -> ExitCode {
     if report.exact {
         return ExitCode::SUCCESS;
     }
@@ -264,7 +264,7 @@ fn options(args: FleetArgs) -> FleetOptions {
         connect: args.connect,
         devices_after: args.connect_after,
         tokens: args.token_file.unwrap_or_default(),
-        seed: args.seed.unwrap_or_else(draw),
+        seed: args.seed.unwrap_or_else(seed_from_clock),
         request_reply: args.request_reply,
         faults: args.faults,
         direction: if args.request_reply { Direction::Both } else { args.direction },
@@ -284,21 +284,21 @@ fn options(args: FleetArgs) -> FleetOptions {
 
 /// Shows a progress bar until the returned sender is dropped. The bar has its own thread, because writing to
 /// a terminal can block.
-fn show(options: &FleetOptions) -> (mpsc::Sender<()>, tokio::task::JoinHandle<()>) {
-    let (progress, all) = (Arc::clone(&options.progress), steps(options));
-    let (playing, ended) = mpsc::channel();
-    let shown = tokio::task::spawn_blocking(move || {
+fn show_progress(options: &FleetOptions) -> (mpsc::Sender<()>, tokio::task::JoinHandle<()>) {
+    let (progress, all) = (Arc::clone(&options.progress), total_steps(options));
+    let (running, ended) = mpsc::channel();
+    let progress_bar = tokio::task::spawn_blocking(move || {
         let bar = ProgressBar::new(all);
         if let Ok(style) = ProgressStyle::with_template("{elapsed} [{bar:20}] {percent:>3} % {wide_msg}") {
             bar.set_style(style);
         }
-        while ended.recv_timeout(SHOW_EVERY) == Err(mpsc::RecvTimeoutError::Timeout) {
+        while ended.recv_timeout(PROGRESS_INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
             bar.set_position(progress.total().min(all));
             bar.set_message(describe(&progress));
         }
         bar.finish_and_clear();
     });
-    (playing, shown)
+    (running, progress_bar)
 }
 
 fn describe(progress: &Progress) -> String {
@@ -311,7 +311,7 @@ fn describe(progress: &Progress) -> String {
 }
 
 /// Derives a seed from the clock.
-fn draw() -> u64 {
+fn seed_from_clock() -> u64 {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     now.as_micros() as u64
 }

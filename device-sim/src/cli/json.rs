@@ -9,7 +9,7 @@ use crate::device::Received;
 
 /// A message as a JSON object. Ids are in hexadecimal.
 #[derive(Debug, Serialize)]
-pub(crate) struct Line {
+pub(crate) struct JsonMessage {
     device: String,
     queue: String,
     origin_qmgr: String,
@@ -34,7 +34,7 @@ pub(crate) struct Line {
 }
 
 /// Converts a message that `device` received to its JSON form.
-pub(crate) fn line(device: DeviceName, received: &Received) -> Line {
+pub(crate) fn to_json(device: DeviceName, received: &Received) -> JsonMessage {
     let Received { uid, deliveries, message, .. } = received;
     let md = &message.descriptor;
     let reply_to = match (md.reply_to_q.is_blank(), md.reply_to_q_mgr.is_blank()) {
@@ -43,7 +43,7 @@ pub(crate) fn line(device: DeviceName, received: &Received) -> Line {
         (false, false) => Some(format!("{}@{}", md.reply_to_q, md.reply_to_q_mgr)),
     };
     let payload = String::from_utf8(message.payload.to_vec()).ok();
-    Line {
+    JsonMessage {
         device: device.to_string(),
         queue: message.queue.to_string(),
         origin_qmgr: message.origin_qmgr.to_string(),
@@ -98,9 +98,9 @@ pub(crate) fn base64(bytes: &[u8]) -> String {
         let mut three = [0; 3];
         three[..chunk.len()].copy_from_slice(chunk);
         let bits = u32::from(three[0]) << 16 | u32::from(three[1]) << 8 | u32::from(three[2]);
-        for place in 0..4 {
-            let letter = LETTERS[(bits >> (18 - 6 * place)) as usize & 63];
-            text.push(if place <= chunk.len() { char::from(letter) } else { '=' });
+        for index in 0..4 {
+            let letter = LETTERS[(bits >> (18 - 6 * index)) as usize & 63];
+            text.push(if index <= chunk.len() { char::from(letter) } else { '=' });
         }
     }
     text
@@ -113,14 +113,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_says_what_users_were_promised() {
+    fn output_has_documented_fields() {
         let mut message = DeviceMessage::new("ORDERS".parse().unwrap(), vec![0xFF].into());
         message.descriptor.reply_to_q = "R".parse().unwrap();
         message.descriptor.reply_to_q_mgr = "QM1".parse().unwrap();
         message.descriptor.correl_id.0[23] = 0xAB;
         let uid = Uid { store: StoreIdentity([1; 16]), id: store::Id::from_u64(7) };
         let received = Received { uid, deliveries: 2, again: false, message };
-        let text = serde_json::to_string(&line("DEV00001".parse().unwrap(), &received)).unwrap();
+        let text = serde_json::to_string(&to_json("DEV00001".parse().unwrap(), &received)).unwrap();
         let names = [
             "device",
             "queue",
@@ -140,8 +140,8 @@ mod tests {
             "payload_base64",
         ];
         // The fields must appear in this order.
-        let places: Vec<_> = names.iter().map(|name| text.find(&format!("\"{name}\":")).unwrap()).collect();
-        assert!(places.is_sorted(), "{text}");
+        let offsets: Vec<_> = names.iter().map(|name| text.find(&format!("\"{name}\":")).unwrap()).collect();
+        assert!(offsets.is_sorted(), "{text}");
         for part in ["\"message_id\":null", "ab\"", "\"deliveries\":2", "\"reply_to\":\"R@QM1\"", "\"/w==\""]
         {
             assert!(text.contains(part), "{part} in {text}");
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn base64_pads() {
+    fn base64_matches_rfc_vectors() {
         let check = |bytes: &[u8], text: &str| assert_eq!(base64(bytes), text);
         // The test vectors of RFC 4648, section 10.
         check(b"", "");

@@ -16,11 +16,11 @@ use crate::device::{Device, DeviceError, DeviceOptions, Intake, Received, Status
 /// The maximum number of messages marked as used in one write.
 const BATCH: usize = 64;
 /// The number of messages that are searched when `--queue` is given.
-const SEARCHED: u32 = 256;
+const SEARCH_WINDOW: u32 = 256;
 /// The maximum wait for the final confirms of the printed messages.
-const SETTLE: Duration = Duration::from_secs(5);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The wait for the final confirms when some messages may remain undecided, so that the device never settles.
-const SETTLE_OTHERS: Duration = Duration::from_millis(250);
+const SHORT_SETTLE_TIMEOUT: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Args)]
 pub(super) struct PullArgs {
@@ -43,7 +43,7 @@ pub(super) struct PullArgs {
 
 /// The action taken on a printed message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum Disposition {
     Stored,
     Accepted,
     Rejected(Reason),
@@ -51,22 +51,22 @@ enum Fate {
 }
 
 pub(super) async fn run(args: PullArgs) -> anyhow::Result<ExitCode> {
-    let fate = match (args.reject, args.no_confirm) {
-        (Some(reason), _) => Fate::Rejected(reason),
-        (None, true) => Fate::Undecided,
-        (None, false) if args.queue.is_some() && args.device.state.is_none() => Fate::Accepted,
-        (None, false) => Fate::Stored,
+    let disposition = match (args.reject, args.no_confirm) {
+        (Some(reason), _) => Disposition::Rejected(reason),
+        (None, true) => Disposition::Undecided,
+        (None, false) if args.queue.is_some() && args.device.state.is_none() => Disposition::Accepted,
+        (None, false) => Disposition::Stored,
     };
     let options = args.device.options()?;
     let options = DeviceOptions {
-        intake: if fate == Fate::Stored { Intake::Store } else { Intake::Ask },
+        intake: if disposition == Disposition::Stored { Intake::Store } else { Intake::Ask },
         // With `--wait 0`, do not wait at the gateway. With `--queue`, stored messages for other queues stay
         // unused, so they must not count towards the limits.
         get_wait: if args.device.wait.is_zero() { Duration::ZERO } else { options.get_wait },
         take_max: args.max.filter(|_| args.queue.is_none()),
         unused_max: if args.queue.is_some() { usize::MAX } else { options.unused_max },
         window_messages: match (args.max, args.queue) {
-            (_, Some(_)) => SEARCHED,
+            (_, Some(_)) => SEARCH_WINDOW,
             (Some(max), None) => options.window_messages.min(u32::try_from(max).unwrap_or(u32::MAX)),
             (None, None) => options.window_messages,
         },
@@ -80,7 +80,7 @@ pub(super) async fn run(args: PullArgs) -> anyhow::Result<ExitCode> {
     while args.max.is_none_or(|max| printed < max) {
         let wait = until.saturating_duration_since(Instant::now());
         let next = if args.device.wait.is_zero() {
-            waiting(&mut device, args.device.patience()).await?
+            next_until_drained(&mut device, args.device.gateway_timeout()).await?
         } else {
             device.next(wait).await?
         };
@@ -91,13 +91,14 @@ pub(super) async fn run(args: PullArgs) -> anyhow::Result<ExitCode> {
             let Some(received) = device.try_next() else { break };
             batch.push(received);
         }
-        printed += take(&args, fate, &device, batch).await?;
+        printed += print_batch(&args, disposition, &device, batch).await?;
         until = Instant::now() + args.device.wait;
     }
     let _ = finish.send(());
     reconnects.await?;
     let status = device.status();
-    end(device, fate, fate != Fate::Stored && args.queue.is_some(), printed).await?;
+    close_device(device, disposition, disposition != Disposition::Stored && args.queue.is_some(), printed)
+        .await?;
     let has_enough = args.max.is_some_and(|max| printed >= max);
     if let Some(why) = status.trouble.filter(|_| !status.ready && !has_enough) {
         anyhow::bail!("{printed} messages were printed before the gateway became unreachable: {why}");
@@ -106,17 +107,17 @@ pub(super) async fn run(args: PullArgs) -> anyhow::Result<ExitCode> {
 }
 
 /// Implements `--wait 0`: returns the next message, or `None` once the gateway has no more or is unreachable.
-async fn waiting(device: &mut Device, patience: Duration) -> Result<Option<Received>, DeviceError> {
+async fn next_until_drained(device: &mut Device, timeout: Duration) -> Result<Option<Received>, DeviceError> {
     let mut status = device.watch();
     let is_drained =
         async move { status.wait_for(|status| status.empty > 0 || status.trouble.is_some()).await.map(drop) };
     tokio::select! {
         biased;
-        next = device.next(patience) => return next,
+        next = device.next(timeout) => return next,
         _ = is_drained => {}
     }
     // The last messages may not have been stored yet.
-    device.settle(SETTLE_OTHERS).await?;
+    device.settle(SHORT_SETTLE_TIMEOUT).await?;
     Ok(device.try_next())
 }
 
@@ -143,9 +144,9 @@ async fn report_reconnects(mut status: watch::Receiver<Status>, mut finished: on
 
 /// Accepts or rejects the messages that match `--queue`, prints them and marks them as used. Returns the
 /// number printed.
-async fn take(
+async fn print_batch(
     args: &PullArgs,
-    fate: Fate,
+    disposition: Disposition,
     device: &Device,
     batch: Vec<Received>,
 ) -> Result<u64, anyhow::Error> {
@@ -153,20 +154,20 @@ async fn take(
     let mut lines = Vec::new();
     for received in &batch {
         // A message stored by an earlier run has already been accepted.
-        let fate = if received.again { Fate::Stored } else { fate };
+        let disposition = if received.again { Disposition::Stored } else { disposition };
         if args.queue.is_some_and(|queue| queue != received.message.queue) {
             continue;
         }
-        let is_decided = match fate {
-            Fate::Stored => true,
-            Fate::Accepted => passing(device.accept(received.uid).await)?,
-            Fate::Rejected(reason) => passing(device.reject(received.uid, reason).await)?,
-            Fate::Undecided => true,
+        let is_decided = match disposition {
+            Disposition::Stored => true,
+            Disposition::Accepted => was_in_time(device.accept(received.uid).await)?,
+            Disposition::Rejected(reason) => was_in_time(device.reject(received.uid, reason).await)?,
+            Disposition::Undecided => true,
         };
         if is_decided {
-            lines.push(serde_json::to_string(&super::json::line(args.device.device.name(), received))?);
+            lines.push(serde_json::to_string(&super::json::to_json(args.device.device.name(), received))?);
         }
-        if matches!(fate, Fate::Stored | Fate::Accepted) && is_decided {
+        if matches!(disposition, Disposition::Stored | Disposition::Accepted) && is_decided {
             used.push(received.uid);
         }
     }
@@ -183,7 +184,7 @@ async fn take(
 }
 
 /// Returns whether an accept or reject was in time. If it was not, the message will be redelivered.
-fn passing(outcome: Result<(), DeviceError>) -> Result<bool, DeviceError> {
+fn was_in_time(outcome: Result<(), DeviceError>) -> Result<bool, DeviceError> {
     match outcome {
         Ok(()) => Ok(true),
         Err(DeviceError::TooLate) => Ok(false),
@@ -191,12 +192,20 @@ fn passing(outcome: Result<(), DeviceError>) -> Result<bool, DeviceError> {
     }
 }
 
-async fn end(device: Device, fate: Fate, has_others: bool, printed: u64) -> anyhow::Result<()> {
+async fn close_device(
+    device: Device,
+    disposition: Disposition,
+    has_others: bool,
+    printed: u64,
+) -> anyhow::Result<()> {
     let status = device.status();
     // The device never settles while messages are undecided, so wait only briefly in that case.
-    let wait =
-        if has_others || fate == Fate::Undecided || status.sessions == 0 { SETTLE_OTHERS } else { SETTLE };
-    let is_settled = device.close(wait).await? || wait == SETTLE_OTHERS;
+    let wait = if has_others || disposition == Disposition::Undecided || status.sessions == 0 {
+        SHORT_SETTLE_TIMEOUT
+    } else {
+        SETTLE_TIMEOUT
+    };
+    let is_settled = device.close(wait).await? || wait == SHORT_SETTLE_TIMEOUT;
     if status.sessions == 0 {
         let why = status.trouble.unwrap_or_else(|| "no response".to_owned());
         anyhow::bail!("cannot reach the gateway: {why}");

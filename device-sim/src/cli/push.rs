@@ -17,7 +17,7 @@ use crate::device::{Device, DeviceOptions, Flushed, Intake, NewPut, text_message
 
 const LINE: Kind = Kind::MESSAGE.at_most_mib(4);
 /// The number of unconfirmed puts at which reading of further lines pauses.
-const OPEN_MAX: usize = 256;
+const UNCONFIRMED_MAX: usize = 256;
 
 #[derive(Debug, Args)]
 pub(super) struct PushArgs {
@@ -46,12 +46,12 @@ pub(super) struct Target {
 
 /// The number of puts by outcome.
 #[derive(Debug, Default)]
-struct Told {
+struct PutCounts {
     put: u64,
     /// The number of confirmed puts, including those left in the outbox by an earlier run.
-    taken: u64,
+    confirmed: u64,
     refused: u64,
-    open: usize,
+    unconfirmed: usize,
 }
 
 pub(super) async fn run(args: PushArgs) -> anyhow::Result<ExitCode> {
@@ -61,52 +61,53 @@ pub(super) async fn run(args: PushArgs) -> anyhow::Result<ExitCode> {
     if older > 0 {
         note!("device-sim: {older} messages from an earlier run are in the outbox and will be sent first");
     }
-    let mut told = Told::default();
+    let mut counts = PutCounts::default();
     let mut input = user_input::stdin_lines(LINE)?;
     let mut lines = 0_u64;
     while let Some(line) = input.recv().await.transpose().context("cannot read a line of standard input")? {
         lines += 1;
         for _ in 0..args.count {
-            device.put(put_of(&args, &line)).await?;
-            told.put += 1;
+            device.put(build_put(&args, &line)).await?;
+            counts.put += 1;
         }
-        if device.status().open_puts >= OPEN_MAX {
-            let waited =
-                device.until(args.device.patience(), |status| status.open_puts < OPEN_MAX / 2).await?;
+        if device.status().open_puts >= UNCONFIRMED_MAX {
+            let waited = device
+                .until(args.device.gateway_timeout(), |status| status.open_puts < UNCONFIRMED_MAX / 2)
+                .await?;
             if !waited {
                 note!("device-sim: stopped reading after {lines} lines because the outbox is not draining");
                 break;
             }
         }
     }
-    told.add(device.flush(args.device.patience()).await?);
+    counts.add(device.flush(args.device.gateway_timeout()).await?);
     let status = device.status();
     device.close(Duration::ZERO).await?;
     writeln!(
         std::io::stdout(),
         "{} put by {}: {} confirmed, {} refused, {} not confirmed",
-        told.put,
+        counts.put,
         args.device.device,
-        told.taken,
-        told.refused,
-        told.open
+        counts.confirmed,
+        counts.refused,
+        counts.unconfirmed
     )?;
-    if told.open > 0 {
+    if counts.unconfirmed > 0 {
         let why = status.trouble.unwrap_or_else(|| "no response".to_owned());
         let what = match args.device.state {
             Some(_) => "they remain in the outbox and will be sent by the next run",
             None => "they are lost because --state was not given",
         };
-        anyhow::bail!("{} messages are not confirmed, {what}: {why}", told.open);
+        anyhow::bail!("{} messages are not confirmed, {what}: {why}", counts.unconfirmed);
     }
-    Ok(if told.refused > 0 { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    Ok(if counts.refused > 0 { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-impl Told {
+impl PutCounts {
     fn add(&mut self, flushed: Flushed) {
         for (sequence, outcome) in flushed.outcomes {
             match outcome {
-                PutOutcome::Taken => self.taken += 1,
+                PutOutcome::Taken => self.confirmed += 1,
                 PutOutcome::Refused(reason) => {
                     self.refused += 1;
                     let feedback = mq_wire::Feedback(reason.0).meaning();
@@ -116,11 +117,11 @@ impl Told {
                 PutOutcome::Busy(_) => {}
             }
         }
-        self.open = flushed.open;
+        self.unconfirmed = flushed.open;
     }
 }
 
-fn put_of(args: &PushArgs, line: &[u8]) -> NewPut {
+fn build_put(args: &PushArgs, line: &[u8]) -> NewPut {
     let Target { queue, queue_manager } = args.to;
     let mut message = text_message(queue, line.to_vec());
     if std::str::from_utf8(line).is_err() {

@@ -32,9 +32,9 @@ static JOBS: LazyLock<SyncSender<Job>> = LazyLock::new(|| {
 });
 
 /// The writer for log output. Each write must be one line.
-pub(super) struct Log;
+pub(super) struct LogWriter;
 
-impl Write for Log {
+impl Write for LogWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let _ = JOBS.try_send(Job::Write(line.to_vec()));
         Ok(line.len())

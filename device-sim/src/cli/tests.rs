@@ -6,16 +6,16 @@ use super::push::target;
 use super::*;
 
 #[test]
-fn the_definition_is_sound() {
+fn cli_definition_is_valid() {
     Cli::command().debug_assert();
 }
 
 #[test]
-fn words() {
-    let check = |line: &str, is_right: bool| {
-        let words = std::iter::once("device-sim").chain(line.split_whitespace());
-        let parsed = Cli::try_parse_from(words);
-        assert_eq!(parsed.is_ok(), is_right, "{line}: {parsed:?}");
+fn accepts_only_valid_arguments() {
+    let check = |line: &str, is_valid: bool| {
+        let args = std::iter::once("device-sim").chain(line.split_whitespace());
+        let parsed = Cli::try_parse_from(args);
+        assert_eq!(parsed.is_ok(), is_valid, "{line}: {parsed:?}");
     };
     check("pull --gateway 127.0.0.1:7414 --device DEV00001", true);
     check("pull --gateway 127.0.0.1:7414 --device D --state d --queue Q --max 5 --wait 0.5", true);
@@ -51,7 +51,7 @@ fn words() {
 }
 
 #[test]
-fn targets() {
+fn parses_queue_targets() {
     let check = |text: &str, queue: &str, queue_manager: &str| {
         let found = target(text).map(|found| (found.queue.to_string(), found.queue_manager.to_string()));
         assert_eq!(found, Ok((queue.to_owned(), queue_manager.to_owned())), "{text}");
@@ -62,9 +62,9 @@ fn targets() {
 }
 
 #[test]
-fn durations() {
+fn parses_durations() {
     assert_eq!(seconds("1.5"), Ok(Duration::from_millis(1_500)));
-    for wrong in ["-1", "soon", "NaN"] {
-        assert!(seconds(wrong).is_err(), "{wrong}");
+    for invalid in ["-1", "soon", "NaN"] {
+        assert!(seconds(invalid).is_err(), "{invalid}");
     }
 }

@@ -18,12 +18,14 @@ pub(super) fn read(device: DeviceName, file: Option<&Path>) -> anyhow::Result<By
     let text =
         user_input::read(file, Kind::LIST).with_context(|| format!("cannot read {}", file.display()))?;
     // A single word is the token itself. Anything else is a list of names and tokens.
-    let alone = text.trim();
-    if !alone.is_empty() && !alone.contains(|c: char| c.is_whitespace() || c == ',') && !names(alone, device)
+    let trimmed = text.trim();
+    if !trimmed.is_empty()
+        && !trimmed.contains(|c: char| c.is_whitespace() || c == ',')
+        && !is_row_for(trimmed, device)
     {
-        return Ok(alone.to_owned().into());
+        return Ok(trimmed.to_owned().into());
     }
-    let token = Tokens::parse(file.display(), &text).map_err(anyhow::Error::msg)?.of(device);
+    let token = Tokens::parse(file.display(), &text).map_err(anyhow::Error::msg)?.get(device);
     token.with_context(|| {
         format!("{} contains neither a single token nor a line `{device} TOKEN`", file.display())
     })
@@ -31,7 +33,7 @@ pub(super) fn read(device: DeviceName, file: Option<&Path>) -> anyhow::Result<By
 
 /// Returns whether `text` is a list row for `device` that uses `;` or `|` as its separator. A bare token may
 /// contain these characters too.
-fn names(text: &str, device: DeviceName) -> bool {
+fn is_row_for(text: &str, device: DeviceName) -> bool {
     let name = text.split_once([';', '|']).and_then(|(name, _)| DeviceId::new(name.trim_matches('"')).ok());
     name.is_some_and(|id| id.name() == device)
 }

@@ -8,12 +8,12 @@ use mq_wire::{MsgType, QMgrName};
 use mqe::{DeviceMessage, Uid};
 use mqe_device::{Content, NewPut, Received, text_message};
 
-use super::run_state::Event;
 use super::client::Client;
 use super::inject::Injector;
-use super::ledger::Sighting;
+use super::ledger::Observation;
 use super::payload::{Id, Label, Stream, Way};
-use super::protocols::Speech;
+use super::protocols::DeviceProtocol;
+use super::run_state::Event;
 use super::shared::Shared;
 
 #[derive(Debug)]
@@ -37,24 +37,24 @@ impl Application {
     }
 
     /// Returns the number of distinct messages that the device has delivered to this application.
-    pub(super) fn got(&self) -> u64 {
+    pub(super) fn received_count(&self) -> u64 {
         let withheld = self.injector.as_ref().map_or(0, Injector::lost);
-        self.shared.books().ledger.delivered_to(self.number) + withheld
+        self.shared.run_state().ledger.delivered_to(self.number) + withheld
     }
 
     /// Records puts that reached the store, but whose call was interrupted by a crash.
     pub(super) fn recover(&mut self, content: &Content) -> anyhow::Result<()> {
-        let before = self.shared.books().device(self.number).wiped_after.unwrap_or(0);
-        self.has_put(before + content.state.next_sequence.0 - 1)
+        let before = self.shared.run_state().device(self.number).wiped_after.unwrap_or(0);
+        self.record_puts(before + content.state.next_sequence.0 - 1)
     }
 
     /// Consumes messages, and replies to those that are requests.
-    pub(super) async fn take(&mut self, device: &Client, messages: Vec<Received>) -> anyhow::Result<()> {
-        let (replies, put) = self.read(&messages)?;
+    pub(super) async fn consume(&mut self, device: &Client, messages: Vec<Received>) -> anyhow::Result<()> {
+        let (replies, put) = self.record_received(&messages)?;
         let uids: Vec<Uid> = messages.into_iter().map(|message| message.uid).collect();
         device.answer(&uids, replies).await?;
         self.shared.record(Event::Used { device: self.number })?;
-        self.has_put(put)
+        self.record_puts(put)
     }
 
     /// Puts the device's next `count` messages.
@@ -67,7 +67,7 @@ impl Application {
             NewPut { queue, queue_manager: QMgrName::BLANK, message }
         });
         device.answer(&[], puts.collect()).await?;
-        self.has_put(self.put + count)
+        self.record_puts(self.put + count)
     }
 
     /// Handles the loss of the store, which held `content`. Messages that had reached it count as delivered.
@@ -80,12 +80,12 @@ impl Application {
             let message = DeviceMessage::from_envelope(&kept.envelope, kept.payload.clone())?;
             unused.push(Received { uid: kept.uid, deliveries: kept.deliveries, again: true, message });
         }
-        let (replies, puts) = self.read(&unused)?;
+        let (replies, puts) = self.record_received(&unused)?;
         let ids = self.ids.take().unwrap_or_default();
-        let confirming = match self.shared.protocols.of(self.number) {
+        let confirming = match self.shared.protocols.protocol_for(self.number) {
             // MQTT has no response to the final acknowledgement, so the store cannot know which ones the
             // gateway received.
-            Speech::Mqtt(_) => ids.into_values().collect(),
+            DeviceProtocol::Mqtt(_) => ids.into_values().collect(),
             _ => content.state.noted.iter().filter_map(|uid| ids.get(uid).copied()).collect(),
         };
         let outbox = content.state.outbox.values().map(|put| &put.payload);
@@ -98,19 +98,20 @@ impl Application {
 
     /// Records the messages as received. Returns their replies, and the total number of puts including these
     /// replies.
-    fn read(&mut self, messages: &[Received]) -> anyhow::Result<(Vec<NewPut>, u64)> {
+    fn record_received(&mut self, messages: &[Received]) -> anyhow::Result<(Vec<NewPut>, u64)> {
         let shared = Arc::clone(&self.shared);
-        let mut unmarked = shared.books().device(self.number).unmarked.clone();
+        let mut unmarked = shared.run_state().device(self.number).unmarked.clone();
         let (mut got, mut replies, mut put) = (Vec::new(), Vec::new(), self.put);
         for received @ Received { uid, again, message, .. } in messages {
             // An unknown queue name maps to 0, which matches no message.
             let queue = shared.options.queue_number(message.queue).unwrap_or(0);
             let (number, since_us) = (self.number, self.since_us);
-            let see = |payload: &[u8]| {
-                Sighting::of(shared.run, payload, Way::Down, Some(number), Some(queue)).not_before(since_us)
+            let observe = |payload: &[u8]| {
+                Observation::classify(shared.run, payload, Way::Down, Some(number), Some(queue))
+                    .not_before(since_us)
             };
-            let sighting = see(&message.payload);
-            if let Sighting::Message(id @ (stream, sequence), made_us) = sighting {
+            let observation = observe(&message.payload);
+            if let Observation::Message(id @ (stream, sequence), made_us) = observation {
                 if let Some(ids) = &mut self.ids {
                     ids.insert(*uid, id);
                 }
@@ -124,16 +125,18 @@ impl Application {
                 }
                 // The device crashed after the message was recorded, but before the store marked it as used.
                 // Excuse this repeat only if it came from the store, and only once.
-                if *again && let Some(place) = unmarked.iter().position(|booked| *booked == id) {
-                    unmarked.swap_remove(place);
+                if *again && let Some(position) = unmarked.iter().position(|recorded| *recorded == id) {
+                    unmarked.swap_remove(position);
                     continue;
                 }
             }
             match &mut self.injector {
                 Some(injector) => {
-                    got.extend(injector.pass(message.payload.clone()).iter().map(|payload| see(payload)));
+                    got.extend(
+                        injector.inject(message.payload.clone()).iter().map(|payload| observe(payload)),
+                    );
                 }
-                None => got.push(sighting),
+                None => got.push(observation),
             }
         }
         shared.record(Event::Took { device: self.number, got, at_us: shared.elapsed_us() })?;
@@ -142,7 +145,7 @@ impl Application {
 
     /// Records that `count` puts in total are durable on the device. From now on, the ledger expects them to
     /// arrive.
-    fn has_put(&mut self, count: u64) -> anyhow::Result<()> {
+    fn record_puts(&mut self, count: u64) -> anyhow::Result<()> {
         if count > self.put {
             self.shared.record(Event::Sent((self.put..count).map(|index| self.put_id(index)).collect()))?;
             self.put = count;

@@ -5,16 +5,16 @@ use plotters::coord::Shift;
 use plotters::coord::ranged1d::{AsRangedCoord, ValueFormatter};
 use plotters::prelude::*;
 
-use super::run_state::{Sample, WaySample};
 use super::payload::Way;
 use super::report::Report;
+use super::run_state::{Sample, WaySample};
 
 const SIZE: (u32, u32) = (1_000, 1_050);
 const FONT: &str = "sans-serif";
 /// The colours of the two directions, indexed by [`Way`]. They are from the Okabe-Ito palette, which suits
 /// colour-blind readers.
-const WAYS: [RGBColor; 2] = [RGBColor(0, 114, 178), RGBColor(213, 94, 0)];
-const DEVICES: RGBColor = RGBColor(0, 158, 115);
+const DIRECTION_COLOURS: [RGBColor; 2] = [RGBColor(0, 114, 178), RGBColor(213, 94, 0)];
+const DEVICES_COLOUR: RGBColor = RGBColor(0, 158, 115);
 const GREY: RGBColor = RGBColor(90, 90, 90);
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
@@ -44,8 +44,11 @@ impl Report {
         let title = format!("{}: {verdict}", counted.join(" × "));
         head.draw(&Text::new(title, (80, 16), (FONT, 24)))?;
         head.draw(&Text::new(format!("seed {}", self.seed), (760, 48), (FONT, 15).into_font().color(&GREY)))?;
-        for (left, (way, name, _)) in (80..).step_by(200).zip(self.ways()) {
-            head.draw(&PathElement::new([(left, 53), (left + 24, 53)], WAYS[way as usize].stroke_width(3)))?;
+        for (left, (way, name, _)) in (80..).step_by(200).zip(self.directions()) {
+            head.draw(&PathElement::new(
+                [(left, 53), (left + 24, 53)],
+                DIRECTION_COLOURS[way as usize].stroke_width(3),
+            ))?;
             head.draw(&Text::new(name, (left + 30, 48), (FONT, 16)))?;
         }
 
@@ -58,7 +61,7 @@ impl Report {
             ("Delivered: messages so far", self.lines(2, |way| Some(way.delivered as f64))),
             (
                 "Connected devices",
-                vec![self.line(DEVICES.stroke_width(2), |sample| Some(sample.connected as f64))],
+                vec![self.line(DEVICES_COLOUR.stroke_width(2), |sample| Some(sample.connected as f64))],
             ),
         ];
         for (area, (title, lines)) in panels.iter().zip(counted) {
@@ -113,10 +116,10 @@ impl Report {
     /// Returns a line for each direction that the run used.
     fn lines(&self, width: u32, value: fn(&WaySample) -> Option<f64>) -> Vec<Line> {
         let line = |way: Way| {
-            let style = WAYS[way as usize].stroke_width(width);
+            let style = DIRECTION_COLOURS[way as usize].stroke_width(width);
             self.line(style, |sample| value(if way == Way::Down { &sample.down } else { &sample.up }))
         };
-        self.ways().into_iter().map(|(way, ..)| line(way)).collect()
+        self.directions().into_iter().map(|(way, ..)| line(way)).collect()
     }
 
     fn line(&self, style: ShapeStyle, value: impl Fn(&Sample) -> Option<f64>) -> Line {

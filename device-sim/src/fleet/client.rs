@@ -26,7 +26,7 @@ use tokio::task::JoinSet;
 use tokio::time;
 
 use super::disk::Store;
-use super::protocols::Speech;
+use super::protocols::DeviceProtocol;
 use crate::proxy::nth_address;
 
 pub(super) enum Client {
@@ -37,34 +37,49 @@ pub(super) enum Client {
 impl Client {
     /// Creates the client and starts connecting in the background.
     pub(super) fn open(
-        speech: Speech,
+        protocol: DeviceProtocol,
         id: DeviceId,
         options: DeviceOptions,
         store: Store,
         tls: Option<Connector>,
         timeout: Option<Duration>,
     ) -> anyhow::Result<Self> {
-        if speech == Speech::Native {
+        if protocol == DeviceProtocol::Native {
             return Ok(Self::Native(Device::open_on_as(id, options, store, tls)));
         }
-        let (handed, inbox) = mpsc::unbounded_channel();
+        let (inbox_sender, inbox) = mpsc::unbounded_channel();
         for kept in store.content().unused() {
             let message = DeviceMessage::from_envelope(&kept.envelope, kept.payload.clone())?;
-            handed.send(Received { uid: kept.uid, deliveries: kept.deliveries, again: true, message })?;
+            inbox_sender.send(Received {
+                uid: kept.uid,
+                deliveries: kept.deliveries,
+                again: true,
+                message,
+            })?;
         }
         let status =
             watch::Sender::new(Status { open_puts: store.content().state.outbox.len(), ..Status::default() });
-        let (store, put, connections) = (Mutex::new(store), Notify::new(), AtomicU64::new(0));
+        let (store, outbox_grew, connections) = (Mutex::new(store), Notify::new(), AtomicU64::new(0));
         let node = AtomicUsize::new(0);
-        let endpoint =
-            Arc::new(Endpoint { id, options, tls, store, handed, status, put, connections, node, timeout });
+        let endpoint = Arc::new(Endpoint {
+            id,
+            options,
+            tls,
+            store,
+            inbox_sender,
+            status,
+            outbox_grew,
+            connections,
+            node,
+            timeout,
+        });
         let (mut task, running) = (JoinSet::new(), Arc::clone(&endpoint));
         task.spawn(async move {
-            let error = match speech {
-                Speech::Mqtt(qos) => running.persist(|| mqtt::run(&running, qos)).await,
+            let error = match protocol {
+                DeviceProtocol::Mqtt(qos) => running.run_with_reconnect(|| mqtt::run(&running, qos)).await,
                 _ => tokio::select! {
-                    error = running.persist(|| http::receive(&running)) => error,
-                    error = running.persist(|| http::send(&running)) => error,
+                    error = running.run_with_reconnect(|| http::receive(&running)) => error,
+                    error = running.run_with_reconnect(|| http::send(&running)) => error,
                 },
             };
             running.status.send_modify(|status| status.error = Some(error));
@@ -107,7 +122,7 @@ impl Client {
         });
         endpoint.write(puts.chain([Entry::Used(used.to_vec())]).collect()).await?;
         add(&endpoint.options.counts.put, count);
-        endpoint.put.notify_one();
+        endpoint.outbox_grew.notify_one();
         Ok(())
     }
 
@@ -133,10 +148,10 @@ pub(super) struct Endpoint {
     options: DeviceOptions,
     tls: Option<Connector>,
     store: Mutex<Store>,
-    handed: mpsc::UnboundedSender<Received>,
+    inbox_sender: mpsc::UnboundedSender<Received>,
     status: watch::Sender<Status>,
     /// Notified when a put is added to the outbox.
-    put: Notify,
+    outbox_grew: Notify,
     connections: AtomicU64,
     /// The index into the list of addresses. It advances when a connection fails.
     node: AtomicUsize,
@@ -146,10 +161,13 @@ pub(super) struct Endpoint {
 
 /// The result of a connection, which runs until it fails. A [`DeviceError`] or [`StateError`] is fatal for
 /// the device, and any other error is retried.
-type Broken = anyhow::Result<std::convert::Infallible>;
+type ConnectionResult = anyhow::Result<std::convert::Infallible>;
 
 impl Endpoint {
-    async fn persist<F: Future<Output = Broken>>(&self, connection: impl Fn() -> F) -> DeviceError {
+    async fn run_with_reconnect<F: Future<Output = ConnectionResult>>(
+        &self,
+        connection: impl Fn() -> F,
+    ) -> DeviceError {
         let mut pause = self.options.pause_first;
         loop {
             let began = time::Instant::now();
@@ -191,13 +209,13 @@ impl Endpoint {
     }
 
     /// Fails if `step` takes longer than `wait` plus the timeout.
-    async fn in_time<T>(&self, wait: Duration, step: impl Future<Output = T>) -> anyhow::Result<T> {
+    async fn with_timeout<T>(&self, wait: Duration, step: impl Future<Output = T>) -> anyhow::Result<T> {
         let Some(timeout) = self.timeout else { return Ok(step.await) };
         time::timeout(wait + timeout, step).await.ok().context("timed out waiting for the gateway")
     }
 
-    async fn read<T>(&self, look: impl FnOnce(&DeviceState) -> T) -> T {
-        look(&self.store.lock().await.content().state)
+    async fn read<T>(&self, inspect: impl FnOnce(&DeviceState) -> T) -> T {
+        inspect(&self.store.lock().await.content().state)
     }
 
     async fn write(&self, entries: Vec<Entry>) -> Result<(), StateError> {
@@ -217,7 +235,7 @@ impl Endpoint {
 
     /// Stores a message and passes it to the application. `uid` remains in the store's `noted` set until the
     /// protocol releases it.
-    async fn keep(&self, uid: Uid, message: DeviceMessage) -> Result<(), StateError> {
+    async fn store_and_deliver(&self, uid: Uid, message: DeviceMessage) -> Result<(), StateError> {
         self.record(DeviceRecord::Noted {
             uid,
             envelope: message.envelope(),
@@ -226,11 +244,11 @@ impl Endpoint {
         .await?;
         add(&self.options.counts.stored, 1);
         // The send cannot fail, because the application outlives this task.
-        let _ = self.handed.send(Received { uid, deliveries: 1, again: false, message });
+        let _ = self.inbox_sender.send(Received { uid, deliveries: 1, again: false, message });
         Ok(())
     }
 
-    async fn decided(&self, sequence: Sequence, is_taken: bool) -> Result<(), StateError> {
+    async fn record_put_outcome(&self, sequence: Sequence, is_taken: bool) -> Result<(), StateError> {
         let counts = &self.options.counts;
         add(if is_taken { &counts.taken } else { &counts.put_refused }, 1);
         self.record(DeviceRecord::PutDecided { sequence }).await
@@ -238,30 +256,30 @@ impl Endpoint {
 
     /// Updates the `settled` status. Call this when the gateway has received everything that the device has
     /// sent.
-    async fn caught_up(&self) {
+    async fn update_settled(&self) {
         let store = self.store.lock().await;
         let state = &store.content().state;
         self.status.send_modify(|status| status.settled = state.outbox.is_empty() && state.noted.is_empty());
     }
 
     /// Marks the device as connected until the returned guard is dropped.
-    fn session(&self) -> Session<'_> {
+    fn session(&self) -> SessionGuard<'_> {
         add(&self.options.counts.sessions, 1);
         self.status.send_modify(|status| (status.ready, status.trouble) = (true, None));
-        Session(self)
+        SessionGuard(self)
     }
 }
 
-struct Session<'a>(&'a Endpoint);
+struct SessionGuard<'a>(&'a Endpoint);
 
-impl Drop for Session<'_> {
+impl Drop for SessionGuard<'_> {
     fn drop(&mut self) {
         self.0.status.send_modify(|status| (status.ready, status.settled) = (false, false));
     }
 }
 
 /// Builds a received message, so that [`Received::reply`] echoes its correlation id.
-fn received(
+fn build_message(
     queue: &str,
     reply_to: Option<&str>,
     correl_id: Option<CorrelId>,
@@ -279,7 +297,7 @@ fn received(
 }
 
 /// Returns a put's destination and correlation id.
-fn addressing(put: &OutboxPut) -> anyhow::Result<(String, CorrelId)> {
+fn put_destination(put: &OutboxPut) -> anyhow::Result<(String, CorrelId)> {
     let address = |queue: QName, q_mgr: QMgrName| {
         if q_mgr.is_blank() { queue.to_string() } else { format!("{queue}@{q_mgr}") }
     };

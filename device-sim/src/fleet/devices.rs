@@ -20,22 +20,22 @@ use super::client::Client;
 use super::disk::Disk;
 use super::pattern::Pattern;
 use super::payload::Way;
-use super::protocols::Speech;
+use super::protocols::DeviceProtocol;
 use super::shared::Shared;
 
 /// The time that a GET waits at the gateway.
 const GET_WAIT: Duration = Duration::from_secs(30);
 /// The idle time after which a device yields its connection, if there are fewer connections than devices.
-const IDLE: Duration = Duration::from_millis(500);
+const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The maximum delay between a message and the crash that it triggers.
 const CRASH_WITHIN_US: u64 = 20_000;
 /// The number of unconfirmed puts at which a device stops putting.
 const OPEN_PUTS_MAX: usize = 64;
 /// The number of puts per batch, unless the arrival pattern is steady.
-const PUTS: u64 = 16;
+const PUT_BATCH: u64 = 16;
 /// The maximum number of devices that run their final check at once, so that it does not become a second
 /// connection storm.
-const LOOKS_MAX: usize = 1_000;
+const FINAL_CHECKS_MAX: usize = 1_000;
 
 /// Runs all devices to completion.
 pub(super) async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
@@ -43,43 +43,47 @@ pub(super) async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
     while shared.progress.put.load(Ordering::Relaxed) < options.devices_after {
         time::sleep(Duration::from_millis(10)).await;
     }
-    let turns = Arc::new(Semaphore::new(options.connections));
+    let connection_slots = Arc::new(Semaphore::new(options.connections));
     let mut devices = JoinSet::new();
     for number in 1..=options.devices {
-        let (mut player, turns) = (Player::new(Arc::clone(&shared), number)?, Arc::clone(&turns));
+        let (mut device, connection_slots) =
+            (SimulatedDevice::new(Arc::clone(&shared), number)?, Arc::clone(&connection_slots));
         devices.spawn(async move {
-            player.switch_on().await;
-            player.play(&turns, Aim::All).await
+            device.switch_on().await;
+            device.run_phase(&connection_slots, Phase::Transfer).await
         });
     }
-    let players = join(devices, &shared.progress.devices_done).await?;
+    let finished = join(devices, &shared.progress.devices_done).await?;
     // Nothing is in transit now, so any message that still arrives is a duplicate.
-    let turns = Arc::new(Semaphore::new(options.connections.min(LOOKS_MAX)));
-    let mut looks = JoinSet::new();
-    for player in players {
-        let turns = Arc::clone(&turns);
-        looks.spawn(async move { player.play(&turns, Aim::LastLook).await });
+    let connection_slots = Arc::new(Semaphore::new(options.connections.min(FINAL_CHECKS_MAX)));
+    let mut final_checks = JoinSet::new();
+    for device in finished {
+        let connection_slots = Arc::clone(&connection_slots);
+        final_checks.spawn(async move { device.run_phase(&connection_slots, Phase::FinalCheck).await });
     }
-    join(looks, &shared.progress.looked_again).await?;
+    join(final_checks, &shared.progress.looked_again).await?;
     shared.devices_done.send_replace(true);
     Ok(())
 }
 
-async fn join(mut tasks: JoinSet<anyhow::Result<Player>>, done: &AtomicU64) -> anyhow::Result<Vec<Player>> {
-    let mut players = Vec::new();
+async fn join(
+    mut tasks: JoinSet<anyhow::Result<SimulatedDevice>>,
+    done: &AtomicU64,
+) -> anyhow::Result<Vec<SimulatedDevice>> {
+    let mut finished = Vec::new();
     while let Some(ended) = tasks.join_next().await {
-        players.push(ended.context("a device's task failed")??);
+        finished.push(ended.context("a device's task failed")??);
         done.fetch_add(1, Ordering::Relaxed);
     }
-    Ok(players)
+    Ok(finished)
 }
 
 /// A simulated device, whose state here outlives its crashes and reconnects.
-struct Player {
+struct SimulatedDevice {
     shared: Arc<Shared>,
     name: DeviceName,
     id: DeviceId,
-    speech: Speech,
+    protocol: DeviceProtocol,
     connector: Option<Connector>,
     disk: Disk,
     random: StdRng,
@@ -95,29 +99,29 @@ struct Player {
 
 /// The purpose of a device's connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Aim {
+enum Phase {
     /// Receive and put all of the device's messages.
-    All,
+    Transfer,
     /// Check for duplicates, until a GET returns nothing.
-    LastLook,
+    FinalCheck,
 }
 
 /// The reason why a device went offline.
-enum Turn {
+enum StopReason {
     Done,
     /// The device is switched off, or yields its connection to others, for at least this time.
-    Away(Duration),
+    Offline(Duration),
     Crash,
 }
 
-impl Player {
+impl SimulatedDevice {
     fn new(shared: Arc<Shared>, number: u32) -> anyhow::Result<Self> {
         let options = &shared.options;
         let name = options.device_name(number)?;
         let mut random =
             StdRng::seed_from_u64(options.seed ^ u64::from(number).wrapping_mul(0x9E37_79B9_7F4A_7C15));
-        let was_wiped = shared.books().device(number).wiped_after.is_some();
-        let messages = options.of_device(Way::Down) + options.of_device(Way::Up);
+        let was_wiped = shared.run_state().device(number).wiped_after.is_some();
+        let messages = options.messages_per_device(Way::Down) + options.messages_per_device(Way::Up);
         let wipe_at =
             random.random_bool(options.faults.wipe).then(|| random.random_range(0..messages.max(1)));
         let wipe_at = wipe_at.filter(|_| !was_wiped);
@@ -126,8 +130,8 @@ impl Player {
         let disk = shared.disk(name, was_wiped);
         Ok(Self {
             id: options.device_id(number)?,
-            speech: shared.protocols.of(number),
-            connector: shared.tls.connector_of(name)?,
+            protocol: shared.protocols.protocol_for(number),
+            connector: shared.tls.connector_for(name)?,
             shared,
             name,
             disk,
@@ -156,69 +160,75 @@ impl Player {
         self.application.since_us = shared.elapsed_us();
     }
 
-    async fn play(mut self, turns: &Semaphore, aim: Aim) -> anyhow::Result<Self> {
+    async fn run_phase(mut self, connection_slots: &Semaphore, phase: Phase) -> anyhow::Result<Self> {
         loop {
-            let turn_of = turns.acquire().await.context("the fleet has stopped")?;
+            let permit = connection_slots.acquire().await.context("the fleet has stopped")?;
             // Box the future to keep waiting tasks small, because most of a large fleet is waiting for a
             // connection.
-            let turn = Box::pin(self.live(aim)).await;
-            drop(turn_of);
-            match turn.with_context(|| format!("device {}", self.name))? {
-                Turn::Done => return Ok(self),
-                Turn::Away(time) => time::sleep(time).await,
-                Turn::Crash => {
-                    self.shared.hardships.crashes.fetch_add(1, Ordering::Relaxed);
+            let stop_reason = Box::pin(self.run_until_power_off(phase)).await;
+            drop(permit);
+            match stop_reason.with_context(|| format!("device {}", self.name))? {
+                StopReason::Done => return Ok(self),
+                StopReason::Offline(time) => time::sleep(time).await,
+                StopReason::Crash => {
+                    self.shared.fault_counts.crashes.fetch_add(1, Ordering::Relaxed);
                 }
             }
         }
     }
 
     /// Runs the device from opening its store until it loses power.
-    async fn live(&mut self, aim: Aim) -> anyhow::Result<Turn> {
+    async fn run_until_power_off(&mut self, phase: Phase) -> anyhow::Result<StopReason> {
         let mut store = self.disk.open()?;
         self.application.recover(store.content())?;
-        let so_far = self.application.got() + self.application.put;
-        store.dies_after = self.wipe_at.filter(|_| aim == Aim::All).map(|at| at.saturating_sub(so_far));
+        let so_far = self.application.received_count() + self.application.put;
+        store.fails_after =
+            self.wipe_at.filter(|_| phase == Phase::Transfer).map(|at| at.saturating_sub(so_far));
         let kept = store.content().unused().len();
         self.connecting_since = Instant::now();
         let mut device = Client::open(
-            self.speech,
+            self.protocol,
             self.id,
-            self.options(aim),
+            self.options(phase),
             store,
             self.connector.clone(),
             self.shared.protocols.timeout,
         )?;
-        let turn = self.work(&mut device, kept, aim).await;
+        let stop_reason = self.exchange_messages(&mut device, kept, phase).await;
         device.crash().await;
         self.set_connected(false);
-        match turn {
+        match stop_reason {
             Err(error) if error.downcast_ref() == Some(&DeviceError::State(StateError::Failed)) => {
                 self.application.lose_store(self.disk.open()?.content())?;
                 (self.disk, self.wipe_at) = (self.shared.disk(self.name, true), None);
-                Ok(Turn::Away(Duration::ZERO))
+                Ok(StopReason::Offline(Duration::ZERO))
             }
-            turn => turn,
+            stop_reason => stop_reason,
         }
     }
 
-    async fn work(&mut self, device: &mut Client, kept: usize, aim: Aim) -> anyhow::Result<Turn> {
+    async fn exchange_messages(
+        &mut self,
+        device: &mut Client,
+        kept: usize,
+        phase: Phase,
+    ) -> anyhow::Result<StopReason> {
         // Consume all messages left in the store as one batch, because the run's state clears its list of
         // excusable repeats all at once.
         let mut messages = Vec::new();
         while messages.len() < kept {
             messages.push(device.next().await?);
         }
-        self.application.take(device, messages).await?;
+        self.application.consume(device, messages).await?;
 
         let shared = Arc::clone(&self.shared);
         let options = &shared.options;
-        let is_scarce = options.connections < options.devices as usize && aim == Aim::All;
+        let is_scarce = options.connections < options.devices as usize && phase == Phase::Transfer;
         let (duty, off) = match options.connect {
-            Pattern::Duty { on, off } if aim == Aim::All => (Some(on), off),
+            Pattern::Duty { on, off } if phase == Phase::Transfer => (Some(on), off),
             _ => (None, Duration::ZERO),
         };
-        let at_once = if matches!(options.arrivals, Pattern::Steady(_)) { 1 } else { PUTS };
+        let at_once = if matches!(options.arrivals, Pattern::Steady(_)) { 1 } else { PUT_BATCH };
         let mut watch = device.watch();
         let (mut crash_at, mut off_at) = (None, None);
         loop {
@@ -227,14 +237,16 @@ impl Player {
             if let Some(error) = status.error {
                 return Err(error.into());
             }
-            if let Some(trouble) = status.trouble {
-                shared.note_trouble(format!("device {}: {trouble}", self.name));
+            if let Some(last_error) = status.trouble {
+                shared.record_error(format!("device {}: {last_error}", self.name));
             }
-            let to_put = options.of_device(Way::Up).saturating_sub(self.application.put);
+            let to_put = options.messages_per_device(Way::Up).saturating_sub(self.application.put);
             let to_put = if options.request_reply { 0 } else { to_put.min(at_once) };
-            let has_all = match aim {
-                Aim::All => to_put == 0 && self.application.got() >= options.of_device(Way::Down),
-                Aim::LastLook => status.empty > 0,
+            let has_all = match phase {
+                Phase::Transfer => {
+                    to_put == 0 && self.application.received_count() >= options.messages_per_device(Way::Down)
+                }
+                Phase::FinalCheck => status.empty > 0,
             };
             if status.ready {
                 off_at = off_at.or(duty.map(|on| Instant::now() + on));
@@ -247,26 +259,26 @@ impl Player {
             // is visible.
             let first = device.try_next();
             if first.is_none() && has_all && status.settled {
-                return Ok(Turn::Done);
+                return Ok(StopReason::Done);
             }
             let put_at = self.put_at;
             let moved = tokio::select! {
                 biased;
-                () = until(crash_at) => return Ok(Turn::Crash),
-                () = until(off_at) => return Ok(Turn::Away(off)),
-                messages = waiting(device, first) => {
+                () = sleep_until(crash_at) => return Ok(StopReason::Crash),
+                () = sleep_until(off_at) => return Ok(StopReason::Offline(off)),
+                messages = next_batch(device, first) => {
                     let messages = messages?;
                     let count = messages.len() as u64;
-                    self.application.take(device, messages).await?;
+                    self.application.consume(device, messages).await?;
                     count
                 }
-                count = async { until(put_at).await; shared.room.take(to_put).await }, if may_put => {
+                count = async { sleep_until(put_at).await; shared.queue_capacity.reserve(to_put).await }, if may_put => {
                     self.put_at = None;
                     self.application.put(device, count).await?;
                     count
                 }
                 _ = watch.changed() => 0,
-                () = time::sleep(IDLE), if is_scarce && status.ready && status.settled => return Ok(Turn::Away(off)),
+                () = time::sleep(IDLE_TIMEOUT), if is_scarce && status.ready && status.settled => return Ok(StopReason::Offline(off)),
             };
             if crash_at.is_none() && (0..moved).any(|_| self.random.random_bool(options.faults.crash)) {
                 crash_at = Some(
@@ -276,17 +288,18 @@ impl Player {
         }
     }
 
-    fn options(&mut self, aim: Aim) -> DeviceOptions {
+    fn options(&mut self, phase: Phase) -> DeviceOptions {
         let route = self.route();
         let (fleet, timeout) = (&self.shared.options, self.shared.protocols.timeout);
         let defaults = DeviceOptions::new(fleet.gateway.clone(), self.name);
         // Keep HTTP polls no longer than the timeout, because a long poll would hide an unresponsive gateway.
-        let get_wait = timeout.filter(|_| self.speech == Speech::Http).unwrap_or(GET_WAIT).min(GET_WAIT);
+        let get_wait =
+            timeout.filter(|_| self.protocol == DeviceProtocol::Http).unwrap_or(GET_WAIT).min(GET_WAIT);
         DeviceOptions {
             connect_timeout: timeout.unwrap_or(defaults.connect_timeout),
             route,
-            token: fleet.tokens.of(self.name).unwrap_or_default(),
-            get_wait: if aim == Aim::All { get_wait } else { Duration::ZERO },
+            token: fleet.tokens.get(self.name).unwrap_or_default(),
+            get_wait: if phase == Phase::Transfer { get_wait } else { Duration::ZERO },
             counts: Arc::clone(&fleet.counts),
             ..defaults
         }
@@ -294,11 +307,12 @@ impl Player {
 
     /// Returns a route that sends a fraction of the connections through the fault-injection proxy.
     fn route(&mut self) -> Route {
-        let (Shared { protocols, options, proxies, .. }, listener) = (&*self.shared, self.speech.listener());
+        let (Shared { protocols, options, proxies, .. }, listener) =
+            (&*self.shared, self.protocol.listener());
         let gateway = protocols.listeners(&options.gateway)[listener].to_owned();
         let Some(proxy) = proxies.get(listener) else { return Route::To(gateway) };
         let (faulty, fraction) =
-            (proxy.address().to_string(), self.shared.options.faults.of_links().min(1.0));
+            (proxy.address().to_string(), self.shared.options.faults.faulty_link_fraction().min(1.0));
         let seed = self.random.random::<u64>();
         Route::Each(Arc::new(move |connection| {
             let mut random = StdRng::seed_from_u64(seed ^ connection);
@@ -322,14 +336,14 @@ impl Player {
 }
 
 /// Waits for a message, and returns it with all others that are available.
-async fn waiting(device: &mut Client, mut first: Option<Received>) -> Result<Vec<Received>, DeviceError> {
+async fn next_batch(device: &mut Client, mut first: Option<Received>) -> Result<Vec<Received>, DeviceError> {
     if first.is_none() {
         first = Some(device.next().await?);
     }
     Ok(first.into_iter().chain(std::iter::from_fn(|| device.try_next())).collect())
 }
 
-async fn until(time: Option<Instant>) {
+async fn sleep_until(time: Option<Instant>) {
     match time {
         Some(time) => time::sleep_until(time).await,
         None => std::future::pending().await,

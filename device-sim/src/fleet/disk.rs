@@ -38,7 +38,7 @@ pub(super) struct Store {
     compacted: usize,
     /// The number of messages or put outcomes to store before failing with [`StateError::Failed`]. The
     /// failure comes at the worst moment: after a write, but before the gateway is notified of it.
-    pub(super) dies_after: Option<u64>,
+    pub(super) fails_after: Option<u64>,
 }
 
 impl Disk {
@@ -47,7 +47,7 @@ impl Disk {
             Self::Memory(bytes) => lock(bytes).clone(),
             Self::File(path) => match fs::read(path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-                read => read.map_err(failed("read", path))?,
+                read => read.map_err(io_error("read", path))?,
             },
         };
         let (mut content, mut length) = (Content::default(), 0);
@@ -58,7 +58,7 @@ impl Disk {
         if length < bytes.len() {
             self.replace(&bytes[..length])?;
         }
-        Ok(Store { disk: self.clone(), content, length, compacted: 0, dies_after: None })
+        Ok(Store { disk: self.clone(), content, length, compacted: 0, fails_after: None })
     }
 
     fn append(&self, group: &[u8]) -> Result<(), StateError> {
@@ -66,7 +66,7 @@ impl Disk {
             Self::Memory(bytes) => lock(bytes).extend_from_slice(group),
             Self::File(path) => {
                 let file = OpenOptions::new().create(true).append(true).open(path);
-                file.and_then(|mut file| file.write_all(group)).map_err(failed("write", path))?;
+                file.and_then(|mut file| file.write_all(group)).map_err(io_error("write", path))?;
             }
         }
         Ok(())
@@ -77,7 +77,9 @@ impl Disk {
             Self::Memory(bytes) => *lock(bytes) = all.to_vec(),
             Self::File(path) => {
                 let new = path.with_extension("new");
-                fs::write(&new, all).and_then(|()| fs::rename(&new, path)).map_err(failed("write", path))?;
+                fs::write(&new, all)
+                    .and_then(|()| fs::rename(&new, path))
+                    .map_err(io_error("write", path))?;
             }
         }
         Ok(())
@@ -102,7 +104,7 @@ impl DeviceStore for Store {
             self.disk.replace(&all)?;
             (self.length, self.compacted) = (all.len(), all.len());
         }
-        if let Some(left) = &mut self.dies_after {
+        if let Some(left) = &mut self.fails_after {
             let counts = |entry: &&Entry| {
                 matches!(entry, Entry::Record(DeviceRecord::Noted { .. } | DeviceRecord::PutDecided { .. }))
             };
@@ -120,6 +122,6 @@ fn encoded(entries: &[Entry]) -> BytesMut {
     group
 }
 
-fn failed(action: &'static str, path: &std::path::Path) -> impl FnOnce(io::Error) -> StateError {
+fn io_error(action: &'static str, path: &std::path::Path) -> impl FnOnce(io::Error) -> StateError {
     move |error| StateError::Io { action, path: path.display().to_string(), error: error.to_string() }
 }

@@ -53,14 +53,14 @@ pub enum FaultsError {
 
 impl Faults {
     /// Returns the fraction of connections that have a fault.
-    pub(super) fn of_links(&self) -> f64 {
+    pub(super) fn faulty_link_fraction(&self) -> f64 {
         self.cut + self.stall + self.slow + self.reconfirm
     }
 
     /// Chooses the fault for a faulty connection.
-    pub(super) fn of_link(&self, seed: u64, connection: u64) -> Fault {
+    pub(super) fn link_fault(&self, seed: u64, connection: u64) -> Fault {
         let mut random = StdRng::seed_from_u64(seed.wrapping_add(connection).rotate_left(32));
-        let drawn = random.random::<f64>() * self.of_links();
+        let drawn = random.random::<f64>() * self.faulty_link_fraction();
         if drawn < self.stall {
             let bytes_max = 1_u64 << random.random_range(4..14);
             let time = Duration::from_millis(random.random_range(1..=STALL_MS_MAX));
@@ -70,7 +70,7 @@ impl Faults {
         } else if drawn < self.stall + self.slow + self.reconfirm {
             Fault::Reconfirm
         } else {
-            Cut::of_seed(seed, connection).into()
+            Cut::from_seed(seed, connection).into()
         }
     }
 }
@@ -83,7 +83,7 @@ impl FromStr for Faults {
         for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
             let Self { cut, stall, slow, reconfirm, crash, wipe, kill } = &mut faults;
-            let places = match name {
+            let fields = match name {
                 "cut" => vec![cut],
                 "stall" => vec![stall],
                 "slow" => vec![slow],
@@ -99,9 +99,9 @@ impl FromStr for Faults {
             };
             let fraction = value.parse().ok().filter(|fraction| (0.0..=1.0).contains(fraction));
             let fraction = fraction.ok_or_else(|| FaultsError::Fraction(part.to_owned()))?;
-            places.into_iter().for_each(|place| *place = fraction);
+            fields.into_iter().for_each(|field| *field = fraction);
         }
-        if faults.of_links() > 1.0 + f64::EPSILON { Err(FaultsError::Sum) } else { Ok(faults) }
+        if faults.faulty_link_fraction() > 1.0 + f64::EPSILON { Err(FaultsError::Sum) } else { Ok(faults) }
     }
 }
 
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads() {
+    fn parses_fault_specifications() {
         let none = Faults::default();
         let check = |text: &str, faults| assert_eq!(text.parse(), Ok(faults), "{text}");
         check("", none);

@@ -10,73 +10,77 @@ use mq_client::{ClientError, Connection};
 use mq_wire::{GetOptions, Mqgmo, Mqmd, Mqod, OpenOptions, Selector};
 use tokio::time;
 
-use super::run_state::Work;
-use super::ledger::Sighting;
+use super::ledger::Observation;
 use super::payload::Way;
+use super::run_state::UnitOfWork;
 use super::shared::Shared;
-use super::units::{Failed, Open, Units, by_correl_id};
+use super::units::{MqSession, OpenConnection, UnitFailure, by_correl_id};
 
 /// The time that a get waits for the first message of a unit of work.
 const WAIT: Duration = Duration::from_millis(500);
 /// The delay before a backed-out unit of work is retried.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The extra buffer space for a message's label, beyond the configured message size.
 const LABEL_BYTES_MAX: usize = 1024;
 
 /// Reads until the devices are done, all expected messages have arrived and the queue is empty.
 pub(super) async fn run(shared: Arc<Shared>, worker: u32) -> anyhow::Result<()> {
     let queue = shared.options.get_state_queue;
-    let mut units = Units::start(Arc::clone(&shared), queue, format!("get {worker}")).await?;
+    let mut session = MqSession::start(Arc::clone(&shared), queue, format!("get {worker}")).await?;
     loop {
         let are_devices_done = *shared.devices_done.borrow();
-        match attempt(&shared, worker, &mut units).await {
-            Ok(0) if are_devices_done && shared.books().ledger.awaited(Way::Up) == 0 => break,
+        match attempt(&shared, worker, &mut session).await {
+            Ok(0) if are_devices_done && shared.run_state().ledger.awaited(Way::Up) == 0 => break,
             Ok(_) => {}
-            Err(Failed::For(error)) => return Err(error),
-            Err(Failed::InDoubt) => {
-                shared.note_trouble("a unit of work of the getting application was in doubt");
-                if !units.was_committed().await? {
-                    time::sleep(PAUSE).await;
+            Err(UnitFailure::Fatal(error)) => return Err(error),
+            Err(UnitFailure::InDoubt) => {
+                shared.record_error("a unit of work of the getting application was in doubt");
+                if !session.was_committed().await? {
+                    time::sleep(RETRY_DELAY).await;
                 }
             }
         }
     }
-    units.end().await;
+    session.finish().await;
     Ok(())
 }
 
 /// Runs one unit of work and returns the number of messages it got. An empty unit is backed out.
-async fn attempt(shared: &Shared, worker: u32, units: &mut Units) -> Result<usize, Failed> {
-    units.begin().await?;
+async fn attempt(shared: &Shared, worker: u32, session: &mut MqSession) -> Result<usize, UnitFailure> {
+    session.begin().await?;
     let options = &shared.options;
     let od = Mqod { object_name: options.reply_queue.into(), ..Mqod::default() };
-    let Open { connection, replies, .. } = units.open()?;
-    if !shared.room.is_known() {
-        shared.room.set_capacity(max_depth(connection, od.clone()).await);
+    let OpenConnection { connection, replies, .. } = session.open()?;
+    if !shared.queue_capacity.is_known() {
+        shared.queue_capacity.set_capacity(max_depth(connection, od.clone()).await);
     }
     let handle = match *replies {
         Some(handle) => handle,
         None => match connection.open(od, OpenOptions::INPUT_SHARED | OpenOptions::FAIL_IF_QUIESCING).await {
             Ok(opened) => *replies.insert(opened.handle),
-            Err(error) => return Err(units.failed(format!("cannot open {}", options.reply_queue), error)),
+            Err(error) => {
+                return Err(session.classify_error(format!("cannot open {}", options.reply_queue), error));
+            }
         },
     };
     let mut got = Vec::new();
     while got.len() < options.unit_messages as usize {
-        match next(shared, worker, units, handle, got.is_empty()).await? {
-            Ok(Some(payload)) => got.push(Sighting::of(shared.run, &payload, Way::Up, None, None)),
+        match get_next(shared, worker, session, handle, got.is_empty()).await? {
+            Ok(Some(payload)) => got.push(Observation::classify(shared.run, &payload, Way::Up, None, None)),
             Ok(None) => break,
-            Err(error) => return Err(units.failed(format!("cannot get from {}", options.reply_queue), error)),
+            Err(error) => {
+                return Err(session.classify_error(format!("cannot get from {}", options.reply_queue), error));
+            }
         }
     }
     let count = got.len();
     match count {
-        0 => units.back_out().await?,
-        _ => units.commit(Work { got, ..Work::default() }).await?,
+        0 => session.back_out().await?,
+        _ => session.commit(UnitOfWork { got, ..UnitOfWork::default() }).await?,
     }
     // If the wait timed out, release all capacity. The permits still held belong to puts that are delayed or
     // were lost with a device's store.
-    shared.room.give_back(if count == 0 { usize::MAX } else { count });
+    shared.queue_capacity.release(if count == 0 { usize::MAX } else { count });
     Ok(count)
 }
 
@@ -87,13 +91,13 @@ async fn max_depth(connection: &mut Connection, od: Mqod) -> Option<usize> {
     usize::try_from(*inquired.ints.first()?).ok()
 }
 
-async fn next(
+async fn get_next(
     shared: &Shared,
     worker: u32,
-    units: &mut Units,
+    session: &mut MqSession,
     handle: i32,
     is_first: bool,
-) -> Result<Result<Option<Bytes>, ClientError>, Failed> {
+) -> Result<Result<Option<Bytes>, ClientError>, UnitFailure> {
     let md = Mqmd { correl_id: shared.correl_id(worker), ..Mqmd::default() };
     let wait = if is_first { GetOptions::WAIT } else { GetOptions::empty() };
     let gmo = Mqgmo {
@@ -102,6 +106,6 @@ async fn next(
         ..by_correl_id()
     };
     let buffer_length = (shared.options.size + LABEL_BYTES_MAX) as u32;
-    let Open { connection, .. } = units.open()?;
+    let OpenConnection { connection, .. } = session.open()?;
     Ok(connection.get(handle, md, gmo, buffer_length).await.map(|got| got.map(|got| got.data)))
 }

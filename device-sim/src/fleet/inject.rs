@@ -7,7 +7,7 @@ use super::ledger::Account;
 use super::payload::{Label, Stream, Way};
 
 const LOST: (u32, u32) = (1, 2);
-const DOUBLED: (u32, u32) = (2, 2);
+const DUPLICATED: (u32, u32) = (2, 2);
 const SWAPPED: (u32, u32) = (3, 2);
 
 /// The self-test's fault injector for one device.
@@ -24,7 +24,7 @@ impl Injector {
     }
 
     /// Returns the payloads to deliver to the application in place of `payload`.
-    pub(super) fn pass(&mut self, payload: Bytes) -> Vec<Bytes> {
+    pub(super) fn inject(&mut self, payload: Bytes) -> Vec<Bytes> {
         let Ok(Label { stream: Stream { way: Way::Down, device, queue: 1 }, sequence, .. }) =
             Label::read(&payload)
         else {
@@ -35,7 +35,7 @@ impl Injector {
                 self.lost += 1;
                 Vec::new()
             }
-            DOUBLED => vec![payload.clone(), payload],
+            DUPLICATED => vec![payload.clone(), payload],
             SWAPPED => {
                 self.held = Some(payload);
                 Vec::new()
@@ -47,10 +47,10 @@ impl Injector {
 }
 
 /// Returns whether the ledger found exactly the injected faults.
-pub(super) fn are_found(account: &Account) -> bool {
+pub(super) fn found_injected_faults(account: &Account) -> bool {
     let id = |(device, sequence)| vec![format!("{}/{sequence}", Stream { way: Way::Down, device, queue: 1 })];
     account.lost.ids == id(LOST)
-        && account.duplicated.ids == id(DOUBLED)
+        && account.duplicated.ids == id(DUPLICATED)
         && account.reordered.ids == id(SWAPPED)
         && account.phantom.count == 0
 }
@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_ledger_finds_each() {
+    fn ledger_finds_each_injected_fault() {
         let mut ledger = Ledger::new(9);
         for device in 1..=4 {
             let mut injector = Injector::default();
@@ -69,14 +69,14 @@ mod tests {
                 let stream = Stream { way: Way::Down, device, queue };
                 for sequence in 1..=5 {
                     let payload = Label { run: 9, stream, sequence, made_us: 0 }.payload(0);
-                    for payload in injector.pass(payload) {
+                    for payload in injector.inject(payload) {
                         ledger.arrived(&payload, Way::Down, Some(device), Some(queue));
                     }
                 }
                 ledger.sent(stream, 5);
             }
         }
-        assert!(are_found(&ledger.account(Way::Down)));
-        assert!(!are_found(&Account::default()));
+        assert!(found_injected_faults(&ledger.account(Way::Down)));
+        assert!(!found_injected_faults(&Account::default()));
     }
 }

@@ -10,11 +10,11 @@ use anyhow::Context;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::run_state::Books;
+use super::run_state::RunState;
 
 /// The journal's first line, which identifies the run.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Head {
+pub(super) struct Header {
     /// The run id, which every payload contains.
     pub(super) run: u64,
     pub(super) seed: u64,
@@ -34,7 +34,7 @@ pub(super) struct Journal {
 
 impl Journal {
     /// Resumes the unfinished run in `directory`, or starts the run `new` if there is none.
-    pub(super) fn open(directory: &Path, new: Head) -> anyhow::Result<(Self, Head, Books)> {
+    pub(super) fn open(directory: &Path, new: Header) -> anyhow::Result<(Self, Header, RunState)> {
         let path = directory.join("fleet.jsonl");
         fs::create_dir_all(directory)?;
         let file = OpenOptions::new().create(true).read(true).append(true).open(&path)?;
@@ -44,24 +44,24 @@ impl Journal {
             }
             locked => locked.map_err(io::Error::from)?,
         }
-        let found = read(&file)?;
+        let found = replay(&file)?;
         let is_new = found.is_none();
-        let (head, mut books) = found.unwrap_or_else(|| (new.clone(), Books::new(new.run)));
+        let (header, mut state) = found.unwrap_or_else(|| (new.clone(), RunState::new(new.run)));
         anyhow::ensure!(
-            head.shape == new.shape,
+            header.shape == new.shape,
             "it holds an unfinished run with different options, {}; pass those options to resume it, or use another --state",
-            head.shape
+            header.shape
         );
-        let mut journal = Self { file, path, stores: directory.join(format!("devices-{:016x}", head.run)) };
+        let mut journal = Self { file, path, stores: directory.join(format!("devices-{:016x}", header.run)) };
         if is_new {
-            journal.append(&head)?;
+            journal.append(&header)?;
         } else {
             let resumed = super::run_state::Event::Resumed;
             journal.append(&resumed)?;
-            books.apply(resumed);
+            state.apply(resumed);
         }
         fs::create_dir_all(&journal.stores)?;
-        Ok((journal, head, books))
+        Ok((journal, header, state))
     }
 
     pub(super) fn append(&mut self, entry: &impl Serialize) -> anyhow::Result<()> {
@@ -78,17 +78,17 @@ impl Journal {
 }
 
 /// Replays all complete lines, and truncates a final line that was torn by a kill.
-fn read(file: &File) -> anyhow::Result<Option<(Head, Books)>> {
+fn replay(file: &File) -> anyhow::Result<Option<(Header, RunState)>> {
     let (mut reader, mut line) = (BufReader::new(file), Vec::new());
-    let (mut found, mut length): (Option<(Head, Books)>, u64) = (None, 0);
+    let (mut found, mut length): (Option<(Header, RunState)>, u64) = (None, 0);
     while reader.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
         let damaged = || format!("fleet.jsonl is damaged at byte {length}; remove it to start a new run");
-        if let Some((_, books)) = &mut found {
-            books.apply(serde_json::from_slice(&line).with_context(damaged)?);
+        if let Some((_, state)) = &mut found {
+            state.apply(serde_json::from_slice(&line).with_context(damaged)?);
         } else {
-            let head: Head = serde_json::from_slice(&line).with_context(damaged)?;
-            let books = Books::new(head.run);
-            found = Some((head, books));
+            let header: Header = serde_json::from_slice(&line).with_context(damaged)?;
+            let state = RunState::new(header.run);
+            found = Some((header, state));
         }
         length += line.len() as u64;
         line.clear();
@@ -99,15 +99,15 @@ fn read(file: &File) -> anyhow::Result<Option<(Head, Books)>> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::run_state::Event;
     use super::super::payload::{Stream, Way};
+    use super::super::run_state::Event;
     use super::*;
 
     #[test]
-    fn an_unfinished_run_goes_on_and_no_other() {
+    fn resumes_only_matching_unfinished_run() {
         let directory = tempfile::tempdir().unwrap();
         let open = |run, shape: u32| {
-            Journal::open(directory.path(), Head { run, seed: 0, begun_us: 0, shape: shape.into() })
+            Journal::open(directory.path(), Header { run, seed: 0, begun_us: 0, shape: shape.into() })
         };
         let (mut journal, ..) = open(1, 7).unwrap();
         journal.append(&Event::Sent(vec![(Stream { way: Way::Up, device: 1, queue: 1 }, 3)])).unwrap();
@@ -116,8 +116,8 @@ mod tests {
         drop(journal);
         assert!(open(2, 8).unwrap_err().to_string().contains("different options"));
         drop(open(2, 7).unwrap());
-        let (journal, head, books) = open(2, 7).unwrap();
-        assert_eq!((head.run, books.ledger.put(Way::Up), books.restarts), (1, 3, 2));
+        let (journal, header, state) = open(2, 7).unwrap();
+        assert_eq!((header.run, state.ledger.put(Way::Up), state.restarts), (1, 3, 2));
         journal.finish().unwrap();
         assert_eq!(open(2, 8).unwrap().1.run, 2);
     }

@@ -12,7 +12,7 @@ use super::payload::{Id, Label, Stream, Unreadable, Way};
 #[derive(Debug)]
 pub struct Ledger {
     run: u64,
-    streams: BTreeMap<Stream, Book>,
+    streams: BTreeMap<Stream, StreamRecord>,
     foreign: u64,
     damaged: u64,
     /// The messages that arrived at the wrong destination.
@@ -29,7 +29,7 @@ pub struct Ledger {
 
 /// The classification of a received message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Sighting {
+pub(super) enum Observation {
     /// A correctly routed message of this run, with its creation time.
     Message(Id, u64),
     Astray(Id),
@@ -37,21 +37,27 @@ pub(super) enum Sighting {
     Damaged,
 }
 
-impl Sighting {
+impl Observation {
     /// Classifies a received payload. `way`, `device` and `queue` say where it arrived, as far as the
     /// application knows.
-    pub(super) fn of(run: u64, payload: &[u8], way: Way, device: Option<u32>, queue: Option<u32>) -> Self {
+    pub(super) fn classify(
+        run: u64,
+        payload: &[u8],
+        way: Way,
+        device: Option<u32>,
+        queue: Option<u32>,
+    ) -> Self {
         let label = match Label::read(payload) {
             Ok(label) if label.run == run => label,
             Ok(_) | Err(Unreadable::Foreign) => return Self::Foreign,
             Err(Unreadable::Damaged) => return Self::Damaged,
         };
         let stream = label.stream;
-        let is_astray = stream.way != way
+        let is_misrouted = stream.way != way
             || device.is_some_and(|device| device != stream.device)
             || queue.is_some_and(|queue| queue != stream.queue)
             || label.sequence == 0;
-        if is_astray { Self::Astray(label.id()) } else { Self::Message(label.id(), label.made_us) }
+        if is_misrouted { Self::Astray(label.id()) } else { Self::Message(label.id(), label.made_us) }
     }
 
     /// Moves the start of the latency measurement to no earlier than `since_us`.
@@ -69,17 +75,17 @@ impl Sighting {
 
 /// The ledger's record for one stream of messages.
 #[derive(Debug, Default)]
-struct Book {
+struct StreamRecord {
     /// The highest sequence number known to have been put. All lower ones were put too.
     sent: u32,
     /// The arrival count of each message, in sequence order. A saturating byte is enough to detect
     /// duplicates.
-    came: Vec<u8>,
+    arrival_counts: Vec<u8>,
     distinct: u32,
     /// The highest sequence number that has arrived.
     highest: u32,
     /// The messages that first arrived after a later message.
-    late: Vec<u32>,
+    reordered: Vec<u32>,
 }
 
 /// The ledger's classification of an arrival.
@@ -151,9 +157,9 @@ impl Ledger {
 
     /// Records that the messages of `stream` up to `sequence` have definitely been put.
     pub fn sent(&mut self, stream: Stream, sequence: u32) {
-        let book = self.streams.entry(stream).or_default();
-        self.sent[stream.way as usize] += u64::from(sequence.saturating_sub(book.sent));
-        book.sent = book.sent.max(sequence);
+        let record = self.streams.entry(stream).or_default();
+        self.sent[stream.way as usize] += u64::from(sequence.saturating_sub(record.sent));
+        record.sent = record.sent.max(sequence);
     }
 
     /// Allows this message to arrive one extra time. See [`Account::delivered_to_both`].
@@ -168,13 +174,16 @@ impl Ledger {
 
     /// Returns the number of duplicates that [`Ledger::allow_repeats`] has allowed.
     pub(super) fn allowed_repeats(&self) -> u64 {
-        let books = self.streams.iter().filter(|(stream, _)| self.at_least_once.contains(&stream.device));
-        books.flat_map(|(_, book)| &book.came).map(|times| u64::from(times.saturating_sub(1))).sum()
+        let records = self.streams.iter().filter(|(stream, _)| self.at_least_once.contains(&stream.device));
+        records
+            .flat_map(|(_, record)| &record.arrival_counts)
+            .map(|times| u64::from(times.saturating_sub(1)))
+            .sum()
     }
 
     /// Allows this message to be lost. See [`Account::gone_with_store`].
     pub fn may_lose(&mut self, id @ (stream, sequence): Id) {
-        if self.streams.get(&stream).is_none_or(|book| book.times(sequence) == 0) {
+        if self.streams.get(&stream).is_none_or(|record| record.arrival_count(sequence) == 0) {
             self.may_lose.insert(id);
         }
     }
@@ -182,24 +191,24 @@ impl Ledger {
     /// Records that an application received `payload`. `way`, `device` and `queue` say where it arrived, as
     /// far as the application knows.
     pub fn arrived(&mut self, payload: &[u8], way: Way, device: Option<u32>, queue: Option<u32>) -> Arrival {
-        self.book(Sighting::of(self.run, payload, way, device, queue))
+        self.record(Observation::classify(self.run, payload, way, device, queue))
     }
 
-    pub(super) fn book(&mut self, sighting: Sighting) -> Arrival {
-        match sighting {
-            Sighting::Foreign => {
+    pub(super) fn record(&mut self, observation: Observation) -> Arrival {
+        match observation {
+            Observation::Foreign => {
                 self.foreign += 1;
                 Arrival::Foreign
             }
-            Sighting::Damaged => {
+            Observation::Damaged => {
                 self.damaged += 1;
                 Arrival::Damaged
             }
-            Sighting::Astray(id) => {
+            Observation::Astray(id) => {
                 self.astray.push(id);
                 Arrival::Astray
             }
-            Sighting::Message(id @ (stream, sequence), made_us) => {
+            Observation::Message(id @ (stream, sequence), made_us) => {
                 if !self.streams.entry(stream).or_default().arrived(sequence) {
                     return Arrival::Again;
                 }
@@ -213,7 +222,7 @@ impl Ledger {
     /// Returns the number of distinct messages delivered to a device.
     pub fn delivered_to(&self, device: u32) -> u64 {
         let queue = |queue| Stream { way: Way::Down, device, queue };
-        self.streams.range(queue(0)..=queue(u32::MAX)).map(|(_, book)| u64::from(book.distinct)).sum()
+        self.streams.range(queue(0)..=queue(u32::MAX)).map(|(_, record)| u64::from(record.distinct)).sum()
     }
 
     /// Returns the number of distinct messages delivered in one direction.
@@ -252,31 +261,31 @@ impl Ledger {
     /// Returns the results for one direction.
     pub fn account(&self, way: Way) -> Account {
         let mut account = Account::default();
-        for (stream, book) in self.of(way) {
-            account.sent += u64::from(book.sent);
-            account.delivered += u64::from(book.distinct);
-            for sequence in 1..=book.sent.max(book.came.len() as u32) {
-                let (id, times) = ((*stream, sequence), book.times(sequence));
+        for (stream, record) in self.streams_for(way) {
+            account.sent += u64::from(record.sent);
+            account.delivered += u64::from(record.distinct);
+            for sequence in 1..=record.sent.max(record.arrival_counts.len() as u32) {
+                let (id, times) = ((*stream, sequence), record.arrival_count(sequence));
                 match times {
                     0 if self.may_lose.contains(&id) => account.gone_with_store.add(id),
-                    0 if sequence <= book.sent => account.lost.add(id),
+                    0 if sequence <= record.sent => account.lost.add(id),
                     0 | 1 => {}
                     _ if self.at_least_once.contains(&stream.device) => {}
                     2 if self.may_repeat.contains(&id) => account.delivered_to_both.add(id),
                     _ => account.duplicated.add(id),
                 }
-                if times > 0 && sequence > book.sent {
+                if times > 0 && sequence > record.sent {
                     account.phantom.add(id);
                 }
             }
-            for sequence in &book.late {
+            for sequence in &record.reordered {
                 account.reordered.add((*stream, *sequence));
             }
         }
         account
     }
 
-    fn of(&self, way: Way) -> impl Iterator<Item = (&Stream, &Book)> {
+    fn streams_for(&self, way: Way) -> impl Iterator<Item = (&Stream, &StreamRecord)> {
         self.streams.iter().filter(move |(stream, _)| stream.way == way)
     }
 }
@@ -295,25 +304,25 @@ impl Findings {
     }
 }
 
-impl Book {
-    fn times(&self, sequence: u32) -> u8 {
-        self.came.get((sequence as usize).wrapping_sub(1)).copied().unwrap_or(0)
+impl StreamRecord {
+    fn arrival_count(&self, sequence: u32) -> u8 {
+        self.arrival_counts.get((sequence as usize).wrapping_sub(1)).copied().unwrap_or(0)
     }
 
     /// Records an arrival. Returns `true` if it is the message's first.
     fn arrived(&mut self, sequence: u32) -> bool {
         let index = sequence as usize - 1;
-        if self.came.len() <= index {
-            self.came.resize(index + 1, 0);
+        if self.arrival_counts.len() <= index {
+            self.arrival_counts.resize(index + 1, 0);
         }
-        let times = &mut self.came[index];
+        let times = &mut self.arrival_counts[index];
         *times = times.saturating_add(1);
         if *times > 1 {
             return false;
         }
         self.distinct += 1;
         if sequence < self.highest {
-            self.late.push(sequence);
+            self.reordered.push(sequence);
         }
         self.highest = self.highest.max(sequence);
         true
@@ -355,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn finds_what_is_wrong_and_nothing_else() {
+    fn reports_exactly_the_delivery_errors() {
         check(&[1, 2, 3, 4, 5, 6, 7, 8, 9, 10], &[], &[], &[], &[]);
         check(&[1, 2, 3, 5, 6, 7, 8, 9, 10], &[4], &[], &[], &[]);
         check(&[1, 2, 3, 4, 4, 5, 6, 7, 8, 9, 10], &[], &[4], &[], &[]);
@@ -367,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_store_excuses_what_it_had_under_way_and_nothing_else() {
+    fn lost_store_excuses_only_in_flight_messages() {
         let mut ledger = Ledger::new(1);
         ledger.sent(STREAM, 6);
         for sequence in [1, 2] {
@@ -388,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_its_own_is_told_apart() {
+    fn classifies_foreign_damaged_and_misrouted() {
         let mut ledger = Ledger::new(1);
         ledger.sent(STREAM, 1);
         let good = message(STREAM, 1);

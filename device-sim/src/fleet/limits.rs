@@ -5,25 +5,25 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use super::options::FleetOptions;
 
 /// The number of file descriptors reserved for uses other than connections.
-const OTHERS: u64 = 128;
+const RESERVED_DESCRIPTORS: u64 = 128;
 
 /// Raises the open file limit as far as the system allows, and reduces the fleet's connections if that is not
 /// enough. Returns a note for the user if either was necessary.
-pub(super) fn fit(options: &mut FleetOptions, sockets: f64) -> Option<String> {
+pub(super) fn fit_open_file_limit(options: &mut FleetOptions, sockets: f64) -> Option<String> {
     options.connections = options.connections.min(options.devices as usize);
     // A proxied connection uses two more sockets in this process, and they may outlive the connection.
-    let each = sockets * (1.0 + 4.0 * options.faults.of_links());
-    let others = OTHERS + 2 * u64::from(options.mq_connections);
-    let wanted = (options.connections as f64 * each).ceil() as u64 + others;
+    let each = sockets * (1.0 + 4.0 * options.faults.faulty_link_fraction());
+    let others = RESERVED_DESCRIPTORS + 2 * u64::from(options.mq_connections);
+    let required = (options.connections as f64 * each).ceil() as u64 + others;
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let before = current?;
-    let raised = maximum.unwrap_or(u64::MAX).min(2 * wanted).max(before);
+    let raised = maximum.unwrap_or(u64::MAX).min(2 * required).max(before);
     let now =
         setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum }).map_or(before, |()| raised);
-    if now < wanted {
+    if now < required {
         options.connections = ((now.saturating_sub(others) as f64 / each) as usize).max(1);
         return Some(format!(
-            "only {} devices will connect at a time: the open file limit is {now}, and the whole fleet needs {wanted}; \
+            "only {} devices will connect at a time: the open file limit is {now}, and the whole fleet needs {required}; \
              raise the hard limit (ulimit -Hn)",
             options.connections
         ));

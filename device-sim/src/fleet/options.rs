@@ -133,9 +133,9 @@ impl FleetOptions {
             mq_connections: 4,
             unit_messages: 50,
             holds_units: false,
-            put_state_queue: QName(mq_wire::Chars::cut("DEV.QUEUE.2")),
-            get_state_queue: QName(mq_wire::Chars::cut("DEV.QUEUE.3")),
-            reply_queue: QName(mq_wire::Chars::cut("DEV.QUEUE.1")),
+            put_state_queue: QName(mq_wire::Chars::truncated("DEV.QUEUE.2")),
+            get_state_queue: QName(mq_wire::Chars::truncated("DEV.QUEUE.3")),
+            reply_queue: QName(mq_wire::Chars::truncated("DEV.QUEUE.1")),
             device_prefix: "DEV".to_owned(),
             queue_prefix: "FLEET.Q".to_owned(),
             separator: '%',
@@ -151,21 +151,21 @@ impl FleetOptions {
 
     /// Returns the total number of messages in one direction.
     pub fn expected(&self, way: Way) -> u64 {
-        u64::from(self.devices) * self.of_device(way)
+        u64::from(self.devices) * self.messages_per_device(way)
     }
 
     /// Returns the number of messages per device in one direction.
-    pub(super) fn of_device(&self, way: Way) -> u64 {
-        let is_wanted = match way {
+    pub(super) fn messages_per_device(&self, way: Way) -> u64 {
+        let is_enabled = match way {
             Way::Down => self.direction.is_down(),
             Way::Up => self.direction.is_up(),
         };
-        if is_wanted { u64::from(self.queues) * u64::from(self.messages) } else { 0 }
+        if is_enabled { u64::from(self.queues) * u64::from(self.messages) } else { 0 }
     }
 
     /// Returns the options that determine the messages and their destinations. A run can be resumed only if
     /// these are unchanged.
-    pub(super) fn shape(&self) -> serde_json::Value {
+    pub(super) fn resume_key(&self) -> serde_json::Value {
         serde_json::json!({
             "via": self.via.to_string(),
             "devices": self.devices,
@@ -241,7 +241,7 @@ impl FleetOptions {
         );
         for number in (1..=self.devices).take_while(|_| !self.tokens.is_empty()) {
             let name = self.device_name(number)?;
-            anyhow::ensure!(self.tokens.of(name).is_some(), "--token-file has no line for {name}");
+            anyhow::ensure!(self.tokens.get(name).is_some(), "--token-file has no line for {name}");
         }
         self.device_name(self.devices)?;
         let queue = self.queue_name(self.queues)?;

@@ -26,7 +26,7 @@ pub enum Pattern {
 impl Pattern {
     /// Returns the longest time for which the pattern may delay this many events. Such a delay is not a
     /// stall.
-    pub(super) fn pause(self, events: u32) -> Duration {
+    pub(super) fn max_delay(self, events: u32) -> Duration {
         match self {
             Self::Storm => Duration::ZERO,
             Self::Steady(rate) => Duration::try_from_secs_f64(f64::from(events) / rate).unwrap_or_default(),
@@ -72,24 +72,24 @@ impl fmt::Display for Pattern {
 
 /// Schedules events according to a pattern. Times are relative to the start of the run.
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(super) struct Pacer {
     pattern: Pattern,
     next: Duration,
 }
 
-impl Pace {
+impl Pacer {
     pub(super) fn new(pattern: Pattern) -> Self {
         Self { pattern, next: Duration::ZERO }
     }
 
     /// Reserves a time for `events` events, and returns how long they must wait.
-    pub(super) fn book(&mut self, now: Duration, events: u32) -> Duration {
+    pub(super) fn reserve(&mut self, now: Duration, events: u32) -> Duration {
         match self.pattern {
             Pattern::Storm => Duration::ZERO,
             Pattern::Steady(_) => {
                 // Do not make up for missed events with a burst.
                 let at = self.next.max(now);
-                self.next = at + self.pattern.pause(events);
+                self.next = at + self.pattern.max_delay(events);
                 at - now
             }
             Pattern::Duty { on, off } => {
@@ -105,11 +105,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_printed_is_read() {
+    fn display_and_parse_round_trip() {
         for text in ["storm", "steady=0.5", "duty=0.25/10"] {
             assert_eq!(text.parse::<Pattern>().unwrap().to_string(), text);
         }
-        for wrong in [
+        for invalid in [
             "",
             "storm=1",
             "steady",
@@ -120,16 +120,16 @@ mod tests {
             "duty=0/1",
             "duty=1/1e30",
         ] {
-            assert!(wrong.parse::<Pattern>().is_err(), "{wrong}");
+            assert!(invalid.parse::<Pattern>().is_err(), "{invalid}");
         }
     }
 
     #[test]
-    fn each_pattern_has_its_waits() {
+    fn patterns_give_expected_delays() {
         let check = |pattern: &str, expected: [u128; 5]| {
-            let mut pace = Pace::new(pattern.parse().unwrap());
+            let mut pace = Pacer::new(pattern.parse().unwrap());
             let waits =
-                [0, 0, 1_500, 4_000, 4_000].map(|ms| pace.book(Duration::from_millis(ms), 5).as_millis());
+                [0, 0, 1_500, 4_000, 4_000].map(|ms| pace.reserve(Duration::from_millis(ms), 5).as_millis());
             assert_eq!(waits, expected, "{pattern}");
         };
         check("storm", [0; 5]);

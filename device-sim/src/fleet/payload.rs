@@ -61,7 +61,7 @@ pub enum Unreadable {
 }
 
 /// The payload's prefix. It is followed by the checksum of the remaining bytes.
-const MARK: &[u8] = b"MQFLEET ";
+const PREFIX: &[u8] = b"MQFLEET ";
 const CHECKSUM_BYTES: usize = 8;
 
 impl Label {
@@ -76,7 +76,7 @@ impl Label {
         let way = if *way == Way::Down { 'd' } else { 'u' };
         let text = format!(" {run:016x} {way} {device} {queue} {sequence} {made_us} ");
         let mut out = BytesMut::with_capacity(size.max(128));
-        out.put_slice(MARK);
+        out.put_slice(PREFIX);
         out.put_bytes(0, CHECKSUM_BYTES);
         out.put_slice(text.as_bytes());
         // The filler differs between messages, so that bytes from another message are detected.
@@ -87,15 +87,15 @@ impl Label {
             let letters = ((state >> 4) & 0x0F0F_0F0F_0F0F_0F0F) + u64::from_ne_bytes([b'a'; 8]);
             out.put_slice(&letters.to_be_bytes()[..(size - out.len()).min(8)]);
         }
-        let covered = MARK.len() + CHECKSUM_BYTES;
+        let covered = PREFIX.len() + CHECKSUM_BYTES;
         let checksum = format!("{:08x}", crc32fast::hash(&out[covered..]));
-        out[MARK.len()..covered].copy_from_slice(checksum.as_bytes());
+        out[PREFIX.len()..covered].copy_from_slice(checksum.as_bytes());
         out.freeze()
     }
 
     /// Verifies a payload's checksum and parses its label.
     pub fn read(payload: &[u8]) -> Result<Self, Unreadable> {
-        let rest = payload.strip_prefix(MARK).ok_or(Unreadable::Foreign)?;
+        let rest = payload.strip_prefix(PREFIX).ok_or(Unreadable::Foreign)?;
         let (checksum, rest) = rest.split_at_checked(CHECKSUM_BYTES).ok_or(Unreadable::Damaged)?;
         if format!("{:08x}", crc32fast::hash(rest)).as_bytes() != checksum {
             return Err(Unreadable::Damaged);
@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_changed_byte_is_seen() {
+    fn detects_any_changed_byte() {
         let stream = Stream { way: Way::Up, device: 7, queue: 2 };
         let label = Label { run: 0xAB, stream, sequence: 3, made_us: 12_345 };
         for size in [0, 90, 300] {
@@ -135,8 +135,8 @@ mod tests {
             for at in 0..payload.len() {
                 let mut changed = payload.to_vec();
                 changed[at] ^= 1;
-                let wanted = if at < MARK.len() { Unreadable::Foreign } else { Unreadable::Damaged };
-                assert_eq!(Label::read(&changed), Err(wanted), "byte {at}");
+                let expected = if at < PREFIX.len() { Unreadable::Foreign } else { Unreadable::Damaged };
+                assert_eq!(Label::read(&changed), Err(expected), "byte {at}");
                 assert!(Label::read(&payload[..at]).is_err(), "cut at {at}");
             }
         }

@@ -44,13 +44,13 @@ pub struct FleetProtocols {
 
 /// The protocol of one device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Speech {
+pub(super) enum DeviceProtocol {
     Native,
     Mqtt(QoS),
     Http,
 }
 
-impl Speech {
+impl DeviceProtocol {
     /// Returns the index of this protocol's listener in [`FleetProtocols::listeners`].
     pub(super) fn listener(self) -> usize {
         match self {
@@ -63,17 +63,17 @@ impl Speech {
 
 impl FleetProtocols {
     /// Returns a device's protocol. Device numbers start at 1.
-    pub(super) fn of(&self, device: u32) -> Speech {
+    pub(super) fn protocol_for(&self, device: u32) -> DeviceProtocol {
         let index = device as usize - 1;
         let mqtt = |nth: usize| match self.qos.get(nth % self.qos.len().max(1)) {
-            Some(1) => Speech::Mqtt(QoS::AtLeastOnce),
-            _ => Speech::Mqtt(QoS::ExactlyOnce),
+            Some(1) => DeviceProtocol::Mqtt(QoS::AtLeastOnce),
+            _ => DeviceProtocol::Mqtt(QoS::ExactlyOnce),
         };
         match (self.protocol, index % 3) {
-            (Protocol::Native, _) | (Protocol::Mixed, 0) => Speech::Native,
+            (Protocol::Native, _) | (Protocol::Mixed, 0) => DeviceProtocol::Native,
             (Protocol::Mqtt, _) => mqtt(index),
             (Protocol::Mixed, 1) => mqtt(index / 3),
-            (Protocol::Http | Protocol::Mixed, _) => Speech::Http,
+            (Protocol::Http | Protocol::Mixed, _) => DeviceProtocol::Http,
         }
     }
 
@@ -83,7 +83,7 @@ impl FleetProtocols {
 
     /// Returns the average number of sockets per connected device. An HTTP device uses a second one while it
     /// puts.
-    pub(super) fn sockets(&self) -> f64 {
+    pub(super) fn sockets_per_device(&self) -> f64 {
         match self.protocol {
             Protocol::Native | Protocol::Mqtt => 1.0,
             Protocol::Mixed => 4.0 / 3.0,

@@ -11,23 +11,23 @@ use mq_wire::{
 };
 use tokio::time;
 
-use super::run_state::Work;
 use super::payload::{Id, Stream, Way};
+use super::run_state::UnitOfWork;
 use super::shared::Shared;
-use super::units::{Failed, Open, Units};
+use super::units::{MqSession, OpenConnection, UnitFailure};
 
 /// The delay before a backed-out unit of work is retried.
-const PAUSE: Duration = Duration::from_millis(50);
-/// The initial delay after a full queue. It doubles up to [`PAUSE`].
-const FULL_PAUSE_FIRST: Duration = Duration::from_millis(2);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// The initial delay after a full queue. It doubles up to [`RETRY_DELAY`].
+const QUEUE_FULL_FIRST_DELAY: Duration = Duration::from_millis(2);
 /// The maximum number of bytes of asynchronous puts that are sent in one write.
 const GATHERED_BYTES_MAX: usize = 64 * 1024;
 
 /// Puts the messages of every `mq_connections`th device.
 pub(super) async fn run(shared: Arc<Shared>, worker: u32) -> anyhow::Result<()> {
     let options = &shared.options;
-    let mut units =
-        Units::start(Arc::clone(&shared), options.put_state_queue, format!("put {worker}")).await?;
+    let mut session =
+        MqSession::start(Arc::clone(&shared), options.put_state_queue, format!("put {worker}")).await?;
     let devices: Vec<u32> =
         (1..=options.devices).filter(|device| device % options.mq_connections == worker).collect();
     let (count, queues, unit) =
@@ -37,40 +37,40 @@ pub(super) async fn run(shared: Arc<Shared>, worker: u32) -> anyhow::Result<()> 
         let (round, device) = (index / count, devices[(index % count) as usize]);
         (Stream { way: Way::Down, device, queue: (round % queues) as u32 + 1 }, (round / queues) as u32 + 1)
     };
-    let all = count * options.of_device(Way::Down);
-    while units.last * unit < all {
-        let first = units.last * unit;
+    let all = count * options.messages_per_device(Way::Down);
+    while session.last_committed * unit < all {
+        let first = session.last_committed * unit;
         let items: Vec<Id> = (first..all.min(first + unit)).map(id).collect();
         if !options.holds_units {
             pace(&shared, &items).await;
         }
-        put(&shared, &mut units, &items).await?;
+        put_unit(&shared, &mut session, &items).await?;
     }
-    units.end().await;
+    session.finish().await;
     Ok(())
 }
 
 /// Puts `items` in one unit of work, retrying until it commits.
-async fn put(shared: &Shared, units: &mut Units, items: &[Id]) -> anyhow::Result<()> {
-    let mut full_pause = FULL_PAUSE_FIRST;
+async fn put_unit(shared: &Shared, session: &mut MqSession, items: &[Id]) -> anyhow::Result<()> {
+    let mut full_pause = QUEUE_FULL_FIRST_DELAY;
     loop {
         let mut in_unit = 0;
-        let attempted = attempt(shared, units, items, &mut in_unit).await;
+        let attempted = attempt(shared, session, items, &mut in_unit).await;
         shared.progress.in_unit.fetch_sub(in_unit, Ordering::Relaxed);
         match attempted {
             Ok(Attempt::Committed) => break,
             Ok(Attempt::QueueFull) => {
-                shared.note_trouble("the putting application found its queue full");
+                shared.record_error("the putting application found its queue full");
                 time::sleep(full_pause).await;
-                full_pause = PAUSE.min(full_pause * 2);
+                full_pause = RETRY_DELAY.min(full_pause * 2);
             }
-            Err(Failed::For(error)) => return Err(error),
-            Err(Failed::InDoubt) => {
-                shared.note_trouble("a unit of work of the putting application was in doubt");
-                if units.was_committed().await? {
+            Err(UnitFailure::Fatal(error)) => return Err(error),
+            Err(UnitFailure::InDoubt) => {
+                shared.record_error("a unit of work of the putting application was in doubt");
+                if session.was_committed().await? {
                     break;
                 }
-                time::sleep(PAUSE).await;
+                time::sleep(RETRY_DELAY).await;
             }
         }
     }
@@ -85,28 +85,33 @@ enum Attempt {
 
 async fn attempt(
     shared: &Shared,
-    units: &mut Units,
+    session: &mut MqSession,
     items: &[Id],
     in_unit: &mut u64,
-) -> Result<Attempt, Failed> {
-    units.begin().await?;
-    let Open { connection, .. } = units.open()?;
+) -> Result<Attempt, UnitFailure> {
+    session.begin().await?;
+    let OpenConnection { connection, .. } = session.open()?;
     if let Err((to, error)) = put_all(shared, connection, items).await {
         if error.reason() != Reason::Q_FULL {
-            return Err(units.failed(format!("cannot put to {to} at {}", shared.options.via), error));
+            return Err(
+                session.classify_error(format!("cannot put to {to} at {}", shared.options.via), error)
+            );
         }
         // Call MQSTAT to reset the asynchronous put counts.
         if let Err(error) = connection.stat().await {
-            return Err(units.failed("cannot check the puts", error));
+            return Err(session.classify_error("cannot check the puts", error));
         }
-        return units.back_out().await.map(|()| Attempt::QueueFull);
+        return session.back_out().await.map(|()| Attempt::QueueFull);
     }
     *in_unit = items.len() as u64;
     shared.progress.in_unit.fetch_add(*in_unit, Ordering::Relaxed);
     if shared.options.holds_units {
         pace(shared, items).await;
     }
-    units.commit(Work { sent: items.to_vec(), ..Work::default() }).await.map(|()| Attempt::Committed)
+    session
+        .commit(UnitOfWork { sent: items.to_vec(), ..UnitOfWork::default() })
+        .await
+        .map(|()| Attempt::Committed)
 }
 
 /// Puts asynchronously where the queue manager allows it, and checks the outcome with MQSTAT. An error names
@@ -123,7 +128,7 @@ async fn put_all(
         let od = address(shared, stream);
         let to = od.object_name;
         let mut md = Mqmd {
-            format: Chars::cut("MQSTR"),
+            format: Chars::truncated("MQSTR"),
             ccsid: Ccsid::UTF_8,
             persistence: Persistence::PERSISTENT,
             ..Mqmd::default()
@@ -165,5 +170,9 @@ fn address(shared: &Shared, stream: Stream) -> Mqod {
     let name =
         format!("{}{}{}{device:05}", options.queue_text(queue), options.separator, options.device_prefix);
     // The name is valid, because the options were validated with the highest queue and device numbers.
-    Mqod { object_name: ObjectName(Chars::cut(&name)), object_q_mgr_name: options.via, ..Mqod::default() }
+    Mqod {
+        object_name: ObjectName(Chars::truncated(&name)),
+        object_q_mgr_name: options.via,
+        ..Mqod::default()
+    }
 }

@@ -10,12 +10,12 @@ use tokio::sync::Semaphore;
 
 /// The queue's free capacity, in messages. It is zero until the queue's maximum depth is known.
 #[derive(Debug)]
-pub(super) struct Room {
+pub(super) struct QueueCapacity {
     free: Semaphore,
     capacity: OnceLock<usize>,
 }
 
-impl Room {
+impl QueueCapacity {
     pub(super) fn new() -> Self {
         Self { free: Semaphore::new(0), capacity: OnceLock::new() }
     }
@@ -28,21 +28,21 @@ impl Room {
     pub(super) fn set_capacity(&self, capacity: Option<usize>) {
         let unlimited = Semaphore::MAX_PERMITS / 2;
         if self.capacity.set(capacity.unwrap_or(unlimited).clamp(1, unlimited)).is_ok() {
-            self.give_back(usize::MAX);
+            self.release(usize::MAX);
         }
     }
 
-    /// Waits for free capacity, reserves it for up to `wanted` messages, and returns the number reserved.
+    /// Waits for free capacity, reserves it for up to `requested` messages, and returns the number reserved.
     /// Cancel safe.
-    pub(super) async fn take(&self, wanted: u64) -> u64 {
+    pub(super) async fn reserve(&self, requested: u64) -> u64 {
         if let Ok(first) = self.free.acquire().await {
             first.forget();
         }
-        1 + self.free.forget_permits(wanted.saturating_sub(1) as usize) as u64
+        1 + self.free.forget_permits(requested.saturating_sub(1) as usize) as u64
     }
 
     /// Releases capacity for up to `count` messages, without exceeding the maximum.
-    pub(super) fn give_back(&self, count: usize) {
+    pub(super) fn release(&self, count: usize) {
         let capacity = self.capacity.get().copied().unwrap_or(0);
         self.free.add_permits(count.min(capacity.saturating_sub(self.free.available_permits())));
     }
@@ -53,13 +53,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn no_more_is_taken_than_the_queue_holds() {
-        let room = Room::new();
-        room.set_capacity(Some(20));
-        assert_eq!([room.take(16).await, room.take(16).await], [16, 4]);
-        room.give_back(3);
-        assert_eq!(room.take(16).await, 3);
-        room.give_back(usize::MAX);
-        assert_eq!(room.take(100).await, 20);
+    async fn reservations_never_exceed_capacity() {
+        let queue = QueueCapacity::new();
+        queue.set_capacity(Some(20));
+        assert_eq!([queue.reserve(16).await, queue.reserve(16).await], [16, 4]);
+        queue.release(3);
+        assert_eq!(queue.reserve(16).await, 3);
+        queue.release(usize::MAX);
+        assert_eq!(queue.reserve(100).await, 20);
     }
 }

@@ -9,11 +9,11 @@ use hdrhistogram::Histogram;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::run_state::Sample;
 use super::inject;
 use super::ledger::{Account, Findings};
 use super::options::FleetOptions;
 use super::payload::Way;
+use super::run_state::Sample;
 use super::shared::Shared;
 
 /// The results of a fleet run.
@@ -96,12 +96,12 @@ pub struct Latency {
 }
 
 /// Builds the report at the end of a run.
-pub(super) fn make(shared: &Shared, gave_up: Option<String>) -> Report {
+pub(super) fn build(shared: &Shared, gave_up: Option<String>) -> Report {
     let options = &shared.options;
     let seconds = shared.elapsed().as_secs_f64();
-    let books = shared.books();
-    let counted = |name: &str| books.counters.get(name).copied().unwrap_or(0);
-    let ledger = &books.ledger;
+    let state = shared.run_state();
+    let counted = |name: &str| state.counters.get(name).copied().unwrap_or(0);
+    let ledger = &state.ledger;
     let (down, up) = (ledger.account(Way::Down), ledger.account(Way::Up));
     let way = |way: Way, account: Account, stored, confirmed, rejected| WayReport {
         expected: options.expected(way),
@@ -110,7 +110,7 @@ pub(super) fn make(shared: &Shared, gave_up: Option<String>) -> Report {
         expired: 0,
         rejected: counted(rejected),
         messages_per_second: account.delivered as f64 / seconds,
-        latency: latency(&books.latency[way as usize]),
+        latency: latency(&state.latency[way as usize]),
         account,
     };
     let down = way(Way::Down, down, "stored", "confirmed", "refused");
@@ -119,13 +119,13 @@ pub(super) fn make(shared: &Shared, gave_up: Option<String>) -> Report {
     let is_whole = gave_up.is_none() && damaged == 0 && foreign == 0 && astray.count == 0;
     let is_all_put = |way: &WayReport| way.account.sent == way.expected;
     let is_down_right = match options.self_test {
-        true => inject::are_found(&down.account),
+        true => inject::found_injected_faults(&down.account),
         false => down.account.is_exact(),
     };
     let is_exact = is_whole && is_down_right && up.account.is_exact() && is_all_put(&down) && is_all_put(&up);
-    let mut hardships = BTreeMap::from(shared.hardships().map(|(name, _)| (name, counted(name))));
-    hardships.extend([("device_stores_lost", books.wipes), ("simulator_restarts", books.restarts.into())]);
-    hardships.insert("repeats_at_qos_1", ledger.allowed_repeats());
+    let mut fault_counts = BTreeMap::from(shared.fault_counts().map(|(name, _)| (name, counted(name))));
+    fault_counts.extend([("device_stores_lost", state.wipes), ("simulator_restarts", state.restarts.into())]);
+    fault_counts.insert("repeats_at_qos_1", ledger.allowed_repeats());
     Report {
         exact: is_exact,
         gave_up,
@@ -139,15 +139,15 @@ pub(super) fn make(shared: &Shared, gave_up: Option<String>) -> Report {
         damaged,
         foreign,
         astray,
-        hardships,
+        hardships: fault_counts,
         devices: options.counts.list().into_iter().map(|(name, _)| (name, counted(name))).collect(),
-        timeline: books.timeline.clone(),
+        timeline: state.timeline.clone(),
         self_test: options.self_test,
     }
 }
 
 fn describe(options: &FleetOptions) -> Value {
-    let mut all = options.shape();
+    let mut all = options.resume_key();
     all["gateway"] = json!(options.gateway);
     all["mq"] = json!(format!("{}/TCP/{}({})", options.mq.channel, options.mq.host, options.mq.port));
     all["online"] = json!(options.online);
@@ -176,7 +176,7 @@ pub(super) fn latency(times: &Histogram<u64>) -> Latency {
 
 impl Report {
     /// Returns the directions that the run used, with their display names.
-    pub(super) fn ways(&self) -> Vec<(Way, &'static str, &WayReport)> {
+    pub(super) fn directions(&self) -> Vec<(Way, &'static str, &WayReport)> {
         let up = if self.options["request_reply"] == true { "replies (round trip)" } else { "devices to MQ" };
         let both = [(Way::Down, "MQ to devices", &self.down), (Way::Up, up, &self.up)];
         both.into_iter().filter(|(.., report)| report.expected > 0).collect()
@@ -201,7 +201,7 @@ impl fmt::Display for Report {
             "p99 ms",
             "max ms",
         ]);
-        for (_, name, way) in self.ways() {
+        for (_, name, way) in self.directions() {
             let account = &way.account;
             let mut row = vec![name.to_owned()];
             row.extend(
@@ -223,7 +223,7 @@ impl fmt::Display for Report {
             table.add_row(row);
         }
         writeln!(f, "{table}")?;
-        for (_, name, way) in self.ways() {
+        for (_, name, way) in self.directions() {
             let account = &way.account;
             for (what, found) in [
                 ("lost", &account.lost),
@@ -258,8 +258,8 @@ impl fmt::Display for Report {
             ),
             ("puts that were lost with their device's store", self.up.account.gone_with_store.count),
         ];
-        let hardships = self.hardships.iter().map(|(name, count)| (*name, *count));
-        for (name, count) in hardships.chain(excused).filter(|(_, count)| *count > 0) {
+        let fault_counts = self.hardships.iter().map(|(name, count)| (*name, *count));
+        for (name, count) in fault_counts.chain(excused).filter(|(_, count)| *count > 0) {
             writeln!(f, "{count:>8}  {}", name.replace('_', " ").replace("mq", "MQ").replace("qos", "QoS"))?;
         }
         if let Some(why) = &self.gave_up {

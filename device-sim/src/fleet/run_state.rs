@@ -6,14 +6,14 @@ use std::collections::{BTreeMap, HashMap};
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-use super::ledger::{Arrival, Ledger, Sighting};
+use super::ledger::{Arrival, Ledger, Observation};
 use super::payload::{Id, Way};
 
 /// A change to the run's state. Times are in microseconds since the start of the run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) enum Event {
     /// A device's application received these messages.
-    Took { device: u32, got: Vec<Sighting>, at_us: u64 },
+    Took { device: u32, got: Vec<Observation>, at_us: u64 },
     /// The device's store has marked all received messages as used.
     Used { device: u32 },
     /// These messages were added to a device's outbox.
@@ -25,7 +25,7 @@ pub(super) enum Event {
     /// removed.
     State { application: String, generation: Option<u32> },
     /// An MQ application is about to commit a unit of work.
-    Prepared { application: String, work: Work },
+    Prepared { application: String, work: UnitOfWork },
     /// The application's prepared unit of work was committed.
     Committed { application: String, at_us: u64 },
     /// A point of the timeline, with counters that do not affect the verdict.
@@ -36,9 +36,9 @@ pub(super) enum Event {
 
 /// The messages that a unit of work put and got.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Work {
+pub(super) struct UnitOfWork {
     pub(super) sent: Vec<Id>,
-    pub(super) got: Vec<Sighting>,
+    pub(super) got: Vec<Observation>,
 }
 
 /// A snapshot of a run at one point in time.
@@ -69,7 +69,7 @@ pub struct WaySample {
 
 /// The persistent state of a device's application.
 #[derive(Debug, Clone, Default)]
-pub(super) struct DeviceBook {
+pub(super) struct DeviceAppState {
     /// Received messages that the store may not have marked as used, and so may deliver again.
     pub(super) unmarked: Vec<Id>,
     /// The number of puts made with the device's first store, if that store has been lost.
@@ -78,17 +78,17 @@ pub(super) struct DeviceBook {
 
 /// The persistent state of an MQ application.
 #[derive(Debug, Clone, Default)]
-pub(super) struct ApplicationBook {
+pub(super) struct MqAppState {
     pub(super) generation: Option<u32>,
     pub(super) committed: u64,
-    prepared: Work,
+    prepared: UnitOfWork,
 }
 
 #[derive(Debug)]
-pub(super) struct Books {
+pub(super) struct RunState {
     pub(super) ledger: Ledger,
-    devices: HashMap<u32, DeviceBook>,
-    pub(super) applications: HashMap<String, ApplicationBook>,
+    devices: HashMap<u32, DeviceAppState>,
+    pub(super) applications: HashMap<String, MqAppState>,
     /// The latency histograms, indexed by [`Way`].
     pub(super) latency: [Histogram<u64>; 2],
     /// The latency histograms since the last sample, indexed by [`Way`].
@@ -99,7 +99,7 @@ pub(super) struct Books {
     pub(super) restarts: u32,
 }
 
-impl Books {
+impl RunState {
     pub(super) fn new(run: u64) -> Self {
         Self {
             ledger: Ledger::new(run),
@@ -114,22 +114,22 @@ impl Books {
         }
     }
 
-    pub(super) fn device(&mut self, number: u32) -> &mut DeviceBook {
+    pub(super) fn device(&mut self, number: u32) -> &mut DeviceAppState {
         self.devices.entry(number).or_default()
     }
 
     pub(super) fn apply(&mut self, event: Event) {
         match event {
             Event::Took { device, got, at_us } => {
-                self.device(device).unmarked.extend(got.iter().filter_map(Sighting::id));
-                self.arrived(got, at_us);
+                self.device(device).unmarked.extend(got.iter().filter_map(Observation::id));
+                self.record_arrivals(got, at_us);
             }
             Event::Used { device } => self.device(device).unmarked = Vec::new(),
-            Event::Sent(ids) => self.sent(&ids),
+            Event::Sent(ids) => self.record_sent(&ids),
             Event::Wiped { device, puts, confirming, putting } => {
-                *self.device(device) = DeviceBook { unmarked: Vec::new(), wiped_after: Some(puts) };
+                *self.device(device) = DeviceAppState { unmarked: Vec::new(), wiped_after: Some(puts) };
                 self.wipes += 1;
-                self.sent(&putting);
+                self.record_sent(&putting);
                 confirming.into_iter().for_each(|id| self.ledger.may_repeat(id));
                 putting.into_iter().for_each(|id| self.ledger.may_lose(id));
             }
@@ -140,11 +140,11 @@ impl Books {
                 self.applications.entry(application).or_default().prepared = work;
             }
             Event::Committed { application, at_us } => {
-                let book = self.applications.entry(application).or_default();
-                book.committed += 1;
-                let Work { sent, got } = std::mem::take(&mut book.prepared);
-                self.sent(&sent);
-                self.arrived(got, at_us);
+                let state = self.applications.entry(application).or_default();
+                state.committed += 1;
+                let UnitOfWork { sent, got } = std::mem::take(&mut state.prepared);
+                self.record_sent(&sent);
+                self.record_arrivals(got, at_us);
             }
             Event::Sampled { sample, counters } => {
                 self.timeline.push(sample);
@@ -165,14 +165,14 @@ impl Books {
         Sample { seconds, connected, down, up }
     }
 
-    fn sent(&mut self, ids: &[Id]) {
+    fn record_sent(&mut self, ids: &[Id]) {
         ids.iter().for_each(|(stream, sequence)| self.ledger.sent(*stream, *sequence));
     }
 
-    fn arrived(&mut self, got: Vec<Sighting>, at_us: u64) {
-        for sighting in got {
+    fn record_arrivals(&mut self, got: Vec<Observation>, at_us: u64) {
+        for observation in got {
             if let (Some((stream, _)), Arrival::First { made_us }) =
-                (sighting.id(), self.ledger.book(sighting))
+                (observation.id(), self.ledger.record(observation))
             {
                 let took = at_us.saturating_sub(made_us).max(1);
                 self.latency[stream.way as usize].saturating_record(took);

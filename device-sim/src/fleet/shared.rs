@@ -14,16 +14,16 @@ use rumqttc::v5::mqttbytes::QoS;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::run_state::{Books, Event, histogram};
 use super::disk::Disk;
-use super::journal::{Head, Journal};
+use super::journal::{Header, Journal};
 use super::options::FleetOptions;
-use super::pattern::Pace;
+use super::pattern::Pacer;
 use super::payload::{Id, Label, Way};
-use super::protocols::{FleetProtocols, Speech};
-use super::queue_capacity::Room;
+use super::protocols::{DeviceProtocol, FleetProtocols};
+use super::queue_capacity::QueueCapacity;
+use super::run_state::{Event, RunState, histogram};
 use super::tls::FleetTls;
-use crate::proxy::{Cut, Fault, Proxy, Struck};
+use crate::proxy::{Cut, Fault, InjectedFaults, Proxy};
 
 /// The progress counters of a fleet run.
 #[derive(Debug, Default)]
@@ -59,8 +59,8 @@ impl Progress {
 
 /// The counts of faults that the devices and MQ applications experienced.
 #[derive(Debug, Default)]
-pub(super) struct Hardships {
-    pub(super) mq_breaks: AtomicU64,
+pub(super) struct FaultCounts {
+    pub(super) mq_disconnects: AtomicU64,
     pub(super) found_committed: AtomicU64,
     pub(super) found_backed_out: AtomicU64,
     pub(super) crashes: AtomicU64,
@@ -74,22 +74,22 @@ pub(super) struct Shared {
     /// The run id, which every payload contains.
     pub(super) run: u64,
     started: Instant,
-    /// The run's elapsed time when this process resumed it. `counted` holds the counters at that time.
+    /// The run's elapsed time when this process resumed it. `earlier_counters` holds the counters at that time.
     age: Duration,
-    counted: BTreeMap<String, u64>,
+    earlier_counters: BTreeMap<String, u64>,
     /// One proxy per listener. Empty if no connection faults are configured.
     pub(super) proxies: Vec<Proxy>,
-    books: Mutex<Books>,
+    run_state: Mutex<RunState>,
     /// The run's journal. When both locks are needed, lock `books` first.
     journal: Mutex<Option<Journal>>,
     /// The pacing of puts, indexed by [`Way`].
-    arrivals: [Mutex<Pace>; 2],
-    connects: Mutex<Pace>,
+    arrivals: [Mutex<Pacer>; 2],
+    connects: Mutex<Pacer>,
     connect_times: Mutex<Histogram<u64>>,
-    trouble: Mutex<Option<String>>,
+    last_error: Mutex<Option<String>>,
     pub(super) progress: Arc<Progress>,
-    pub(super) hardships: Hardships,
-    pub(super) room: Room,
+    pub(super) fault_counts: FaultCounts,
+    pub(super) queue_capacity: QueueCapacity,
     pub(super) all_put: watch::Sender<bool>,
     pub(super) devices_done: watch::Sender<bool>,
 }
@@ -104,49 +104,56 @@ impl Shared {
         let wall_us = || SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64;
         let (seed, begun_us) = (options.seed, wall_us());
         // Include the start time, so that runs with the same seed have different ids.
-        let new =
-            Head { run: begun_us << 16 ^ seed, seed, begun_us, shape: protocols.describe(options.shape()) };
-        let (mut books, head, journal) = match &options.state {
-            None => (Books::new(new.run), new, None),
+        let new = Header {
+            run: begun_us << 16 ^ seed,
+            seed,
+            begun_us,
+            shape: protocols.describe(options.resume_key()),
+        };
+        let (mut state, header, journal) = match &options.state {
+            None => (RunState::new(new.run), new, None),
             Some(directory) => {
-                let (journal, head, books) = Journal::open(directory, new)
+                let (journal, header, state) = Journal::open(directory, new)
                     .with_context(|| format!("cannot use {} for the fleet's state", directory.display()))?;
-                (books, head, Some(journal))
+                (state, header, Some(journal))
             }
         };
-        options.seed = head.seed;
+        options.seed = header.seed;
         let FleetOptions { faults, seed, .. } = options;
         let mut proxies = Vec::new();
-        let listeners = protocols.listeners(&options.gateway).into_iter().filter(|_| faults.of_links() > 0.0);
+        let listeners =
+            protocols.listeners(&options.gateway).into_iter().filter(|_| faults.faulty_link_fraction() > 0.0);
         for (index, listener) in listeners.enumerate() {
-            let plan = move |link| match faults.of_link(seed, link) {
+            let plan = move |link| match faults.link_fault(seed, link) {
                 // Only the native protocol has confirms to repeat.
-                Fault::Reconfirm if index != Speech::Native.listener() => Cut::of_seed(seed, link).into(),
+                Fault::Reconfirm if index != DeviceProtocol::Native.listener() => {
+                    Cut::from_seed(seed, link).into()
+                }
                 fault => fault,
             };
             let started = Proxy::start(listener.to_owned(), plan).await;
             proxies.push(started.context("cannot start the fault-injection proxy")?);
         }
-        for device in
-            (1..=options.devices).filter(|device| protocols.of(*device) == Speech::Mqtt(QoS::AtLeastOnce))
+        for device in (1..=options.devices)
+            .filter(|device| protocols.protocol_for(*device) == DeviceProtocol::Mqtt(QoS::AtLeastOnce))
         {
-            books.ledger.allow_repeats(device);
+            state.ledger.allow_repeats(device);
         }
         Ok(Self {
-            run: head.run,
+            run: header.run,
             started: Instant::now(),
-            age: Duration::from_micros(wall_us().saturating_sub(head.begun_us)),
-            counted: books.counters.clone(),
+            age: Duration::from_micros(wall_us().saturating_sub(header.begun_us)),
+            earlier_counters: state.counters.clone(),
             proxies,
-            books: Mutex::new(books),
+            run_state: Mutex::new(state),
             journal: Mutex::new(journal),
-            arrivals: [options.arrivals; 2].map(|pattern| Mutex::new(Pace::new(pattern))),
-            connects: Mutex::new(Pace::new(options.connect)),
+            arrivals: [options.arrivals; 2].map(|pattern| Mutex::new(Pacer::new(pattern))),
+            connects: Mutex::new(Pacer::new(options.connect)),
             connect_times: Mutex::new(histogram()),
-            trouble: Mutex::default(),
+            last_error: Mutex::default(),
             progress: Arc::clone(&options.progress),
-            hardships: Hardships::default(),
-            room: Room::new(),
+            fault_counts: FaultCounts::default(),
+            queue_capacity: QueueCapacity::new(),
             all_put: watch::Sender::new(false),
             devices_done: watch::Sender::new(false),
             options,
@@ -156,8 +163,8 @@ impl Shared {
     }
 
     /// Locks the run's state for reading. Make changes through [`Shared::record`].
-    pub(super) fn books(&self) -> MutexGuard<'_, Books> {
-        lock(&self.books)
+    pub(super) fn run_state(&self) -> MutexGuard<'_, RunState> {
+        lock(&self.run_state)
     }
 
     /// Locks the histogram of the microseconds that devices took to establish a session.
@@ -168,44 +175,44 @@ impl Shared {
     /// Applies an event. If the fleet has a state directory, the event is journaled first, so that it
     /// survives the process.
     pub(super) fn record(&self, event: Event) -> anyhow::Result<()> {
-        let mut books = self.books();
+        let mut state = self.run_state();
         if let Some(journal) = &mut *lock(&self.journal) {
             journal.append(&event)?;
         }
-        books.apply(event);
+        state.apply(event);
         let Progress { put, delivered, answered, read_back, .. } = &*self.progress;
         for (way, put, delivered) in [(Way::Down, put, delivered), (Way::Up, answered, read_back)] {
-            put.store(books.ledger.put(way), Ordering::Relaxed);
-            delivered.store(books.ledger.delivered(way), Ordering::Relaxed);
+            put.store(state.ledger.put(way), Ordering::Relaxed);
+            delivered.store(state.ledger.delivered(way), Ordering::Relaxed);
         }
         Ok(())
     }
 
     /// Adds a point to the timeline.
     pub(super) fn sample(&self) -> anyhow::Result<()> {
-        let counters = self.hardships().into_iter().chain(self.options.counts.list());
-        let counters =
-            counters.map(|(name, count)| (name.to_owned(), count + self.counted.get(name).unwrap_or(&0)));
+        let counters = self.fault_counts().into_iter().chain(self.options.counts.list());
+        let counters = counters
+            .map(|(name, count)| (name.to_owned(), count + self.earlier_counters.get(name).unwrap_or(&0)));
         let connected = self.progress.connected.load(Ordering::Relaxed);
-        let sample = self.books().sample(self.elapsed().as_millis() as f64 / 1e3, connected);
+        let sample = self.run_state().sample(self.elapsed().as_millis() as f64 / 1e3, connected);
         self.record(Event::Sampled { sample, counters: counters.collect() })
     }
 
     /// Returns the counts of the faults that occurred in this process, with their names in the report.
-    pub(super) fn hardships(&self) -> [(&'static str, u64); 8] {
+    pub(super) fn fault_counts(&self) -> [(&'static str, u64); 8] {
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let links = |counter: fn(&Struck) -> &AtomicU64| {
-            self.proxies.iter().map(|proxy| count(counter(&proxy.struck()))).sum()
+        let links = |counter: fn(&InjectedFaults) -> &AtomicU64| {
+            self.proxies.iter().map(|proxy| count(counter(&proxy.injected_faults()))).sum()
         };
         [
-            ("connections_cut", links(|struck| &struck.cuts)),
-            ("connections_stalled", links(|struck| &struck.stalls)),
-            ("connections_slow", links(|struck| &struck.slow)),
-            ("confirms_repeated", links(|struck| &struck.confirms)),
-            ("device_crashes", count(&self.hardships.crashes)),
-            ("mq_connections_lost", count(&self.hardships.mq_breaks)),
-            ("units_in_doubt_committed", count(&self.hardships.found_committed)),
-            ("units_in_doubt_backed_out", count(&self.hardships.found_backed_out)),
+            ("connections_cut", links(|counts| &counts.cuts)),
+            ("connections_stalled", links(|counts| &counts.stalls)),
+            ("connections_slow", links(|counts| &counts.slow)),
+            ("confirms_repeated", links(|counts| &counts.confirms)),
+            ("device_crashes", count(&self.fault_counts.crashes)),
+            ("mq_connections_lost", count(&self.fault_counts.mq_disconnects)),
+            ("units_in_doubt_committed", count(&self.fault_counts.found_committed)),
+            ("units_in_doubt_backed_out", count(&self.fault_counts.found_backed_out)),
         ]
     }
 
@@ -236,12 +243,12 @@ impl Shared {
 
     /// Reserves and returns the time at which `messages` more messages may be put.
     pub(super) fn put_at(&self, way: Way, messages: u32) -> Instant {
-        Instant::now() + lock(&self.arrivals[way as usize]).book(self.elapsed(), messages)
+        Instant::now() + lock(&self.arrivals[way as usize]).reserve(self.elapsed(), messages)
     }
 
     /// Reserves and returns the time at which the next device may connect.
     pub(super) fn connect_at(&self) -> Instant {
-        Instant::now() + lock(&self.connects).book(self.elapsed(), 1)
+        Instant::now() + lock(&self.connects).reserve(self.elapsed(), 1)
     }
 
     pub(super) fn payload(&self, (stream, sequence): Id, made_us: u64) -> Bytes {
@@ -258,12 +265,12 @@ impl Shared {
     }
 
     /// Records a possibly temporary error, which is reported if the run stalls.
-    pub(super) fn note_trouble(&self, trouble: impl Into<String>) {
-        *lock(&self.trouble) = Some(trouble.into());
+    pub(super) fn record_error(&self, error: impl Into<String>) {
+        *lock(&self.last_error) = Some(error.into());
     }
 
-    pub(super) fn trouble(&self) -> Option<String> {
-        lock(&self.trouble).clone()
+    pub(super) fn last_error(&self) -> Option<String> {
+        lock(&self.last_error).clone()
     }
 }
 

@@ -22,7 +22,7 @@ pub struct FleetTls {
 
 impl FleetTls {
     /// Loads a device's connector. Each device has its own, so that it resumes only its own sessions.
-    pub(super) fn connector_of(&self, device: DeviceName) -> anyhow::Result<Option<Connector>> {
+    pub(super) fn connector_for(&self, device: DeviceName) -> anyhow::Result<Option<Connector>> {
         let Some(mut files) = self.devices.clone() else { return Ok(None) };
         if let Some(directory) = &self.device_certificates {
             files = files.with_identity(

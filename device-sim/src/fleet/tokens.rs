@@ -27,7 +27,7 @@ impl Tokens {
         list.entries.into_iter().map(pair).collect::<Result<_, _>>().map(Self)
     }
 
-    pub(crate) fn of(&self, device: DeviceName) -> Option<Bytes> {
+    pub(crate) fn get(&self, device: DeviceName) -> Option<Bytes> {
         self.0.get(&device).cloned()
     }
 

@@ -14,13 +14,13 @@ use mq_wire::{
 };
 use tokio::time::{self, Instant};
 
-use super::run_state::{Event, Work};
+use super::run_state::{Event, UnitOfWork};
 use super::shared::Shared;
 
 /// The delay between attempts to connect, or to check whether an in-doubt unit of work has finished.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The time allowed for the first connection, because the queue manager may still be starting.
-const FIRST_CONNECT_WITHIN: Duration = Duration::from_secs(5);
+const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The size of a state message.
 const STATE_BYTES: u32 = 8;
 
@@ -51,16 +51,16 @@ pub enum UnitsError {
 
 /// The failure of an attempted unit of work.
 #[derive(Debug)]
-pub(super) enum Failed {
+pub(super) enum UnitFailure {
     /// The connection is lost or unusable, so the caller must determine whether the unit committed.
     InDoubt,
     /// A permanent error.
-    For(anyhow::Error),
+    Fatal(anyhow::Error),
 }
 
 /// An MQ application's connection and state message, through which it runs units of work.
 #[derive(Debug)]
-pub(super) struct Units {
+pub(super) struct MqSession {
     shared: Arc<Shared>,
     /// The application's name in the run's state.
     application: String,
@@ -72,8 +72,8 @@ pub(super) struct Units {
     /// Whether the state message exists on the queue.
     has_state: bool,
     /// The number of the last unit known to be committed.
-    pub(super) last: u64,
-    open: Option<Open>,
+    pub(super) last_committed: u64,
+    open: Option<OpenConnection>,
     begun: Instant,
     connected_once: bool,
     /// The index of the queue manager address to try next.
@@ -81,14 +81,14 @@ pub(super) struct Units {
 }
 
 #[derive(Debug)]
-pub(super) struct Open {
+pub(super) struct OpenConnection {
     pub(super) connection: Connection,
     state: i32,
     /// The handle of the queue that devices put to, once it is open.
     pub(super) replies: Option<i32>,
 }
 
-impl Units {
+impl MqSession {
     /// Starts an application from its recorded state, and resolves any unit of work that a kill of the
     /// simulator left in doubt.
     pub(super) async fn start(
@@ -99,34 +99,34 @@ impl Units {
         let mut owner = [b' '; 20];
         owner[..8].copy_from_slice(&shared.run.to_be_bytes());
         owner[8..].iter_mut().zip(application.bytes()).for_each(|(byte, letter)| *byte = letter);
-        let book = shared.books().applications.get(&application).cloned().unwrap_or_default();
+        let recorded = shared.run_state().applications.get(&application).cloned().unwrap_or_default();
         // Use a fresh range of generations, because an earlier process may have been killed after putting a
         // state message but before recording it.
-        let unused = shared.books().restarts << 16;
-        let mut units = Self {
+        let unused = shared.run_state().restarts << 16;
+        let mut session = Self {
             shared,
             application,
             queue,
             owner,
-            generation: book.generation.unwrap_or(unused),
-            has_state: book.generation.is_some(),
-            last: book.committed,
+            generation: recorded.generation.unwrap_or(unused),
+            has_state: recorded.generation.is_some(),
+            last_committed: recorded.committed,
             open: None,
             begun: Instant::now(),
             connected_once: false,
             node: 0,
         };
-        units.was_committed().await?;
-        Ok(units)
+        session.was_committed().await?;
+        Ok(session)
     }
 
     /// Begins a unit of work: connects if necessary, and gets the state message under syncpoint.
-    pub(super) async fn begin(&mut self) -> Result<(), Failed> {
+    pub(super) async fn begin(&mut self) -> Result<(), UnitFailure> {
         self.connect().await?;
         while !self.has_state {
-            match self.put_state(self.last, PutOptions::NO_SYNCPOINT).await {
-                Ok(()) => self.note_state(true).map_err(Failed::For)?,
-                Err(Failed::InDoubt) => {
+            match self.put_state(self.last_committed, PutOptions::NO_SYNCPOINT).await {
+                Ok(()) => self.record_state(true).map_err(UnitFailure::Fatal)?,
+                Err(UnitFailure::InDoubt) => {
                     // The put may have succeeded, so use a new CorrelId for the next attempt. An orphaned
                     // state message is harmless.
                     self.generation += 1;
@@ -136,36 +136,36 @@ impl Units {
             }
         }
         match self.take_state().await? {
-            Some(found) if found == self.last => Ok(()),
-            Some(found) => Err(self.strange(found)),
+            Some(found) if found == self.last_committed => Ok(()),
+            Some(found) => Err(self.unexpected_state(found)),
             // An earlier unit of work of this application is still open and holds the state message.
-            None => Err(self.lost()),
+            None => Err(self.drop_connection()),
         }
     }
 
     /// Returns the connection on which the current unit of work began.
-    pub(super) fn open(&mut self) -> Result<&mut Open, Failed> {
-        self.open.as_mut().ok_or(Failed::InDoubt)
+    pub(super) fn open(&mut self) -> Result<&mut OpenConnection, UnitFailure> {
+        self.open.as_mut().ok_or(UnitFailure::InDoubt)
     }
 
     /// Commits the current unit of work. `work` is applied to the ledger only once the commit is known to
     /// have succeeded.
-    pub(super) async fn commit(&mut self, work: Work) -> Result<(), Failed> {
+    pub(super) async fn commit(&mut self, work: UnitOfWork) -> Result<(), UnitFailure> {
         self.shared
             .record(Event::Prepared { application: self.application.clone(), work })
-            .map_err(Failed::For)?;
-        self.put_state(self.last + 1, PutOptions::SYNCPOINT).await?;
+            .map_err(UnitFailure::Fatal)?;
+        self.put_state(self.last_committed + 1, PutOptions::SYNCPOINT).await?;
         match self.open()?.connection.commit().await {
-            Ok(()) => self.note_commit().map_err(Failed::For),
-            Err(error) => Err(self.failed("cannot commit", error)),
+            Ok(()) => self.record_commit().map_err(UnitFailure::Fatal),
+            Err(error) => Err(self.classify_error("cannot commit", error)),
         }
     }
 
     /// Backs out the current unit of work.
-    pub(super) async fn back_out(&mut self) -> Result<(), Failed> {
+    pub(super) async fn back_out(&mut self) -> Result<(), UnitFailure> {
         match self.open()?.connection.back().await {
             Ok(()) => Ok(()),
-            Err(error) => Err(self.failed("cannot back out", error)),
+            Err(error) => Err(self.classify_error("cannot back out", error)),
         }
     }
 
@@ -176,32 +176,32 @@ impl Units {
             return Ok(false);
         }
         loop {
-            match self.look().await {
-                Ok(Some(found)) if found == self.last => {
-                    self.shared.hardships.found_backed_out.fetch_add(1, Ordering::Relaxed);
+            match self.peek_state().await {
+                Ok(Some(found)) if found == self.last_committed => {
+                    self.shared.fault_counts.found_backed_out.fetch_add(1, Ordering::Relaxed);
                     return Ok(false);
                 }
-                Ok(Some(found)) if found == self.last + 1 => {
-                    self.shared.hardships.found_committed.fetch_add(1, Ordering::Relaxed);
-                    self.note_commit()?;
+                Ok(Some(found)) if found == self.last_committed + 1 => {
+                    self.shared.fault_counts.found_committed.fetch_add(1, Ordering::Relaxed);
+                    self.record_commit()?;
                     return Ok(true);
                 }
                 Ok(Some(found)) => {
-                    let (queue, last) = (self.queue, self.last);
+                    let (queue, last) = (self.queue, self.last_committed);
                     return Err(anyhow::Error::new(UnitsError::State { queue, found, last }));
                 }
-                Ok(None) | Err(Failed::InDoubt) => time::sleep(PAUSE).await,
-                Err(Failed::For(error)) => return Err(error),
+                Ok(None) | Err(UnitFailure::InDoubt) => time::sleep(RETRY_DELAY).await,
+                Err(UnitFailure::Fatal(error)) => return Err(error),
             }
         }
     }
 
     /// Removes the state message, if that is possible without retrying.
-    pub(super) async fn end(mut self) {
+    pub(super) async fn finish(mut self) {
         if self.has_state
             && self.begin().await.is_ok()
-            && self.note_state(false).is_ok()
-            && let Some(Open { connection, .. }) = self.open.take()
+            && self.record_state(false).is_ok()
+            && let Some(OpenConnection { connection, .. }) = self.open.take()
         {
             // Disconnecting commits the get. If it fails, an unused state message stays on the queue.
             if let Err(error) = connection.disconnect().await {
@@ -212,63 +212,71 @@ impl Units {
 
     /// Classifies the error of a failed call. A temporary error drops the connection and leaves the unit in
     /// doubt.
-    pub(super) fn failed(&mut self, doing: impl Into<String>, error: ClientError) -> Failed {
-        let is_passing = error.is_broken() || is_passing(error.reason());
-        if is_passing {
+    pub(super) fn classify_error(&mut self, doing: impl Into<String>, error: ClientError) -> UnitFailure {
+        let can_retry = error.is_broken() || is_temporary(error.reason());
+        if can_retry {
             tracing::debug!(%error, "unit of work in doubt");
-            self.lost()
+            self.drop_connection()
         } else {
-            Failed::For(anyhow::Error::new(UnitsError::Mq { doing: doing.into(), source: error }))
+            UnitFailure::Fatal(anyhow::Error::new(UnitsError::Mq { doing: doing.into(), source: error }))
         }
     }
 
-    fn note_state(&mut self, has_state: bool) -> anyhow::Result<()> {
+    fn record_state(&mut self, has_state: bool) -> anyhow::Result<()> {
         self.has_state = has_state;
         let generation = has_state.then_some(self.generation);
         self.shared.record(Event::State { application: self.application.clone(), generation })
     }
 
-    fn note_commit(&mut self) -> anyhow::Result<()> {
-        self.last += 1;
+    fn record_commit(&mut self) -> anyhow::Result<()> {
+        self.last_committed += 1;
         self.shared.record(Event::Committed {
             application: self.application.clone(),
             at_us: self.shared.elapsed_us(),
         })
     }
 
-    fn lost(&mut self) -> Failed {
+    fn drop_connection(&mut self) -> UnitFailure {
         // The queue manager backs out the open unit of work when the socket closes.
         if self.open.take().is_some() {
-            self.shared.hardships.mq_breaks.fetch_add(1, Ordering::Relaxed);
+            self.shared.fault_counts.mq_disconnects.fetch_add(1, Ordering::Relaxed);
         }
-        Failed::InDoubt
+        UnitFailure::InDoubt
     }
 
-    fn strange(&self, found: u64) -> Failed {
-        Failed::For(anyhow::Error::new(UnitsError::State { queue: self.queue, found, last: self.last }))
+    fn unexpected_state(&self, found: u64) -> UnitFailure {
+        UnitFailure::Fatal(anyhow::Error::new(UnitsError::State {
+            queue: self.queue,
+            found,
+            last: self.last_committed,
+        }))
     }
 
-    async fn look(&mut self) -> Result<Option<u64>, Failed> {
+    async fn peek_state(&mut self) -> Result<Option<u64>, UnitFailure> {
         self.connect().await?;
         let found = self.take_state().await?;
         self.back_out().await?;
         Ok(found)
     }
 
-    async fn connect(&mut self) -> Result<(), Failed> {
+    async fn connect(&mut self) -> Result<(), UnitFailure> {
         while self.open.is_none() {
             match self.try_connect().await {
                 Ok(open) => {
                     self.connected_once = true;
                     self.open = Some(open);
                 }
-                Err(source) if !self.connected_once && !is_passing(source.reason()) && self.is_late() => {
+                Err(source)
+                    if !self.connected_once
+                        && !is_temporary(source.reason())
+                        && self.first_connect_timed_out() =>
+                {
                     let doing = "cannot connect to MQ".to_owned();
-                    return Err(Failed::For(anyhow::Error::new(UnitsError::Mq { doing, source })));
+                    return Err(UnitFailure::Fatal(anyhow::Error::new(UnitsError::Mq { doing, source })));
                 }
                 Err(error) => {
                     tracing::debug!(%error, "not connected");
-                    time::sleep(PAUSE).await;
+                    time::sleep(RETRY_DELAY).await;
                 }
             }
         }
@@ -277,11 +285,11 @@ impl Units {
 
     /// Returns whether the time for the first connection has passed, after which a failure is treated as a
     /// configuration error.
-    fn is_late(&self) -> bool {
-        self.begun.elapsed() >= FIRST_CONNECT_WITHIN
+    fn first_connect_timed_out(&self) -> bool {
+        self.begun.elapsed() >= FIRST_CONNECT_TIMEOUT
     }
 
-    async fn try_connect(&mut self) -> Result<Open, ClientError> {
+    async fn try_connect(&mut self) -> Result<OpenConnection, ClientError> {
         let mut outcome = self.connect_to_next().await;
         for _ in 0..self.shared.protocols.other_mq.len() {
             let Err(failure) = &outcome else { break };
@@ -294,7 +302,7 @@ impl Units {
         let od = Mqod { object_name: self.queue.into(), ..Mqod::default() };
         let options = OpenOptions::INPUT_SHARED | OpenOptions::OUTPUT | OpenOptions::FAIL_IF_QUIESCING;
         let state = connection.open(od, options).await?.handle;
-        Ok(Open { connection, state, replies: None })
+        Ok(OpenConnection { connection, state, replies: None })
     }
 
     /// Connects to the next address in round-robin order. The node of a lost connection is thus tried last,
@@ -319,26 +327,26 @@ impl Units {
         CorrelId(id)
     }
 
-    async fn take_state(&mut self) -> Result<Option<u64>, Failed> {
+    async fn take_state(&mut self) -> Result<Option<u64>, UnitFailure> {
         let md = Mqmd { correl_id: self.state_id(), ..Mqmd::default() };
         let gmo = Mqgmo { options: GetOptions::SYNCPOINT | GetOptions::NO_PROPERTIES, ..by_correl_id() };
-        let Open { connection, state, .. } = self.open()?;
+        let OpenConnection { connection, state, .. } = self.open()?;
         match connection.get(*state, md, gmo, STATE_BYTES).await {
             Ok(got) => {
                 Ok(got.map(|got| got.data.first_chunk().map_or(u64::MAX, |bytes| u64::from_be_bytes(*bytes))))
             }
-            Err(error) => Err(self.failed("cannot get the state message", error)),
+            Err(error) => Err(self.classify_error("cannot get the state message", error)),
         }
     }
 
-    async fn put_state(&mut self, unit: u64, syncpoint: PutOptions) -> Result<(), Failed> {
+    async fn put_state(&mut self, unit: u64, syncpoint: PutOptions) -> Result<(), UnitFailure> {
         let md = Mqmd { correl_id: self.state_id(), persistence: Persistence::PERSISTENT, ..Mqmd::default() };
         let pmo = Mqpmo { options: syncpoint | PutOptions::NEW_MSG_ID, ..Mqpmo::default() };
         let data = Bytes::copy_from_slice(&unit.to_be_bytes());
-        let Open { connection, state, .. } = self.open()?;
+        let OpenConnection { connection, state, .. } = self.open()?;
         match connection.put(*state, md, pmo, data).await {
             Ok(_) => Ok(()),
-            Err(error) => Err(self.failed("cannot put the state message", error)),
+            Err(error) => Err(self.classify_error("cannot put the state message", error)),
         }
     }
 }
@@ -349,7 +357,7 @@ pub(super) fn by_correl_id() -> Mqgmo {
 }
 
 /// Returns whether a reason code indicates a temporary condition.
-fn is_passing(reason: Reason) -> bool {
+fn is_temporary(reason: Reason) -> bool {
     matches!(
         reason,
         Reason::BACKED_OUT

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use device_sim::device::{
     Content, Counts, Device, DeviceError, DeviceOptions, DeviceStore, Entry, Intake, MemoryDisk, MemoryStore,
-    NewPut, Place, Route, StateError, text_message,
+    NewPut, Route, StateError, StateLocation, text_message,
 };
 use device_sim::proxy::{Cut, Proxy};
 use mq_wire::{QMgrName, QName, Reason};
@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use crate::gateway::Gateway;
 
 /// A timeout that no passing test reaches.
-const LONG: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn name() -> DeviceName {
     "DEV00001".parse().unwrap()
@@ -38,45 +38,49 @@ fn new_put(text: &str) -> NewPut {
 }
 
 /// The three requests, each of which gets a reply.
-const ASKED: [&str; 3] = ["one", "two", "three"];
-const ANSWERED: [&str; 3] = ["re: one", "re: two", "re: three"];
+const REQUESTS: [&str; 3] = ["one", "two", "three"];
+const REPLIES: [&str; 3] = ["re: one", "re: two", "re: three"];
 
-/// Receives messages and replies to them, until `heard` contains `until` messages.
-async fn converse(device: &mut Device, heard: &mut Vec<String>, until: usize) -> Result<(), DeviceError> {
-    while heard.len() < until {
-        let received = device.next(LONG).await?.expect("a message within the time");
+/// Receives messages and replies to them, until `requests` contains `until` messages.
+async fn reply_to_requests(
+    device: &mut Device,
+    requests: &mut Vec<String>,
+    until: usize,
+) -> Result<(), DeviceError> {
+    while requests.len() < until {
+        let received = device.next(TIMEOUT).await?.expect("a message within the time");
         let text = String::from_utf8(received.message.payload.to_vec()).unwrap();
         device.answer(&[received.uid], vec![new_put(&format!("re: {text}"))]).await?;
-        heard.push(text);
+        requests.push(text);
     }
     Ok(())
 }
 
 async fn gateway() -> Gateway {
     let gateway = Gateway::start().await;
-    ASKED.iter().for_each(|text| gateway.offer(name(), text));
+    REQUESTS.iter().for_each(|text| gateway.offer(name(), text));
     gateway
 }
 
 #[tokio::test]
-async fn each_message_comes_once_and_each_answer_arrives() {
+async fn requests_and_replies_arrive_once() {
     let gateway = gateway().await;
     let counts = Arc::new(Counts::default());
     let options = DeviceOptions { counts: Arc::clone(&counts), ..options(gateway.address.to_string()) };
     let mut device = Device::open(options).await.unwrap();
-    let mut heard = Vec::new();
-    converse(&mut device, &mut heard, 3).await.unwrap();
-    assert_eq!(heard, ASKED);
-    let flushed = device.flush(LONG).await.unwrap();
+    let mut requests = Vec::new();
+    reply_to_requests(&mut device, &mut requests, 3).await.unwrap();
+    assert_eq!(requests, REQUESTS);
+    let flushed = device.flush(TIMEOUT).await.unwrap();
     assert_eq!((flushed.outcomes.len(), flushed.open), (3, 0));
-    assert!(device.close(LONG).await.unwrap());
-    assert_eq!(gateway.taken(), ANSWERED);
+    assert!(device.close(TIMEOUT).await.unwrap());
+    assert_eq!(gateway.accepted_puts(), REPLIES);
     assert_eq!(counts.confirmed.load(Ordering::Relaxed), 3);
     assert_eq!(counts.sessions.load(Ordering::Relaxed), 1);
 }
 
 /// Runs the exchange with `cut` applied to the first connection only. Returns whether it had an effect.
-async fn cut_once(cut: Cut) -> bool {
+async fn disconnect_once(cut: Cut) -> bool {
     let gateway = gateway().await;
     let proxy = Proxy::start(gateway.address.to_string(), move |_| cut).await.unwrap();
     let (cutting, straight) = (proxy.address().to_string(), gateway.address.to_string());
@@ -84,25 +88,25 @@ async fn cut_once(cut: Cut) -> bool {
         move |connection| if connection == 0 { cutting.clone() } else { straight.clone() },
     ));
     let mut device = Device::open(DeviceOptions { route, ..options("") }).await.unwrap();
-    let mut heard = Vec::new();
-    converse(&mut device, &mut heard, 3).await.unwrap();
+    let mut requests = Vec::new();
+    reply_to_requests(&mut device, &mut requests, 3).await.unwrap();
     // No further message may arrive.
     let sessions = device.status().sessions;
-    assert!(device.settle(LONG).await.unwrap(), "{cut:?}");
+    assert!(device.settle(TIMEOUT).await.unwrap(), "{cut:?}");
     assert!(device.try_next().is_none(), "{cut:?}");
-    assert_eq!(heard, ASKED, "{cut:?}");
-    assert_eq!(gateway.taken(), ANSWERED, "{cut:?}");
+    assert_eq!(requests, REQUESTS, "{cut:?}");
+    assert_eq!(gateway.accepted_puts(), REPLIES, "{cut:?}");
     proxy.cuts() > 0 || sessions > 1
 }
 
 /// Disconnects at each byte offset, until the offset is past the end of the exchange. The cases run
 /// concurrently in groups, each with its own gateway.
-async fn cut_everywhere(cut: fn(u64) -> Cut) {
+async fn disconnect_at_every_byte(cut: fn(u64) -> Cut) {
     let mut at = 0;
     loop {
         let mut some = JoinSet::new();
         for _ in 0..32 {
-            some.spawn(cut_once(cut(at)));
+            some.spawn(disconnect_once(cut(at)));
             at += 1;
         }
         let were_cut = some.join_all().await;
@@ -114,23 +118,23 @@ async fn cut_everywhere(cut: fn(u64) -> Cut) {
 }
 
 #[tokio::test]
-async fn cut_at_every_byte_to_the_gateway() {
-    cut_everywhere(Cut::Up).await;
+async fn survives_disconnect_at_every_sent_byte() {
+    disconnect_at_every_byte(Cut::Up).await;
 }
 
 #[tokio::test]
-async fn cut_at_every_byte_from_the_gateway() {
-    cut_everywhere(Cut::Down).await;
+async fn survives_disconnect_at_every_received_byte() {
+    disconnect_at_every_byte(Cut::Down).await;
 }
 
 #[tokio::test]
-async fn cut_before_every_answer() {
-    cut_everywhere(Cut::Answer).await;
+async fn survives_disconnect_before_every_response() {
+    disconnect_at_every_byte(Cut::Answer).await;
 }
 
 /// A store that hangs forever at one write, before or after its sync, and notifies the test.
 #[derive(Debug)]
-struct Stopping {
+struct HangingStore {
     store: MemoryStore,
     /// The number of writes that still succeed.
     left: usize,
@@ -138,7 +142,7 @@ struct Stopping {
     stopped: mpsc::UnboundedSender<()>,
 }
 
-impl DeviceStore for Stopping {
+impl DeviceStore for HangingStore {
     fn content(&self) -> &Content {
         self.store.content()
     }
@@ -158,27 +162,27 @@ impl DeviceStore for Stopping {
 
 /// The application's own state, which survives a crash of its device.
 #[derive(Default)]
-struct Heard {
+struct AppState {
     texts: Vec<String>,
     /// The last message, until its reply is known to be stored.
     open: Option<Uid>,
 }
 
-impl Heard {
-    async fn converse(&mut self, device: &mut Device) {
+impl AppState {
+    async fn reply_to_requests(&mut self, device: &mut Device) {
         while self.texts.len() < 3 {
-            let received = device.next(LONG).await.unwrap().expect("a message within the time");
+            let received = device.next(TIMEOUT).await.unwrap().expect("a message within the time");
             let text = String::from_utf8(received.message.payload.to_vec()).unwrap();
             self.texts.push(text.clone());
             self.open = Some(received.uid);
             device.answer(&[received.uid], vec![new_put(&format!("re: {text}"))]).await.unwrap();
             self.open = None;
         }
-        assert!(device.settle(LONG).await.unwrap());
+        assert!(device.settle(TIMEOUT).await.unwrap());
     }
 
     /// After a crash, forgets the last message if the device's store shows that it got no reply.
-    fn look(&mut self, disk: &MemoryDisk) {
+    fn recover(&mut self, disk: &MemoryDisk) {
         if let Some(uid) = self.open.take()
             && disk.content().unused().any(|kept| kept.uid == uid)
         {
@@ -194,25 +198,25 @@ async fn crash_at(write: usize, is_synced: bool) -> bool {
     let disk = MemoryDisk::default();
     let options = options(gateway.address.to_string());
     let (stopped, mut stops) = mpsc::unbounded_channel();
-    let store = Stopping { store: disk.open(), left: write, is_synced, stopped };
+    let store = HangingStore { store: disk.open(), left: write, is_synced, stopped };
     let mut device = Device::open_on(options.clone(), store);
-    let mut heard = Heard::default();
+    let mut requests = AppState::default();
     let is_crash = tokio::select! {
-        () = heard.converse(&mut device) => false,
+        () = requests.reply_to_requests(&mut device) => false,
         _ = stops.recv() => true,
     };
     device.crash().await;
-    heard.look(&disk);
+    requests.recover(&disk);
     let mut device = Device::open_on(options, disk.open());
-    heard.converse(&mut device).await;
+    requests.reply_to_requests(&mut device).await;
     assert!(device.try_next().is_none(), "write {write}, {is_synced}");
-    assert_eq!(heard.texts, ASKED, "write {write}, {is_synced}");
-    assert_eq!(gateway.taken(), ANSWERED, "write {write}, {is_synced}");
+    assert_eq!(requests.texts, REQUESTS, "write {write}, {is_synced}");
+    assert_eq!(gateway.accepted_puts(), REPLIES, "write {write}, {is_synced}");
     is_crash
 }
 
 #[tokio::test]
-async fn a_device_that_crashes_at_any_write_hears_once() {
+async fn crash_at_any_write_delivers_once() {
     for is_synced in [false, true] {
         let mut write = 0;
         while crash_at(write, is_synced).await {
@@ -223,76 +227,76 @@ async fn a_device_that_crashes_at_any_write_hears_once() {
 }
 
 #[tokio::test]
-async fn a_store_on_disk_hands_out_again_what_was_not_used() {
+async fn file_store_redelivers_unused_messages() {
     let gateway = gateway().await;
     let directory = tempfile::tempdir().unwrap();
-    let place = Place::Directory(directory.path().to_owned());
+    let place = StateLocation::Directory(directory.path().to_owned());
     let options = DeviceOptions { place, ..options(gateway.address.to_string()) };
     let mut device = Device::open(options.clone()).await.unwrap();
-    let first = device.next(LONG).await.unwrap().unwrap();
+    let first = device.next(TIMEOUT).await.unwrap().unwrap();
     assert!(!first.again);
     device.used(&[first.uid]).await.unwrap();
-    let second = device.next(LONG).await.unwrap().unwrap();
+    let second = device.next(TIMEOUT).await.unwrap().unwrap();
     device.put(new_put("before the end")).await.unwrap();
     // The store is locked while the device is open.
     let error = Device::open(options.clone()).await.unwrap_err();
     assert!(matches!(error, DeviceError::State(StateError::InUse { .. })), "{error}");
-    device.close(LONG).await.unwrap();
+    device.close(TIMEOUT).await.unwrap();
     let mut device = Device::open(options).await.unwrap();
-    let again = device.next(LONG).await.unwrap().unwrap();
+    let again = device.next(TIMEOUT).await.unwrap().unwrap();
     assert_eq!((again.uid, again.again), (second.uid, true));
-    let third = device.next(LONG).await.unwrap().unwrap();
+    let third = device.next(TIMEOUT).await.unwrap().unwrap();
     assert_eq!(third.message.payload, "three");
-    assert_eq!(gateway.taken(), ["before the end"]);
+    assert_eq!(gateway.accepted_puts(), ["before the end"]);
 }
 
 #[tokio::test]
-async fn an_application_decides() {
+async fn application_accepts_rejects_and_releases() {
     let gateway = gateway().await;
     let options = DeviceOptions { intake: Intake::Ask, ..options(gateway.address.to_string()) };
     let mut device = Device::open(options).await.unwrap();
-    let one = device.next(LONG).await.unwrap().unwrap();
+    let one = device.next(TIMEOUT).await.unwrap().unwrap();
     device.reject(one.uid, Reason::FORMAT_ERROR).await.unwrap();
-    let two = device.next(LONG).await.unwrap().unwrap();
+    let two = device.next(TIMEOUT).await.unwrap().unwrap();
     device.release(two.uid).await.unwrap();
-    let three = device.next(LONG).await.unwrap().unwrap();
+    let three = device.next(TIMEOUT).await.unwrap().unwrap();
     device.accept(three.uid).await.unwrap();
     assert_eq!(device.accept(three.uid).await, Err(DeviceError::TooLate));
     // The released message is redelivered.
-    let again = device.next(LONG).await.unwrap().unwrap();
+    let again = device.next(TIMEOUT).await.unwrap().unwrap();
     assert_eq!((again.uid, again.deliveries), (two.uid, 2));
     device.accept(again.uid).await.unwrap();
-    assert!(device.close(LONG).await.unwrap());
-    assert_eq!(gateway.dead(), ["one"]);
+    assert!(device.close(TIMEOUT).await.unwrap());
+    assert_eq!(gateway.dead_letters(), ["one"]);
 }
 
 #[tokio::test]
-async fn it_takes_no_more_than_it_was_told_to() {
+async fn take_max_limits_received_messages() {
     let gateway = gateway().await;
     let disk = MemoryDisk::default();
     let take = |take_max| DeviceOptions {
         take_max: Some(take_max),
-        place: Place::Memory(disk.clone()),
+        place: StateLocation::Memory(disk.clone()),
         ..options(gateway.address.to_string())
     };
     let mut device = Device::open(take(2)).await.unwrap();
     for text in ["one", "two"] {
-        let received = device.next(LONG).await.unwrap().unwrap();
+        let received = device.next(TIMEOUT).await.unwrap().unwrap();
         assert_eq!(received.message.payload, text);
         device.used(&[received.uid]).await.unwrap();
     }
-    assert!(device.close(LONG).await.unwrap());
+    assert!(device.close(TIMEOUT).await.unwrap());
     let mut device = Device::open(take(1)).await.unwrap();
-    let received = device.next(LONG).await.unwrap().unwrap();
+    let received = device.next(TIMEOUT).await.unwrap().unwrap();
     assert_eq!(received.message.payload, "three");
 }
 
 #[tokio::test]
-async fn what_is_refused_for_good_ends_the_device() {
+async fn permanent_refusal_stops_the_device() {
     let gateway = Gateway::start().await;
     let unknown = DeviceOptions::new(gateway.address.to_string(), "OTHER".parse().unwrap());
     let mut device = Device::open(unknown).await.unwrap();
-    let error = device.next(LONG).await.unwrap_err();
+    let error = device.next(TIMEOUT).await.unwrap_err();
     assert!(matches!(error, DeviceError::Refused { .. }), "{error}");
     assert!(error.to_string().contains("OTHER"), "{error}");
 }

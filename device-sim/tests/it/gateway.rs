@@ -30,19 +30,19 @@ pub(crate) struct Gateway {
 struct Core {
     area: Area,
     store: MemStore,
-    links: HashMap<ConnId, mpsc::UnboundedSender<Said>>,
+    links: HashMap<ConnId, mpsc::UnboundedSender<Outgoing>>,
     next_conn: u64,
     /// The payloads that devices put, in order.
-    taken: Vec<Bytes>,
+    accepted_puts: Vec<Bytes>,
     /// The payloads that devices rejected permanently.
-    dead: Vec<Bytes>,
+    dead_letters: Vec<Bytes>,
 }
 
 /// The body of a turn. Its last argument collects the payloads that devices put.
-type Act<'a> = Box<dyn FnOnce(&mut Area, &mut Batch, &mut Vec<AreaEffect>, &mut Vec<Bytes>) + 'a>;
+type TurnFn<'a> = Box<dyn FnOnce(&mut Area, &mut Batch, &mut Vec<AreaEffect>, &mut Vec<Bytes>) + 'a>;
 
 #[derive(Debug)]
-enum Said {
+enum Outgoing {
     Frame(RequestId, Frame),
     Message(RequestId, MessageHead, Bytes, Bytes),
     Close,
@@ -62,7 +62,8 @@ impl Gateway {
         let area = Area::new(settings, &recovered, now(), &mut batch).unwrap();
         store.submit(batch);
         let links = HashMap::new();
-        let core = Core { area, store, links, next_conn: 1, taken: Vec::new(), dead: Vec::new() };
+        let core =
+            Core { area, store, links, next_conn: 1, accepted_puts: Vec::new(), dead_letters: Vec::new() };
         let core = Arc::new(Mutex::new(core));
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -88,18 +89,18 @@ impl Gateway {
             let mut commit = Commit { unit: Some(unit), ..Commit::default() };
             area.seal_unit(now(), unit, &mut commit);
             batch.commit(commit);
-            area.unit_is_real(now(), unit, batch, out);
+            area.on_commit(now(), unit, batch, out);
         });
     }
 
     /// Returns the payloads that devices put, in order.
-    pub(crate) fn taken(&self) -> Vec<String> {
-        texts(&self.core.lock().unwrap().taken)
+    pub(crate) fn accepted_puts(&self) -> Vec<String> {
+        texts(&self.core.lock().unwrap().accepted_puts)
     }
 
     /// Returns the payloads that devices rejected permanently.
-    pub(crate) fn dead(&self) -> Vec<String> {
-        texts(&self.core.lock().unwrap().dead)
+    pub(crate) fn dead_letters(&self) -> Vec<String> {
+        texts(&self.core.lock().unwrap().dead_letters)
     }
 }
 
@@ -123,19 +124,21 @@ impl Core {
         self.boxed_turn(Box::new(act));
     }
 
-    fn boxed_turn(&mut self, act: Act<'_>) {
+    fn boxed_turn(&mut self, act: TurnFn<'_>) {
         let mut out = Vec::new();
         let mut batch = self.store.begin();
-        act(&mut self.area, &mut batch, &mut out, &mut self.taken);
+        act(&mut self.area, &mut batch, &mut out, &mut self.accepted_puts);
         self.store.submit(batch);
         for effect in out {
             match effect {
-                AreaEffect::Frame { conn, request, frame, .. } => self.say(conn, Said::Frame(request, frame)),
+                AreaEffect::Frame { conn, request, frame, .. } => {
+                    self.send(conn, Outgoing::Frame(request, frame))
+                }
                 AreaEffect::Message { conn, request, head, id, place, .. } => {
                     let record = self.store.body(id, place).read().unwrap();
-                    self.say(conn, Said::Message(request, head, record.envelope, record.body));
+                    self.send(conn, Outgoing::Message(request, head, record.envelope, record.body));
                 }
-                AreaEffect::Close { conn, .. } => self.say(conn, Said::Close),
+                AreaEffect::Close { conn, .. } => self.send(conn, Outgoing::Close),
                 // No message in these tests requests a report.
                 AreaEffect::Owes { id, .. } => unreachable!("{id} owes something"),
                 AreaEffect::DeadLetter { device, uid, place, .. } => {
@@ -147,16 +150,16 @@ impl Core {
                         batch.commit(commit);
                     }));
                     if dead {
-                        self.dead.push(record.body);
+                        self.dead_letters.push(record.body);
                     }
                 }
             }
         }
     }
 
-    fn say(&self, conn: ConnId, said: Said) {
+    fn send(&self, conn: ConnId, outgoing: Outgoing) {
         if let Some(link) = self.links.get(&conn) {
-            let _ = link.send(said);
+            let _ = link.send(outgoing);
         }
     }
 
@@ -184,13 +187,13 @@ impl Core {
         });
     }
 
-    fn time(&mut self) {
+    fn handle_timeout(&mut self) {
         self.turn(|area, batch, out, _| area.handle_timeout(now(), batch, out));
     }
 }
 
 async fn serve(core: Arc<Mutex<Core>>, stream: TcpStream) {
-    let (link, mut said) = mpsc::unbounded_channel();
+    let (link, mut outgoing) = mpsc::unbounded_channel();
     let conn = {
         let mut core = core.lock().unwrap();
         let conn = ConnId(core.next_conn);
@@ -198,8 +201,8 @@ async fn serve(core: Arc<Mutex<Core>>, stream: TcpStream) {
         core.links.insert(conn, link);
         conn
     };
-    let machine = DeviceConnection::new(Instant::now(), Limits::default(), Duration::from_secs(5));
-    let _ = run(&core, conn, machine, stream, &mut said).await;
+    let connection = DeviceConnection::new(Instant::now(), Limits::default(), Duration::from_secs(5));
+    let _ = run(&core, conn, connection, stream, &mut outgoing).await;
     let mut core = core.lock().unwrap();
     core.links.remove(&conn);
     core.area.closed(conn);
@@ -208,48 +211,48 @@ async fn serve(core: Arc<Mutex<Core>>, stream: TcpStream) {
 async fn run(
     core: &Mutex<Core>,
     conn: ConnId,
-    mut machine: DeviceConnection,
+    mut connection: DeviceConnection,
     mut stream: TcpStream,
-    said: &mut mpsc::UnboundedReceiver<Said>,
+    outgoing: &mut mpsc::UnboundedReceiver<Outgoing>,
 ) -> std::io::Result<()> {
     let mut buffer = [0; 4096];
     // Long polls time out on these ticks.
     let mut ticks = tokio::time::interval(Duration::from_millis(20));
     loop {
-        while let Some(event) = machine.poll_event() {
+        while let Some(event) = connection.poll_event() {
             match event {
                 DeviceEvent::Request { request, frame } => core.lock().unwrap().request(conn, request, frame),
-                DeviceEvent::Ended(_) => machine.close(),
+                DeviceEvent::Ended(_) => connection.close(),
             }
         }
-        while let Ok(said) = said.try_recv() {
-            match said {
-                Said::Frame(request, frame) => machine.send(request, &frame),
-                Said::Message(request, head, envelope, payload) => {
-                    machine.send_message(request, head, envelope, payload);
+        while let Ok(outgoing) = outgoing.try_recv() {
+            match outgoing {
+                Outgoing::Frame(request, frame) => connection.send(request, &frame),
+                Outgoing::Message(request, head, envelope, payload) => {
+                    connection.send_message(request, head, envelope, payload);
                 }
-                Said::Close => machine.close(),
+                Outgoing::Close => connection.close(),
             }
         }
-        while let Some(bytes) = machine.poll_output() {
+        while let Some(bytes) = connection.poll_output() {
             stream.write_all(&bytes).await?;
         }
-        if machine.is_ended() {
+        if connection.is_ended() {
             return Ok(());
         }
         tokio::select! {
             read = stream.read(&mut buffer) => match read? {
                 0 => return Ok(()),
-                length => machine.handle_bytes(Instant::now(), &buffer[..length]),
+                length => connection.handle_bytes(Instant::now(), &buffer[..length]),
             },
-            more = said.recv() => match more {
-                Some(Said::Frame(request, frame)) => machine.send(request, &frame),
-                Some(Said::Message(request, head, envelope, payload)) => {
-                    machine.send_message(request, head, envelope, payload);
+            more = outgoing.recv() => match more {
+                Some(Outgoing::Frame(request, frame)) => connection.send(request, &frame),
+                Some(Outgoing::Message(request, head, envelope, payload)) => {
+                    connection.send_message(request, head, envelope, payload);
                 }
-                Some(Said::Close) | None => machine.close(),
+                Some(Outgoing::Close) | None => connection.close(),
             },
-            _ = ticks.tick() => core.lock().unwrap().time(),
+            _ = ticks.tick() => core.lock().unwrap().handle_timeout(),
         }
     }
 }

@@ -11,7 +11,7 @@ use tokio::time;
 use crate::gateway::Gateway;
 
 #[tokio::test]
-async fn acceptance_10_interval_zero_and_a_failed_poll_wait_for_a_trigger() {
+async fn zero_interval_or_failure_waits_for_trigger() {
     let (gateway, is_up) = (Gateway::start().await, Arc::new(AtomicBool::new(true)));
     let network = Arc::clone(&is_up);
     let plan = move |_| if network.load(Ordering::Relaxed) { Cut::Never } else { Cut::Up(0) };
@@ -23,24 +23,24 @@ async fn acceptance_10_interval_zero_and_a_failed_poll_wait_for_a_trigger() {
         assert_eq!(device.status().ready, network);
         device.crash().await;
     };
-    let rests_for_a_day = async |poller: &mut Poller| {
+    let assert_no_poll = async |poller: &mut Poller| {
         time::pause();
         assert!(time::timeout(Duration::from_secs(24 * 3600), poller.poll()).await.is_err());
         time::resume();
     };
 
     let mut poller = Poller::new(options.clone(), Duration::ZERO, AfterFailure::Stop);
-    rests_for_a_day(&mut poller).await;
+    assert_no_poll(&mut poller).await;
     poller.trigger().fire();
     poll(&mut poller, true).await;
-    rests_for_a_day(&mut poller).await;
+    assert_no_poll(&mut poller).await;
 
     for after_failure in [AfterFailure::Stop, AfterFailure::GoOn] {
         let mut poller = Poller::new(options.clone(), Duration::from_millis(1), after_failure);
         poll(&mut poller, true).await;
         poll(&mut poller, false).await;
         if after_failure == AfterFailure::Stop {
-            rests_for_a_day(&mut poller).await;
+            assert_no_poll(&mut poller).await;
             poller.trigger().fire();
         }
         poll(&mut poller, true).await;

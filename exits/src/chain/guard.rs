@@ -12,10 +12,11 @@ use crate::ExitError;
 type Call<'a, T> = Pin<Box<dyn Future<Output = Result<T, ExitError>> + Send + 'a>>;
 
 /// Runs exit code, converting a panic into [`ExitError::Panicked`].
-pub(crate) fn caught<T>(call: &'static str, code: impl FnOnce() -> T) -> Result<T, ExitError> {
+pub(crate) fn catch_panic<T>(call: &'static str, code: impl FnOnce() -> T) -> Result<T, ExitError> {
     // Asserting unwind safety is acceptable because the message is discarded after a panic, and the exit is
     // responsible for its own state.
-    catch_unwind(AssertUnwindSafe(code)).map_err(|payload| ExitError::Panicked { call, why: text(payload) })
+    catch_unwind(AssertUnwindSafe(code))
+        .map_err(|payload| ExitError::Panicked { call, why: panic_message(payload) })
 }
 
 /// Awaits an exit call, cancelling it after `limit`. Catches panics while the future is created, polled or
@@ -25,7 +26,7 @@ pub(crate) async fn guarded<'a, T>(
     limit: Duration,
     make: impl FnOnce() -> Call<'a, T>,
 ) -> Result<T, ExitError> {
-    let future = Guarded { call, future: Some(caught(call, make)?) };
+    let future = Guarded { call, future: Some(catch_panic(call, make)?) };
     match tokio::time::timeout(limit, future).await {
         Ok(result) => result,
         Err(_) => Err(ExitError::Late { call, limit }),
@@ -39,9 +40,9 @@ struct Guarded<'a, T> {
 }
 
 impl<T> Guarded<'_, T> {
-    fn end(&mut self) -> Result<(), ExitError> {
+    fn drop_future(&mut self) -> Result<(), ExitError> {
         let future = self.future.take();
-        caught(self.call, || drop(future))
+        catch_panic(self.call, || drop(future))
     }
 }
 
@@ -51,23 +52,23 @@ impl<T> Future for Guarded<'_, T> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
         let Some(future) = this.future.as_mut() else { return Poll::Pending };
-        let result = match caught(this.call, || future.as_mut().poll(cx)) {
+        let result = match catch_panic(this.call, || future.as_mut().poll(cx)) {
             Ok(Poll::Pending) => return Poll::Pending,
             Ok(Poll::Ready(result)) => result,
             Err(panicked) => Err(panicked),
         };
-        Poll::Ready(this.end().and(result))
+        Poll::Ready(this.drop_future().and(result))
     }
 }
 
 impl<T> Drop for Guarded<'_, T> {
     fn drop(&mut self) {
         // The call is being cancelled after a timeout, so a panic in its destructor can be ignored.
-        let _ = self.end();
+        let _ = self.drop_future();
     }
 }
 
-fn text(payload: Box<dyn Any + Send>) -> String {
+fn panic_message(payload: Box<dyn Any + Send>) -> String {
     match payload.downcast::<String>() {
         Ok(text) => *text,
         Err(payload) => payload.downcast_ref::<&str>().map_or("no text", |text| text).to_owned(),

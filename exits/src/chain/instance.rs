@@ -1,5 +1,5 @@
 //! A chain instance: a worker thread with its own runtime (a task in simulations) and its own object for each
-//! exit. The current job is kept in a shared [`Desk`], so that the pool can take it back after a timeout.
+//! exit. The current job is kept in a shared [`WorkerSlot`], so that the pool can take it back after a timeout.
 
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -8,23 +8,23 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use tracing::{debug, info};
 
-use super::Place;
-use super::guard::{caught, guarded};
-use super::job::{Ending, Job, Turn};
-use super::pool::{Next, Pool, locked};
+use super::ExecutionMode;
+use super::guard::{catch_panic, guarded};
+use super::job::{Job, MessageOutcome, WorkItem};
+use super::pool::{NextAction, Pool, lock};
 use crate::{
     Direction, ExitContext, ExitError, ExitMessage, ExitResponse, InitContext, OnFailure, Origin, ReceiveExit,
 };
 
 /// The state that an instance shares with the pool. The lock is held only briefly, and never while an exit
 /// runs.
-pub(super) struct Desk {
+pub(super) struct WorkerSlot {
     number: usize,
-    place: Place,
-    doing: Mutex<Doing>,
+    mode: ExecutionMode,
+    state: Mutex<WorkerState>,
 }
 
-enum Doing {
+enum WorkerState {
     /// The instance is starting its exits.
     Starting { since: Instant },
     /// The instance is waiting for a job.
@@ -36,85 +36,85 @@ enum Doing {
 }
 
 /// The result of checking an instance for a timeout.
-pub(super) enum Found {
+pub(super) enum TimeoutCheck {
     Idle,
     /// The instance is busy, and times out at this deadline.
-    Until(Instant),
+    Deadline(Instant),
     /// The instance timed out during startup, and has been abandoned.
-    LateStart,
+    StartupTimedOut,
     /// The instance timed out in this exit, and has been abandoned. The caller takes over the job.
-    Late {
+    TimedOut {
         job: Box<Job>,
         exit: usize,
     },
 }
 
-impl Desk {
-    pub(super) fn new(number: usize, place: Place) -> Self {
-        Self { number, place, doing: Mutex::new(Doing::Starting { since: place.now() }) }
+impl WorkerSlot {
+    pub(super) fn new(number: usize, mode: ExecutionMode) -> Self {
+        Self { number, mode, state: Mutex::new(WorkerState::Starting { since: mode.now() }) }
     }
 
     /// Checks whether the instance has timed out, and abandons it if so.
-    pub(super) fn look(
+    pub(super) fn check_timeout(
         &self,
         now: Instant,
         start_limit: Duration,
         exit_limit: impl Fn(usize) -> Duration,
-    ) -> Found {
-        let mut doing = locked(&self.doing);
-        let until = match &*doing {
-            Doing::Idle | Doing::Abandoned => return Found::Idle,
-            Doing::Starting { since } => *since + start_limit,
-            Doing::Working { exit, since, .. } => *since + exit_limit(*exit),
+    ) -> TimeoutCheck {
+        let mut state = lock(&self.state);
+        let until = match &*state {
+            WorkerState::Idle | WorkerState::Abandoned => return TimeoutCheck::Idle,
+            WorkerState::Starting { since } => *since + start_limit,
+            WorkerState::Working { exit, since, .. } => *since + exit_limit(*exit),
         };
         if now < until {
-            return Found::Until(until);
+            return TimeoutCheck::Deadline(until);
         }
-        match std::mem::replace(&mut *doing, Doing::Abandoned) {
-            Doing::Working { job, exit, .. } => Found::Late { job, exit },
-            _ => Found::LateStart,
+        match std::mem::replace(&mut *state, WorkerState::Abandoned) {
+            WorkerState::Working { job, exit, .. } => TimeoutCheck::TimedOut { job, exit },
+            _ => TimeoutCheck::StartupTimedOut,
         }
     }
 
     /// Assigns a job to the instance. Returns the job if the instance has been abandoned.
-    pub(super) fn put(&self, job: Box<Job>) -> Result<(), Box<Job>> {
-        let mut doing = locked(&self.doing);
-        if matches!(*doing, Doing::Abandoned) {
+    pub(super) fn assign(&self, job: Box<Job>) -> Result<(), Box<Job>> {
+        let mut state = lock(&self.state);
+        if matches!(*state, WorkerState::Abandoned) {
             return Err(job);
         }
-        *doing = Doing::Working { job, exit: 0, since: self.place.now() };
+        *state = WorkerState::Working { job, exit: 0, since: self.mode.now() };
         Ok(())
     }
 
     pub(super) fn is_abandoned(&self) -> bool {
-        matches!(*locked(&self.doing), Doing::Abandoned)
+        matches!(*lock(&self.state), WorkerState::Abandoned)
     }
 
     /// Marks the startup as complete. Returns `false` if the instance has been abandoned.
-    fn idle(&self) -> bool {
-        let mut doing = locked(&self.doing);
-        if matches!(*doing, Doing::Abandoned) {
+    fn finish_startup(&self) -> bool {
+        let mut state = lock(&self.state);
+        if matches!(*state, WorkerState::Abandoned) {
             return false;
         }
-        *doing = Doing::Idle;
+        *state = WorkerState::Idle;
         true
     }
 
     /// Records the outcome of the previous message and returns the next one. Returns `None` if the instance
     /// has been abandoned, or if the job is complete, in which case the verdicts are sent.
-    fn next(&self, ending: Option<Ending>) -> Option<Turn> {
-        let mut doing = locked(&self.doing);
-        let Doing::Working { job, exit, since } = &mut *doing else { return None };
-        if let Some(ending) = ending {
-            job.settle(ending);
+    fn next(&self, outcome: Option<MessageOutcome>) -> Option<WorkItem> {
+        let mut state = lock(&self.state);
+        let WorkerState::Working { job, exit, since } = &mut *state else { return None };
+        if let Some(outcome) = outcome {
+            job.record_outcome(outcome);
         }
-        if let Some(turn) = job.next() {
-            (*exit, *since) = (turn.from_exit, self.place.now());
-            return Some(turn);
+        if let Some(item) = job.next() {
+            (*exit, *since) = (item.from_exit, self.mode.now());
+            return Some(item);
         }
-        let done = std::mem::replace(&mut *doing, Doing::Idle);
-        drop(doing);
-        if let Doing::Working { job, .. } = done {
+        let done = std::mem::replace(&mut *state, WorkerState::Idle);
+        drop(state);
+        if let WorkerState::Working { job, .. } = done {
             job.finish();
         }
         None
@@ -122,9 +122,9 @@ impl Desk {
 
     /// Records that the current message enters the exit at index `at`. Returns `false` if the instance has
     /// been abandoned.
-    fn enter(&self, at: usize, input: Option<ExitMessage>, now: Instant) -> bool {
-        let mut doing = locked(&self.doing);
-        let Doing::Working { job, exit, since } = &mut *doing else { return false };
+    fn enter_exit(&self, at: usize, input: Option<ExitMessage>, now: Instant) -> bool {
+        let mut state = lock(&self.state);
+        let WorkerState::Working { job, exit, since } = &mut *state else { return false };
         job.keep_input(input);
         (*exit, *since) = (at, now);
         true
@@ -132,7 +132,7 @@ impl Desk {
 }
 
 /// One exit of this instance, with its contexts.
-struct Seat {
+struct StartedExit {
     exit: Arc<dyn ReceiveExit>,
     init: InitContext,
     context: ExitContext,
@@ -142,16 +142,16 @@ struct Seat {
 /// `ended` is dropped when the instance terminates.
 pub(super) fn spawn(
     pool: &Arc<Pool>,
-    desk: Arc<Desk>,
+    slot: Arc<WorkerSlot>,
     ready: oneshot::Sender<Result<bool, ExitError>>,
     ended: oneshot::Sender<()>,
 ) -> Result<(), ExitError> {
-    let (pool, number) = (Arc::clone(pool), desk.number);
-    if pool.place == Place::Tasks {
+    let (pool, number) = (Arc::clone(pool), slot.number);
+    if pool.mode == ExecutionMode::Tasks {
         tokio::spawn(async move {
             let _ended = ended;
-            serve(&pool, &desk, ready).await;
-            pool.returned(&desk);
+            serve(&pool, &slot, ready).await;
+            pool.on_terminated(&slot);
         });
         return Ok(());
     }
@@ -159,29 +159,29 @@ pub(super) fn spawn(
         let _ended = ended;
         // Enable all drivers, because an exit may use timers and sockets.
         match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-            Ok(runtime) => runtime.block_on(serve(&pool, &desk, ready)),
-            Err(error) => pool.not_started(ready, ExitError::Thread(error)),
+            Ok(runtime) => runtime.block_on(serve(&pool, &slot, ready)),
+            Err(error) => pool.on_start_failed(ready, ExitError::Thread(error)),
         }
-        pool.returned(&desk);
+        pool.on_terminated(&slot);
     };
     let name = format!("exits-{number}");
     thread::Builder::new().name(name).spawn(body).map(drop).map_err(ExitError::Thread)
 }
 
-async fn serve(pool: &Arc<Pool>, desk: &Desk, ready: oneshot::Sender<Result<bool, ExitError>>) {
-    let mut seats = Vec::with_capacity(pool.exits.len());
-    match open(pool, desk.number, &mut seats).await {
-        Ok(serial) if desk.idle() => {
+async fn serve(pool: &Arc<Pool>, slot: &WorkerSlot, ready: oneshot::Sender<Result<bool, ExitError>>) {
+    let mut exits = Vec::with_capacity(pool.exits.len());
+    match start_exits(pool, slot.number, &mut exits).await {
+        Ok(serial) if slot.finish_startup() => {
             let _ = ready.send(Ok(serial));
-            work(pool, desk, &mut seats).await;
+            run_jobs(pool, slot, &mut exits).await;
         }
         Ok(_) => {}
         Err(error) => {
-            desk.idle();
-            pool.not_started(ready, error);
+            slot.finish_startup();
+            pool.on_start_failed(ready, error);
         }
     }
-    for (Seat { exit, .. }, plan) in seats.iter_mut().zip(&pool.exits) {
+    for (StartedExit { exit, .. }, plan) in exits.iter_mut().zip(&pool.exits) {
         if let Err(error) = guarded("term", plan.config.start_limit, || {
             let term = exit.term();
             Box::pin(async move {
@@ -195,18 +195,19 @@ async fn serve(pool: &Arc<Pool>, desk: &Desk, ready: oneshot::Sender<Result<bool
         }
     }
     // Destructors are exit code too, and may panic.
-    let _ = caught("drop", || drop(seats));
+    let _ = catch_panic("drop", || drop(exits));
 }
 
-/// Creates and initializes the exits, and returns whether any is serial. On failure, `seats` holds the exits
+/// Creates and initializes the exits, and returns whether any is serial. On failure, `exits` holds the exits
 /// created so far.
-async fn open(pool: &Pool, instance: usize, seats: &mut Vec<Seat>) -> Result<bool, ExitError> {
+async fn start_exits(pool: &Pool, instance: usize, exits: &mut Vec<StartedExit>) -> Result<bool, ExitError> {
     let mut serial = false;
     for (place, plan) in pool.exits.iter().enumerate() {
         let config = &plan.config;
-        let starting = |error: ExitError| error.starting(config.display_name());
-        let exit = caught("its constructor", || (plan.constructor)(config)).flatten().map_err(starting)?;
-        serial |= caught("serial", || exit.serial()).map_err(starting)?;
+        let starting = |error: ExitError| error.during_startup(config.display_name());
+        let exit =
+            catch_panic("its constructor", || (plan.constructor)(config)).flatten().map_err(starting)?;
+        serial |= catch_panic("serial", || exit.serial()).map_err(starting)?;
         let init = InitContext {
             exit_name: config.display_name().into(),
             exit_data: config.data.as_str().into(),
@@ -216,44 +217,49 @@ async fn open(pool: &Pool, instance: usize, seats: &mut Vec<Seat>) -> Result<boo
         };
         // The origin is a placeholder until the first message sets it.
         let context = ExitContext::new(init.clone(), Origin::new("", Direction::FromMq));
-        seats.push(Seat { exit, init, context });
-        let Seat { exit, init, .. } = &seats[place];
+        exits.push(StartedExit { exit, init, context });
+        let StartedExit { exit, init, .. } = &exits[place];
         guarded("init", config.start_limit, || exit.init(init)).await.map_err(starting)?;
     }
     Ok(serial)
 }
 
 /// Runs jobs until the chain is closed or this instance is abandoned.
-async fn work(pool: &Arc<Pool>, desk: &Desk, seats: &mut [Seat]) {
+async fn run_jobs(pool: &Arc<Pool>, slot: &WorkerSlot, exits: &mut [StartedExit]) {
     loop {
         // Register before checking for a job, so that no notification is missed.
         let changed = pool.changed.notified();
-        match pool.next_job(desk) {
-            Next::Job => {
-                let mut ending = None;
-                while let Some(turn) = desk.next(ending.take()) {
-                    match pass(pool, desk, seats, turn).await {
-                        Some(end) => ending = Some(end),
+        match pool.next_job(slot) {
+            NextAction::Job => {
+                let mut outcome = None;
+                while let Some(item) = slot.next(outcome.take()) {
+                    match run_exits(pool, slot, exits, item).await {
+                        Some(end) => outcome = Some(end),
                         None => return,
                     }
                 }
-                if desk.is_abandoned() {
+                if slot.is_abandoned() {
                     return;
                 }
                 // Let tasks spawned by exits run, even if the job queue is never empty.
                 tokio::task::yield_now().await;
             }
-            Next::Wait => changed.await,
-            Next::End => return,
+            NextAction::Wait => changed.await,
+            NextAction::End => return,
         }
     }
 }
 
 /// Runs a message through the exits. Returns `None` if the instance is abandoned in the meantime.
-async fn pass(pool: &Pool, desk: &Desk, seats: &mut [Seat], turn: Turn) -> Option<Ending> {
-    let Turn { mut message, number, from_exit, .. } = turn;
-    let mut now = pool.place.now();
-    for (place, seat) in seats.iter_mut().enumerate().skip(from_exit) {
+async fn run_exits(
+    pool: &Pool,
+    slot: &WorkerSlot,
+    exits: &mut [StartedExit],
+    item: WorkItem,
+) -> Option<MessageOutcome> {
+    let WorkItem { mut message, number, from_exit, .. } = item;
+    let mut now = pool.mode.now();
+    for (place, started) in exits.iter_mut().enumerate().skip(from_exit) {
         let (config, stats) = (&pool.exits[place].config, &pool.stats[place]);
         if stats.is_suppressed() {
             continue;
@@ -262,19 +268,19 @@ async fn pass(pool: &Pool, desk: &Desk, seats: &mut [Seat], turn: Turn) -> Optio
             message.share();
             message.clone()
         });
-        if !desk.enter(place, input.clone(), now) {
+        if !slot.enter_exit(place, input.clone(), now) {
             return None;
         }
         let had_header = message.has_xqh();
-        seat.context.begin(message.origin(), number);
-        let (exit, context) = (&seat.exit, &mut seat.context);
+        started.context.begin(message.origin(), number);
+        let (exit, context) = (&started.exit, &mut started.context);
         let result = guarded("receive", config.time_limit, || exit.receive(context, &mut message)).await;
-        if desk.is_abandoned() {
+        if slot.is_abandoned() {
             // The pool already counted this call when it abandoned the instance.
             return None;
         }
-        let before = std::mem::replace(&mut now, pool.place.now());
-        stats.called(now - before);
+        let before = std::mem::replace(&mut now, pool.mode.now());
+        stats.record_call(now - before);
         let bytes = message.bytes().len();
         let result = match result {
             Ok(_) if bytes > config.message_bytes_max => {
@@ -295,16 +301,16 @@ async fn pass(pool: &Pool, desk: &Desk, seats: &mut [Seat], turn: Turn) -> Optio
             }
             Ok(ExitResponse::SuppressFunction { reason, why }) => {
                 stats.refused();
-                return Some(Ending::Undelivered { reason, why: format!("exit {name}: {why}") });
+                return Some(MessageOutcome::Undelivered { reason, why: format!("exit {name}: {why}") });
             }
             Ok(ExitResponse::CloseChannel) => {
-                return Some(Ending::Close { why: format!("exit {name} closed the channel") });
+                return Some(MessageOutcome::Close { why: format!("exit {name} closed the channel") });
             }
             Err(error) => {
-                stats.failed(&error);
+                stats.record_failure(&error);
                 debug!(exit = name, message = number, %error, "an exit failed");
-                match (failure(config.on_failure, name, &error), input) {
-                    (Some(ending), _) => return Some(ending),
+                match (failure_outcome(config.on_failure, name, &error), input) {
+                    (Some(outcome), _) => return Some(outcome),
                     (None, Some(input)) => message = input,
                     (None, None) => {}
                 }
@@ -312,15 +318,19 @@ async fn pass(pool: &Pool, desk: &Desk, seats: &mut [Seat], turn: Turn) -> Optio
         }
     }
     message.share();
-    Some(Ending::Pass(message))
+    Some(MessageOutcome::Pass(message))
 }
 
 /// Returns the outcome of a message whose exit failed, or `None` if the message continues to the next exit.
-pub(super) fn failure(on_failure: OnFailure, exit: &str, error: &ExitError) -> Option<Ending> {
+pub(super) fn failure_outcome(
+    on_failure: OnFailure,
+    exit: &str,
+    error: &ExitError,
+) -> Option<MessageOutcome> {
     let why = format!("exit {exit}: {error}");
     match on_failure {
-        OnFailure::DeadLetter => Some(Ending::Undelivered { reason: error.reason(), why }),
+        OnFailure::DeadLetter => Some(MessageOutcome::Undelivered { reason: error.reason(), why }),
         OnFailure::Pass => None,
-        OnFailure::Stop => Some(Ending::Stop { why }),
+        OnFailure::Stop => Some(MessageOutcome::Stop { why }),
     }
 }

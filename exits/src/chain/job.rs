@@ -13,16 +13,16 @@ use crate::ExitMessage;
 pub(super) struct Job {
     waiting: vec::IntoIter<ExitMessage>,
     /// A message that resumes after an exit that timed out.
-    resumed: Option<Turn>,
+    resumed: Option<WorkItem>,
     /// The message that an instance is processing.
-    current: Option<Current>,
+    current: Option<CurrentMessage>,
     next_number: u64,
     verdicts: Vec<Verdict>,
     reply: oneshot::Sender<Vec<Verdict>>,
 }
 
 /// A message for an instance to process.
-pub(super) struct Turn {
+pub(super) struct WorkItem {
     pub(super) message: ExitMessage,
     /// The message before any exit changed it.
     original: ExitMessage,
@@ -31,7 +31,7 @@ pub(super) struct Turn {
     pub(super) from_exit: usize,
 }
 
-struct Current {
+struct CurrentMessage {
     original: ExitMessage,
     number: u64,
     /// The input to the current exit. Kept only if the message passes when that exit fails.
@@ -39,7 +39,7 @@ struct Current {
 }
 
 /// The outcome of running the exits on a message.
-pub(super) enum Ending {
+pub(super) enum MessageOutcome {
     Pass(ExitMessage),
     Undelivered { reason: Reason, why: String },
     Close { why: String },
@@ -58,17 +58,18 @@ impl Job {
     }
 
     /// Returns the next message, or `None` if all have a verdict or the caller has stopped waiting.
-    pub(super) fn next(&mut self) -> Option<Turn> {
+    pub(super) fn next(&mut self) -> Option<WorkItem> {
         if self.reply.is_closed() {
             return None;
         }
-        let turn = self.resumed.take().or_else(|| {
+        let item = self.resumed.take().or_else(|| {
             let message = self.waiting.next()?;
             self.next_number += 1;
-            Some(Turn { original: message.clone(), message, number: self.next_number - 1, from_exit: 0 })
+            Some(WorkItem { original: message.clone(), message, number: self.next_number - 1, from_exit: 0 })
         })?;
-        self.current = Some(Current { original: turn.original.clone(), number: turn.number, input: None });
-        Some(turn)
+        self.current =
+            Some(CurrentMessage { original: item.original.clone(), number: item.number, input: None });
+        Some(item)
     }
 
     /// Saves the input to the exit that is about to run.
@@ -79,22 +80,22 @@ impl Job {
     }
 
     /// Records the verdict for the current message.
-    pub(super) fn settle(&mut self, ending: Ending) {
+    pub(super) fn record_outcome(&mut self, outcome: MessageOutcome) {
         let Some(current) = self.current.take() else { return };
-        match ending {
-            Ending::Pass(message) => self.verdicts.push(Verdict::Pass(message)),
-            Ending::Undelivered { reason, why } => {
+        match outcome {
+            MessageOutcome::Pass(message) => self.verdicts.push(Verdict::Pass(message)),
+            MessageOutcome::Undelivered { reason, why } => {
                 let message = current.original;
                 self.verdicts.push(Verdict::Undelivered { message, reason, why });
             }
-            Ending::Close { why } => self.end_all(1, &Verdict::CloseChannel { why }),
-            Ending::Stop { why } => self.end_all(1, &Verdict::Stopped { why }),
+            MessageOutcome::Close { why } => self.fill_remaining(1, &Verdict::CloseChannel { why }),
+            MessageOutcome::Stop { why } => self.fill_remaining(1, &Verdict::Stopped { why }),
         }
     }
 
     /// Makes the current message resume after `exit`, as if that exit had not been called.
     pub(super) fn skip_exit(&mut self, exit: usize) {
-        self.resumed = self.current.take().map(|current| Turn {
+        self.resumed = self.current.take().map(|current| WorkItem {
             message: current.input.unwrap_or_else(|| current.original.clone()),
             original: current.original,
             number: current.number,
@@ -105,7 +106,7 @@ impl Job {
     /// Gives every remaining message the verdict [`Verdict::Stopped`].
     pub(super) fn stop(&mut self, why: &str) {
         let begun = usize::from(self.current.take().is_some()) + usize::from(self.resumed.take().is_some());
-        self.end_all(begun, &Verdict::Stopped { why: why.to_owned() });
+        self.fill_remaining(begun, &Verdict::Stopped { why: why.to_owned() });
     }
 
     /// Returns whether all messages have a verdict.
@@ -118,7 +119,7 @@ impl Job {
         let _ = self.reply.send(self.verdicts);
     }
 
-    fn end_all(&mut self, begun: usize, verdict: &Verdict) {
+    fn fill_remaining(&mut self, begun: usize, verdict: &Verdict) {
         let count = begun + self.waiting.by_ref().count();
         self.verdicts.extend(std::iter::repeat_n(verdict, count).cloned());
     }

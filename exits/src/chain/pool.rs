@@ -12,24 +12,24 @@ use mq_wire::QMgrName;
 use tokio::sync::{Notify, oneshot};
 use tracing::{error, warn};
 
-use super::instance::{self, Desk, Found};
+use super::instance::{self, TimeoutCheck, WorkerSlot};
 use super::job::Job;
-use super::stats::{ChainStatus, ExitStats, compare};
-use super::{ExitPlan, Place, Verdict};
+use super::stats::{ChainStatus, ExitStats, compute_shares};
+use super::{ExecutionMode, ExitPlan, Verdict};
 use crate::{ExitError, ExitMessage};
 
 /// The time after an exit's limit at which its instance is abandoned. An exit that awaits is cancelled at the
 /// limit by its own instance, so this applies only to exits that block.
 const GRACE: Duration = Duration::from_millis(200);
 /// The minimum work per slice that justifies waking another thread.
-const SLICE_WORTH_NS: u64 = 50_000;
+const MIN_SLICE_WORK_NS: u64 = 50_000;
 
 /// The state shared by the instances of a chain.
 pub(super) struct Pool {
     pub(super) exits: Vec<ExitPlan>,
     pub(super) stats: Vec<ExitStats>,
     pub(super) gateway_names: Arc<[QMgrName]>,
-    pub(super) place: Place,
+    pub(super) mode: ExecutionMode,
     /// Notified when a job is queued or the chain is closed.
     pub(super) changed: Notify,
     state: Mutex<State>,
@@ -41,7 +41,7 @@ pub(super) struct Pool {
 #[derive(Default)]
 struct State {
     jobs: VecDeque<Box<Job>>,
-    instances: Vec<Member>,
+    instances: Vec<InstanceHandle>,
     next_instance: usize,
     abandoned: u64,
     abandoned_now: usize,
@@ -50,13 +50,13 @@ struct State {
     closed: bool,
 }
 
-struct Member {
-    desk: Arc<Desk>,
+struct InstanceHandle {
+    slot: Arc<WorkerSlot>,
     ended: oneshot::Receiver<()>,
 }
 
 /// An instance's next action.
-pub(super) enum Next {
+pub(super) enum NextAction {
     /// Run the job assigned to this instance.
     Job,
     Wait,
@@ -74,13 +74,13 @@ impl Pool {
         exits: Vec<ExitPlan>,
         gateway_names: Arc<[QMgrName]>,
         cores: usize,
-        place: Place,
+        mode: ExecutionMode,
     ) -> Self {
         Self {
             stats: exits.iter().map(|_| ExitStats::default()).collect(),
             exits,
             gateway_names,
-            place,
+            mode,
             changed: Notify::new(),
             state: Mutex::default(),
             numbered: AtomicU64::new(0),
@@ -90,8 +90,8 @@ impl Pool {
     }
 
     /// Returns a new pool with the same exits and no running instances.
-    pub(super) fn anew(&self) -> Self {
-        let new = Self::new(self.exits.clone(), Arc::clone(&self.gateway_names), 1, self.place);
+    pub(super) fn clone_unstarted(&self) -> Self {
+        let new = Self::new(self.exits.clone(), Arc::clone(&self.gateway_names), 1, self.mode);
         Self { abandoned_max: self.abandoned_max, ..new }
     }
 
@@ -104,19 +104,22 @@ impl Pool {
         if self.has_no_exits() {
             return Ok(());
         }
-        let spawn = || self.spawn(&mut locked(&self.state));
+        let spawn = || self.spawn(&mut lock(&self.state));
         let first = spawn()?;
-        if self.started(first).await? {
+        if self.wait_started(first).await? {
             return Ok(());
         }
         let starting = (1..instances).map(|_| spawn()).collect::<Result<Vec<_>, _>>()?;
         for ready in starting {
-            self.started(ready).await?;
+            self.wait_started(ready).await?;
         }
         Ok(())
     }
 
-    async fn started(&self, ready: oneshot::Receiver<Result<bool, ExitError>>) -> Result<bool, ExitError> {
+    async fn wait_started(
+        &self,
+        ready: oneshot::Receiver<Result<bool, ExitError>>,
+    ) -> Result<bool, ExitError> {
         let limit = self.start_limit();
         match tokio::time::timeout(limit, ready).await {
             Ok(Ok(result)) => result,
@@ -132,18 +135,18 @@ impl Pool {
     ) -> Result<oneshot::Receiver<Result<bool, ExitError>>, ExitError> {
         let (ready, is_ready) = oneshot::channel();
         let (ends, ended) = oneshot::channel();
-        let desk = Arc::new(Desk::new(state.next_instance, self.place));
-        instance::spawn(self, Arc::clone(&desk), ready, ends)?;
+        let slot = Arc::new(WorkerSlot::new(state.next_instance, self.mode));
+        instance::spawn(self, Arc::clone(&slot), ready, ends)?;
         state.next_instance += 1;
-        state.instances.push(Member { desk, ended });
+        state.instances.push(InstanceHandle { slot, ended });
         Ok(is_ready)
     }
 
     /// Splits a batch into slices and queues them.
     pub(super) fn submit(&self, batch: Vec<ExitMessage>) -> Vec<Slice> {
         let mut number = self.numbered.fetch_add(batch.len() as u64, Relaxed) + 1;
-        let mut state = locked(&self.state);
-        let size = batch.len().div_ceil(self.slices(batch.len(), state.instances.len()));
+        let mut state = lock(&self.state);
+        let size = batch.len().div_ceil(self.slice_count(batch.len(), state.instances.len()));
         let mut slices = Vec::new();
         let mut rest = batch.into_iter();
         loop {
@@ -156,7 +159,7 @@ impl Pool {
             slices.push(Slice { count, verdicts });
             let mut job = Box::new(Job::new(messages, number, reply));
             number += count as u64;
-            if let Some(why) = state.why_stopped() {
+            if let Some(why) = state.stop_reason() {
                 job.stop(why);
                 job.finish();
             } else {
@@ -169,7 +172,7 @@ impl Pool {
 
     /// Returns the number of slices for a batch. Fast exits get one slice. Slow exits get up to one per
     /// message, so that all instances stay busy until the batch is complete.
-    fn slices(&self, messages: usize, instances: usize) -> usize {
+    fn slice_count(&self, messages: usize, instances: usize) -> usize {
         if instances <= 1 {
             return 1;
         }
@@ -183,43 +186,43 @@ impl Pool {
             return max.min(instances);
         }
         let work_ns = (total_ns / calls).saturating_mul(messages as u64);
-        usize::try_from(work_ns / SLICE_WORTH_NS).unwrap_or(max).clamp(1, max)
+        usize::try_from(work_ns / MIN_SLICE_WORK_NS).unwrap_or(max).clamp(1, max)
     }
 
     /// Waits for a slice's verdicts, checking all instances for timeouts in the meantime.
-    pub(super) async fn watch(self: &Arc<Self>, slice: Slice) -> Vec<Verdict> {
+    pub(super) async fn wait_for_slice(self: &Arc<Self>, slice: Slice) -> Vec<Verdict> {
         let Slice { count, mut verdicts } = slice;
-        let mut next_look = self.place.now() + self.shortest_limit();
+        let mut next_check = self.mode.now() + self.shortest_limit();
         let mut stalled = false;
         loop {
-            let wait = next_look.saturating_duration_since(self.place.now());
+            let wait = next_check.saturating_duration_since(self.mode.now());
             match tokio::time::timeout(wait, &mut verdicts).await {
                 Ok(Ok(verdicts)) => return verdicts,
                 Ok(Err(_)) => {
-                    let why = ENDED.to_owned();
+                    let why = SHUTDOWN_REASON.to_owned();
                     return vec![Verdict::Stopped { why }; count];
                 }
                 Err(_) => {}
             }
-            let now = self.place.now();
+            let now = self.mode.now();
             // If the whole process was stalled, for example on a suspended host, give the exits one grace
             // period to catch up.
-            stalled = !stalled && now > next_look + GRACE;
-            next_look = if stalled { now + GRACE } else { self.look(now) };
+            stalled = !stalled && now > next_check + GRACE;
+            next_check = if stalled { now + GRACE } else { self.check_timeouts(now) };
         }
     }
 
     /// Abandons the instances that have timed out. Returns the time of the next check.
-    fn look(self: &Arc<Self>, now: Instant) -> Instant {
-        let mut state = locked(&self.state);
-        let mut next_look = now + self.shortest_limit();
+    fn check_timeouts(self: &Arc<Self>, now: Instant) -> Instant {
+        let mut state = lock(&self.state);
+        let mut next_check = now + self.shortest_limit();
         let mut late = Vec::new();
         state.instances.retain(|member| {
             let limit = |exit: usize| self.exits[exit].config.time_limit + GRACE;
-            match member.desk.look(now, self.start_limit(), limit) {
-                Found::Idle => true,
-                Found::Until(until) => {
-                    next_look = next_look.min(until);
+            match member.slot.check_timeout(now, self.start_limit(), limit) {
+                TimeoutCheck::Idle => true,
+                TimeoutCheck::Deadline(until) => {
+                    next_check = next_check.min(until);
                     true
                 }
                 found => {
@@ -229,30 +232,30 @@ impl Pool {
             }
         });
         for found in late {
-            self.give_up(&mut state, found);
+            self.abandon(&mut state, found);
         }
-        next_look
+        next_check
     }
 
     /// Handles a timed-out instance. Applies the exit's failure policy to the current message and starts a
     /// replacement, or stops the chain if too many instances are abandoned.
-    fn give_up(self: &Arc<Self>, state: &mut State, found: Found) {
+    fn abandon(self: &Arc<Self>, state: &mut State, found: TimeoutCheck) {
         state.abandoned += 1;
         state.abandoned_now += 1;
         let job = match found {
-            Found::Late { mut job, exit } => {
+            TimeoutCheck::TimedOut { mut job, exit } => {
                 let (config, stats) = (&self.exits[exit].config, &self.stats[exit]);
                 let error = ExitError::Late { call: "receive", limit: config.time_limit };
-                stats.called(config.time_limit + GRACE);
-                stats.failed(&error);
+                stats.record_call(config.time_limit + GRACE);
+                stats.record_failure(&error);
                 warn!(
                     exit = config.display_name(),
                     abandoned = state.abandoned_now,
                     abandoned_max = self.abandoned_max,
                     "an exit did not return; its thread is abandoned and replaced"
                 );
-                match instance::failure(config.on_failure, config.display_name(), &error) {
-                    Some(ending) => job.settle(ending),
+                match instance::failure_outcome(config.on_failure, config.display_name(), &error) {
+                    Some(outcome) => job.record_outcome(outcome),
                     None => job.skip_exit(exit),
                 }
                 Some(job)
@@ -264,7 +267,7 @@ impl Pool {
                 None
             }
         };
-        if state.why_stopped().is_none() {
+        if state.stop_reason().is_none() {
             if state.abandoned_now > self.abandoned_max {
                 let number = state.abandoned_now;
                 self.stop(state, &format!("exits do not return: {number} threads were abandoned"));
@@ -273,7 +276,7 @@ impl Pool {
             }
         }
         let Some(mut job) = job else { return };
-        if let Some(why) = state.why_stopped() {
+        if let Some(why) = state.stop_reason() {
             job.stop(why);
         }
         if job.is_done() {
@@ -285,35 +288,35 @@ impl Pool {
     }
 
     /// Assigns the next queued job to an instance, if there is one.
-    pub(super) fn next_job(&self, desk: &Desk) -> Next {
-        let mut state = locked(&self.state);
-        if state.closed || desk.is_abandoned() {
-            return Next::End;
+    pub(super) fn next_job(&self, slot: &WorkerSlot) -> NextAction {
+        let mut state = lock(&self.state);
+        if state.closed || slot.is_abandoned() {
+            return NextAction::End;
         }
-        let Some(job) = state.jobs.pop_front() else { return Next::Wait };
-        match desk.put(job) {
-            Ok(()) => Next::Job,
+        let Some(job) = state.jobs.pop_front() else { return NextAction::Wait };
+        match slot.assign(job) {
+            Ok(()) => NextAction::Job,
             Err(job) => {
                 state.jobs.push_front(job);
                 self.changed.notify_one();
-                Next::End
+                NextAction::End
             }
         }
     }
 
     /// Reports an instance's startup error to the caller that is waiting for it. A replacement instance has
     /// no such caller, so its failure stops the chain.
-    pub(super) fn not_started(&self, ready: oneshot::Sender<Result<bool, ExitError>>, error: ExitError) {
+    pub(super) fn on_start_failed(&self, ready: oneshot::Sender<Result<bool, ExitError>>, error: ExitError) {
         let why = error.to_string();
         if ready.send(Err(error)).is_err() {
-            self.stop(&mut locked(&self.state), &why);
+            self.stop(&mut lock(&self.state), &why);
         }
     }
 
     /// Records that an instance has terminated. If it was abandoned, it stops counting towards the limit.
-    pub(super) fn returned(&self, desk: &Desk) {
-        if desk.is_abandoned() {
-            locked(&self.state).abandoned_now -= 1;
+    pub(super) fn on_terminated(&self, slot: &WorkerSlot) {
+        if slot.is_abandoned() {
+            lock(&self.state).abandoned_now -= 1;
         }
     }
 
@@ -331,10 +334,10 @@ impl Pool {
 
     /// Signals all instances to terminate after their current job. Queued jobs are not run.
     pub(super) fn close(&self) {
-        let mut state = locked(&self.state);
+        let mut state = lock(&self.state);
         state.closed = true;
         for mut job in state.jobs.drain(..) {
-            job.stop(ENDED);
+            job.stop(SHUTDOWN_REASON);
             job.finish();
         }
         drop(state);
@@ -342,8 +345,8 @@ impl Pool {
     }
 
     /// Waits, with a timeout, until all instances that are not abandoned have terminated.
-    pub(super) async fn ended(&self) {
-        let members = std::mem::take(&mut locked(&self.state).instances);
+    pub(super) async fn wait_terminated(&self) {
+        let members = std::mem::take(&mut lock(&self.state).instances);
         let limit = self.start_limit() + self.exits.iter().map(|exit| exit.config.time_limit).sum();
         let all = async {
             for member in members {
@@ -359,8 +362,8 @@ impl Pool {
         let named = self.stats.iter().zip(&self.exits);
         let mut exits: Vec<_> =
             named.map(|(stats, exit)| stats.status(exit.config.display_name(), &exit.config.kind)).collect();
-        let slowest = compare(&mut exits);
-        let state = locked(&self.state);
+        let slowest = compute_shares(&mut exits);
+        let state = lock(&self.state);
         ChainStatus {
             exits,
             slowest,
@@ -381,11 +384,11 @@ impl Pool {
     }
 }
 
-const ENDED: &str = "the exit chain has been shut down";
+const SHUTDOWN_REASON: &str = "the exit chain has been shut down";
 
 impl State {
-    fn why_stopped(&self) -> Option<&str> {
-        self.stopped.as_deref().or(self.closed.then_some(ENDED))
+    fn stop_reason(&self) -> Option<&str> {
+        self.stopped.as_deref().or(self.closed.then_some(SHUTDOWN_REASON))
     }
 }
 
@@ -397,6 +400,6 @@ impl fmt::Debug for Pool {
 
 /// Locks a mutex, ignoring poisoning. The critical sections are short and only update counters and queues, so
 /// the data remains usable after a panic.
-pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -22,14 +22,14 @@ pub(super) struct ExitStats {
 }
 
 impl ExitStats {
-    pub(super) fn called(&self, took: Duration) {
+    pub(super) fn record_call(&self, took: Duration) {
         let ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
         self.calls.fetch_add(1, Relaxed);
         self.total_ns.fetch_add(ns, Relaxed);
         self.max_ns.fetch_max(ns, Relaxed);
     }
 
-    pub(super) fn failed(&self, error: &ExitError) {
+    pub(super) fn record_failure(&self, error: &ExitError) {
         let counter = match error {
             ExitError::Panicked { .. } => &self.panics,
             ExitError::Late { .. } => &self.timeouts,
@@ -123,7 +123,7 @@ pub struct ExitStatus {
 }
 
 /// Sets each exit's share of the total time, and returns the name of the slowest exit.
-pub(super) fn compare(exits: &mut [ExitStatus]) -> Option<String> {
+pub(super) fn compute_shares(exits: &mut [ExitStatus]) -> Option<String> {
     let total: Duration = exits.iter().map(|exit| exit.total).sum();
     if total.is_zero() {
         return None;

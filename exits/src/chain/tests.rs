@@ -19,9 +19,9 @@ const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Records the exits' activity, and lets a test release exits that would otherwise spin forever.
 #[derive(Default)]
-struct Seen {
+struct Probe {
     release: AtomicBool,
-    made: AtomicUsize,
+    created: AtomicUsize,
     inits: AtomicUsize,
     terms: AtomicUsize,
     calls: Mutex<Vec<Call>>,
@@ -33,17 +33,17 @@ struct Call {
     number: u64,
     instance: usize,
     payload: String,
-    before_on_instance: usize,
+    earlier_calls: usize,
 }
 
-impl Seen {
-    fn of(&self, exit: &str) -> Vec<Call> {
+impl Probe {
+    fn calls_of(&self, exit: &str) -> Vec<Call> {
         self.calls.lock().unwrap().iter().filter(|call| call.exit == exit).cloned().collect()
     }
 }
 
 /// An exit that performs the action named in the payload, and appends `!` to each message.
-struct Scripted(Arc<Seen>);
+struct Scripted(Arc<Probe>);
 
 #[async_trait]
 impl ReceiveExit for Scripted {
@@ -72,7 +72,7 @@ impl ReceiveExit for Scripted {
         let before = cx.user_area().state(|| 0_usize);
         *before += 1;
         let call = Call {
-            before_on_instance: *before - 1,
+            earlier_calls: *before - 1,
             exit: cx.exit_name().to_owned(),
             number: cx.message_number(),
             instance: cx.instance(),
@@ -135,16 +135,16 @@ impl ReceiveExit for Serial {
     }
 }
 
-fn registry(seen: &Arc<Seen>) -> Registry {
+fn registry(probe: &Arc<Probe>) -> Registry {
     let mut registry = Registry::with_shipped();
-    let (for_scripted, for_serial) = (Arc::clone(seen), Arc::clone(seen));
+    let (for_scripted, for_serial) = (Arc::clone(probe), Arc::clone(probe));
     registry.register("scripted", move |config| {
         match config.data.as_str() {
             "constructor panics" => panic!("no object"),
             "constructor fails" => return Err(ExitError::option("x", "is bad")),
             _ => {}
         }
-        for_scripted.made.fetch_add(1, SeqCst);
+        for_scripted.created.fetch_add(1, SeqCst);
         Ok(Arc::new(Scripted(Arc::clone(&for_scripted))))
     });
     registry.register("serial", move |_| Ok(Arc::new(Serial(Scripted(Arc::clone(&for_serial))))));
@@ -155,15 +155,15 @@ fn exit(name: &str) -> ExitConfig {
     ExitConfig { name: name.to_owned(), time_limit: DEADLINE, ..ExitConfig::new("scripted") }
 }
 
-async fn start(seen: &Arc<Seen>, exits: Vec<ExitConfig>, instances: usize) -> Result<Chain, ExitError> {
+async fn start(probe: &Arc<Probe>, exits: Vec<ExitConfig>, instances: usize) -> Result<Chain, ExitError> {
     let names = [QMgrName::new("GATE1").unwrap()];
-    let registry = registry(seen);
+    let registry = registry(probe);
     let start = Chain::start(&registry, exits, names, NonZeroUsize::new(instances));
     tokio::time::timeout(DEADLINE, start).await.expect("starts in time")
 }
 
-async fn chain(seen: &Arc<Seen>, exits: Vec<ExitConfig>, instances: usize) -> Chain {
-    start(seen, exits, instances).await.unwrap()
+async fn chain(probe: &Arc<Probe>, exits: Vec<ExitConfig>, instances: usize) -> Chain {
+    start(probe, exits, instances).await.unwrap()
 }
 
 fn message(payload: &str) -> ExitMessage {
@@ -185,7 +185,7 @@ async fn run<T: AsRef<str>>(chain: &Chain, payloads: &[T]) -> Vec<String> {
     let batch: Vec<ExitMessage> = payloads.iter().map(|text| message(text.as_ref())).collect();
     let verdicts = tokio::time::timeout(DEADLINE, chain.run(batch)).await.expect("runs in time");
     assert_eq!(verdicts.len(), payloads.len());
-    let say = |(verdict, sent): (Verdict, &T)| match verdict {
+    let describe = |(verdict, sent): (Verdict, &T)| match verdict {
         Verdict::Pass(message) => payload(&message),
         Verdict::Undelivered { message, reason, why } => {
             assert_eq!(payload(&message), sent.as_ref(), "it is the message as it came");
@@ -194,44 +194,47 @@ async fn run<T: AsRef<str>>(chain: &Chain, payloads: &[T]) -> Vec<String> {
         Verdict::CloseChannel { why } => format!("closed: {why}"),
         Verdict::Stopped { why } => format!("stopped: {why}"),
     };
-    verdicts.into_iter().zip(payloads).map(say).collect()
+    verdicts.into_iter().zip(payloads).map(describe).collect()
 }
 
 /// Waits until another thread makes the condition true.
-async fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
+async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let until = Instant::now() + DEADLINE;
-    while !is_so() {
+    while !condition() {
         assert!(Instant::now() < until, "{what}: not in time");
         tokio::task::yield_now().await;
     }
 }
 
 #[tokio::test]
-async fn without_exits_all_passes() {
+async fn empty_chain_passes_everything() {
     let chain = chain(&Arc::default(), vec![], 2).await;
     assert_eq!(run(&chain, &["a", "b"]).await, ["a", "b"]);
     chain.term().await;
 }
 
 #[tokio::test]
-async fn exits_run_in_their_order() {
-    let seen = Arc::default();
-    let chain = chain(&seen, vec![exit("one"), exit("two")], 1).await;
+async fn exits_run_in_configured_order() {
+    let probe = Arc::default();
+    let chain = chain(&probe, vec![exit("one"), exit("two")], 1).await;
     assert_eq!(run(&chain, &["a"]).await, ["a!!"]);
-    assert_eq!((seen.of("one")[0].payload.as_str(), seen.of("two")[0].payload.as_str()), ("a", "a!"));
+    assert_eq!(
+        (probe.calls_of("one")[0].payload.as_str(), probe.calls_of("two")[0].payload.as_str()),
+        ("a", "a!")
+    );
     chain.term().await;
 }
 
 #[tokio::test]
-async fn order_holds_whatever_each_message_takes() {
-    let seen = Arc::default();
-    let chain = chain(&seen, vec![exit("one"), exit("two")], 4).await;
+async fn order_is_kept_despite_varying_delays() {
+    let probe = Arc::default();
+    let chain = chain(&probe, vec![exit("one"), exit("two")], 4).await;
     let payloads: Vec<String> = (0..60_u32).map(|n| format!("take {}", n.wrapping_mul(7919) % 13)).collect();
     for _ in 0..3 {
         let expected: Vec<String> = payloads.iter().map(|text| format!("{text}!!")).collect();
         assert_eq!(run(&chain, &payloads).await, expected);
     }
-    let calls = seen.of("one");
+    let calls = probe.calls_of("one");
     let numbers: BTreeSet<u64> = calls.iter().map(|call| call.number).collect();
     assert_eq!(numbers, (1..=180).collect());
     for call in &calls {
@@ -242,21 +245,21 @@ async fn order_holds_whatever_each_message_takes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn as_tasks_the_same_exits_do_the_same_by_the_clock_of_their_runtime() {
-    let seen = Arc::default();
-    let registry = registry(&seen);
+async fn task_mode_uses_runtime_clock() {
+    let probe = Arc::default();
+    let registry = registry(&probe);
     let limited = ExitConfig { time_limit: Duration::from_millis(10), ..exit("one") };
     let builder = Chain::builder(&registry, vec![limited, exit("two")]);
     let chain = builder.instances(NonZeroUsize::new(3)).as_tasks().start().await.unwrap();
-    let said = run(&chain, &["a", "one: fail", "one: await", "b"]).await;
+    let verdicts_text = run(&chain, &["a", "one: fail", "one: await", "b"]).await;
     let late = "undelivered 268: exit one: receive timed out after 10ms";
-    assert_eq!(said, ["a!!", "undelivered 2053: exit one: no room", late, "b!!"]);
+    assert_eq!(verdicts_text, ["a!!", "undelivered 2053: exit one: no room", late, "b!!"]);
     chain.term().await;
-    assert_eq!(seen.terms.load(SeqCst), 6);
+    assert_eq!(probe.terms.load(SeqCst), 6);
 }
 
 #[tokio::test]
-async fn a_dry_run_changes_nothing() {
+async fn dry_run_has_no_side_effects() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("audit.jsonl");
     let shipped = |kind: &str, data: String| ExitConfig { data, ..ExitConfig::new(kind) };
@@ -289,47 +292,44 @@ async fn a_dry_run_changes_nothing() {
 }
 
 #[tokio::test]
-async fn each_instance_has_its_own_object_and_user_area() {
-    let seen = Arc::default();
-    let chain = chain(&seen, vec![exit("one"), exit("two")], 3).await;
+async fn instances_have_separate_state() {
+    let probe = Arc::default();
+    let chain = chain(&probe, vec![exit("one"), exit("two")], 3).await;
     let payloads = vec!["take 2"; 60];
     run(&chain, &payloads).await;
     run(&chain, &payloads).await;
     for name in ["one", "two"] {
         let mut calls_of_instance = [0; 3];
-        for call in seen.of(name) {
-            assert_eq!(
-                call.before_on_instance, calls_of_instance[call.instance],
-                "counts from 0, one by one"
-            );
+        for call in probe.calls_of(name) {
+            assert_eq!(call.earlier_calls, calls_of_instance[call.instance], "counts from 0, one by one");
             calls_of_instance[call.instance] += 1;
         }
         assert_eq!(calls_of_instance.iter().sum::<usize>(), 120);
         assert!(calls_of_instance.iter().all(|calls| *calls > 0), "all work: {calls_of_instance:?}");
     }
-    assert_eq!((seen.made.load(SeqCst), seen.inits.load(SeqCst)), (6, 6));
+    assert_eq!((probe.created.load(SeqCst), probe.inits.load(SeqCst)), (6, 6));
     chain.term().await;
-    assert_eq!(seen.terms.load(SeqCst), 6);
+    assert_eq!(probe.terms.load(SeqCst), 6);
 }
 
 #[tokio::test]
-async fn a_serial_exit_sees_all_messages_in_order() {
-    let seen = Arc::default();
+async fn serial_exit_sees_messages_in_order() {
+    let probe = Arc::default();
     let serial = ExitConfig { kind: "serial".into(), ..exit("serial") };
-    let chain = chain(&seen, vec![exit("one"), serial], 4).await;
+    let chain = chain(&probe, vec![exit("one"), serial], 4).await;
     assert_eq!(chain.status().instances, 1);
     run(&chain, &vec!["take 1"; 20]).await;
     run(&chain, &vec!["quick"; 20]).await;
-    let numbers: Vec<u64> = seen.of("serial").iter().map(|call| call.number).collect();
+    let numbers: Vec<u64> = probe.calls_of("serial").iter().map(|call| call.number).collect();
     assert_eq!(numbers, (1..=40).collect::<Vec<_>>());
 }
 
 #[tokio::test]
-async fn failures_are_contained_and_the_original_is_kept() {
-    let seen = Arc::default();
+async fn failures_keep_the_original_message() {
+    let probe = Arc::default();
     let limited = ExitConfig { message_bytes_max: 1000, ..exit("one") };
-    let chain = chain(&seen, vec![limited, exit("two")], 1).await;
-    let said = run(
+    let chain = chain(&probe, vec![limited, exit("two")], 1).await;
+    let verdicts_text = run(
         &chain,
         &[
             "a",
@@ -344,7 +344,7 @@ async fn failures_are_contained_and_the_original_is_kept() {
     )
     .await;
     assert_eq!(
-        said,
+        verdicts_text,
         [
             "a!!",
             "undelivered 268: exit one: panicked in receive: number 7",
@@ -367,45 +367,45 @@ async fn failures_are_contained_and_the_original_is_kept() {
 }
 
 #[tokio::test]
-async fn on_failure_pass_goes_on_as_if_the_exit_had_not_been_called() {
-    let seen = Arc::default();
+async fn on_failure_pass_skips_failed_exit() {
+    let probe = Arc::default();
     let passing = ExitConfig { on_failure: OnFailure::Pass, message_bytes_max: 1000, ..exit("two") };
-    let chain = chain(&seen, vec![exit("one"), passing, exit("three")], 1).await;
-    let said = run(&chain, &["a", "two: panic", "two: fail", "two: grow", "two: behead"]).await;
-    assert_eq!(said, ["a!!!", "two: panic!!", "two: fail!!", "two: grow!!", "two: behead!!"]);
+    let chain = chain(&probe, vec![exit("one"), passing, exit("three")], 1).await;
+    let verdicts_text = run(&chain, &["a", "two: panic", "two: fail", "two: grow", "two: behead"]).await;
+    assert_eq!(verdicts_text, ["a!!!", "two: panic!!", "two: fail!!", "two: grow!!", "two: behead!!"]);
     assert_eq!((chain.status().exits[1].panics, chain.status().exits[1].errors), (1, 3));
 }
 
 #[tokio::test]
-async fn on_failure_stop_keeps_this_message_and_all_behind_it() {
-    let seen = Arc::default();
+async fn on_failure_stop_holds_remaining_messages() {
+    let probe = Arc::default();
     let stopping = ExitConfig { on_failure: OnFailure::Stop, ..exit("one") };
-    let chain = chain(&seen, vec![stopping], 2).await;
+    let chain = chain(&probe, vec![stopping], 2).await;
     let stopped = "stopped: exit one: no room";
     assert_eq!(run(&chain, &["a", "fail", "b", "c"]).await, ["a!", stopped, stopped, stopped]);
     assert_eq!(run(&chain, &["b"]).await, ["b!"], "a source that is started again goes on");
 }
 
 #[tokio::test]
-async fn an_exit_that_awaits_too_long_is_cancelled_in_place() {
-    let seen = Arc::default();
+async fn async_timeout_keeps_the_instance() {
+    let probe = Arc::default();
     let quick = ExitConfig { time_limit: Duration::from_millis(20), ..exit("one") };
-    let chain = chain(&seen, vec![quick], 1).await;
+    let chain = chain(&probe, vec![quick], 1).await;
     assert_eq!(
         run(&chain, &["a", "await", "b"]).await,
         ["a!", "undelivered 268: exit one: receive timed out after 20ms", "b!"]
     );
     let status = chain.status();
     assert_eq!((status.exits[0].timeouts, status.abandoned, status.instances), (1, 0, 1));
-    assert_eq!(seen.of("one")[2].before_on_instance, 2, "it is the same instance");
+    assert_eq!(probe.calls_of("one")[2].earlier_calls, 2, "it is the same instance");
     chain.term().await;
 }
 
 #[tokio::test]
-async fn an_exit_that_never_returns_is_given_up_and_replaced() {
-    let seen = Arc::default();
+async fn hung_instance_is_abandoned_and_replaced() {
+    let probe = Arc::default();
     let quick = ExitConfig { time_limit: Duration::from_millis(20), ..exit("one") };
-    let chain = chain(&seen, vec![quick, exit("two")], 1).await;
+    let chain = chain(&probe, vec![quick, exit("two")], 1).await;
     assert_eq!(
         run(&chain, &["a", "one: spin", "b"]).await,
         ["a!!", "undelivered 268: exit one: receive timed out after 20ms", "b!!"]
@@ -413,39 +413,35 @@ async fn an_exit_that_never_returns_is_given_up_and_replaced() {
     let status = chain.status();
     assert_eq!((status.exits[0].timeouts, status.exits[1].timeouts, status.instances), (1, 0, 1));
     assert_eq!((status.abandoned, status.abandoned_now, status.stopped), (1, 1, None));
-    let calls = seen.of("one");
-    assert_eq!(
-        (calls[2].instance, calls[2].before_on_instance),
-        (1, 0),
-        "another instance with its own memory"
-    );
+    let calls = probe.calls_of("one");
+    assert_eq!((calls[2].instance, calls[2].earlier_calls), (1, 0), "another instance with its own memory");
     assert_eq!(run(&chain, &["c"]).await, ["c!!"]);
 
-    seen.release.store(true, SeqCst);
+    probe.release.store(true, SeqCst);
     eventually("the thread returns", || chain.status().abandoned_now == 0).await;
-    assert_eq!(seen.terms.load(SeqCst), 2, "its exits are ended all the same");
+    assert_eq!(probe.terms.load(SeqCst), 2, "its exits are ended all the same");
     assert_eq!(run(&chain, &["d"]).await, ["d!!"], "what it returned too late is nobody's");
     chain.term().await;
-    assert_eq!(seen.terms.load(SeqCst), 4);
+    assert_eq!(probe.terms.load(SeqCst), 4);
 }
 
 #[tokio::test]
-async fn behind_an_exit_that_never_returns_a_message_may_pass() {
-    let seen = Arc::default();
+async fn on_failure_pass_skips_hung_exit() {
+    let probe = Arc::default();
     let passing =
         ExitConfig { time_limit: Duration::from_millis(20), on_failure: OnFailure::Pass, ..exit("two") };
-    let chain = chain(&seen, vec![exit("one"), passing, exit("three")], 2).await;
+    let chain = chain(&probe, vec![exit("one"), passing, exit("three")], 2).await;
     assert_eq!(run(&chain, &["a", "two: spin", "b"]).await, ["a!!!", "two: spin!!", "b!!!"]);
-    assert_eq!(seen.of("one").len(), 3, "exits before it are not called again");
-    seen.release.store(true, SeqCst);
+    assert_eq!(probe.calls_of("one").len(), 3, "exits before it are not called again");
+    probe.release.store(true, SeqCst);
     chain.term().await;
 }
 
 #[tokio::test]
-async fn too_many_that_never_return_stop_the_chain() {
-    let seen = Arc::default();
+async fn too_many_hung_instances_stop_chain() {
+    let probe = Arc::default();
     let quick = ExitConfig { time_limit: Duration::from_millis(20), ..exit("one") };
-    let chain = chain(&seen, vec![quick], 1).await;
+    let chain = chain(&probe, vec![quick], 1).await;
     let max = chain.status().abandoned_max;
     let late = "undelivered 268: exit one: receive timed out after 20ms";
     for _ in 0..max {
@@ -455,65 +451,65 @@ async fn too_many_that_never_return_stop_the_chain() {
     assert_eq!(run(&chain, &["spin", "a"]).await, [late, &stopped]);
     assert_eq!(run(&chain, &["b", "c"]).await, [stopped.clone(), stopped.clone()]);
     assert!(chain.status().stopped.is_some_and(|why| stopped.ends_with(&why)));
-    seen.release.store(true, SeqCst);
+    probe.release.store(true, SeqCst);
     chain.term().await;
 }
 
 #[tokio::test]
-async fn one_that_never_returns_does_not_hold_up_other_batches() {
-    let seen = Arc::default();
-    let chain = chain(&seen, vec![exit("one")], 2).await;
+async fn hung_exit_does_not_block_other_batches() {
+    let probe = Arc::default();
+    let chain = chain(&probe, vec![exit("one")], 2).await;
     let (stuck, other) = tokio::join!(run(&chain, &["spin"]), async {
         let other = run(&chain, &["a", "b"]).await;
-        seen.release.store(true, SeqCst);
+        probe.release.store(true, SeqCst);
         other
     });
     assert_eq!((stuck, other), (vec!["spin!".to_owned()], vec!["a!".to_owned(), "b!".to_owned()]));
 }
 
 #[tokio::test]
-async fn answers_of_exits() {
-    let seen = Arc::default();
-    let chain = chain(&seen, vec![exit("one"), exit("two")], 1).await;
+async fn suppress_responses_are_applied() {
+    let probe = Arc::default();
+    let chain = chain(&probe, vec![exit("one"), exit("two")], 1).await;
     assert_eq!(
         run(&chain, &["two: refuse", "one: leave", "a"]).await,
         ["undelivered 268: exit two: not wanted", "one: leave!!", "a!"],
         "an exit that leaves is not called again"
     );
-    assert_eq!((seen.of("one").len(), seen.of("two").len()), (2, 3));
+    assert_eq!((probe.calls_of("one").len(), probe.calls_of("two").len()), (2, 3));
     let status = chain.status();
     assert!(status.exits[0].suppressed && !status.exits[1].suppressed);
     assert_eq!((status.exits[1].refused, status.exits[1].errors), (1, 0));
     chain.term().await;
-    assert_eq!(seen.terms.load(SeqCst), 2, "also that of the exit that left");
+    assert_eq!(probe.terms.load(SeqCst), 2, "also that of the exit that left");
 }
 
 #[tokio::test]
-async fn close_channel_keeps_this_message_and_all_behind_it() {
-    let seen = Arc::default();
-    let chain = chain(&seen, vec![exit("one")], 3).await;
+async fn close_channel_holds_remaining_messages() {
+    let probe = Arc::default();
+    let chain = chain(&probe, vec![exit("one")], 3).await;
     let closed = "closed: exit one closed the channel";
-    let said = run(&chain, &["a", "take 30", "close", "b", "c", "d", "panic", "e", "f"]).await;
-    assert_eq!(said[..3], ["a!", "take 30!", closed]);
-    assert!(said[3..].iter().all(|text| text == closed), "{said:?}");
+    let verdicts_text = run(&chain, &["a", "take 30", "close", "b", "c", "d", "panic", "e", "f"]).await;
+    assert_eq!(verdicts_text[..3], ["a!", "take 30!", closed]);
+    assert!(verdicts_text[3..].iter().all(|text| text == closed), "{verdicts_text:?}");
     assert_eq!(run(&chain, &["b"]).await, ["b!"]);
 }
 
 async fn start_error(kind: &str, data: &str) -> String {
-    let seen: Arc<Seen> = Arc::default();
+    let probe: Arc<Probe> = Arc::default();
     let bad = ExitConfig {
         kind: kind.into(),
         start_limit: Duration::from_millis(50),
         ..exit("two").with_data(data)
     };
-    let error = start(&seen, vec![exit("one"), bad], 2).await.unwrap_err().to_string();
+    let error = start(&probe, vec![exit("one"), bad], 2).await.unwrap_err().to_string();
     // The exits that the first instance did start must be shut down.
-    eventually("the end", || seen.terms.load(SeqCst) >= seen.inits.load(SeqCst)).await;
+    eventually("the end", || probe.terms.load(SeqCst) >= probe.inits.load(SeqCst)).await;
     error
 }
 
 #[tokio::test]
-async fn exits_that_cannot_start_are_named() {
+async fn startup_errors_name_the_exit() {
     let failed = |why: &str| format!("exit two could not be started: {why}");
     assert_eq!(start_error("scripted", "init panics").await, failed("panicked in init: no start"));
     assert_eq!(start_error("scripted", "init fails").await, failed("no table"));
@@ -535,31 +531,31 @@ async fn exits_that_cannot_start_are_named() {
 }
 
 #[tokio::test]
-async fn an_exit_whose_start_never_returns_does_not_hold_up_the_caller() {
-    let seen: Arc<Seen> = Arc::default();
+async fn hung_init_times_out() {
+    let probe: Arc<Probe> = Arc::default();
     let spinning =
         ExitConfig { start_limit: Duration::from_millis(20), ..exit("one").with_data("init spins") };
-    let error = start(&seen, vec![spinning], 2).await.unwrap_err();
+    let error = start(&probe, vec![spinning], 2).await.unwrap_err();
     assert!(matches!(error, ExitError::Late { .. }), "{error}");
-    seen.release.store(true, SeqCst);
-    eventually("the end", || seen.terms.load(SeqCst) == 1).await;
+    probe.release.store(true, SeqCst);
+    eventually("the end", || probe.terms.load(SeqCst) == 1).await;
 }
 
 #[tokio::test]
-async fn a_reload_lets_batches_end_and_the_next_one_sees_the_new_exits() {
-    let (old, new) = (Arc::new(Seen::default()), Arc::new(Seen::default()));
+async fn reload_switches_exits_between_batches() {
+    let (old, new) = (Arc::new(Probe::default()), Arc::new(Probe::default()));
     let chain = Arc::new(chain(&old, vec![exit("old")], 2).await);
     // Reload while a batch is running.
     let running = tokio::spawn({
         let chain = Arc::clone(&chain);
         async move { run(&chain, &["sleep 50", "a", "b"]).await }
     });
-    eventually("the batch is at work", || !old.of("old").is_empty()).await;
+    eventually("the batch is at work", || !old.calls_of("old").is_empty()).await;
     chain.reload(start(&new, vec![exit("new")], 1).await.unwrap()).await;
     assert_eq!(running.await.unwrap().len(), 3);
-    assert_eq!((old.of("old").len(), old.terms.load(SeqCst)), (3, 2));
+    assert_eq!((old.calls_of("old").len(), old.terms.load(SeqCst)), (3, 2));
     assert_eq!(run(&chain, &["c"]).await.len(), 1);
-    assert_eq!((old.of("old").len(), new.of("new").len(), new.terms.load(SeqCst)), (3, 1, 0));
+    assert_eq!((old.calls_of("old").len(), new.calls_of("new").len(), new.terms.load(SeqCst)), (3, 1, 0));
     assert_eq!(chain.status().exits[0].calls, 1);
     // If the new chain fails to start, the current one keeps working.
     assert!(start(&new, vec![exit("new").with_data("init fails")], 1).await.is_err());
@@ -568,7 +564,7 @@ async fn a_reload_lets_batches_end_and_the_next_one_sees_the_new_exits() {
 
 /// Otherwise frequent reloads would defeat the rate limit.
 #[tokio::test(start_paused = true)]
-async fn what_instances_share_stays_over_a_reload_that_does_not_change_it() {
+async fn shared_state_survives_unchanged_reload() {
     let registry = Registry::with_shipped();
     let start = async |data: &str| {
         let exits = vec![ExitConfig::new("rate-limit").with_data(data)];
@@ -587,35 +583,35 @@ async fn what_instances_share_stays_over_a_reload_that_does_not_change_it() {
 }
 
 #[tokio::test]
-async fn a_chain_that_is_dropped_ends_its_exits() {
-    let seen = Arc::default();
-    let chain = chain(&seen, vec![exit("one")], 2).await;
+async fn dropping_chain_terminates_exits() {
+    let probe = Arc::default();
+    let chain = chain(&probe, vec![exit("one")], 2).await;
     run(&chain, &["a"]).await;
     drop(chain);
-    eventually("the end", || seen.terms.load(SeqCst) == 2).await;
+    eventually("the end", || probe.terms.load(SeqCst) == 2).await;
 }
 
 #[tokio::test]
-async fn a_batch_that_nobody_waits_for_is_left() {
-    let seen: Arc<Seen> = Arc::default();
-    let chain = chain(&seen, vec![exit("one")], 1).await;
+async fn cancelled_batch_skips_remaining_messages() {
+    let probe: Arc<Probe> = Arc::default();
+    let chain = chain(&probe, vec![exit("one")], 1).await;
     let batch = vec![message("take 1"); 10_000];
-    let first_call = eventually("the first call", || !seen.of("one").is_empty());
+    let first_call = eventually("the first call", || !probe.calls_of("one").is_empty());
     tokio::select! {
         _ = chain.run(batch) => panic!("10,000 messages were quicker than one"),
         () = first_call => {}
     }
     assert_eq!(run(&chain, &["a"]).await, ["a!"]);
-    assert!(seen.of("one").len() < 10_000);
+    assert!(probe.calls_of("one").len() < 10_000);
 }
 
 #[tokio::test]
-async fn shipped_exits_in_a_chain() {
+async fn shipped_exits_work_in_chain() {
     let exits = vec![ExitConfig::new("destination-rewrite"), ExitConfig::new("header-stamp")];
     let chain = chain(&Arc::default(), exits, 2).await;
-    let mut wrong = message("bad");
-    wrong.xqh_mut().unwrap().remote_q_name = QName::new("ORDERS%").unwrap();
-    let verdicts = chain.run(vec![message("good"), wrong]).await;
+    let mut malformed = message("bad");
+    malformed.xqh_mut().unwrap().remote_q_name = QName::new("ORDERS%").unwrap();
+    let verdicts = chain.run(vec![message("good"), malformed]).await;
     let [Verdict::Pass(good), Verdict::Undelivered { message: bad, reason, .. }] = verdicts.as_slice() else {
         panic!("{verdicts:?}");
     };

@@ -47,11 +47,11 @@ fn address_pattern(pattern: &str) -> Result<String, &'static str> {
         return Ok(address.to_canonical().to_string());
     }
     let is_v4_part = |part: &str| part == "*" || part.replace('*', "").parse::<u8>().is_ok();
-    let fits = match pattern.contains(':') {
+    let valid = match pattern.contains(':') {
         true => pattern.bytes().all(|byte| byte.is_ascii_hexdigit() || b":*".contains(&byte)),
         false => pattern.split('.').count() <= 4 && pattern.split('.').all(is_v4_part),
     };
-    (fits && pattern.contains('*'))
+    (valid && pattern.contains('*'))
         .then(|| pattern.to_ascii_lowercase())
         .ok_or("write an IP address such as 10.1.2.3 or 10.1.*")
 }

@@ -70,14 +70,14 @@ impl ChannelExits {
         if self.is_empty() {
             return Ok(definition);
         }
-        self.run(|seats| {
+        self.run(|exits| {
             Box::pin(async move {
-                let channel = &seats.channel;
-                if let Some(seat) = seats.auto_definition.first_mut()
+                let channel = &exits.channel;
+                if let Some(instance) = exits.auto_definition.first_mut()
                     && let AutoDefinitionResponse::Refuse(why) =
-                        seat.call("define", |exit| exit.define(channel, &mut definition)).await?
+                        instance.call("define", |exit| exit.define(channel, &mut definition)).await?
                 {
-                    return Err(seat.closes(why));
+                    return Err(instance.closed_error(why));
                 }
                 Ok(definition)
             })

@@ -11,7 +11,7 @@ use crate::{DataOptions, ExitError};
 const HEADERS: usize = SegmentKind::Tsh.header_length() + Msh::WHOLE;
 /// The size of the output buffer. It exceeds every segment size, so output that fills it is rejected as too
 /// long.
-const ROOM: usize = 64 * 1024;
+const BUFFER_SIZE: usize = 64 * 1024;
 
 /// `deflate`: a send and receive exit that compresses segments.
 ///
@@ -27,11 +27,11 @@ const ROOM: usize = 64 * 1024;
 #[derive(Debug)]
 pub struct Deflate {
     level: Compression,
-    /// The compressor. Each object handles only one direction, so this and `unpacker` are created on first
+    /// The compressor. Each object handles only one direction, so this and `decompressor` are created on first
     /// use.
-    packer: Option<Compress>,
-    unpacker: Option<Decompress>,
-    room: Vec<u8>,
+    compressor: Option<Compress>,
+    decompressor: Option<Decompress>,
+    buffer: Vec<u8>,
 }
 
 impl Deflate {
@@ -43,7 +43,7 @@ impl Deflate {
         let mut options = DataOptions::parse(data)?;
         let level = Compression::new(options.take_number("level", 1, 9)?.unwrap_or(1) as u32);
         options.finish(&["level"])?;
-        Ok(Self { level, packer: None, unpacker: None, room: vec![0; ROOM] })
+        Ok(Self { level, compressor: None, decompressor: None, buffer: vec![0; BUFFER_SIZE] })
     }
 }
 
@@ -62,13 +62,13 @@ impl SegmentExit for Deflate {
         segment: &mut BytesMut,
     ) -> Result<SegmentResponse, ExitError> {
         if segment.len() > HEADERS {
-            let packer = self.packer.get_or_insert_with(|| Compress::new(self.level, false));
-            let before = packer.total_out();
-            packer
-                .compress(&segment[HEADERS..], &mut self.room, FlushCompress::Sync)
+            let compressor = self.compressor.get_or_insert_with(|| Compress::new(self.level, false));
+            let before = compressor.total_out();
+            compressor
+                .compress(&segment[HEADERS..], &mut self.buffer, FlushCompress::Sync)
                 .map_err(ExitError::failed)?;
             segment.truncate(HEADERS);
-            segment.extend_from_slice(&self.room[..(packer.total_out() - before) as usize]);
+            segment.extend_from_slice(&self.buffer[..(compressor.total_out() - before) as usize]);
         }
         Ok(SegmentResponse::Ok)
     }
@@ -79,13 +79,13 @@ impl SegmentExit for Deflate {
         segment: &mut BytesMut,
     ) -> Result<SegmentResponse, ExitError> {
         if segment.len() > HEADERS {
-            let unpacker = self.unpacker.get_or_insert_with(|| Decompress::new(false));
-            let before = unpacker.total_out();
-            unpacker.decompress(&segment[HEADERS..], &mut self.room, FlushDecompress::Sync).map_err(
+            let decompressor = self.decompressor.get_or_insert_with(|| Decompress::new(false));
+            let before = decompressor.total_out();
+            decompressor.decompress(&segment[HEADERS..], &mut self.buffer, FlushDecompress::Sync).map_err(
                 |error| ExitError::failed(format!("{error}: the partner needs SENDEXIT('deflate')")),
             )?;
             segment.truncate(HEADERS);
-            segment.extend_from_slice(&self.room[..(unpacker.total_out() - before) as usize]);
+            segment.extend_from_slice(&self.buffer[..(decompressor.total_out() - before) as usize]);
         }
         Ok(SegmentResponse::Ok)
     }

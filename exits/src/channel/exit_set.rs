@@ -10,10 +10,10 @@ use mq_wire::QMgrName;
 use super::message::MessageExit;
 use super::security::Exchange;
 use super::{
-    AutoDefinitionExit, ChannelContext, ChannelExit, EXIT_SPACE_MAX, EndedByExit, ExitPoint, Makes,
+    AutoDefinitionExit, ChannelContext, ChannelExit, EXIT_SPACE_MAX, EndedByExit, ExitPoint, FactoryKind,
     NamedExit, RetryExit, SecurityExit, SegmentExit,
 };
-use crate::chain::{caught, guarded, locked};
+use crate::chain::{catch_panic, guarded, lock};
 use crate::{ExitError, Registry};
 
 /// The time after the limit at which a blocking call is considered hung. A call that awaits is cancelled at
@@ -24,81 +24,81 @@ pub(super) type Call<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Tracks which exit a thread is calling, so that waiting callers can detect a hang.
 #[derive(Debug)]
-pub(super) struct Watch {
+pub(super) struct Watchdog {
     limit: Duration,
     calling: Mutex<Option<(Arc<NamedExit>, &'static str, Instant)>>,
 }
 
-impl Watch {
+impl Watchdog {
     pub(super) fn new(limit: Duration) -> Self {
         Self { limit, calling: Mutex::default() }
     }
 
     /// Returns the exit and a timeout error if the current call is overdue.
-    pub(super) fn hung(&self) -> Option<(Arc<NamedExit>, ExitError)> {
-        let (exit, call, since) = locked(&self.calling).clone()?;
+    pub(super) fn hung_exit(&self) -> Option<(Arc<NamedExit>, ExitError)> {
+        let (exit, call, since) = lock(&self.calling).clone()?;
         (since.elapsed() > self.limit + GRACE).then_some((exit, ExitError::Late { call, limit: self.limit }))
     }
 
-    async fn over<T>(
+    async fn monitor<T>(
         &self,
         exit: &Arc<NamedExit>,
         call: &'static str,
         code: impl Future<Output = Result<T, ExitError>>,
     ) -> Result<T, EndedByExit> {
-        *locked(&self.calling) = Some((Arc::clone(exit), call, Instant::now()));
+        *lock(&self.calling) = Some((Arc::clone(exit), call, Instant::now()));
         let outcome = code.await;
-        *locked(&self.calling) = None;
+        *lock(&self.calling) = None;
         outcome.map_err(|error| EndedByExit::Failed { exit: Arc::clone(exit), error })
     }
 }
 
 /// An exit object for one entry in the channel's definition.
-pub(super) struct Seat<E: ?Sized> {
+pub(super) struct ExitInstance<E: ?Sized> {
     pub(super) named: Arc<NamedExit>,
     /// Whether the exit returned MQXCC_SUPPRESS_EXIT, after which only `term` is called.
     pub(super) suppressed: bool,
     exit: Box<E>,
-    watch: Arc<Watch>,
+    watchdog: Arc<Watchdog>,
 }
 
-impl<E: ?Sized> Seat<E> {
+impl<E: ?Sized> ExitInstance<E> {
     pub(super) async fn call<'a, T>(
         &'a mut self,
         call: &'static str,
         code: impl FnOnce(&'a mut E) -> Call<'a, Result<T, ExitError>>,
     ) -> Result<T, EndedByExit> {
         let exit = &mut *self.exit;
-        self.watch.over(&self.named, call, guarded(call, self.watch.limit, move || code(exit))).await
+        self.watchdog.monitor(&self.named, call, guarded(call, self.watchdog.limit, move || code(exit))).await
     }
 
-    pub(super) fn closes(&self, why: impl Into<String>) -> EndedByExit {
+    pub(super) fn closed_error(&self, why: impl Into<String>) -> EndedByExit {
         EndedByExit::Closed { exit: Arc::clone(&self.named), why: why.into() }
     }
 
-    pub(super) fn fails(&self, why: impl std::fmt::Display) -> EndedByExit {
+    pub(super) fn failed_error(&self, why: impl std::fmt::Display) -> EndedByExit {
         EndedByExit::Failed { exit: Arc::clone(&self.named), error: ExitError::failed(why) }
     }
 }
 
 /// All exits of a channel instance. There is at most one security exit, one retry exit and one
 /// auto-definition exit.
-pub(super) struct Seats {
+pub(super) struct ExitSet {
     pub(super) channel: ChannelContext,
-    pub(super) security: Vec<Seat<dyn SecurityExit>>,
+    pub(super) security: Vec<ExitInstance<dyn SecurityExit>>,
     pub(super) exchange: Exchange,
-    pub(super) message: Vec<Seat<MessageExit>>,
+    pub(super) message: Vec<ExitInstance<MessageExit>>,
     /// Send and receive exits.
-    pub(super) segment: Vec<Seat<dyn SegmentExit>>,
-    pub(super) retry: Vec<Seat<dyn RetryExit>>,
-    pub(super) auto_definition: Vec<Seat<dyn AutoDefinitionExit>>,
-    watch: Arc<Watch>,
+    pub(super) segment: Vec<ExitInstance<dyn SegmentExit>>,
+    pub(super) retry: Vec<ExitInstance<dyn RetryExit>>,
+    pub(super) auto_definition: Vec<ExitInstance<dyn AutoDefinitionExit>>,
+    watchdog: Arc<Watchdog>,
 }
 
-impl Seats {
-    pub(super) fn new(channel: ChannelContext, watch: Arc<Watch>) -> Self {
+impl ExitSet {
+    pub(super) fn new(channel: ChannelContext, watchdog: Arc<Watchdog>) -> Self {
         let (security, exchange, message, segment, retry, auto_definition) = Default::default();
-        Self { channel, security, exchange, message, segment, retry, auto_definition, watch }
+        Self { channel, security, exchange, message, segment, retry, auto_definition, watchdog }
     }
 
     /// Creates and initializes every exit. Returns the bytes per segment that the send exits reserve.
@@ -109,32 +109,38 @@ impl Seats {
         gateway_names: &Arc<[QMgrName]>,
     ) -> Result<u32, EndedByExit> {
         for named in named {
-            let place = (&named, &self.watch, &self.channel);
+            let context = (&named, &self.watchdog, &self.channel);
             if named.point == ExitPoint::Message {
                 let number = self.message.len() + 1;
-                seat(&mut self.message, place, |_| MessageExit::new(&named, number, registry, gateway_names))
-                    .await?;
+                start_exit(&mut self.message, context, |_| {
+                    MessageExit::new(&named, number, registry, gateway_names)
+                })
+                .await?;
                 continue;
             }
             let found = registry.channel_exit(&named.name, named.point);
             match &found.map_err(|error| EndedByExit::Failed { exit: Arc::clone(&named), error })?.0 {
-                Makes::Security(make) => seat(&mut self.security, place, |data| make(data)).await?,
-                Makes::Segment(make) => seat(&mut self.segment, place, |data| make(data)).await?,
-                Makes::Retry(make) => seat(&mut self.retry, place, |data| make(data)).await?,
-                Makes::AutoDefinition(make) => {
-                    seat(&mut self.auto_definition, place, |data| make(data)).await?;
+                FactoryKind::Security(make) => {
+                    start_exit(&mut self.security, context, |data| make(data)).await?
+                }
+                FactoryKind::Segment(make) => {
+                    start_exit(&mut self.segment, context, |data| make(data)).await?
+                }
+                FactoryKind::Retry(make) => start_exit(&mut self.retry, context, |data| make(data)).await?,
+                FactoryKind::AutoDefinition(make) => {
+                    start_exit(&mut self.auto_definition, context, |data| make(data)).await?;
                 }
             }
         }
         let mut space = 0_u32;
-        for seat in &mut self.segment {
-            if seat.named.point == ExitPoint::Send {
+        for instance in &mut self.segment {
+            if instance.named.point == ExitPoint::Send {
                 space = space.saturating_add(
-                    seat.call("space", |exit| Box::pin(async move { Ok(exit.space()) })).await?,
+                    instance.call("space", |exit| Box::pin(async move { Ok(exit.space()) })).await?,
                 );
             }
             if space > EXIT_SPACE_MAX {
-                return Err(seat.fails(format!(
+                return Err(instance.failed_error(format!(
                     "send exits reserve {space} bytes of each segment, but the limit is {EXIT_SPACE_MAX}"
                 )));
             }
@@ -152,29 +158,32 @@ impl Seats {
     }
 }
 
-/// Creates and initializes an exit. The exit is added to `seats` even if `init` fails, so that `term` is
+/// Creates and initializes an exit. The exit is added to `instances` even if `init` fails, so that `term` is
 /// still called.
-async fn seat<E: ChannelExit + ?Sized>(
-    seats: &mut Vec<Seat<E>>,
-    (named, watch, channel): (&Arc<NamedExit>, &Arc<Watch>, &ChannelContext),
+async fn start_exit<E: ChannelExit + ?Sized>(
+    instances: &mut Vec<ExitInstance<E>>,
+    (named, watchdog, channel): (&Arc<NamedExit>, &Arc<Watchdog>, &ChannelContext),
     make: impl FnOnce(&str) -> Result<Box<E>, ExitError>,
 ) -> Result<(), EndedByExit> {
     let call = "its constructor";
-    let exit = watch.over(named, call, async { caught(call, || make(&named.data)).flatten() }).await?;
-    let mut seat = Seat { named: Arc::clone(named), suppressed: false, exit, watch: Arc::clone(watch) };
-    let started = seat.call("init", |exit| exit.init(channel)).await;
-    seats.push(seat);
+    let exit =
+        watchdog.monitor(named, call, async { catch_panic(call, || make(&named.data)).flatten() }).await?;
+    let mut instance =
+        ExitInstance { named: Arc::clone(named), suppressed: false, exit, watchdog: Arc::clone(watchdog) };
+    let started = instance.call("init", |exit| exit.init(channel)).await;
+    instances.push(instance);
     started
 }
 
-async fn term<E: ChannelExit + ?Sized>(seats: &mut Vec<Seat<E>>) {
-    for Seat { named, mut exit, watch, .. } in std::mem::take(seats) {
+async fn term<E: ChannelExit + ?Sized>(instances: &mut Vec<ExitInstance<E>>) {
+    for ExitInstance { named, mut exit, watchdog, .. } in std::mem::take(instances) {
         // Move the exit into the future, so that the guard also covers its destructor.
         let term = async move {
             exit.term().await;
             Ok(())
         };
-        if let Err(error) = watch.over(&named, "term", guarded("term", watch.limit, || Box::pin(term))).await
+        if let Err(error) =
+            watchdog.monitor(&named, "term", guarded("term", watchdog.limit, || Box::pin(term))).await
         {
             tracing::warn!("{error}");
         }

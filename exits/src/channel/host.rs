@@ -9,18 +9,18 @@ use mq_wire::QMgrName;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Interval, MissedTickBehavior};
 
-use super::exit_set::{Call, Seats, Watch};
+use super::exit_set::{Call, ExitSet, Watchdog};
 use super::{ChannelContext, EndedByExit, ExitPoint, NamedExit};
-use crate::chain::locked;
+use crate::chain::lock;
 use crate::{ExitError, Registry};
 
 /// The maximum number of threads that may hang in the same exit. Without a limit, a retrying channel would
 /// add one per attempt, and each can occupy a core.
 const HUNG_MAX: usize = 2;
 /// The interval at which a waiting caller checks whether the exit has hung.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const HANG_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-type Job = Box<dyn for<'a> FnOnce(&'a mut Seats) -> Call<'a, ()> + Send>;
+type Job = Box<dyn for<'a> FnOnce(&'a mut ExitSet) -> Call<'a, ()> + Send>;
 
 /// Starts the exits of channels.
 #[derive(Debug)]
@@ -29,13 +29,13 @@ pub struct ExitHost {
     gateway_names: Arc<[QMgrName]>,
     limit: Duration,
     /// The watchdogs of all exit threads that are still running.
-    watches: Mutex<Vec<Weak<Watch>>>,
+    watchdogs: Mutex<Vec<Weak<Watchdog>>>,
 }
 
 impl ExitHost {
     /// Creates a host. Each call of an exit may take up to `limit`.
     pub fn new(registry: Arc<Registry>, gateway_names: Arc<[QMgrName]>, limit: Duration) -> Self {
-        Self { registry, gateway_names, limit, watches: Mutex::default() }
+        Self { registry, gateway_names, limit, watchdogs: Mutex::default() }
     }
 
     /// Creates and starts the exits of one channel instance, in the given order. Has no cost if there are
@@ -47,38 +47,38 @@ impl ExitHost {
     ) -> Result<ChannelExits, EndedByExit> {
         let named: Vec<Arc<NamedExit>> = named.into_iter().map(Arc::new).collect();
         let Some(first) = named.first().cloned() else { return Ok(ChannelExits::default()) };
-        let watch = self.watch(&named)?;
-        let jobs = spawn(Seats::new(channel, Arc::clone(&watch)))
+        let watchdog = self.new_watchdog(&named)?;
+        let jobs = spawn(ExitSet::new(channel, Arc::clone(&watchdog)))
             .map_err(|error| EndedByExit::Failed { exit: first, error: ExitError::Thread(error) })?;
-        let mut looks = tokio::time::interval(LOOK_EVERY);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut check_timer = tokio::time::interval(HANG_CHECK_INTERVAL);
+        check_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut exits = ChannelExits {
-            running: Some(Running { jobs, watch, looks: looks.into() }),
+            running: Some(ExitThread { jobs, watchdog, check_timer: check_timer.into() }),
             named: named.clone(),
             space: 0,
         };
         let (registry, names) = (Arc::clone(&self.registry), Arc::clone(&self.gateway_names));
         exits.space = exits
-            .run(move |seats| Box::pin(async move { seats.start(named, &registry, &names).await }))
+            .run(move |exit_set| Box::pin(async move { exit_set.start(named, &registry, &names).await }))
             .await?;
         Ok(exits)
     }
 
     /// Creates the watchdog for a new thread. Fails if too many threads already hang in one of the `named`
     /// exits.
-    fn watch(&self, named: &[Arc<NamedExit>]) -> Result<Arc<Watch>, EndedByExit> {
-        let mut watches = locked(&self.watches);
-        watches.retain(|watch| watch.strong_count() > 0);
-        let hung: Vec<_> = watches.iter().filter_map(|watch| watch.upgrade()?.hung()).collect();
+    fn new_watchdog(&self, named: &[Arc<NamedExit>]) -> Result<Arc<Watchdog>, EndedByExit> {
+        let mut watchdogs = lock(&self.watchdogs);
+        watchdogs.retain(|watchdog| watchdog.strong_count() > 0);
+        let hung: Vec<_> = watchdogs.iter().filter_map(|watchdog| watchdog.upgrade()?.hung_exit()).collect();
         for exit in named {
             if hung.iter().filter(|(other, _)| other.name == exit.name).count() >= HUNG_MAX {
                 let why = format!("{HUNG_MAX} calls have not returned; the exit cannot start until one does");
                 return Err(EndedByExit::Failed { exit: Arc::clone(exit), error: ExitError::failed(why) });
             }
         }
-        let watch = Arc::new(Watch::new(self.limit));
-        watches.push(Arc::downgrade(&watch));
-        Ok(watch)
+        let watchdog = Arc::new(Watchdog::new(self.limit));
+        watchdogs.push(Arc::downgrade(&watchdog));
+        Ok(watchdog)
     }
 }
 
@@ -86,18 +86,18 @@ impl ExitHost {
 /// Dropping this value shuts the exits down in the background.
 #[derive(Debug, Default)]
 pub struct ChannelExits {
-    running: Option<Running>,
+    running: Option<ExitThread>,
     named: Vec<Arc<NamedExit>>,
     space: u32,
 }
 
 #[derive(Debug)]
-struct Running {
+struct ExitThread {
     /// The job queue. It can be unbounded because a channel waits for each job before it submits the next.
     jobs: mpsc::UnboundedSender<Job>,
-    watch: Arc<Watch>,
+    watchdog: Arc<Watchdog>,
     /// One timer shared by all jobs, because setting a new timer would wake another runtime worker each time.
-    looks: tokio::sync::Mutex<Interval>,
+    check_timer: tokio::sync::Mutex<Interval>,
 }
 
 impl ChannelExits {
@@ -117,9 +117,9 @@ impl ChannelExits {
     }
 
     /// Records the partner's queue manager name once it is known.
-    pub async fn partner_is(&self, partner: QMgrName) -> Result<(), EndedByExit> {
-        self.run(move |seats| {
-            seats.channel.partner = partner;
+    pub async fn set_partner(&self, partner: QMgrName) -> Result<(), EndedByExit> {
+        self.run(move |exit_set| {
+            exit_set.channel.partner = partner;
             Box::pin(async { Ok(()) })
         })
         .await
@@ -129,9 +129,9 @@ impl ChannelExits {
     pub async fn term(self) {
         // Ignore the error, because a hung exit was already reported by the call in which it hung.
         let _ = self
-            .run(|seats| {
+            .run(|exit_set| {
                 Box::pin(async {
-                    seats.term().await;
+                    exit_set.term().await;
                     Ok(())
                 })
             })
@@ -142,38 +142,40 @@ impl ChannelExits {
     /// exits.
     pub(super) async fn run<T: Default + Send + 'static>(
         &self,
-        work: impl for<'a> FnOnce(&'a mut Seats) -> Call<'a, Result<T, EndedByExit>> + Send + 'static,
+        work: impl for<'a> FnOnce(&'a mut ExitSet) -> Call<'a, Result<T, EndedByExit>> + Send + 'static,
     ) -> Result<T, EndedByExit> {
-        let (Some(Running { jobs, watch, looks }), Some(first)) = (&self.running, self.named.first()) else {
+        let (Some(ExitThread { jobs, watchdog, check_timer }), Some(first)) =
+            (&self.running, self.named.first())
+        else {
             return Ok(T::default());
         };
-        let (reply, mut answer) = oneshot::channel();
+        let (reply, mut response) = oneshot::channel();
         // If the thread has terminated, the job and its reply sender are dropped, which is detected below.
-        let _ = jobs.send(Box::new(|seats| Box::pin(async { drop(reply.send(work(seats).await)) })));
-        let mut looks = looks.lock().await;
+        let _ = jobs.send(Box::new(|exit_set| Box::pin(async { drop(reply.send(work(exit_set).await)) })));
+        let mut check_timer = check_timer.lock().await;
         loop {
-            if let Some((exit, error)) = watch.hung() {
+            if let Some((exit, error)) = watchdog.hung_exit() {
                 return Err(EndedByExit::Failed { exit, error });
             }
             tokio::select! {
                 biased;
-                answered = &mut answer => {
+                result = &mut response => {
                     let gone = || ExitError::failed("the exit's thread has stopped");
-                    return answered.map_err(|_| EndedByExit::Failed { exit: Arc::clone(first), error: gone() })?;
+                    return result.map_err(|_| EndedByExit::Failed { exit: Arc::clone(first), error: gone() })?;
                 }
-                _ = looks.tick() => {}
+                _ = check_timer.tick() => {}
             }
         }
     }
 }
 
-fn spawn(mut seats: Seats) -> std::io::Result<mpsc::UnboundedSender<Job>> {
+fn spawn(mut exit_set: ExitSet) -> std::io::Result<mpsc::UnboundedSender<Job>> {
     let (jobs, mut waiting) = mpsc::unbounded_channel::<Job>();
     let serve = async move {
         while let Some(job) = waiting.recv().await {
-            job(&mut seats).await;
+            job(&mut exit_set).await;
         }
-        seats.term().await;
+        exit_set.term().await;
     };
     let span = tracing::Span::current();
     thread::Builder::new().name("channel-exits".to_owned()).spawn(move || {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use mq_wire::{QMgrName, Reason};
 
-use super::exit_set::Seats;
+use super::exit_set::ExitSet;
 use super::{ChannelContext, ChannelExit, ChannelExits, EndedByExit, ExitPoint, NamedExit};
 use crate::{
     Direction, ExitConfig, ExitContext, ExitError, ExitMessage, ExitResponse, InitContext, Origin,
@@ -31,11 +31,11 @@ impl ChannelExits {
         if messages.is_empty() || !self.has(ExitPoint::Message) {
             return Ok(messages.into_iter().map(Ok).collect());
         }
-        self.run(|seats| {
+        self.run(|exits| {
             Box::pin(async {
                 let mut outcomes = Vec::with_capacity(messages.len());
                 for message in messages {
-                    outcomes.push(seats.message(message).await?);
+                    outcomes.push(exits.message(message).await?);
                 }
                 Ok(outcomes)
             })
@@ -44,16 +44,16 @@ impl ChannelExits {
     }
 }
 
-impl Seats {
+impl ExitSet {
     async fn message(
         &mut self,
         mut message: ExitMessage,
     ) -> Result<Result<ExitMessage, Suppressed>, EndedByExit> {
-        for seat in &mut self.message {
-            if seat.suppressed {
+        for instance in &mut self.message {
+            if instance.suppressed {
                 continue;
             }
-            let called = seat.call("receive", |MessageExit { exit, context, .. }| {
+            let called = instance.call("receive", |MessageExit { exit, context, .. }| {
                 context.begin(message.origin(), context.message_number() + 1);
                 exit.receive(context, &mut message)
             });
@@ -68,16 +68,16 @@ impl Seats {
             };
             match response {
                 ExitResponse::Ok => {}
-                ExitResponse::SuppressExit => seat.suppressed = true,
+                ExitResponse::SuppressExit => instance.suppressed = true,
                 ExitResponse::SuppressFunction { reason, why } => {
-                    return Ok(Err(Suppressed { reason, why: format!("{}: {why}", seat.named) }));
+                    return Ok(Err(Suppressed { reason, why: format!("{}: {why}", instance.named) }));
                 }
                 ExitResponse::CloseChannel => {
-                    return Err(seat.closes("the message stays on its transmission queue"));
+                    return Err(instance.closed_error("the message stays on its transmission queue"));
                 }
             }
             if !message.has_xqh() {
-                return Err(seat.fails(ExitError::HeaderLost));
+                return Err(instance.failed_error(ExitError::HeaderLost));
             }
         }
         Ok(Ok(message))

@@ -40,10 +40,10 @@ pub struct FailedPut {
 
 impl FailedPut {
     /// Returns the retry delay according to MRRTY and MRTMR. Only temporary failures are retried.
-    fn wait_by_attributes(&self) -> Option<Duration> {
-        let passes =
+    fn default_delay(&self) -> Option<Duration> {
+        let temporary =
             matches!(self.reason, Reason::PUT_INHIBITED | Reason::Q_FULL | Reason::STORAGE_MEDIUM_FULL);
-        (passes && self.count <= self.retries_max).then_some(self.interval)
+        (temporary && self.count <= self.retries_max).then_some(self.interval)
     }
 }
 
@@ -66,23 +66,23 @@ impl ChannelExits {
     /// Returns the delay before the next attempt, or `None` to stop retrying.
     pub async fn retry(&self, put: FailedPut) -> Result<Option<Duration>, EndedByExit> {
         if !self.has(ExitPoint::Retry) {
-            return Ok(put.wait_by_attributes());
+            return Ok(put.default_delay());
         }
-        self.run(|seats| {
+        self.run(|exits| {
             Box::pin(async move {
-                let channel = &seats.channel;
-                if let Some(seat) = seats.retry.first_mut().filter(|seat| !seat.suppressed) {
-                    match seat.call("retry", |exit| exit.retry(channel, &put)).await? {
+                let channel = &exits.channel;
+                if let Some(instance) = exits.retry.first_mut().filter(|instance| !instance.suppressed) {
+                    match instance.call("retry", |exit| exit.retry(channel, &put)).await? {
                         RetryResponse::After(wait) if wait <= INTERVAL_MAX => return Ok(Some(wait)),
                         RetryResponse::After(wait) => {
-                            return Err(seat.fails(format!("{wait:?} exceeds the maximum MRTMR")));
+                            return Err(instance.failed_error(format!("{wait:?} exceeds the maximum MRTMR")));
                         }
                         RetryResponse::GiveUp => return Ok(None),
-                        RetryResponse::CloseChannel(why) => return Err(seat.closes(why)),
-                        RetryResponse::SuppressExit => seat.suppressed = true,
+                        RetryResponse::CloseChannel(why) => return Err(instance.closed_error(why)),
+                        RetryResponse::SuppressExit => instance.suppressed = true,
                     }
                 }
-                Ok(put.wait_by_attributes())
+                Ok(put.default_delay())
             })
         })
         .await

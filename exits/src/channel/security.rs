@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use mq_wire::UserId;
 
-use super::exit_set::Seats;
+use super::exit_set::ExitSet;
 use super::{ChannelContext, ChannelExit, ChannelExits, EndedByExit};
 use crate::ExitError;
 
@@ -57,86 +57,87 @@ pub enum SecurityResponse {
 #[derive(Debug, Default)]
 pub(super) struct Exchange {
     calls: u32,
-    needs_answer: bool,
+    needs_response: bool,
     /// Whether the last call was to `message`, and accepted the partner.
-    content: bool,
+    accepted: bool,
     user: Option<UserId>,
 }
 
 impl ChannelExits {
     /// Returns the first message of the calling end's exit, if any.
     pub async fn security_begin(&self) -> Result<Option<Bytes>, EndedByExit> {
-        self.run(|seats| Box::pin(seats.secure(None))).await
+        self.run(|exits| Box::pin(exits.call_security_exit(None))).await
     }
 
     /// Passes a security message to the exit and returns its response, if any.
     pub async fn security_message(&self, message: Bytes) -> Result<Option<Bytes>, EndedByExit> {
-        self.run(|seats| Box::pin(async move { seats.hear(&message).await })).await
+        self.run(|exits| Box::pin(async move { exits.on_security_message(&message).await })).await
     }
 
     /// Completes the exchange after the partner's last message. Returns the user that the exit set, if any.
     pub async fn security_end(&self) -> Result<Option<UserId>, EndedByExit> {
-        self.run(|seats| {
+        self.run(|exits| {
             Box::pin(async {
-                while !seats.security.is_empty() && !seats.exchange.content {
-                    seats.hear(&[]).await?;
+                while !exits.security.is_empty() && !exits.exchange.accepted {
+                    exits.on_security_message(&[]).await?;
                 }
-                Ok(seats.exchange.user)
+                Ok(exits.exchange.user)
             })
         })
         .await
     }
 }
 
-impl Seats {
-    async fn hear(&mut self, message: &[u8]) -> Result<Option<Bytes>, EndedByExit> {
+impl ExitSet {
+    async fn on_security_message(&mut self, message: &[u8]) -> Result<Option<Bytes>, EndedByExit> {
         if self.exchange.calls == 0
-            && let Some(first) = self.secure(None).await?
+            && let Some(first) = self.call_security_exit(None).await?
         {
             return Ok(Some(first));
         }
-        self.secure(Some(message)).await
+        self.call_security_exit(Some(message)).await
     }
 
     /// Calls the exit's `message`, or `begin` if there is no message. Returns the data to send to the
     /// partner, if any.
-    async fn secure(&mut self, message: Option<&[u8]>) -> Result<Option<Bytes>, EndedByExit> {
-        let (Some(seat), channel, exchange) = (self.security.first_mut(), &self.channel, &mut self.exchange)
+    async fn call_security_exit(&mut self, message: Option<&[u8]>) -> Result<Option<Bytes>, EndedByExit> {
+        let (Some(instance), channel, exchange) =
+            (self.security.first_mut(), &self.channel, &mut self.exchange)
         else {
             return Ok(None);
         };
         exchange.calls += 1;
-        exchange.content = false;
+        exchange.accepted = false;
         let response = match message {
             _ if exchange.calls > CALLS_MAX => {
-                return Err(seat.fails(format!("no agreement after {CALLS_MAX} messages")));
+                return Err(instance.failed_error(format!("no agreement after {CALLS_MAX} messages")));
             }
-            Some([]) if exchange.needs_answer => {
-                return Err(
-                    seat.closes("the exit requires a response, but no security exit at the partner sent one")
-                );
+            Some([]) if exchange.needs_response => {
+                return Err(instance.closed_error(
+                    "the exit requires a response, but no security exit at the partner sent one",
+                ));
             }
-            Some(message) => seat.call("message", |exit| exit.message(channel, message)).await?,
-            None => seat.call("begin", |exit| exit.begin(channel)).await?,
+            Some(message) => instance.call("message", |exit| exit.message(channel, message)).await?,
+            None => instance.call("begin", |exit| exit.begin(channel)).await?,
         };
-        exchange.needs_answer = matches!(response, SecurityResponse::SendAndRequest(_));
+        exchange.needs_response = matches!(response, SecurityResponse::SendAndRequest(_));
         match response {
             SecurityResponse::Ok => {}
             SecurityResponse::OkAs(user) if user.is_blank() => {
-                return Err(seat.fails("the exit returned a blank user"));
+                return Err(instance.failed_error("the exit returned a blank user"));
             }
             SecurityResponse::OkAs(user) => exchange.user = Some(user),
             SecurityResponse::Send(data) | SecurityResponse::SendAndRequest(data) => {
                 return match data.len() {
                     ..=SECURITY_BYTES_MAX => Ok(Some(data)),
-                    bytes => Err(seat.fails(format!(
+                    bytes => Err(instance.failed_error(format!(
                         "the security message has {bytes} bytes, but the limit is {SECURITY_BYTES_MAX}"
                     ))),
                 };
             }
-            SecurityResponse::CloseChannel(why) => return Err(seat.closes(why)),
+            SecurityResponse::CloseChannel(why) => return Err(instance.closed_error(why)),
         }
-        exchange.content = message.is_some();
+        exchange.accepted = message.is_some();
         Ok(None)
     }
 }

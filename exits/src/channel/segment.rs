@@ -4,7 +4,7 @@
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 
-use super::exit_set::Seats;
+use super::exit_set::ExitSet;
 use super::{ChannelContext, ChannelExit, ChannelExits, EndedByExit, ExitPoint};
 use crate::ExitError;
 
@@ -74,11 +74,11 @@ impl ChannelExits {
         if segments.is_empty() || !self.has(point) {
             return Ok(segments.concat().into());
         }
-        self.run(move |seats| {
+        self.run(move |exits| {
             Box::pin(async move {
                 let mut all = BytesMut::new();
                 for mut segment in segments {
-                    seats.pass(point, &mut segment, segment_bytes_max).await?;
+                    exits.run_segment_exits(point, &mut segment, segment_bytes_max).await?;
                     // This does not copy as long as the segments are still contiguous in their original
                     // buffer.
                     all.unsplit(segment);
@@ -90,34 +90,35 @@ impl ChannelExits {
     }
 }
 
-impl Seats {
-    async fn pass(
+impl ExitSet {
+    async fn run_segment_exits(
         &mut self,
         point: ExitPoint,
         segment: &mut BytesMut,
         bytes_max: u32,
     ) -> Result<(), EndedByExit> {
         let channel = &self.channel;
-        for seat in &mut self.segment {
-            if seat.named.point != point || seat.suppressed {
+        for instance in &mut self.segment {
+            if instance.named.point != point || instance.suppressed {
                 continue;
             }
             let head = segment.first_chunk::<RESERVED>().copied();
             let response = match point {
-                ExitPoint::Send => seat.call("send", |exit| exit.send(channel, segment)).await?,
-                _ => seat.call("receive", |exit| exit.receive(channel, segment)).await?,
+                ExitPoint::Send => instance.call("send", |exit| exit.send(channel, segment)).await?,
+                _ => instance.call("receive", |exit| exit.receive(channel, segment)).await?,
             };
             match response {
                 SegmentResponse::Ok => {}
-                SegmentResponse::SuppressExit => seat.suppressed = true,
-                SegmentResponse::CloseChannel(why) => return Err(seat.closes(why)),
+                SegmentResponse::SuppressExit => instance.suppressed = true,
+                SegmentResponse::CloseChannel(why) => return Err(instance.closed_error(why)),
             }
             if !head.is_some_and(|head| segment.starts_with(&head)) {
-                return Err(seat.fails(format!("the exit changed the first {RESERVED} bytes of a segment")));
+                return Err(instance
+                    .failed_error(format!("the exit changed the first {RESERVED} bytes of a segment")));
             }
             let length = u32::try_from(segment.len()).unwrap_or(u32::MAX);
             if length > bytes_max {
-                return Err(seat.fails(format!(
+                return Err(instance.failed_error(format!(
                     "the exit returned a segment of {length} bytes, but the negotiated limit is {bytes_max}"
                 )));
             }

@@ -17,52 +17,52 @@ const LONG: Duration = Duration::from_secs(60);
 const SEGMENT_BYTES: u32 = 32_748;
 
 #[derive(Default)]
-struct Stage {
+struct Probe {
     calls: Mutex<Vec<String>>,
     /// Holding the write lock keeps the "block" exits blocked.
     gate: RwLock<()>,
 }
 
 /// An exit that implements every exit trait, and performs the action named in its data string.
-struct Actor {
-    does: String,
-    stage: Arc<Stage>,
+struct ScriptedExit {
+    action: String,
+    probe: Arc<Probe>,
 }
 
-impl Actor {
-    fn note(&self, call: &str) {
-        self.stage.calls.lock().unwrap().push(format!("{} {call}", self.does));
+impl ScriptedExit {
+    fn record(&self, call: &str) {
+        self.probe.calls.lock().unwrap().push(format!("{} {call}", self.action));
     }
 
     async fn act(&self, call: &str) -> Result<&str, ExitError> {
-        self.note(call);
-        match self.does.as_str() {
+        self.record(call);
+        match self.action.as_str() {
             "panic" => panic!("as told"),
             "await" => std::future::pending().await,
-            "block" => drop(self.stage.gate.read()),
+            "block" => drop(self.probe.gate.read()),
             "fail" => return Err(ExitError::failed("as told")),
             _ => {}
         }
-        Ok(&self.does)
+        Ok(&self.action)
     }
 }
 
 #[async_trait]
-impl ChannelExit for Actor {
+impl ChannelExit for ScriptedExit {
     async fn init(&mut self, _: &ChannelContext) -> Result<(), ExitError> {
-        self.note("init");
+        self.record("init");
         Ok(())
     }
 
     async fn term(&mut self) {
-        self.note("term");
+        self.record("term");
     }
 }
 
 #[async_trait]
-impl SecurityExit for Actor {
+impl SecurityExit for ScriptedExit {
     async fn begin(&mut self, _: &ChannelContext) -> Result<SecurityResponse, ExitError> {
-        Ok(if self.does == "ask" {
+        Ok(if self.action == "ask" {
             SecurityResponse::SendAndRequest("who?".into())
         } else {
             SecurityResponse::Ok
@@ -73,14 +73,14 @@ impl SecurityExit for Actor {
         Ok(match self.act("message").await? {
             "close" => SecurityResponse::CloseChannel("as told".into()),
             "nonsense" => SecurityResponse::Send("and again".into()),
-            "ask" => SecurityResponse::OkAs(UserId::cut(str::from_utf8(message).unwrap())),
+            "ask" => SecurityResponse::OkAs(UserId::truncated(str::from_utf8(message).unwrap())),
             _ => SecurityResponse::Ok,
         })
     }
 }
 
 #[async_trait]
-impl SegmentExit for Actor {
+impl SegmentExit for ScriptedExit {
     async fn send(
         &mut self,
         _: &ChannelContext,
@@ -106,7 +106,7 @@ impl SegmentExit for Actor {
 }
 
 #[async_trait]
-impl ReceiveExit for Actor {
+impl ReceiveExit for ScriptedExit {
     async fn receive(
         &self,
         cx: &mut ExitContext,
@@ -127,7 +127,7 @@ impl ReceiveExit for Actor {
 }
 
 #[async_trait]
-impl RetryExit for Actor {
+impl RetryExit for ScriptedExit {
     async fn retry(&mut self, _: &ChannelContext, _: &FailedPut) -> Result<RetryResponse, ExitError> {
         Ok(match self.act("retry").await? {
             "close" => RetryResponse::CloseChannel("as told".into()),
@@ -140,7 +140,7 @@ impl RetryExit for Actor {
 }
 
 #[async_trait]
-impl AutoDefinitionExit for Actor {
+impl AutoDefinitionExit for ScriptedExit {
     async fn define(
         &mut self,
         _: &ChannelContext,
@@ -150,11 +150,11 @@ impl AutoDefinitionExit for Actor {
     }
 }
 
-/// Creates a host in which [`Actor`] is registered under the MQSC keyword of each exit point.
-fn host(limit: Duration) -> (ExitHost, Arc<Stage>) {
-    let stage = Arc::<Stage>::default();
-    let shared = Arc::clone(&stage);
-    let make = move |data: &str| Ok(Actor { does: data.to_owned(), stage: Arc::clone(&shared) });
+/// Creates a host in which [`ScriptedExit`] is registered under the MQSC keyword of each exit point.
+fn host(limit: Duration) -> (ExitHost, Arc<Probe>) {
+    let probe = Arc::<Probe>::default();
+    let shared = Arc::clone(&probe);
+    let make = move |data: &str| Ok(ScriptedExit { action: data.to_owned(), probe: Arc::clone(&shared) });
     let mut registry = Registry::with_shipped();
     registry
         .register_channel_exit("SCYEXIT", ChannelExitConstructor::security(make.clone()))
@@ -163,7 +163,7 @@ fn host(limit: Duration) -> (ExitHost, Arc<Stage>) {
         .register_channel_exit("MREXIT", ChannelExitConstructor::retry(make.clone()))
         .register_channel_exit("CHADEXIT", ChannelExitConstructor::auto_definition(make.clone()))
         .register("MSGEXIT", move |config| Ok(Arc::new(make(&config.data)?)));
-    (ExitHost::new(Arc::new(registry), Arc::new([]), limit), stage)
+    (ExitHost::new(Arc::new(registry), Arc::new([]), limit), probe)
 }
 
 fn channel() -> ChannelContext {
@@ -171,13 +171,17 @@ fn channel() -> ChannelContext {
     ChannelContext { name: "IN".parse().unwrap(), partner: "SHOP7".parse().unwrap(), address, calls: false }
 }
 
-async fn actors(host: &ExitHost, point: ExitPoint, each_does: &[&str]) -> Result<ChannelExits, EndedByExit> {
+async fn start_scripted(
+    host: &ExitHost,
+    point: ExitPoint,
+    actions: &[&str],
+) -> Result<ChannelExits, EndedByExit> {
     let named =
-        each_does.iter().map(|does| NamedExit { point, name: point.to_string(), data: (*does).to_owned() });
+        actions.iter().map(|action| NamedExit { point, name: point.to_string(), data: (*action).to_owned() });
     host.start(channel(), named.collect()).await
 }
 
-async fn shipped(point: ExitPoint, name: &str, data: &str) -> Result<ChannelExits, EndedByExit> {
+async fn start_shipped(point: ExitPoint, name: &str, data: &str) -> Result<ChannelExits, EndedByExit> {
     host(LONG).0.start(channel(), vec![NamedExit { point, name: name.into(), data: data.into() }]).await
 }
 
@@ -204,31 +208,32 @@ async fn call(exits: &ChannelExits, point: ExitPoint) -> Result<(), EndedByExit>
 }
 
 #[tokio::test]
-async fn an_exit_that_closes_panics_or_answers_nonsense_ends_its_channel_and_is_named() {
+async fn close_or_failure_ends_the_channel() {
     let (host, _) = host(LONG);
     for point in POINTS {
-        for does in ["close", "panic", "nonsense"] {
-            let ended = call(&actors(&host, point, &[does]).await.unwrap(), point).await.unwrap_err();
-            let decided = does == "close" || (does, point) == ("nonsense", AutoDefinition);
+        for action in ["close", "panic", "nonsense"] {
+            let ended =
+                call(&start_scripted(&host, point, &[action]).await.unwrap(), point).await.unwrap_err();
+            let decided = action == "close" || (action, point) == ("nonsense", AutoDefinition);
             assert_eq!(matches!(ended, EndedByExit::Closed { .. }), decided, "{ended}");
             assert!(ended.to_string().contains(&format!("{point}('{point}')")), "{ended}");
         }
     }
-    let grown = call(&actors(&host, Send, &["grow"]).await.unwrap(), Send).await.unwrap_err();
+    let grown = call(&start_scripted(&host, Send, &["grow"]).await.unwrap(), Send).await.unwrap_err();
     assert!(grown.to_string().contains("100000 bytes"), "{grown}");
 }
 
 #[tokio::test]
 #[expect(clippy::await_holding_lock, reason = "it is what the exits hang on")]
-async fn an_exit_that_hangs_ends_its_channel_and_takes_two_threads_at_most() {
-    let (host, stage) = host(Duration::from_millis(500));
+async fn hung_exit_uses_at_most_two_threads() {
+    let (host, probe) = host(Duration::from_millis(500));
     let host = Arc::new(host);
-    let _shut = stage.gate.write().unwrap();
+    let _shut = probe.gate.write().unwrap();
     let hang = |point| {
         let host = Arc::clone(&host);
         async move {
-            for does in ["await", "block", "block"] {
-                let exits = actors(&host, point, &[does]).await.unwrap();
+            for action in ["await", "block", "block"] {
+                let exits = start_scripted(&host, point, &[action]).await.unwrap();
                 let ended = call(&exits, point).await;
                 assert!(
                     matches!(ended, Err(EndedByExit::Failed { error: ExitError::Late { .. }, .. })),
@@ -236,7 +241,7 @@ async fn an_exit_that_hangs_ends_its_channel_and_takes_two_threads_at_most() {
                 );
                 exits.term().await;
             }
-            let refused = actors(&host, point, &["block"]).await.unwrap_err();
+            let refused = start_scripted(&host, point, &["block"]).await.unwrap_err();
             assert!(refused.to_string().contains("have not returned"), "{refused}");
         }
     };
@@ -244,43 +249,43 @@ async fn an_exit_that_hangs_ends_its_channel_and_takes_two_threads_at_most() {
 }
 
 #[tokio::test]
-async fn segment_exits_run_in_the_order_of_their_list_between_init_and_term() {
+async fn segment_exits_run_in_list_order() {
     for point in [Send, Receive] {
-        let (host, stage) = host(LONG);
-        let exits = actors(&host, point, &["a", "once", "b"]).await.unwrap();
+        let (host, probe) = host(LONG);
+        let exits = start_scripted(&host, point, &["a", "once", "b"]).await.unwrap();
         let out = exits.segments(point, vec![segment(b"1"), segment(b"2")], SEGMENT_BYTES).await.unwrap();
         assert_eq!(out, [segment(b"1ab"), segment(b"2ab")].concat());
         exits.term().await;
         assert_eq!(
-            stage.calls.lock().unwrap().join(", "),
+            probe.calls.lock().unwrap().join(", "),
             "a init, once init, b init, a segment, once segment, b segment, a segment, b segment, a term, once term, b term"
         );
     }
 }
 
 #[tokio::test]
-async fn each_place_of_each_instance_has_its_own_user_area() {
+async fn each_exit_has_own_user_area() {
     let (host, _) = host(LONG);
     for _instance in 0..2 {
-        let exits = actors(&host, Message, &["count", "once", "count"]).await.unwrap();
+        let exits = start_scripted(&host, Message, &["count", "once", "count"]).await.unwrap();
         let passed = exits.messages(vec![message(), message()]).await.unwrap();
         assert_eq!(passed[1].as_ref().unwrap().payload().unwrap(), [1, 2, 3, 2]);
     }
 }
 
 #[tokio::test]
-async fn a_message_that_an_exit_refuses_or_cannot_deal_with_is_suppressed_and_no_later_exit_sees_it() {
-    for does in ["refuse", "fail"] {
-        let exits = actors(&host(LONG).0, Message, &[does, "panic"]).await.unwrap();
+async fn suppressed_message_skips_later_exits() {
+    for action in ["refuse", "fail"] {
+        let exits = start_scripted(&host(LONG).0, Message, &[action, "panic"]).await.unwrap();
         let suppressed = exits.messages(vec![message()]).await.unwrap().remove(0).unwrap_err();
         assert_eq!(suppressed, Suppressed { reason: Reason(268), why: "MSGEXIT('MSGEXIT'): as told".into() });
     }
 }
 
 #[tokio::test]
-async fn a_put_is_tried_again_as_the_exit_says_or_else_mrrty() {
+async fn retry_follows_exit_or_mrrty() {
     let (full, unknown) = (Reason::Q_FULL, Reason::UNKNOWN_OBJECT_NAME);
-    for (does, reason, count, wait) in [
+    for (action, reason, count, wait) in [
         (&[][..], full, 2, Some(LONG)),
         (&[], full, 3, None),
         (&[], Reason::PUT_INHIBITED, 1, Some(LONG)),
@@ -291,67 +296,73 @@ async fn a_put_is_tried_again_as_the_exit_says_or_else_mrrty() {
         (&["once"], full, 2, Some(LONG)),
         (&["once"], full, 3, None),
     ] {
-        let exits = actors(&host(LONG).0, Retry, does).await.unwrap();
-        assert_eq!(exits.retry(failed_put(reason, count)).await.unwrap(), wait, "{does:?} {reason} {count}");
-    }
-}
-
-#[tokio::test]
-async fn a_question_of_a_security_exit_cannot_be_passed_over() {
-    let (host, _) = host(LONG);
-    for said in [&[][..], &[""], &["unasked"], &["", "ann"]] {
-        let exits = actors(&host, Security, &["ask"]).await.unwrap();
-        for (number, message) in said.iter().enumerate() {
-            let answer = exits.security_message((*message).into()).await.unwrap();
-            assert_eq!(answer, (number == 0).then(|| "who?".into()));
-        }
+        let exits = start_scripted(&host(LONG).0, Retry, action).await.unwrap();
         assert_eq!(
-            exits.security_end().await.ok(),
-            (said.len() == 2).then(|| Some(UserId::cut("ann"))),
-            "{said:?}"
+            exits.retry(failed_put(reason, count)).await.unwrap(),
+            wait,
+            "{action:?} {reason} {count}"
         );
     }
 }
 
 #[tokio::test]
-async fn allow_partners_wants_a_partner_on_each_list() {
+async fn security_challenge_requires_response() {
+    let (host, _) = host(LONG);
+    for received in [&[][..], &[""], &["unasked"], &["", "ann"]] {
+        let exits = start_scripted(&host, Security, &["ask"]).await.unwrap();
+        for (number, message) in received.iter().enumerate() {
+            let response = exits.security_message((*message).into()).await.unwrap();
+            assert_eq!(response, (number == 0).then(|| "who?".into()));
+        }
+        assert_eq!(
+            exits.security_end().await.ok(),
+            (received.len() == 2).then(|| Some(UserId::truncated("ann"))),
+            "{received:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn allow_partners_requires_match_on_every_list() {
     for (data, allowed) in [
         ("qmgr=HQ|SHOP*", true),
         ("qmgr=HQ", false),
         ("from=192.0.2.*", true),
         ("qmgr=* from=192.0.2.70", false),
     ] {
-        let exits = shipped(Security, "allow-partners", data).await.unwrap();
+        let exits = start_shipped(Security, "allow-partners", data).await.unwrap();
         assert_eq!(exits.security_end().await.is_ok(), allowed, "{data}");
     }
-    assert!(shipped(Security, "allow-partners", "").await.is_err());
-    let misplaced = shipped(Security, "deflate", "").await.unwrap_err().to_string();
+    assert!(start_shipped(Security, "allow-partners", "").await.is_err());
+    let misplaced = start_shipped(Security, "deflate", "").await.unwrap_err().to_string();
     assert!(misplaced.contains("known kinds are SCYEXIT, allow-partners"), "{misplaced}");
 }
 
 #[tokio::test]
-async fn deflate_gives_back_each_segment_and_keeps_within_its_space() {
+async fn deflate_round_trips_within_reserved_space() {
     let mut state = 1_u64;
     let mut noise = std::iter::repeat_with(|| {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         (state >> 56) as u8
     });
     for level in ["", "level=9"] {
-        let (packs, unpacks) =
-            (shipped(Send, "deflate", level).await.unwrap(), shipped(Receive, "deflate", "").await.unwrap());
-        let longest = (SEGMENT_BYTES - packs.space()) as usize - 8;
+        let (sender, receiver) = (
+            start_shipped(Send, "deflate", level).await.unwrap(),
+            start_shipped(Receive, "deflate", "").await.unwrap(),
+        );
+        let longest = (SEGMENT_BYTES - sender.space()) as usize - 8;
         for length in [0, 40, 41, 1_000, longest, 41, longest, 20_000, longest] {
             for plain in
                 [segment(&vec![b'x'; length]), segment(&noise.by_ref().take(length).collect::<Vec<u8>>())]
             {
-                let packed = packs.segments(Send, vec![plain.clone()], SEGMENT_BYTES).await.unwrap();
+                let packed = sender.segments(Send, vec![plain.clone()], SEGMENT_BYTES).await.unwrap();
                 assert!(
-                    unpacks.segments(Receive, vec![packed.into()], SEGMENT_BYTES).await.unwrap() == plain,
+                    receiver.segments(Receive, vec![packed.into()], SEGMENT_BYTES).await.unwrap() == plain,
                     "{level} {length}"
                 );
             }
         }
-        let bomb = packs.segments(Send, vec![segment(&[0; 500_000])], SEGMENT_BYTES).await.unwrap();
-        assert!(unpacks.segments(Receive, vec![bomb.into()], SEGMENT_BYTES).await.is_err());
+        let bomb = sender.segments(Send, vec![segment(&[0; 500_000])], SEGMENT_BYTES).await.unwrap();
+        assert!(receiver.segments(Receive, vec![bomb.into()], SEGMENT_BYTES).await.is_err());
     }
 }

@@ -14,7 +14,7 @@ const REMOTE_Q_NAME: Range<usize> = 8..56;
 const REMOTE_Q_MGR_NAME: Range<usize> = 56..104;
 const NAMES_END: usize = 104;
 /// The length of a complete MQXQH. A shorter header can still be rewritten if it contains both names.
-const WHOLE: usize = 428;
+const HEADER_LENGTH: usize = 428;
 const NAME_LENGTH: usize = 48;
 
 /// The result of rewriting a header.
@@ -111,7 +111,7 @@ pub fn split(
         return Err(Outcome::TooShort);
     }
     // Only an MQXQH of version 1 is rewritten, in either byte order.
-    let charset = Charset::of(header).ok_or(Outcome::NotXqh)?;
+    let charset = Charset::detect(header).ok_or(Outcome::NotXqh)?;
     if !matches!(header[VERSION], [0, 0, 0, 1] | [1, 0, 0, 0]) {
         return Err(Outcome::NotXqh);
     }
@@ -177,7 +177,7 @@ pub fn split(
     }
     // The caller writes both names into the header.
     let queue = padded([queue, &[], &[]], pad).ok_or(Outcome::NameTooLong)?;
-    Ok(Destination { queue, q_mgr, truncated: header.len() < WHOLE })
+    Ok(Destination { queue, q_mgr, truncated: header.len() < HEADER_LENGTH })
 }
 
 /// Concatenates `pieces` into a padded name field. Returns `None` if they do not fit.
@@ -218,7 +218,7 @@ const EBCDIC_RUNS: [(u8, u8, u8); 12] = [
 
 impl Charset {
     /// Detects the character set from the structure id, which is text and so independent of byte order.
-    fn of(header: &[u8]) -> Option<Self> {
+    fn detect(header: &[u8]) -> Option<Self> {
         match header.get(..4)? {
             b"XQH " => Some(Self::Ascii),
             [0xE7, 0xD8, 0xC8, 0x40] => Some(Self::Ebcdic),

@@ -9,13 +9,13 @@ use crate::{InitContext, Origin};
 
 const REWRITTEN: Outcome = Outcome::Rewritten { truncated: false };
 
-fn for_all() -> RewriteOptions {
+fn any_qmgr() -> RewriteOptions {
     RewriteOptions { only_if_qmgr: OnlyIfQMgr::Any, ..RewriteOptions::default() }
 }
 
 fn header_in(coding: Coding, q: &[u8], q_mgr: &str) -> Vec<u8> {
     let mut out = BytesMut::new();
-    let header = Mqxqh { remote_q_mgr_name: QMgrName(Chars::cut(q_mgr)), ..Mqxqh::default() };
+    let header = Mqxqh { remote_q_mgr_name: QMgrName(Chars::truncated(q_mgr)), ..Mqxqh::default() };
     header.encode(&mut Writer::new(&mut out, coding));
     let mut name = BytesMut::new();
     Chars::<48>::BLANK.write(&mut name, coding);
@@ -52,7 +52,7 @@ fn check(case: &str, options: &RewriteOptions, q: &str, q_mgr: &str, expected: (
 }
 
 #[test]
-fn acceptance_13_table_of_names() {
+fn rewrites_table_of_names() {
     let full = |first: &str, count: usize, rest: &str| format!("{}{rest}", first.repeat(count));
     let bad = Outcome::BadName;
     let (queue_40, queue_48) = (full("Q", 40, ""), full("Q", 48, ""));
@@ -61,10 +61,10 @@ fn acceptance_13_table_of_names() {
     let longest = format!("Q%{}", "D".repeat(46));
     let device_46 = "D".repeat(46);
     let long_device = format!("I%{}", "D".repeat(40));
-    let sep = for_all();
-    let prefix = RewriteOptions { prefix: "DEV".into(), ..for_all() };
-    let long_prefix = RewriteOptions { prefix: "P".repeat(10), ..for_all() };
-    let swapped = RewriteOptions { order: Order::QMgrThenQueue, ..for_all() };
+    let sep = any_qmgr();
+    let prefix = RewriteOptions { prefix: "DEV".into(), ..any_qmgr() };
+    let long_prefix = RewriteOptions { prefix: "P".repeat(10), ..any_qmgr() };
+    let swapped = RewriteOptions { order: Order::QMgrThenQueue, ..any_qmgr() };
     #[rustfmt::skip]
     let rows: &[(&str, &RewriteOptions, &str, &str, Outcome, &str, &str)] = &[
         ("normal", &sep, "INBOX%DEV00042", "GW1", REWRITTEN, "INBOX", "DEV00042"),
@@ -96,23 +96,23 @@ fn acceptance_13_table_of_names() {
 }
 
 #[test]
-fn options_beside_the_table() {
-    let missing = RewriteOptions { prefix: "DEV".into(), prefix_if_missing: true, ..for_all() };
+fn options_change_the_rewrite() {
+    let missing = RewriteOptions { prefix: "DEV".into(), prefix_if_missing: true, ..any_qmgr() };
     check("prefix there", &missing, "Q%DEV7", "GW1", (REWRITTEN, "Q", "DEV7"));
     check("prefix missing", &missing, "Q%7", "GW1", (REWRITTEN, "Q", "DEV7"));
-    let suffix = RewriteOptions { suffix: ".QM".into(), ..for_all() };
+    let suffix = RewriteOptions { suffix: ".QM".into(), ..any_qmgr() };
     check("suffix", &suffix, "Q%7", "GW1", (REWRITTEN, "Q", "7.QM"));
-    let lenient = RewriteOptions { strict: false, ..for_all() };
+    let lenient = RewriteOptions { strict: false, ..any_qmgr() };
     check("not strict", &lenient, "IN BOX%DEV 42", "GW1", (REWRITTEN, "IN BOX", "DEV 42"));
-    let slash = RewriteOptions { separator: b'/', ..for_all() };
+    let slash = RewriteOptions { separator: b'/', ..any_qmgr() };
     check("published separator", &slash, "INBOX/DEV1", "GW1", (REWRITTEN, "INBOX", "DEV1"));
-    let zeros = RewriteOptions { blank_fill: false, ..for_all() };
+    let zeros = RewriteOptions { blank_fill: false, ..any_qmgr() };
     let (outcome, after) = rewritten(&header("Q%D", "GW1"), &zeros);
     assert_eq!((outcome, &after[8..11], &after[56..59]), (REWRITTEN, &b"Q\0\0"[..], &b"D\0\0"[..]));
 }
 
 #[test]
-fn only_for_the_names_that_are_looked_at() {
+fn rewrites_only_for_configured_queue_managers() {
     let own = [QMgrName::new("GATE1").unwrap(), QMgrName::new("GATE1.ALIAS").unwrap()];
     let run = |q_mgr: &str, options: &RewriteOptions| rewrite(&mut header("Q%D", q_mgr), options, &own);
     let default = RewriteOptions::default();
@@ -130,26 +130,26 @@ fn only_for_the_names_that_are_looked_at() {
 const EBCDIC: Coding = Coding { order: mq_wire::ByteOrder::Big, ccsid: Ccsid(500) };
 
 #[test]
-fn ebcdic_header() {
+fn rewrites_ebcdic_header() {
     // `INBOX%DEV1` in EBCDIC, where `%` is 0x6C.
     let name = [0xC9, 0xD5, 0xC2, 0xD6, 0xE7, 0x6C, 0xC4, 0xC5, 0xE5, 0xF1];
     let before = header_in(EBCDIC, &name, "GW1");
     assert_eq!(before[..4], [0xE7, 0xD8, 0xC8, 0x40]);
-    let (outcome, after) = rewritten(&before, &for_all());
+    let (outcome, after) = rewritten(&before, &any_qmgr());
     assert_eq!(outcome, REWRITTEN);
     assert_eq!(after[8..14], [0xC9, 0xD5, 0xC2, 0xD6, 0xE7, 0x40]);
     assert_eq!(after[56..61], [0xC4, 0xC5, 0xE5, 0xF1, 0x40]);
     assert!(after[13..56].iter().chain(&after[60..104]).all(|b| *b == 0x40), "padded with EBCDIC blanks");
-    let prefixed = RewriteOptions { prefix: "az.9".into(), ..for_all() };
+    let prefixed = RewriteOptions { prefix: "az.9".into(), ..any_qmgr() };
     let (_, after) = rewritten(&before, &prefixed);
     assert_eq!(names(&after, EBCDIC), ("INBOX".into(), "az.9DEV1".into()));
     let blank_inside = [0xC9, 0x6C, 0xC4, 0x40, 0xC5];
-    let (outcome, _) = rewritten(&header_in(EBCDIC, &blank_inside, "GW1"), &for_all());
+    let (outcome, _) = rewritten(&header_in(EBCDIC, &blank_inside, "GW1"), &any_qmgr());
     assert_eq!(outcome, Outcome::BadName(Part::QMgr));
 }
 
 #[test]
-fn byte_order_of_the_version_and_other_versions() {
+fn accepts_only_version_1_in_either_byte_order() {
     for (version, expected) in [
         ([1, 0, 0, 0], REWRITTEN),
         ([0, 0, 0, 1], REWRITTEN),
@@ -159,31 +159,31 @@ fn byte_order_of_the_version_and_other_versions() {
     ] {
         let mut before = header("INBOX%DEV1", "GW1");
         before[4..8].copy_from_slice(&version);
-        assert_eq!(rewritten(&before, &for_all()).0, expected, "{version:?}");
+        assert_eq!(rewritten(&before, &any_qmgr()).0, expected, "{version:?}");
     }
 }
 
 #[test]
-fn what_is_no_header() {
+fn ignores_other_structures() {
     for identifier in [b"XQH\0", b"xqh ", b" HQX", b"DLH ", b"RFH ", b"data", b"\0X\0Q"] {
         let mut before = header("INBOX%DEV1", "GW1");
         before[..4].copy_from_slice(identifier);
-        assert_eq!(rewritten(&before, &for_all()).0, Outcome::NotXqh, "{identifier:?}");
+        assert_eq!(rewritten(&before, &any_qmgr()).0, Outcome::NotXqh, "{identifier:?}");
     }
-    let mut behind_dlh = b"DLH ".to_vec();
-    behind_dlh.resize(172, 0);
-    behind_dlh.extend(header("INBOX%DEV1", "GW1"));
-    assert_eq!(rewritten(&behind_dlh, &for_all()).0, Outcome::NotXqh);
+    let mut after_dlh = b"DLH ".to_vec();
+    after_dlh.resize(172, 0);
+    after_dlh.extend(header("INBOX%DEV1", "GW1"));
+    assert_eq!(rewritten(&after_dlh, &any_qmgr()).0, Outcome::NotXqh);
 }
 
 #[test]
-fn short_buffers() {
+fn handles_truncated_headers() {
     let whole = header("INBOX%DEV1", "GW1");
     for length in 0..104 {
-        assert_eq!(rewritten(&whole[..length], &for_all()).0, Outcome::TooShort, "{length}");
+        assert_eq!(rewritten(&whole[..length], &any_qmgr()).0, Outcome::TooShort, "{length}");
     }
     for length in 104..428 {
-        let (outcome, after) = rewritten(&whole[..length], &for_all());
+        let (outcome, after) = rewritten(&whole[..length], &any_qmgr());
         assert_eq!(outcome, Outcome::Rewritten { truncated: true }, "{length}");
         assert_eq!(names(&after, Coding::NATIVE), ("INBOX".into(), "DEV1".into()));
     }
@@ -199,18 +199,18 @@ fn name_like() -> impl Strategy<Value = Vec<u8>> {
 
 proptest! {
     #[test]
-    fn properties(
+    fn rewrite_invariants_hold(
         name in name_like(),
         tail in prop::collection::vec(any::<u8>(), 0..400),
         ebcdic: bool,
         strict: bool,
     ) {
-        let options = RewriteOptions { strict, ..for_all() };
+        let options = RewriteOptions { strict, ..any_qmgr() };
         let charset_coding = if ebcdic { EBCDIC } else { Coding::NATIVE };
         let raw: Vec<u8> = if ebcdic {
             let text: String = name.iter().map(|b| char::from(b & 0x7f)).collect();
             let mut out = BytesMut::new();
-            Chars::<48>::cut(&text).write(&mut out, EBCDIC);
+            Chars::<48>::truncated(&text).write(&mut out, EBCDIC);
             out.to_vec()
         } else {
             name
@@ -249,17 +249,17 @@ proptest! {
 
     #[test]
     fn random_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..600), strict: bool) {
-        rewritten(&bytes, &RewriteOptions { strict, ..for_all() });
+        rewritten(&bytes, &RewriteOptions { strict, ..any_qmgr() });
         let mut headed = bytes;
         if headed.len() >= 8 {
             headed[..8].copy_from_slice(b"XQH \0\0\0\x01");
         }
-        rewritten(&headed, &RewriteOptions { strict, ..for_all() });
+        rewritten(&headed, &RewriteOptions { strict, ..any_qmgr() });
     }
 }
 
 #[test]
-fn data_string() {
+fn parses_data_string() {
     assert_eq!(RewriteOptions::from_data("").unwrap(), RewriteOptions::default());
     let all = "sep=/ order=qmgr-queue prefix=DEV suffix=.X prefix_if_missing=yes only_if_qmgr=GW1|GW2 strict=no \
                blank_fill=no on_error=pass";
@@ -275,7 +275,7 @@ fn data_string() {
         on_error: OnError::Pass,
     };
     assert_eq!(RewriteOptions::from_data(all).unwrap(), expected);
-    assert_eq!(RewriteOptions::from_data("only_if_qmgr=none").unwrap(), for_all());
+    assert_eq!(RewriteOptions::from_data("only_if_qmgr=none").unwrap(), any_qmgr());
     for (data, option) in [
         ("sep=%%", "sep"),
         ("sep=#", "sep"),
@@ -293,7 +293,7 @@ fn data_string() {
     }
 }
 
-async fn received(
+async fn run_exit(
     exit: &DestinationRewrite,
     q: &str,
     direction: Direction,
@@ -304,7 +304,7 @@ async fn received(
     let descriptor = Mqmd {
         encoding: Encoding::NATIVE,
         ccsid: Ccsid::LATIN_1,
-        format: Chars::cut(format),
+        format: Chars::truncated(format),
         ..Mqmd::default()
     };
     let mut message = ExitMessage::new(origin, descriptor, header(q, "GW1"));
@@ -318,7 +318,7 @@ async fn exit_rewrites_passes_and_refuses() {
     let ok = |q: &str, q_mgr: &str| (ExitResponse::Ok, q.to_owned(), q_mgr.to_owned());
     let exit = DestinationRewrite::default();
     exit.init(&InitContext::new("", &[])).await.unwrap();
-    let run = |q: &'static str| received(&exit, q, Direction::FromMq, "MQXMIT");
+    let run = |q: &'static str| run_exit(&exit, q, Direction::FromMq, "MQXMIT");
     assert_eq!(run("INBOX%DEV1").await, ok("INBOX", "DEV1"));
     assert_eq!(run("INBOX").await, ok("INBOX", "GW1"));
     for (q, expected) in [
@@ -327,39 +327,39 @@ async fn exit_rewrites_passes_and_refuses() {
         ("INBOX%", Reason::UNKNOWN_OBJECT_Q_MGR),
         ("INBOX%DEV 1", Reason::UNKNOWN_OBJECT_Q_MGR),
     ] {
-        match received(&exit, q, Direction::FromMq, "MQXMIT").await {
+        match run_exit(&exit, q, Direction::FromMq, "MQXMIT").await {
             (ExitResponse::SuppressFunction { reason, .. }, q_after, _) => {
                 assert_eq!((reason, q_after.as_str()), (expected, q));
             }
             other => panic!("{q}: {other:?}"),
         }
         let passing = DestinationRewrite::from_data("on_error=pass").unwrap();
-        assert_eq!(received(&passing, q, Direction::FromMq, "MQXMIT").await, ok(q, "GW1"));
+        assert_eq!(run_exit(&passing, q, Direction::FromMq, "MQXMIT").await, ok(q, "GW1"));
     }
     exit.term().await;
 }
 
 /// A message in another format is not rewritten, even if its data looks like an MQXQH.
 #[tokio::test]
-async fn exit_leaves_other_data_alone() {
+async fn exit_ignores_other_formats() {
     let exit = DestinationRewrite::default();
     let untouched = (ExitResponse::Ok, "INBOX%DEV1".to_owned(), "GW1".to_owned());
-    assert_eq!(received(&exit, "INBOX%DEV1", Direction::FromMq, "MQSTR").await, untouched);
+    assert_eq!(run_exit(&exit, "INBOX%DEV1", Direction::FromMq, "MQSTR").await, untouched);
 }
 
 #[tokio::test]
-async fn devices_address_each_other_at_the_gateway_alone() {
+async fn device_puts_ignore_only_if_qmgr() {
     let device1 = (ExitResponse::Ok, "INBOX".to_owned(), "DEV1".to_owned());
     let untouched = (ExitResponse::Ok, "INBOX%DEV1".to_owned(), "GW1".to_owned());
     let exit = DestinationRewrite::default();
-    assert_eq!(received(&exit, "INBOX%DEV1", Direction::FromDevice, "MQXMIT").await, device1);
-    let of_another = DestinationRewrite::from_data("only_if_qmgr=HQ").unwrap();
-    assert_eq!(received(&of_another, "INBOX%DEV1", Direction::FromMq, "MQXMIT").await, untouched);
-    assert_eq!(received(&of_another, "INBOX%DEV1", Direction::FromDevice, "MQXMIT").await, device1);
+    assert_eq!(run_exit(&exit, "INBOX%DEV1", Direction::FromDevice, "MQXMIT").await, device1);
+    let other_qmgr_only = DestinationRewrite::from_data("only_if_qmgr=HQ").unwrap();
+    assert_eq!(run_exit(&other_qmgr_only, "INBOX%DEV1", Direction::FromMq, "MQXMIT").await, untouched);
+    assert_eq!(run_exit(&other_qmgr_only, "INBOX%DEV1", Direction::FromDevice, "MQXMIT").await, device1);
 }
 
 #[test]
-fn a_class_has_one_spelling_and_neither_prefix_nor_suffix() {
+fn class_is_normalized_without_affixes() {
     let options = RewriteOptions::from_data("prefix=DEV suffix=X only_if_qmgr=none").unwrap();
     for name in ["ORDERS%/pumps", "ORDERS%@pumps"] {
         let mut header = format!("XQH \x01\0\0\0{name:48}{:48}", "GATE1").into_bytes();

@@ -12,7 +12,7 @@ use crate::{DataOptions, ExitError};
 const WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// Returns the exponential backoff for `attempt`: 1, 2, 4, 8 ... times `first`, up to `max`.
-fn doubled(first: Duration, attempt: u32, max: Duration) -> Duration {
+fn backoff(first: Duration, attempt: u32, max: Duration) -> Duration {
     first.saturating_mul(1 << attempt.saturating_sub(1).min(20)).min(max)
 }
 
@@ -31,7 +31,7 @@ impl UndeliveredRule for Fleet {
     async fn decide(&self, undelivered: &UndeliveredMessage) -> Result<UndeliveredAction, ExitError> {
         let UndeliveredMessage { reason, temporary, attempt, .. } = undelivered;
         Ok(if *temporary {
-            UndeliveredAction::Retry(doubled(Duration::from_secs(1), *attempt, WAIT_MAX))
+            UndeliveredAction::Retry(backoff(Duration::from_secs(1), *attempt, WAIT_MAX))
         } else if *reason == Reason::UNKNOWN_REMOTE_Q_MGR {
             UndeliveredAction::Park
         } else {
@@ -74,7 +74,7 @@ impl UndeliveredRule for Compat {
         Ok(if attempt >= self.tries {
             UndeliveredAction::StopSource
         } else {
-            UndeliveredAction::Retry(doubled(self.first, attempt, self.max))
+            UndeliveredAction::Retry(backoff(self.first, attempt, self.max))
         })
     }
 }

@@ -33,7 +33,7 @@ fn seconds(seconds: u64) -> UndeliveredAction {
 }
 
 #[tokio::test]
-async fn fleet_parks_what_is_for_nobody_and_waits_for_what_passes() {
+async fn fleet_parks_unknown_and_retries_temporary() {
     let unknown = Reason::UNKNOWN_REMOTE_Q_MGR;
     assert_eq!(decide("fleet", "", unknown, false, 1).await, UndeliveredAction::Park);
     for reason in [Reason::XQH_ERROR, Reason::Q_FULL, Reason::MSG_TOO_BIG_FOR_Q] {
@@ -45,7 +45,7 @@ async fn fleet_parks_what_is_for_nobody_and_waits_for_what_passes() {
 }
 
 #[tokio::test]
-async fn compat_waits_longer_each_time_and_then_stops() {
+async fn compat_backs_off_then_stops() {
     for (attempt, wait) in [(1, 1), (2, 2), (3, 4), (9, 256)] {
         assert_eq!(decide("compat", "", Reason::Q_FULL, false, attempt).await, seconds(wait));
     }
@@ -58,21 +58,21 @@ async fn compat_waits_longer_each_time_and_then_stops() {
 }
 
 #[test]
-fn mistakes_in_kind_and_data_are_named() {
+fn errors_name_invalid_kind_or_option() {
     let registry = Registry::with_shipped();
-    let wrong = |kind: &str, data: &str| registry.rule(kind, data, LIMIT).unwrap_err().to_string();
-    assert_eq!(wrong("flee", ""), "unknown undelivered rule \"flee\"; known kinds are compat, dlq, fleet");
+    let faulty = |kind: &str, data: &str| registry.rule(kind, data, LIMIT).unwrap_err().to_string();
+    assert_eq!(faulty("flee", ""), "unknown undelivered rule \"flee\"; known kinds are compat, dlq, fleet");
     assert_eq!(
-        wrong("compat", "tries=0"),
+        faulty("compat", "tries=0"),
         "option tries of the exit's data: must be a number from 1 to 1000000"
     );
-    assert!(wrong("compat", "often=1").contains("is unknown"));
-    assert!(wrong("fleet", "often=1").contains("is unknown"));
+    assert!(faulty("compat", "often=1").contains("is unknown"));
+    assert!(faulty("fleet", "often=1").contains("is unknown"));
 }
 
 /// A custom rule that misbehaves in the given way.
 #[derive(Debug, Clone, Copy)]
-enum Wrong {
+enum FaultyRule {
     Fails,
     Panics,
     Awaits,
@@ -80,7 +80,7 @@ enum Wrong {
 }
 
 #[async_trait]
-impl UndeliveredRule for Wrong {
+impl UndeliveredRule for FaultyRule {
     async fn decide(&self, _: &UndeliveredMessage) -> Result<UndeliveredAction, ExitError> {
         match self {
             Self::Fails => Err(ExitError::failed("for a test")),
@@ -95,23 +95,23 @@ impl UndeliveredRule for Wrong {
 }
 
 #[tokio::test]
-async fn a_rule_that_fails_leaves_it_to_the_report_options() {
-    for wrong in [Wrong::Fails, Wrong::Panics, Wrong::Awaits] {
+async fn failed_rule_falls_back_to_report_options() {
+    for faulty in [FaultyRule::Fails, FaultyRule::Panics, FaultyRule::Awaits] {
         let mut registry = Registry::new();
-        registry.register_rule("mine", move |_| Ok(Arc::new(wrong)));
+        registry.register_rule("mine", move |_| Ok(Arc::new(faulty)));
         let rule = registry.rule("mine", "", LIMIT).unwrap();
         for failures in 1..=4 {
             let action = rule.decide(undelivered(Reason::Q_FULL, false, 1)).await;
-            assert_eq!((action, rule.failures()), (UndeliveredAction::ReportOptions, failures), "{wrong:?}");
+            assert_eq!((action, rule.failures()), (UndeliveredAction::ReportOptions, failures), "{faulty:?}");
         }
-        assert_eq!(rule.abandoned(), 0, "{wrong:?}");
+        assert_eq!(rule.abandoned(), 0, "{faulty:?}");
     }
 }
 
 #[test]
-fn a_rule_that_never_comes_back_is_not_asked_any_more() {
+fn hung_rule_is_skipped() {
     let mut registry = Registry::new();
-    registry.register_rule("mine", |_| Ok(Arc::new(Wrong::Blocks)));
+    registry.register_rule("mine", |_| Ok(Arc::new(FaultyRule::Blocks)));
     let rule = registry.rule("mine", "", LIMIT).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
@@ -126,10 +126,10 @@ fn a_rule_that_never_comes_back_is_not_asked_any_more() {
 }
 
 /// A rule that responds once the barrier's number of callers have arrived.
-struct Together(Arc<tokio::sync::Barrier>);
+struct BarrierRule(Arc<tokio::sync::Barrier>);
 
 #[async_trait]
-impl UndeliveredRule for Together {
+impl UndeliveredRule for BarrierRule {
     async fn decide(&self, _: &UndeliveredMessage) -> Result<UndeliveredAction, ExitError> {
         self.0.wait().await;
         Ok(UndeliveredAction::Discard)
@@ -137,15 +137,15 @@ impl UndeliveredRule for Together {
 }
 
 #[tokio::test]
-async fn a_call_that_nobody_waits_for_counts_as_given_up_until_it_comes_back() {
+async fn cancelled_call_is_abandoned_until_it_returns() {
     let mut registry = Registry::new();
     let barrier = Arc::new(tokio::sync::Barrier::new(2));
     let rules = Arc::clone(&barrier);
-    registry.register_rule("mine", move |_| Ok(Arc::new(Together(Arc::clone(&rules)))));
+    registry.register_rule("mine", move |_| Ok(Arc::new(BarrierRule(Arc::clone(&rules)))));
     let rule = registry.rule("mine", "", Duration::from_secs(10)).unwrap();
     // Drop the call after it has started, as happens when its source is stopped.
-    let asked = rule.decide(undelivered(Reason::Q_FULL, false, 1));
-    assert!(is_pending(asked).await);
+    let call = rule.decide(undelivered(Reason::Q_FULL, false, 1));
+    assert!(is_pending(call).await);
     assert_eq!(rule.abandoned(), 1);
     barrier.wait().await;
     while rule.abandoned() > 0 {
@@ -154,18 +154,18 @@ async fn a_call_that_nobody_waits_for_counts_as_given_up_until_it_comes_back() {
 }
 
 #[tokio::test]
-async fn many_sources_may_ask_at_once() {
+async fn many_sources_can_call_concurrently() {
     const SOURCES: usize = ABANDONED_MAX + 3;
     let mut registry = Registry::new();
     let all = Arc::new(tokio::sync::Barrier::new(SOURCES));
-    registry.register_rule("mine", move |_| Ok(Arc::new(Together(Arc::clone(&all)))));
+    registry.register_rule("mine", move |_| Ok(Arc::new(BarrierRule(Arc::clone(&all)))));
     let rule = Arc::new(registry.rule("mine", "", Duration::from_secs(10)).unwrap());
     let ask = |_| {
         let rule = Arc::clone(&rule);
         tokio::spawn(async move { rule.decide(undelivered(Reason::Q_FULL, false, 1)).await })
     };
-    for asked in (0..SOURCES).map(ask).collect::<Vec<_>>() {
-        assert_eq!(asked.await.unwrap(), UndeliveredAction::Discard);
+    for call in (0..SOURCES).map(ask).collect::<Vec<_>>() {
+        assert_eq!(call.await.unwrap(), UndeliveredAction::Discard);
     }
     assert_eq!(rule.failures(), 0);
 }

@@ -84,17 +84,17 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_message_without_a_put_date_is_refused() {
+    async fn refuses_message_without_put_date() {
         let mut harness = Harness::new(PutTimeLimit::from_data("").unwrap());
         let mut bare = TestMessage::to("ORDERS%DEV00042", "GATE1").payload("data").build();
         assert_ne!(harness.run(&mut bare).await.unwrap(), ExitResponse::Ok);
         let dated = TestMessage::to("ORDERS%DEV00042", "GATE1");
-        let mut dated = dated.descriptor(|md| md.put_date = Chars::cut("20300101")).build();
+        let mut dated = dated.descriptor(|md| md.put_date = Chars::truncated("20300101")).build();
         assert_eq!(harness.run(&mut dated).await.unwrap(), ExitResponse::Ok);
     }
 
     #[test]
-    fn mistakes_in_the_data_are_named() {
+    fn errors_name_the_option() {
         assert!(PutTimeLimit::from_data("refuse=maybe").unwrap_err().to_string().contains("refuse"));
     }
 }

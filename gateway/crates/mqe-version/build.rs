@@ -8,17 +8,17 @@ use std::{env, fs};
 fn main() {
     println!("cargo::rerun-if-env-changed=MQE_COMMIT");
     let given = env::var("MQE_COMMIT").ok().filter(|commit| !commit.is_empty());
-    let commit = given.or_else(of_package).or_else(of_checkout);
+    let commit = given.or_else(commit_from_package).or_else(commit_from_checkout);
     println!("cargo::rustc-env=MQE_COMMIT={}", commit.as_deref().unwrap_or("unknown commit"));
 }
 
 /// Reads the commit that `cargo package` records in the archive.
-fn of_package() -> Option<String> {
+fn commit_from_package() -> Option<String> {
     let info = fs::read_to_string(".cargo_vcs_info.json").ok()?;
     Some(info.split_once("\"sha1\": \"")?.1.get(..7)?.to_owned())
 }
 
-fn of_checkout() -> Option<String> {
+fn commit_from_checkout() -> Option<String> {
     // A source archive may have been unpacked inside an unrelated repository.
     git(&["ls-files", "--error-unmatch", "build.rs"])?;
     // Watch the reflog, because it changes with every commit, even on a branch whose ref is packed.

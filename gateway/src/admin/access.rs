@@ -10,18 +10,18 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use serde_json::Value;
 
-use super::api::Call;
+use super::api::RequestContext;
 use super::operators::{Operators, Role};
 use super::routes::Shared;
 use super::socket::LocalPeer;
 use super::token::same_token;
 use super::{OPERATOR_HEADER, Problem};
-use crate::audit::{Entry, Who};
+use crate::audit::{Actor, Entry};
 use crate::system;
 
 const VIA: &str = "admin-api";
 /// Routes that need no token.
-const OPEN: [&str; 4] = ["/healthz", "/readyz", "/metrics", "/openapi.json"];
+const PUBLIC_PATHS: [&str; 4] = ["/healthz", "/readyz", "/metrics", "/openapi.json"];
 /// The maximum number of characters of a claimed operator name that are recorded in the audit trail.
 const NAME_CHARS_MAX: usize = 64;
 
@@ -34,19 +34,19 @@ pub(super) struct Bearer {
     via: &'static str,
 }
 
-impl Call {
+impl RequestContext {
     pub(super) fn new(shared: &Shared, request: &Request) -> Self {
         let role = request.extensions().get::<Bearer>().map_or(Role::ReadOnly, |bearer| bearer.role);
-        Self { backend: Arc::clone(&shared.backend), who: who(request), role }
+        Self { backend: Arc::clone(&shared.backend), who: request_actor(request), role }
     }
 
     /// Refuses a read-only operator, and records the attempt.
-    pub(super) fn require_admin(&self, act: &str) -> Result<(), Problem> {
+    pub(super) fn require_admin(&self, action: &str) -> Result<(), Problem> {
         if self.role == Role::Admin {
             return Ok(());
         }
         let why = "this token is read-only, and the request needs the admin role";
-        self.backend.audit().access(&Entry::new(self.who.clone(), act, Value::Null).refused(why));
+        self.backend.audit().record_access(&Entry::new(self.who.clone(), action, Value::Null).refused(why));
         Err(Problem::new(StatusCode::FORBIDDEN, why))
     }
 }
@@ -56,7 +56,7 @@ pub(super) async fn check_token(
     mut request: Request,
     next: Next,
 ) -> Response {
-    if OPEN.contains(&request.uri().path()) {
+    if PUBLIC_PATHS.contains(&request.uri().path()) {
         return next.run(request).await;
     }
     let is_given = request.headers().contains_key(header::AUTHORIZATION);
@@ -67,7 +67,10 @@ pub(super) async fn check_token(
         request.extensions_mut().insert(bearer);
         return next.run(request).await;
     }
-    shared.backend.audit().access(&Entry::new(who(&request), "authenticate", Value::Null).refused(why));
+    shared
+        .backend
+        .audit()
+        .record_access(&Entry::new(request_actor(&request), "authenticate", Value::Null).refused(why));
     let detail = format!(
         "{why}; send an operator's token, or the token from admin.token in the service's data directory, as \
          `Authorization: Bearer TOKEN`"
@@ -105,14 +108,14 @@ pub(super) async fn identify_among(
     operators.find(guess).map(|(name, role)| Bearer { name: Some(name.to_owned()), role, via })
 }
 
-fn who(request: &Request) -> Who {
+fn request_actor(request: &Request) -> Actor {
     let name = request.headers().get(OPERATOR_HEADER).and_then(|name| name.to_str().ok());
     let bearer = request.extensions().get::<Bearer>();
     let local = request.extensions().get().map(|LocalPeer(user)| match user {
         Some(user) => format!("unix:uid={user}"),
         None => "unix".to_owned(),
     });
-    Who {
+    Actor {
         via: bearer.map_or(VIA, |bearer| bearer.via),
         operator: bearer.and_then(|bearer| bearer.name.clone()),
         name: name.map(|name| name.chars().take(NAME_CHARS_MAX).collect()),

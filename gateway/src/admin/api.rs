@@ -15,13 +15,13 @@ use serde_json::{Value, json};
 use super::operators::Role;
 use super::routes::{MQSC, Shared};
 use super::{API, AdminBackend, OPERATOR_HEADER, Problem};
-use crate::audit::Who;
+use crate::audit::Actor;
 use crate::report::problem;
 
 /// The context of a request, which is passed to a handler along with its arguments.
-pub(crate) struct Call {
+pub(crate) struct RequestContext {
     pub(crate) backend: Arc<dyn AdminBackend>,
-    pub(super) who: Who,
+    pub(super) who: Actor,
     pub(super) role: Role,
 }
 
@@ -31,13 +31,13 @@ pub(crate) struct Call {
 pub(crate) struct Nothing {}
 
 /// A builder for the router and its OpenAPI document.
-pub(crate) struct Api {
+pub(crate) struct ApiBuilder {
     router: Router<Arc<Shared>>,
     paths: Value,
     schemas: SchemaGenerator,
 }
 
-impl Api {
+impl ApiBuilder {
     pub(super) fn new() -> Self {
         let mut settings = SchemaSettings::draft2020_12();
         settings.definitions_path = "/components/schemas".into();
@@ -45,7 +45,13 @@ impl Api {
     }
 
     /// Adds an unversioned GET route that returns text and needs no token.
-    pub(super) fn open(&mut self, path: &str, summary: &str, kind: &str, route: MethodRouter<Arc<Shared>>) {
+    pub(super) fn get_public(
+        &mut self,
+        path: &str,
+        summary: &str,
+        kind: &str,
+        route: MethodRouter<Arc<Shared>>,
+    ) {
         let mut operation = operation(path.trim_matches('/'), summary, kind, json!({ "type": "string" }));
         operation["security"] = json!([]);
         self.add("get", path, operation, route);
@@ -57,25 +63,27 @@ impl Api {
         path: &str,
         id: &str,
         summary: &str,
-        handler: fn(Call, P, Q) -> F,
+        handler: fn(RequestContext, P, Q) -> F,
     ) where
         P: DeserializeOwned + JsonSchema + Send + 'static,
         Q: DeserializeOwned + JsonSchema + Send + 'static,
         A: Serialize + JsonSchema + 'static,
         F: Future<Output = Result<A, Problem>> + Send + 'static,
     {
-        let answer = self.schemas.subschema_for::<A>().to_value();
-        let mut operation = operation(id, summary, "application/json", answer);
+        let response_schema = self.schemas.subschema_for::<A>().to_value();
+        let mut operation = operation(id, summary, "application/json", response_schema);
         operation["parameters"] =
             [self.parameters::<P>("path"), self.parameters::<Q>("query")].concat().into();
         let route = get(move |State(shared): State<Arc<Shared>>, request: Request| async move {
-            let call = Call::new(&shared, &request);
+            let context = RequestContext::new(&shared, &request);
             let (mut parts, _) = request.into_parts();
             let path = Path::from_request_parts(&mut parts, &()).await;
-            let Path(path) = path.map_err(|wrong| Problem::new(wrong.status(), wrong.body_text()))?;
+            let Path(path) =
+                path.map_err(|rejection| Problem::new(rejection.status(), rejection.body_text()))?;
             let query = Query::try_from_uri(&parts.uri);
-            let Query(query) = query.map_err(|wrong| Problem::new(wrong.status(), wrong.body_text()))?;
-            handler(call, path, query).await.map(Json)
+            let Query(query) =
+                query.map_err(|rejection| Problem::new(rejection.status(), rejection.body_text()))?;
+            handler(context, path, query).await.map(Json)
         });
         self.add("get", &format!("{API}{path}"), operation, route);
     }
@@ -88,14 +96,14 @@ impl Api {
         id: &'static str,
         summary: &str,
         bytes_max: usize,
-        handler: fn(Call, B) -> F,
+        handler: fn(RequestContext, B) -> F,
     ) where
         B: DeserializeOwned + JsonSchema + Send + 'static,
         A: Serialize + JsonSchema + Send + 'static,
         F: Future<Output = Result<A, Problem>> + Send + 'static,
     {
-        let answer = self.schemas.subschema_for::<A>().to_value();
-        let mut operation = operation(id, summary, "application/json", answer);
+        let response_schema = self.schemas.subschema_for::<A>().to_value();
+        let mut operation = operation(id, summary, "application/json", response_schema);
         operation["requestBody"] = json!({
             "description": format!("At most {bytes_max} bytes."),
             "required": true,
@@ -104,12 +112,13 @@ impl Api {
         // The MQSC handler checks the role itself, because the required role depends on the command.
         let needs_admin = (path != MQSC).then_some(id);
         let route = post(move |State(shared): State<Arc<Shared>>, request: Request| async move {
-            let call = Call::new(&shared, &request);
-            needs_admin.map_or(Ok(()), |act| call.require_admin(act))?;
+            let context = RequestContext::new(&shared, &request);
+            needs_admin.map_or(Ok(()), |act| context.require_admin(act))?;
             let body = Json::from_request(request, &()).await;
-            let Json(body) = body.map_err(|wrong| Problem::new(wrong.status(), wrong.body_text()))?;
-            let done = shared.tracker.spawn(handler(call, body)).await;
-            done.map_err(|ended| Problem::unavailable(ended.to_string()))?.map(Json)
+            let Json(body) =
+                body.map_err(|rejection| Problem::new(rejection.status(), rejection.body_text()))?;
+            let done = shared.tracker.spawn(handler(context, body)).await;
+            done.map_err(|error| Problem::unavailable(error.to_string()))?.map(Json)
         });
         self.add("post", &format!("{API}{path}"), operation, route.layer(DefaultBodyLimit::max(bytes_max)));
     }
@@ -146,25 +155,25 @@ impl Api {
     }
 
     /// Returns one OpenAPI parameter for each field of `T`.
-    fn parameters<T: JsonSchema>(&mut self, place: &str) -> Vec<Value> {
+    fn parameters<T: JsonSchema>(&mut self, location: &str) -> Vec<Value> {
         let schema = T::json_schema(&mut self.schemas).to_value();
         let is_required =
             |name: &str| schema["required"].as_array().is_some_and(|all| all.contains(&name.into()));
         let parameter = |(name, field): (&String, &Value)| {
             let mut field = field.clone();
             let description = field.as_object_mut().and_then(|field| field.remove("description"));
-            json!({ "name": name, "in": place, "required": is_required(name), "description": description, "schema": field })
+            json!({ "name": name, "in": location, "required": is_required(name), "description": description, "schema": field })
         };
         schema["properties"].as_object().into_iter().flatten().map(parameter).collect()
     }
 }
 
-fn operation(id: &str, summary: &str, kind: &str, answer: Value) -> Value {
+fn operation(id: &str, summary: &str, kind: &str, response_schema: Value) -> Value {
     json!({
         "operationId": id,
         "summary": summary,
         "responses": {
-            "200": { "description": "Successful response.", "content": { kind: { "schema": answer } } },
+            "200": { "description": "Successful response.", "content": { kind: { "schema": response_schema } } },
             "default": { "$ref": "#/components/responses/Problem" },
         },
     })

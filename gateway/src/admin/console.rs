@@ -29,7 +29,7 @@ use super::Problem;
 use super::access::identify;
 use super::routes::Shared;
 use super::token::same_token;
-use crate::audit::{Entry, Who};
+use crate::audit::{Actor, Entry};
 use crate::report::HaReport;
 use action::Step;
 use api_client::ApiClient;
@@ -72,7 +72,7 @@ struct Console {
 }
 
 /// A logged-in operator's request.
-struct Visit {
+struct AuthenticatedRequest {
     session: Arc<Session>,
     api: ApiClient,
 }
@@ -146,12 +146,12 @@ async fn show(
     if page == "login" {
         return console.view.render(StatusCode::OK, "login", &json!({}));
     }
-    let Some(visit) = console.visit(&headers, peer).await else {
+    let Some(visit) = console.authenticate(&headers, peer).await else {
         let next = format!("{page}?{query}");
         return console.view.render(StatusCode::UNAUTHORIZED, "login", &json!({ "next": next }));
     };
-    let query = fields(query.as_bytes());
-    let data = pages::data(&page, &query, &visit.api, &console.history).await;
+    let query = parse_fields(query.as_bytes());
+    let data = pages::page_data(&page, &query, &visit.api, &console.history).await;
     // A background refresh does not show notices, so it must not consume them.
     let notice = if headers.contains_key("mqe-refresh") { None } else { visit.session.take_notice() };
     let data = data.map(|mut data| {
@@ -168,25 +168,25 @@ async fn submit(
     headers: HeaderMap,
     body: Bytes,
 ) -> Response {
-    let (form, is_same_origin) = (fields(&body), session::is_same_origin(&headers));
+    let (form, is_same_origin) = (parse_fields(&body), session::is_same_origin(&headers));
     if page == "login" && is_same_origin {
         return console.log_in(&form, peer).await;
     }
-    let Some(visit) = console.visit(&headers, peer).await else {
+    let Some(visit) = console.authenticate(&headers, peer).await else {
         let error = "You are not logged in, so nothing was changed.";
         return console.view.render(StatusCode::UNAUTHORIZED, "login", &json!({ "error": error }));
     };
     let csrf = form.get("csrf").map_or("", String::as_str);
     if !is_same_origin || !same_token(csrf.as_bytes(), visit.session.csrf.as_bytes()) {
         let why = "the form was not sent from this console session; reload the page and try again";
-        console.refuse(peer, why);
+        console.audit_refusal(peer, why);
         return console.page(&visit, "error", Err(Problem::new(StatusCode::FORBIDDEN, why)));
     }
     match page.as_str() {
         "logout" => {
             ([(header::SET_COOKIE, console.sessions.end(&headers))], Redirect::to("login")).into_response()
         }
-        "act" => match action::take(&form, &visit.api).await {
+        "act" => match action::perform(&form, &visit.api).await {
             Ok(Step::Confirm(data)) => console.page(&visit, "confirm", Ok(data)),
             Ok(Step::Done { notice, next }) => {
                 visit.session.set_notice(notice);
@@ -201,34 +201,34 @@ async fn submit(
 impl Console {
     /// Authenticates a request by its session cookie. The session's token is checked each time, so that
     /// removing an operator ends their sessions.
-    async fn visit(&self, headers: &HeaderMap, peer: SocketAddr) -> Option<Visit> {
+    async fn authenticate(&self, headers: &HeaderMap, peer: SocketAddr) -> Option<AuthenticatedRequest> {
         let session = self.sessions.find(headers)?;
         let bearer = identify(&self.shared, session.token.as_bytes(), VIA).await?;
-        Some(Visit { session, api: ApiClient::new(self.api.clone(), bearer, peer) })
+        Some(AuthenticatedRequest { session, api: ApiClient::new(self.api.clone(), bearer, peer) })
     }
 
     async fn log_in(&self, form: &Fields, peer: SocketAddr) -> Response {
         let token = form.get("token").map_or("", |token| token.trim());
         let next = form.get("next").map(String::as_str).filter(|next| pages::is_page(next));
         let Some(bearer) = identify(&self.shared, token.as_bytes(), VIA).await else {
-            self.refuse(peer, "invalid token");
+            self.audit_refusal(peer, "invalid token");
             let context = json!({ "error": "This token is not valid.", "next": next });
             return self.view.render(StatusCode::UNAUTHORIZED, "login", &context);
         };
         let Ok(cookie) = self.sessions.begin(token) else {
             return Problem::unavailable("the system gave no random bytes for a session").into_response();
         };
-        let who = Who { via: VIA, operator: bearer.name, name: None, address: Some(peer.to_string()) };
-        self.shared.backend.audit().access(&Entry::new(who, "log-in", Value::Null));
+        let who = Actor { via: VIA, operator: bearer.name, name: None, address: Some(peer.to_string()) };
+        self.shared.backend.audit().record_access(&Entry::new(who, "log-in", Value::Null));
         ([(header::SET_COOKIE, cookie)], Redirect::to(next.unwrap_or("./"))).into_response()
     }
 
-    fn refuse(&self, peer: SocketAddr, why: &str) {
-        let who = Who { via: VIA, operator: None, name: None, address: Some(peer.to_string()) };
-        self.shared.backend.audit().access(&Entry::new(who, "authenticate", Value::Null).refused(why));
+    fn audit_refusal(&self, peer: SocketAddr, why: &str) {
+        let who = Actor { via: VIA, operator: None, name: None, address: Some(peer.to_string()) };
+        self.shared.backend.audit().record_access(&Entry::new(who, "authenticate", Value::Null).refused(why));
     }
 
-    fn page(&self, visit: &Visit, name: &str, data: Result<Value, Problem>) -> Response {
+    fn page(&self, visit: &AuthenticatedRequest, name: &str, data: Result<Value, Problem>) -> Response {
         let (status, template, mut context) = match data {
             Ok(data) => (StatusCode::OK, name, data),
             Err(problem) => {
@@ -248,7 +248,7 @@ impl Console {
 }
 
 /// Parses a URL-encoded query or form. Omits empty fields, which browsers send for unused inputs.
-fn fields(encoded: &[u8]) -> Fields {
+fn parse_fields(encoded: &[u8]) -> Fields {
     let mut fields: Fields = serde_urlencoded::from_bytes(encoded).unwrap_or_default();
     fields.retain(|_, value| !value.trim().is_empty());
     fields

@@ -49,21 +49,21 @@ pub const ENDPOINTS_FILE: &str = "endpoints.json";
 pub fn write_endpoints(data: &Path, endpoints: &Endpoints) -> io::Result<()> {
     let text = serde_json::to_string_pretty(endpoints)? + "\n";
     let path = data.join(ENDPOINTS_FILE);
-    if std::fs::read_to_string(&path).is_ok_and(|there| there == text) {
+    if std::fs::read_to_string(&path).is_ok_and(|existing| existing == text) {
         return Ok(());
     }
-    let unfinished = data.join("endpoints.json.new");
-    let written = match std::fs::write(&unfinished, &text) {
+    let temp_path = data.join("endpoints.json.new");
+    let written = match std::fs::write(&temp_path, &text) {
         // The disk is full, so overwrite the old file in place: it already has a block allocated.
         Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-            let _ = std::fs::remove_file(&unfinished);
+            let _ = std::fs::remove_file(&temp_path);
             std::fs::OpenOptions::new().write(true).open(&path).and_then(|mut file| {
                 io::Write::write_all(&mut file, text.as_bytes())?;
                 file.set_len(text.len() as u64)
             })
         }
         Err(error) => Err(error),
-        Ok(()) => std::fs::rename(unfinished, &path),
+        Ok(()) => std::fs::rename(temp_path, &path),
     };
     written.map_err(|error| io::Error::new(error.kind(), format!("cannot write {}: {error}", path.display())))
 }
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn endpoints_round_trip() {
         let folder = tempfile::tempdir().unwrap();
         let listeners =
             Listeners { mq: "127.0.0.1:1".into(), devices: "[::1]:2".into(), admin: "127.0.0.1:3".into() };
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn what_earlier_versions_wrote_is_read() {
+    fn reads_file_from_older_version() {
         let folder = tempfile::tempdir().unwrap();
         let text = r#"{ "mq": "127.0.0.1:1", "devices": "127.0.0.1:2", "admin": "127.0.0.1:3" }"#;
         std::fs::write(folder.path().join(ENDPOINTS_FILE), text).unwrap();

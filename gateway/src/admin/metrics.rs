@@ -290,9 +290,9 @@ const EXITS: &[Metric<ExitReport>] = &[
 ];
 
 /// A ratio's name and help text, and the function that reads its value (0 to 1) from a report.
-type Share = (&'static str, &'static str, fn(&StatusReport) -> f64);
+type Ratio = (&'static str, &'static str, fn(&StatusReport) -> f64);
 
-const SHARES: &[Share] = &[
+const RATIOS: &[Ratio] = &[
     ("mqe_store_live_lowest_ratio", "Lowest fraction of live records in any segment.", |r| {
         r.store.live_share_lowest
     }),
@@ -341,12 +341,12 @@ pub(super) fn text(mut report: StatusReport, health: HealthReport) -> String {
     for counter in mqe::area::Counter::ALL {
         report.area.ends.entry(counter.name().to_owned()).or_default();
     }
-    encode(Figures(report, health))
+    encode(StatusCollector(report, health))
 }
 
 /// Encodes the metrics of a standby as OpenMetrics text.
 pub(super) fn standby_text(report: HaReport) -> String {
-    encode(Roles(report))
+    encode(StandbyCollector(report))
 }
 
 /// Builds the HTTP response, converting `open_metrics` to the format that the request accepts.
@@ -389,75 +389,78 @@ pub(super) fn negotiate(accept: &str, open_metrics: String) -> (&'static str, St
 }
 
 #[derive(Debug)]
-struct Roles(HaReport);
+struct StandbyCollector(HaReport);
 
-impl Collector for Roles {
+impl Collector for StandbyCollector {
     fn encode(&self, mut out: DescriptorEncoder) -> fmt::Result {
-        once(HA, &self.0, &mut out)
+        encode_unlabelled(HA, &self.0, &mut out)
     }
 }
 
 #[derive(Debug)]
-struct Figures(StatusReport, HealthReport);
+struct StatusCollector(StatusReport, HealthReport);
 
-impl Collector for Figures {
+impl Collector for StatusCollector {
     fn encode(&self, mut out: DescriptorEncoder) -> fmt::Result {
         let (report, out) = (&self.0, &mut out);
         let names = [("version", &report.version), ("gateway", &report.gateway)];
         // Exported as a gauge, because Prometheus's text format rejects the type `info`.
-        let mut family = head("mqe_build_info", Gauge, "Version and identity of the service.", out)?;
+        let mut family =
+            encode_descriptor("mqe_build_info", Gauge, "Version and identity of the service.", out)?;
         family.encode_family(&names)?.encode_gauge(&1_i64)?;
-        once(METRICS, report, out)?;
-        each(SOURCES, &report.sources, out, |s| vec![("source", &s.name), ("kind", &s.kind)])?;
+        encode_unlabelled(METRICS, report, out)?;
+        encode_labelled(SOURCES, &report.sources, out, |s| vec![("source", &s.name), ("kind", &s.kind)])?;
         let health = &self.1;
         let help = "1 if the source is running but making no progress.";
-        let mut family = head("mqe_source_stalled", Gauge, help, out)?;
+        let mut family = encode_descriptor("mqe_source_stalled", Gauge, help, out)?;
         for SourceReport { name, kind, .. } in &report.sources {
             let stalled =
                 health.stalled_sources.iter().any(|stalled| (&stalled.name, &stalled.kind) == (name, kind));
             family.encode_family(&[("source", name), ("kind", kind)])?.encode_gauge(&i64::from(stalled))?;
         }
-        once(HEALTH, health, out)?;
-        health.ha.iter().try_for_each(|ha| once(HA, ha, out))?;
-        each(CERTIFICATES, &health.certificates, out, |c| vec![("file", &c.file)])?;
-        each(CHANNELS, &health.channels, out, |c| vec![("channel", &c.name)])?;
+        encode_unlabelled(HEALTH, health, out)?;
+        health.ha.iter().try_for_each(|ha| encode_unlabelled(HA, ha, out))?;
+        encode_labelled(CERTIFICATES, &health.certificates, out, |c| vec![("file", &c.file)])?;
+        encode_labelled(CHANNELS, &health.channels, out, |c| vec![("channel", &c.name)])?;
         let state: Metric<ChannelHealth> =
             ("mqe_channel_state", Gauge, "1 for the channel's current state.", |_| 1);
-        each(&[state], &health.channels, out, |c| vec![("channel", &c.name), ("state", &c.state)])?;
-        each(EXITS, &report.exits, out, |e| vec![("exit", &e.name)])?;
-        each(CLASSES, &report.area.classes, out, |c| vec![("class", &c.name)])?;
+        encode_labelled(&[state], &health.channels, out, |c| {
+            vec![("channel", &c.name), ("state", &c.state)]
+        })?;
+        encode_labelled(EXITS, &report.exits, out, |e| vec![("exit", &e.name)])?;
+        encode_labelled(CLASSES, &report.area.classes, out, |c| vec![("class", &c.name)])?;
         // Exported as gauges, because these counts can decrease and a histogram's buckets must not.
         let help = "Devices with at least the given number of messages.";
-        let mut family = head("mqe_devices_with_backlog", Gauge, help, out)?;
+        let mut family = encode_descriptor("mqe_devices_with_backlog", Gauge, help, out)?;
         for exponent in [4, 8, 12, 16] {
             let devices: u64 = report.area.backlog.buckets.iter().skip(exponent + 1).sum();
             family.encode_family(&[("at_least", 1u32 << exponent)])?.encode_gauge(&devices)?;
         }
-        for (name, help, value) in SHARES {
-            head(name, Gauge, help, out)?.encode_gauge(&value(report))?;
+        for (name, help, value) in RATIOS {
+            encode_descriptor(name, Gauge, help, out)?.encode_gauge(&value(report))?;
         }
         for (name, help, counts) in BY_KIND {
-            let mut family = head(name, Counter, help, out)?;
+            let mut family = encode_descriptor(name, Counter, help, out)?;
             for (kind, count) in counts(report) {
-                sample(name, Counter, *count, family.encode_family(&[("kind", kind)])?)?;
+                encode_sample(name, Counter, *count, family.encode_family(&[("kind", kind)])?)?;
             }
         }
-        DISTRIBUTIONS.iter().try_for_each(|distribution| histogram(distribution, report, out))
+        DISTRIBUTIONS.iter().try_for_each(|distribution| encode_histogram(distribution, report, out))
     }
 }
 
-fn head<'a>(
+fn encode_descriptor<'a>(
     name: &'a str,
     kind: Kind,
     help: &str,
     out: &'a mut DescriptorEncoder,
 ) -> Result<MetricEncoder<'a>, fmt::Error> {
-    let parted = UNITS.iter().find_map(|(end, unit)| Some((name.strip_suffix(end)?, Some(unit))));
-    let (name, unit) = parted.unwrap_or((name, None));
+    let split = UNITS.iter().find_map(|(end, unit)| Some((name.strip_suffix(end)?, Some(unit))));
+    let (name, unit) = split.unwrap_or((name, None));
     out.encode_descriptor(name, help, unit, kind)
 }
 
-fn sample(name: &str, kind: Kind, value: u64, mut out: MetricEncoder) -> fmt::Result {
+fn encode_sample(name: &str, kind: Kind, value: u64, mut out: MetricEncoder) -> fmt::Result {
     match kind {
         Counter => out.encode_counter::<NoLabelSet, _, u64>(&value, None),
         _ if name.ends_with("_seconds") => out.encode_gauge(&(value as f64 / 1e6)),
@@ -466,29 +469,29 @@ fn sample(name: &str, kind: Kind, value: u64, mut out: MetricEncoder) -> fmt::Re
 }
 
 /// Encodes every metric in `table`, without labels.
-fn once<T>(table: &[Metric<T>], of: &T, out: &mut DescriptorEncoder) -> fmt::Result {
+fn encode_unlabelled<T>(table: &[Metric<T>], source: &T, out: &mut DescriptorEncoder) -> fmt::Result {
     table.iter().try_for_each(|(name, kind, help, value)| {
-        sample(name, *kind, value(of), head(name, *kind, help, out)?)
+        encode_sample(name, *kind, value(source), encode_descriptor(name, *kind, help, out)?)
     })
 }
 
 /// Encodes every metric in `table` for each item, with that item's labels.
-fn each<T>(
+fn encode_labelled<T>(
     table: &[Metric<T>],
-    of: &[T],
+    source: &[T],
     out: &mut DescriptorEncoder,
     labels: fn(&T) -> Vec<(&str, &String)>,
 ) -> fmt::Result {
     for (name, kind, help, value) in table {
-        let mut family = head(name, *kind, help, out)?;
-        for one in of {
-            sample(name, *kind, value(one), family.encode_family(&labels(one))?)?;
+        let mut family = encode_descriptor(name, *kind, help, out)?;
+        for item in source {
+            encode_sample(name, *kind, value(item), family.encode_family(&labels(item))?)?;
         }
     }
     Ok(())
 }
 
-fn histogram(
+fn encode_histogram(
     (name, help, units, exponents, value): &Distribution,
     report: &StatusReport,
     out: &mut DescriptorEncoder,
@@ -504,7 +507,8 @@ fn histogram(
     }
     shown.push((f64::INFINITY, count.saturating_sub(counted)));
     let sum = *sum as f64 / units;
-    head(name, Kind::Histogram, help, out)?.encode_histogram::<NoLabelSet>(sum, *count, &shown, None)
+    encode_descriptor(name, Kind::Histogram, help, out)?
+        .encode_histogram::<NoLabelSet>(sum, *count, &shown, None)
 }
 
 #[cfg(test)]
@@ -512,7 +516,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn buckets_count_what_is_not_above_their_bound() {
+    fn histogram_bounds_are_inclusive() {
         let mut report = StatusReport::default();
         let mut times = store::Histogram::default();
         [0, 31, 32, 63, 64, 1 << 40].into_iter().for_each(|us| times.add(us));

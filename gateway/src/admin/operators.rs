@@ -12,7 +12,7 @@ use store::tools::OPERATORS_FILE;
 use super::token::{new_token, same_token};
 use crate::users::rewrite;
 
-const HEAD: &str = "# Operators of the admin API, managed by `mqe-gateway operators`. Changes apply to the next request.\n\n";
+const FILE_HEADER: &str = "# Operators of the admin API, managed by `mqe-gateway operators`. Changes apply to the next request.\n\n";
 
 /// An operator's permission level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, clap::ValueEnum)]
@@ -83,7 +83,7 @@ impl Operators {
         rewrite(directory, OPERATORS_FILE, || {
             let mut operators = Self::read(directory)?;
             let result = change(&mut operators)?;
-            Ok((format!("{HEAD}{}", toml::to_string(&operators)?), result))
+            Ok((format!("{FILE_HEADER}{}", toml::to_string(&operators)?), result))
         })
     }
 
@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_holds_no_token_and_its_errors_quote_nothing() {
+    fn file_and_errors_never_reveal_tokens() {
         let folder = tempfile::tempdir().unwrap();
         let token = Operators::change(folder.path(), |all| all.add("a.b@c", Role::ReadOnly)).unwrap();
         let operators = Operators::read(folder.path()).unwrap();

@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::access::check_token;
-use super::routes::{MoreRoutes, Shared, monitoring_router, router};
+use super::routes::{ExtraRoutes, Shared, monitoring_router, router};
 use super::socket::LocalPeer;
 use super::{AdminBackend, AdminSocket, Problem, console};
 use crate::settings::Admin;
@@ -105,13 +105,13 @@ pub(crate) struct Access {
 pub(crate) async fn serve_with(
     listener: TcpListener,
     Access { token, operators, tls, socket, console }: Access,
-    (backend, more): (Arc<dyn AdminBackend>, MoreRoutes),
+    (backend, extra_routes): (Arc<dyn AdminBackend>, ExtraRoutes),
     AdminBounds { connections_max, request_time_max }: AdminBounds,
     stop: CancellationToken,
 ) {
     let tracker = TaskTracker::new();
     let shared = Arc::new(Shared { tracker: tracker.clone(), token, operators, backend, request_time_max });
-    let api = router(&shared, more);
+    let api = router(&shared, extra_routes);
     let mut routes = api.clone().layer(from_fn_with_state(Arc::clone(&shared), check_token));
     let local = accept_locally(socket, routes.clone(), tracker.clone(), stop.clone());
     if console {
@@ -168,12 +168,12 @@ async fn accept_loop<C, A, S>(
     A: Future<Output = io::Result<C>>,
     S: Future<Output = ()> + Send + 'static,
 {
-    let places = Arc::new(Semaphore::new(connections_max.min(Semaphore::MAX_PERMITS)));
+    let permits = Arc::new(Semaphore::new(connections_max.min(Semaphore::MAX_PERMITS)));
     loop {
-        let place = tokio::select! {
+        let permit = tokio::select! {
             biased;
             () = stop.cancelled() => break,
-            place = Arc::clone(&places).acquire_owned() => place,
+            permit = Arc::clone(&permits).acquire_owned() => permit,
         };
         let accepted = tokio::select! {
             biased;
@@ -185,7 +185,7 @@ async fn accept_loop<C, A, S>(
                 let connection = serve(accepted);
                 tracker.spawn(async move {
                     connection.await;
-                    drop(place);
+                    drop(permit);
                 });
             }
             Err(error) => {

@@ -48,7 +48,7 @@ impl StandbyAdmin {
         tokio::join!(serve::accept(listener, router, tls, bounds, stop), local);
     }
 
-    async fn admits(&self, headers: &HeaderMap) -> bool {
+    async fn is_authenticated(&self, headers: &HeaderMap) -> bool {
         let Some(guess) = bearer_token(headers) else { return false };
         identify_among(&self.token, Some(self.directory.clone()), guess, "admin-api").await.is_some()
     }
@@ -75,7 +75,7 @@ fn monitoring() -> Router<Arc<StandbyAdmin>> {
 async fn not_ready(State(admin): Standby, headers: HeaderMap) -> Problem {
     let report = (admin.report)();
     let mut parts = vec![format!("not ready: {report}")];
-    if admin.admits(&headers).await {
+    if admin.is_authenticated(&headers).await {
         parts.extend(report.problems());
         parts.push("send commands to the active node".to_owned());
     }
@@ -83,7 +83,7 @@ async fn not_ready(State(admin): Standby, headers: HeaderMap) -> Problem {
 }
 
 async fn report(State(admin): Standby, headers: HeaderMap) -> Response {
-    if admin.admits(&headers).await {
+    if admin.is_authenticated(&headers).await {
         return Json((admin.report)()).into_response();
     }
     let problem = Problem::new(StatusCode::UNAUTHORIZED, "missing or invalid token");

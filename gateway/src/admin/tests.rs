@@ -14,13 +14,13 @@ use super::*;
 const TOKEN: &str = "0123456789abcdef";
 
 #[derive(Default)]
-struct Fake {
+struct FakeBackend {
     ready: AtomicBool,
     hang: bool,
 }
 
 #[async_trait]
-impl AdminBackend for Fake {
+impl AdminBackend for FakeBackend {
     fn ready(&self) -> bool {
         self.ready.load(Ordering::SeqCst)
     }
@@ -55,7 +55,7 @@ impl AdminBackend for Fake {
     async fn definitions(&self, kind: &str, name: &str) -> Result<String, String> {
         Ok(format!("* {kind} {name}\n"))
     }
-    async fn mqsc(&self, request: &MqscRequest, _: Who) -> Result<MqscAnswer, String> {
+    async fn mqsc(&self, request: &MqscRequest, _: Actor) -> Result<MqscAnswer, String> {
         match request.command.as_str() {
             "wrong" => Err("wrong is not a command".to_owned()),
             command => Ok(MqscAnswer { text: format!("{command} done\n"), failed: false, after: None }),
@@ -109,39 +109,39 @@ impl AdminBackend for Fake {
     }
 }
 
-struct Running {
+struct TestServer {
     address: SocketAddr,
-    backend: Arc<Fake>,
+    backend: Arc<FakeBackend>,
     stop: CancellationToken,
     task: tokio::task::JoinHandle<std::io::Result<()>>,
 }
 
-impl Running {
-    async fn start(backend: Fake, bounds: AdminBounds) -> Self {
+impl TestServer {
+    async fn start(backend: FakeBackend, bounds: AdminBounds) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (backend, stop) = (Arc::new(backend), CancellationToken::new());
-        let served: Arc<dyn AdminBackend> = Arc::<Fake>::clone(&backend);
+        let served: Arc<dyn AdminBackend> = Arc::<FakeBackend>::clone(&backend);
         let task = tokio::spawn(serve_bounded(listener, TOKEN.to_owned(), served, bounds, stop.clone()));
         Self { address, backend, stop, task }
     }
 
     /// Sends a request with this request line and these header lines, and returns the whole response.
-    async fn ask(&self, request: &str, headers: &str) -> String {
-        self.ask_with(request, headers, "").await
+    async fn request(&self, request: &str, headers: &str) -> String {
+        self.request_with_body(request, headers, "").await
     }
 
-    /// Like `ask`, but with a request body.
-    async fn ask_with(&self, request: &str, headers: &str, body: &str) -> String {
+    /// Like `request`, but with a request body.
+    async fn request_with_body(&self, request: &str, headers: &str, body: &str) -> String {
         let mut stream = TcpStream::connect(self.address).await.unwrap();
         let text = format!("{request} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n{headers}\r\n{body}");
         stream.write_all(text.as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.unwrap();
-        answer
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        response
     }
 
-    async fn end(self) {
+    async fn shut_down(self) {
         self.stop.cancel();
         self.task.await.unwrap().unwrap();
     }
@@ -152,8 +152,8 @@ fn bounds() -> AdminBounds {
 }
 
 #[tokio::test]
-async fn who_may_ask_what() {
-    let running = Running::start(Fake::default(), bounds()).await;
+async fn only_monitoring_routes_are_public() {
+    let server = TestServer::start(FakeBackend::default(), bounds()).await;
     let token = format!("Authorization: Bearer {TOKEN}\r\n");
     let none = "";
     for (request, headers, status, content) in [
@@ -175,18 +175,18 @@ async fn who_may_ask_what() {
         ("GET /nothing", &token, "404", "no route matches /nothing"),
         ("POST /v1/status", &token, "405", ""),
     ] {
-        let answer = running.ask(request, headers).await;
-        assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{request}: {answer}");
-        assert!(answer.contains(content), "{request}: {answer}");
+        let response = server.request(request, headers).await;
+        assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{request}: {response}");
+        assert!(response.contains(content), "{request}: {response}");
     }
-    running.backend.ready.store(true, Ordering::SeqCst);
-    assert!(running.ask("GET /readyz", none).await.starts_with("HTTP/1.1 200 "));
-    running.end().await;
+    server.backend.ready.store(true, Ordering::SeqCst);
+    assert!(server.request("GET /readyz", none).await.starts_with("HTTP/1.1 200 "));
+    server.shut_down().await;
 }
 
 #[tokio::test]
-async fn a_backup_is_asked_for_with_a_token_and_a_place() {
-    let running = Running::start(Fake::default(), bounds()).await;
+async fn backup_requires_token_and_absolute_path() {
+    let server = TestServer::start(FakeBackend::default(), bounds()).await;
     let token = format!("Authorization: Bearer {TOKEN}\r\nContent-Type: application/json\r\n");
     for (headers, body, status, content) in [
         ("", "{}", "401", "missing token"),
@@ -198,106 +198,108 @@ async fn a_backup_is_asked_for_with_a_token_and_a_place() {
         (&token, &format!(r#"{{"to":"/{}"}}"#, "x".repeat(20_000)), "413", ""),
     ] {
         let headers = format!("{headers}Content-Length: {}\r\n", body.len());
-        let answer = running.ask_with("POST /v1/store/backup", &headers, body).await;
-        assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{body:.40}: {answer}");
-        assert!(answer.contains(content), "{body:.40}: {answer}");
+        let response = server.request_with_body("POST /v1/store/backup", &headers, body).await;
+        assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{body:.40}: {response}");
+        assert!(response.contains(content), "{body:.40}: {response}");
     }
-    running.end().await;
+    server.shut_down().await;
 }
 
 #[tokio::test]
-async fn metrics_are_open_metrics() {
-    let running = Running::start(Fake::default(), bounds()).await;
-    let answer = running.ask("GET /metrics", "").await;
+async fn metrics_use_openmetrics_format() {
+    let server = TestServer::start(FakeBackend::default(), bounds()).await;
+    let response = server.request("GET /metrics", "").await;
     assert!(
-        answer.contains("content-type: application/openmetrics-text; version=1.0.0; charset=utf-8"),
-        "{answer}"
+        response.contains("content-type: application/openmetrics-text; version=1.0.0; charset=utf-8"),
+        "{response}"
     );
-    assert!(answer.contains("mqe_device_messages_counted_total{kind=\"delivered\"} 41\n"), "{answer}");
+    assert!(response.contains("mqe_device_messages_counted_total{kind=\"delivered\"} 41\n"), "{response}");
     let labels = "{source=\"h\\\"q\",kind=\"remote\"}";
-    assert!(answer.contains(&format!("mqe_source_messages_moved_total{labels} 3\n")), "{answer}");
-    assert!(answer.contains(&format!("mqe_source_running{labels} 0\n")), "{answer}");
-    assert!(answer.contains("mqe_exit_calls_total{exit=\"rewrite\"} 0\n"), "{answer}");
-    assert!(answer.ends_with("# EOF\n"), "{answer}");
-    running.end().await;
+    assert!(response.contains(&format!("mqe_source_messages_moved_total{labels} 3\n")), "{response}");
+    assert!(response.contains(&format!("mqe_source_running{labels} 0\n")), "{response}");
+    assert!(response.contains("mqe_exit_calls_total{exit=\"rewrite\"} 0\n"), "{response}");
+    assert!(response.ends_with("# EOF\n"), "{response}");
+    server.shut_down().await;
 }
 
 #[tokio::test]
-async fn a_request_that_takes_too_long_is_answered() {
-    let backend = Fake { hang: true, ..Fake::default() };
-    let running =
-        Running::start(backend, AdminBounds { request_time_max: Duration::from_millis(20), ..bounds() })
+async fn slow_request_times_out_with_503() {
+    let backend = FakeBackend { hang: true, ..FakeBackend::default() };
+    let server =
+        TestServer::start(backend, AdminBounds { request_time_max: Duration::from_millis(20), ..bounds() })
             .await;
-    let answer = running.ask("GET /metrics", "").await;
-    assert!(answer.starts_with("HTTP/1.1 503 "), "{answer}");
-    running.end().await;
+    let response = server.request("GET /metrics", "").await;
+    assert!(response.starts_with("HTTP/1.1 503 "), "{response}");
+    server.shut_down().await;
 }
 
 #[tokio::test]
-async fn a_head_that_is_too_long_is_refused() {
-    let running = Running::start(Fake::default(), bounds()).await;
-    let answer = running.ask("GET /healthz", &format!("X: {}\r\n", "x".repeat(15 << 10))).await;
-    assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
+async fn rejects_too_many_headers() {
+    let server = TestServer::start(FakeBackend::default(), bounds()).await;
+    let response = server.request("GET /healthz", &format!("X: {}\r\n", "x".repeat(15 << 10))).await;
+    assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
     let many: String = (0..40).map(|n| format!("X{n}: x\r\n")).collect();
-    let answer = running.ask("GET /healthz", &many).await;
-    assert!(answer.starts_with("HTTP/1.1 431 "), "{answer}");
-    running.end().await;
+    let response = server.request("GET /healthz", &many).await;
+    assert!(response.starts_with("HTTP/1.1 431 "), "{response}");
+    server.shut_down().await;
 }
 
 #[tokio::test]
-async fn connections_beyond_the_bound_wait() {
-    let running =
-        Arc::new(Running::start(Fake::default(), AdminBounds { connections_max: 1, ..bounds() }).await);
-    let mut holder = TcpStream::connect(running.address).await.unwrap();
-    ask_alive(&mut holder).await;
-    let second = Arc::clone(&running);
-    let waiter = tokio::spawn(async move { second.ask("GET /healthz", "").await });
+async fn connections_over_limit_wait() {
+    let server = Arc::new(
+        TestServer::start(FakeBackend::default(), AdminBounds { connections_max: 1, ..bounds() }).await,
+    );
+    let mut holder = TcpStream::connect(server.address).await.unwrap();
+    check_health(&mut holder).await;
+    let second = Arc::clone(&server);
+    let waiter = tokio::spawn(async move { second.request("GET /healthz", "").await });
     // Each round trip gives the server a chance to serve the second connection while the first is still open.
     for _ in 0..50 {
-        ask_alive(&mut holder).await;
+        check_health(&mut holder).await;
         assert!(!waiter.is_finished(), "served beside the first");
     }
     drop(holder);
     assert!(waiter.await.unwrap().starts_with("HTTP/1.1 200 "));
-    Arc::into_inner(running).unwrap().end().await;
+    Arc::into_inner(server).unwrap().shut_down().await;
 }
 
 /// Sends a health check on a keep-alive connection, and reads the response.
-async fn ask_alive(stream: &mut TcpStream) {
+async fn check_health(stream: &mut TcpStream) {
     stream.write_all(b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
-    let mut answer = Vec::new();
-    while !answer.ends_with(b"alive\n") {
-        assert_ne!(stream.read_buf(&mut answer).await.unwrap(), 0, "the connection ended");
+    let mut response = Vec::new();
+    while !response.ends_with(b"alive\n") {
+        assert_ne!(stream.read_buf(&mut response).await.unwrap(), 0, "the connection ended");
     }
 }
 
 #[tokio::test]
-async fn a_stop_does_not_wait_for_idle_connections() {
-    let running = Running::start(Fake::default(), bounds()).await;
-    let mut idle = TcpStream::connect(running.address).await.unwrap();
-    ask_alive(&mut idle).await;
-    running.end().await;
+async fn shutdown_ignores_idle_connections() {
+    let server = TestServer::start(FakeBackend::default(), bounds()).await;
+    let mut idle = TcpStream::connect(server.address).await.unwrap();
+    check_health(&mut idle).await;
+    server.shut_down().await;
 }
 
 #[tokio::test]
-async fn openapi_routes_are_served_and_need_the_token_where_it_says() {
-    let running = Running::start(Fake::default(), bounds()).await;
+async fn routes_and_authentication_match_openapi() {
+    let server = TestServer::start(FakeBackend::default(), bounds()).await;
     let token = format!("Authorization: Bearer {TOKEN}\r\n");
     for (path, methods) in openapi(|_| {})["paths"].as_object().unwrap() {
         for (method, operation) in methods.as_object().unwrap() {
             let request = format!("{} {}", method.to_uppercase(), path.replace(['{', '}'], ""));
-            let refused = running.ask(&request, "").await.starts_with("HTTP/1.1 401 ");
+            let refused = server.request(&request, "").await.starts_with("HTTP/1.1 401 ");
             assert_eq!(refused, operation["security"].is_null(), "{request}");
-            let answer = running.ask(&request, &token).await;
+            let response = server.request(&request, &token).await;
             assert!(
-                !answer.contains("see /openapi.json") && !answer.starts_with("HTTP/1.1 500"),
-                "{request}: {answer}"
+                !response.contains("see /openapi.json") && !response.starts_with("HTTP/1.1 500"),
+                "{request}: {response}"
             );
             assert!(
-                answer.starts_with("HTTP/1.1 200 ") || answer.contains(crate::report::problem::CONTENT_TYPE),
-                "{request}: {answer}"
+                response.starts_with("HTTP/1.1 200 ")
+                    || response.contains(crate::report::problem::CONTENT_TYPE),
+                "{request}: {response}"
             );
         }
     }
-    running.end().await;
+    server.shut_down().await;
 }

@@ -71,15 +71,15 @@ pub(super) fn new_token() -> io::Result<String> {
 fn make_token(data: &Path) -> io::Result<String> {
     let token = new_token()?;
     // Write to a temporary file first, so that a crash never leaves an empty token file.
-    let unfinished = data.join("admin.token.new");
-    match fs::remove_file(&unfinished) {
+    let temp_path = data.join("admin.token.new");
+    match fs::remove_file(&temp_path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&unfinished)?;
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temp_path)?;
     writeln!(file, "{token}")?;
     file.sync_all()?;
-    fs::rename(unfinished, data.join(TOKEN_FILE))?;
+    fs::rename(temp_path, data.join(TOKEN_FILE))?;
     Ok(token)
 }
 
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_made_once_and_for_its_owner_alone() {
+    fn token_is_created_once_and_private() {
         let folder = tempfile::tempdir().unwrap();
         let token = ensure_token(folder.path()).unwrap();
         assert_eq!(token.len(), 2 * TOKEN_BYTES);
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_token_is_replaced_at_the_start() {
+    fn damaged_token_is_replaced() {
         let folder = tempfile::tempdir().unwrap();
         for damaged in [&b" \n"[..], &[0; 65], &[0xff; 65]] {
             fs::write(folder.path().join(TOKEN_FILE), damaged).unwrap();
@@ -114,14 +114,14 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_cannot_be_read_is_named() {
+    fn read_error_names_token_file() {
         let folder = tempfile::tempdir().unwrap();
         fs::create_dir(folder.path().join(TOKEN_FILE)).unwrap();
         assert!(ensure_token(folder.path()).unwrap_err().to_string().contains(TOKEN_FILE));
     }
 
     #[test]
-    fn tokens_compare_whole() {
+    fn only_identical_tokens_match() {
         let check = |guess: &[u8], expected| assert_eq!(same_token(guess, b"abc"), expected);
         check(b"abc", true);
         check(b"ab", false);

@@ -17,7 +17,7 @@ use serde_json::Value;
 use store::tools::REPLAY_FILE;
 use user_input::Kind;
 
-use super::{ACTS_FILE, OLD_FILES};
+use super::{ACTIONS_FILE, ROTATED_FILES};
 use crate::report::{Intake, LastBackup, Operation};
 
 /// The action that a restore records first in the audit trail of the new data directory.
@@ -26,8 +26,8 @@ pub(crate) const RESTORE: &str = "restore";
 /// The actions in an audit trail that were not refused, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct History {
-    acts: Vec<Line>,
-    /// The lines that could not be read, as `FILE:LINE`.
+    actions: Vec<Line>,
+    /// The lines that could not be read, as `FILE:LINE_BYTES`.
     unreadable: Vec<String>,
     /// Whether rotation may have deleted older lines.
     is_rotated: bool,
@@ -88,7 +88,7 @@ pub(crate) struct Plan {
 
 /// The net effect of the recorded actions on one device.
 #[derive(Debug, Default)]
-struct Device {
+struct DeviceChanges {
     /// Whether the token in the backup must be revoked.
     is_locked_out: bool,
     is_removed: bool,
@@ -105,11 +105,11 @@ impl History {
     /// Reads the trail of a data directory, or a copy of its file, with the rotated files in the same
     /// directory.
     pub(crate) fn read(path: &Path) -> anyhow::Result<Self> {
-        let current = if path.is_dir() { path.join(ACTS_FILE) } else { path.to_owned() };
+        let current = if path.is_dir() { path.join(ACTIONS_FILE) } else { path.to_owned() };
         let rotated =
-            (1..=OLD_FILES).rev().map(|number| PathBuf::from(format!("{}.{number}", current.display())));
+            (1..=ROTATED_FILES).rev().map(|number| PathBuf::from(format!("{}.{number}", current.display())));
         let mut files: Vec<_> = rotated.filter(|file| file.exists()).collect();
-        let mut history = Self { is_rotated: files.len() == OLD_FILES as usize, ..Self::default() };
+        let mut history = Self { is_rotated: files.len() == ROTATED_FILES as usize, ..Self::default() };
         files.extend(Some(current).filter(|file| !path.is_dir() || file.exists()));
         if path.is_dir() {
             // A damaged replay file must not block the restore that replaces its directory.
@@ -151,7 +151,7 @@ impl History {
         }
         anyhow::ensure!(
             lines_read > 0 || !history.pending.is_empty(),
-            "no audit trail found in {}; specify the old data directory or a copy of its {ACTS_FILE} \
+            "no audit trail found in {}; specify the old data directory or a copy of its {ACTIONS_FILE} \
              (JSON lines in UTF-8)",
             path.display()
         );
@@ -160,9 +160,9 @@ impl History {
 
     /// Writes the trail into a restored data directory as its rotated files, so that a later replay sees all
     /// of it.
-    pub(crate) fn continue_in(&self, directory: &Path) -> anyhow::Result<()> {
-        for (number, text) in (1..=OLD_FILES).zip(self.texts.iter().rev()) {
-            let path = directory.join(format!("{ACTS_FILE}.{number}"));
+    pub(crate) fn copy_into(&self, directory: &Path) -> anyhow::Result<()> {
+        for (number, text) in (1..=ROTATED_FILES).zip(self.texts.iter().rev()) {
+            let path = directory.join(format!("{ACTIONS_FILE}.{number}"));
             let file = File::options().write(true).create_new(true).mode(0o600).open(&path);
             file.and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()))
                 .with_context(|| format!("cannot write {}", path.display()))?;
@@ -172,7 +172,8 @@ impl History {
 
     /// Describes the time span that was read, and how many entries are at or after `since`.
     pub(crate) fn describe(&self, since: Timestamp) -> String {
-        let ((first, last), later) = (self.span, self.acts.iter().filter(|line| line.time >= since).count());
+        let ((first, last), later) =
+            (self.span, self.actions.iter().filter(|line| line.time >= since).count());
         format!(
             "Read the audit trail from {first:.0} to {last:.0}; {later} of its entries are from {since:.0} on"
         )
@@ -187,32 +188,38 @@ impl History {
         }
         // The number of concurrent actions is bounded by the number of connections to the admin listener.
         const OVERLAP_MAX: usize = 1_000;
-        let begins = |earlier: &Line| {
+        let is_request_line = |earlier: &Line| {
             let is_same = |(key, value): (&String, &Value)| earlier.details[key] == *value;
             earlier.outcome == "asked"
                 && (&earlier.act, &earlier.who) == (&line.act, &line.who)
                 && line.details.as_object().into_iter().flatten().all(is_same)
         };
-        let back =
-            self.acts.iter().rev().take(OVERLAP_MAX).position(begins).filter(|_| line.outcome != "asked");
-        let asked = back.map(|back| self.acts.remove(self.acts.len() - 1 - back));
+        let back = self
+            .actions
+            .iter()
+            .rev()
+            .take(OVERLAP_MAX)
+            .position(is_request_line)
+            .filter(|_| line.outcome != "asked");
+        let asked = back.map(|back| self.actions.remove(self.actions.len() - 1 - back));
         if line.outcome != "refused" {
-            self.acts.push(Line { details: asked.map_or(line.details, |asked| asked.details), ..line });
+            self.actions.push(Line { details: asked.map_or(line.details, |asked| asked.details), ..line });
         }
     }
 
-    /// Builds the replay plan from the actions at or after `since`.
-    pub(crate) fn since(&self, since: Timestamp) -> Plan {
-        let (mut plan, mut devices) = (Plan::default(), BTreeMap::<String, Device>::new());
-        let pending: Vec<_> = self.pending.iter().map(super::act_and_details).collect();
-        let later = self.acts.iter().filter(|line| line.time >= since).map(|line| (&line.act, &line.details));
+    /// Builds the replay plan from the actions at or after `plan_since`.
+    pub(crate) fn plan_since(&self, since: Timestamp) -> Plan {
+        let (mut plan, mut devices) = (Plan::default(), BTreeMap::<String, DeviceChanges>::new());
+        let pending: Vec<_> = self.pending.iter().map(super::action_and_details).collect();
+        let later =
+            self.actions.iter().filter(|line| line.time >= since).map(|line| (&line.act, &line.details));
         let acts = later.chain(pending.iter().map(|(act, details)| (act, details)));
         for (act, details) in acts.filter(|(_, details)| details["dry_run"] != true) {
             let listed = details["devices"].as_array().into_iter().flatten().chain([details]);
             for name in listed.filter_map(|device| device["device"].as_str()) {
-                devices.entry(mq_name(name)).or_default().follow(act, details);
+                devices.entry(mq_name(name)).or_default().apply(act, details);
             }
-            plan.follow(act, details);
+            plan.apply(act, details);
         }
         for (name, device) in devices {
             device.add_to(name, &mut plan);
@@ -222,13 +229,13 @@ impl History {
             plan.warnings
                 .push(format!("{count} lines of the audit trail cannot be read, the first at {first}"));
         }
-        if let Some(first) = self.acts.first().filter(|first| self.is_rotated && first.time > since) {
+        if let Some(first) = self.actions.first().filter(|first| self.is_rotated && first.time > since) {
             plan.warnings.push(format!(
                 "the audit trail begins at {}; earlier operations were rotated out",
                 first.time
             ));
         }
-        if let Some(first) = self.acts.first().filter(|first| first.act == RESTORE && first.time > since)
+        if let Some(first) = self.actions.first().filter(|first| first.act == RESTORE && first.time > since)
             && first.details["time_ms"].as_i64() >= Some(since.as_millisecond())
         {
             plan.warnings.push(format!(
@@ -247,7 +254,7 @@ fn mq_name(device: &str) -> String {
 }
 
 impl Plan {
-    fn follow(&mut self, act: &str, details: &Value) {
+    fn apply(&mut self, act: &str, details: &Value) {
         let text = |key: &str| details[key].as_str().unwrap_or_default().to_owned();
         match act {
             "remove-user" => {
@@ -283,8 +290,8 @@ impl Plan {
     }
 }
 
-impl Device {
-    fn follow(&mut self, act: &str, details: &Value) {
+impl DeviceChanges {
+    fn apply(&mut self, act: &str, details: &Value) {
         match act {
             "revoke-device" => (self.is_locked_out, self.has_new_token) = (true, false),
             "rotate-tokens" => {
@@ -338,7 +345,7 @@ impl Device {
 }
 
 /// Returns the device that an operation of a plan applies to.
-pub(crate) fn device_of(operation: &Operation) -> &str {
+pub(crate) fn target_device(operation: &Operation) -> &str {
     match operation {
         Operation::AddDevice { device }
         | Operation::RevokeDevice { device }
@@ -375,15 +382,15 @@ pub(crate) fn defer(directory: &Path, operations: &[Operation]) -> anyhow::Resul
 
 /// Durably replaces the operations to apply at the next start. If there are none, removes the file.
 pub(crate) fn replace(directory: &Path, operations: &[Operation]) -> anyhow::Result<()> {
-    let (file, unfinished) = (directory.join(REPLAY_FILE), directory.join(format!("{REPLAY_FILE}.new")));
+    let (file, temp_path) = (directory.join(REPLAY_FILE), directory.join(format!("{REPLAY_FILE}.new")));
     let write = || {
         if operations.is_empty() {
             fs::remove_file(&file)?;
         } else {
-            let mut new = File::create(&unfinished)?;
+            let mut new = File::create(&temp_path)?;
             new.write_all(&serde_json::to_vec_pretty(operations)?)?;
             new.sync_all()?;
-            fs::rename(&unfinished, &file)?;
+            fs::rename(&temp_path, &file)?;
         }
         File::open(directory)?.sync_all()
     };
@@ -414,7 +421,7 @@ mod tests {
                 result: Value::Null,
             });
         }
-        history.since(Timestamp::from_second(10).unwrap())
+        history.plan_since(Timestamp::from_second(10).unwrap())
     }
 
     fn revoked(plan: &Plan) -> Vec<&str> {
@@ -426,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn an_act_counts_unless_it_was_refused_or_ended_before_the_backup() {
+    fn skips_refused_and_pre_backup_actions() {
         let plan = plan(&[
             (1, "revoke-device", "asked", "BEFORE"),
             (2, "revoke-device", "done", "BEFORE"),
@@ -442,13 +449,13 @@ mod tests {
     }
 
     #[test]
-    fn an_id_and_its_mq_name_are_one_device() {
+    fn id_and_mq_name_identify_same_device() {
         let plan = plan(&[(11, "remove-device", "done", "SHOP_1"), (12, "enrol-devices", "done", "SHOP-1")]);
         assert_eq!(revoked(&plan), ["SHOP_1"]);
     }
 
     #[test]
-    fn later_acts_never_bring_the_token_of_the_backup_back() {
+    fn later_actions_never_reinstate_old_token() {
         let plan = plan(&[
             (11, "revoke-device", "done", "REPLACED"),
             (11, "remove-device", "done", "AGAIN"),

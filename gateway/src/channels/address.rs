@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// The default port of a CONNAME.
-const PORT: u16 = 1414;
+const DEFAULT_PORT: u16 = 1414;
 
 /// One address of a CONNAME.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,42 +19,42 @@ impl std::fmt::Display for Address {
 }
 
 /// Parses a CONNAME into its addresses, in the order in which they are tried.
-pub(super) fn addresses(conname: &str) -> Result<Vec<Address>, String> {
-    conname.split(',').map(|one| address(one.trim())).collect()
+pub(super) fn parse_conname(conname: &str) -> Result<Vec<Address>, String> {
+    conname.split(',').map(|one| parse_address(one.trim())).collect()
 }
 
-fn address(text: &str) -> Result<Address, String> {
-    let wrong = || format!("CONNAME({text}) is not of the form host(port)");
+fn parse_address(text: &str) -> Result<Address, String> {
+    let invalid = || format!("CONNAME({text}) is not of the form host(port)");
     let Some((host, port)) = text.split_once('(') else {
-        let host = Some(text).filter(|host| !host.is_empty()).ok_or_else(wrong)?;
-        return Ok(Address { host: host.to_owned(), port: PORT });
+        let host = Some(text).filter(|host| !host.is_empty()).ok_or_else(invalid)?;
+        return Ok(Address { host: host.to_owned(), port: DEFAULT_PORT });
     };
-    let port = port.strip_suffix(')').and_then(|port| port.trim().parse().ok()).ok_or_else(wrong)?;
+    let port = port.strip_suffix(')').and_then(|port| port.trim().parse().ok()).ok_or_else(invalid)?;
     let host = host.trim();
-    if host.is_empty() { Err(wrong()) } else { Ok(Address { host: host.to_owned(), port }) }
+    if host.is_empty() { Err(invalid()) } else { Ok(Address { host: host.to_owned(), port }) }
 }
 
-/// Parses LOCLADDR into the local addresses from which to connect to `partner`. The forms are `address`,
-/// `address(port)`, `address(low,high)` and `(low,high)`. A blank value gives an empty list. Port 0 means any
+/// Parses LOCLADDR into the local addresses from which to connect to `partner`. The forms are `parse_address`,
+/// `parse_address(port)`, `parse_address(low,high)` and `(low,high)`. A blank value gives an empty list. Port 0 means any
 /// port.
-pub(super) fn local_addresses(text: &str, partner: IpAddr) -> Result<Vec<SocketAddr>, String> {
+pub(super) fn parse_locladdr(text: &str, partner: IpAddr) -> Result<Vec<SocketAddr>, String> {
     let text = text.trim();
     if text.is_empty() {
         return Ok(Vec::new());
     }
-    let wrong = || format!("LOCLADDR({text}) is not of the form address(port) or address(low,high)");
+    let invalid = || format!("LOCLADDR({text}) is not of the form address(port) or address(low,high)");
     let (ip, ports) = text.split_once('(').map_or((text, None), |(ip, ports)| (ip, Some(ports)));
     let any = match partner {
         IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         IpAddr::V6(_) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
     };
-    let ip = if ip.trim().is_empty() { any } else { ip.trim().parse().map_err(|_| wrong())? };
+    let ip = if ip.trim().is_empty() { any } else { ip.trim().parse().map_err(|_| invalid())? };
     let (low, high) = match ports {
         None => (0, 0),
         Some(ports) => {
-            let ports = ports.strip_suffix(')').ok_or_else(wrong)?;
+            let ports = ports.strip_suffix(')').ok_or_else(invalid)?;
             let (low, high) = ports.split_once(',').unwrap_or((ports, ports));
-            let port = |text: &str| text.trim().parse::<u16>().map_err(|_| wrong());
+            let port = |text: &str| text.trim().parse::<u16>().map_err(|_| invalid());
             (port(low)?, port(high)?)
         }
     };
@@ -66,22 +66,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_in_their_order() {
+    fn parses_conname_addresses_in_order() {
         let check = |text: &str, expected: &[&str]| {
-            let found: Vec<String> = addresses(text).unwrap().iter().map(ToString::to_string).collect();
+            let found: Vec<String> = parse_conname(text).unwrap().iter().map(ToString::to_string).collect();
             assert_eq!(found, expected);
         };
         check("mq.example.com", &["mq.example.com(1414)"]);
         check("10.0.0.1(1415), ::1(7)", &["10.0.0.1(1415)", "::1(7)"]);
-        for wrong in ["", "host(", "host(x)", "(1414)", "host(70000)", "a(1),"] {
-            assert!(addresses(wrong).is_err(), "{wrong}");
+        for invalid in ["", "host(", "host(x)", "(1414)", "host(70000)", "a(1),"] {
+            assert!(parse_conname(invalid).is_err(), "{invalid}");
         }
     }
 
     #[test]
-    fn local_addresses_with_ranges() {
+    fn parses_locladdr_port_ranges() {
         let check = |text: &str, expected: &[&str]| {
-            let found = local_addresses(text, IpAddr::V4(Ipv4Addr::LOCALHOST)).unwrap();
+            let found = parse_locladdr(text, IpAddr::V4(Ipv4Addr::LOCALHOST)).unwrap();
             let found: Vec<String> = found.iter().map(ToString::to_string).collect();
             assert_eq!(found, expected, "{text}");
         };
@@ -89,6 +89,6 @@ mod tests {
         check("127.0.0.1", &["127.0.0.1:0"]);
         check("127.0.0.1(5000)", &["127.0.0.1:5000"]);
         check("(5000,5002)", &["0.0.0.0:5000", "0.0.0.0:5001", "0.0.0.0:5002"]);
-        assert!(local_addresses("mq.example.com", IpAddr::V4(Ipv4Addr::LOCALHOST)).is_err());
+        assert!(parse_locladdr("mq.example.com", IpAddr::V4(Ipv4Addr::LOCALHOST)).is_err());
     }
 }

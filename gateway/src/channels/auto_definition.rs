@@ -5,7 +5,7 @@ use mqe_exits::channel::{ChannelContext, ChannelDefinition, EndedByExit, ExitPoi
 use mqsc::{Attributes, Value};
 use qmgr::AutoDefinition;
 
-use super::{ChannelServer, ask};
+use super::{ChannelServer, ask_core};
 use crate::core::{ChannelCommand, CoreHandle, Stopped};
 
 impl ChannelServer {
@@ -18,7 +18,9 @@ impl ChannelServer {
         exposed: bool,
     ) -> Result<bool, Stopped> {
         let (channel, address) = (caller.name, caller.address);
-        match ask(core, |answer| ChannelCommand::LookUpModel { channel, address, exposed, answer }).await? {
+        match ask_core(core, |answer| ChannelCommand::LookUpModel { channel, address, exposed, answer })
+            .await?
+        {
             Some(definition) => self.define(core, caller, definition).await,
             // Another client may have defined the channel meanwhile.
             None => Ok(core.channel(channel).await?.is_some()),
@@ -32,7 +34,7 @@ impl ChannelServer {
         caller: &ChannelContext,
         mut definition: AutoDefinition,
     ) -> Result<bool, Stopped> {
-        let verdict = match self.changes(caller, &definition).await {
+        let verdict = match self.exit_changes(caller, &definition).await {
             Ok(changes) => {
                 definition.attributes.merge(&changes);
                 Ok(())
@@ -43,7 +45,7 @@ impl ChannelServer {
             }
         };
         let definition = Box::new(definition);
-        let outcome = ask(core, |answer| ChannelCommand::Define { definition, verdict, answer }).await?;
+        let outcome = ask_core(core, |answer| ChannelCommand::Define { definition, verdict, answer }).await?;
         match outcome {
             Ok(()) => tracing::info!(channel = %caller.name, "channel auto-defined"),
             Err(reason) => {
@@ -55,7 +57,7 @@ impl ChannelServer {
 
     /// Runs CHADEXIT, and returns the attributes that it changed. If the definition is refused, returns a
     /// reason code for the event and a text for the log.
-    async fn changes(
+    async fn exit_changes(
         &self,
         caller: &ChannelContext,
         definition: &AutoDefinition,
@@ -71,7 +73,7 @@ impl ChannelServer {
         };
         let exits = self.exits.start(caller.clone(), vec![exit]).await;
         let exits = exits.map_err(because(Reason::CCF_USER_EXIT_NOT_AVAILABLE))?;
-        let model = shown(definition);
+        let model = to_exit_definition(definition);
         let wanted = exits.define(model.clone()).await.map_err(because(Reason::CCF_SUPPRESSED_BY_EXIT))?;
         read_changes(&model, &wanted).map_err(|why| {
             let why = format!("CHADEXIT('{}') returned an invalid definition: {why}", definition.exit);
@@ -81,23 +83,23 @@ impl ChannelServer {
 }
 
 /// Converts a definition to the form that an exit receives.
-fn shown(definition: &AutoDefinition) -> ChannelDefinition {
+fn to_exit_definition(definition: &AutoDefinition) -> ChannelDefinition {
     let mut shown = ChannelDefinition::default();
     for (attribute, value) in definition.attributes.iter() {
-        shown.set_list(&attribute.to_string(), texts(value));
+        shown.set_list(&attribute.to_string(), value_to_strings(value));
     }
     shown.set("CHLTYPE", definition.kind.type_words().map_or("", |(_, word)| word));
     shown
 }
 
-fn texts(value: &Value) -> Vec<String> {
+fn value_to_strings(value: &Value) -> Vec<String> {
     match value {
         Value::Int(number) => vec![number.to_string()],
         Value::Text(text) => vec![text.clone()],
         Value::Keyword(word) => vec![word.to_string()],
         Value::Flag(flag) => vec![flag.to_string()],
         Value::Name(name) => vec![name.to_string()],
-        Value::List(values) => values.iter().flat_map(texts).collect(),
+        Value::List(values) => values.iter().flat_map(value_to_strings).collect(),
     }
 }
 
@@ -131,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_an_exit_sets_is_checked_and_stays_one_value() {
+    fn exit_changes_are_validated_and_quoted() {
         let mut model = ChannelDefinition::default();
         model.set("CHLTYPE", "RCVR");
         let with = |attribute: &str, value: &str| {

@@ -6,7 +6,7 @@
 
 use mq_wire::{ChannelName, QMgrName};
 use mqsc::Name;
-use qmgr::{DoubtReport, PingPlan};
+use qmgr::{InDoubtReport, PingPlan};
 
 use super::{ChannelServer, outbound};
 use crate::core::{ChannelCommand, Command, Lane};
@@ -14,7 +14,7 @@ use crate::report::RequestError;
 
 /// An operator's request to resolve an in-doubt batch.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Order {
+pub(crate) struct ResolveRequest {
     pub(crate) channel: ChannelName,
     /// Whether to commit or back out. `None` follows the partner's outcome.
     pub(crate) commit: Option<bool>,
@@ -26,39 +26,43 @@ pub(crate) struct Order {
 
 /// Resolves an in-doubt batch, and returns lines that describe its state and the action taken. An error
 /// explains what to do instead.
-pub(crate) async fn resolve(server: &ChannelServer, order: Order) -> Result<Vec<String>, RequestError> {
-    let core = server.core.newest().await?;
-    let name = Name::from(order.channel);
+pub(crate) async fn resolve(
+    server: &ChannelServer,
+    request: ResolveRequest,
+) -> Result<Vec<String>, RequestError> {
+    let core = server.core.live_connection().await?;
+    let name = Name::from(request.channel);
     let ask = |answer| Command::MessageChannel(ChannelCommand::Plan { name, answer });
     let found = core.ask(Lane::Control, ask).await?;
     let (plan, Some(doubt)) = found.map_err(|refusal| refusal.to_string())? else {
         return Err(format!("channel {name} has no in-doubt batch to resolve").into());
     };
-    let said = partner_says(server, order.channel, &plan, &doubt).await;
-    let mut lines = explain(name, &doubt, &said);
-    let commit = decide(order, said.ok()).map_err(|why| format!("{}\n{why}", lines.join("\n")))?;
+    let partner_outcome = query_partner(server, request.channel, &plan, &doubt).await;
+    let mut lines = explain(name, &doubt, &partner_outcome);
+    let commit =
+        decide(request, partner_outcome.ok()).map_err(|why| format!("{}\n{why}", lines.join("\n")))?;
     let what = if commit { "deleted locally" } else { "returned to the transmission queue for resending" };
-    if order.dry_run {
+    if request.dry_run {
         lines.push(format!("dry run: the messages would be {what}"));
         return Ok(lines);
     }
-    let (outcome, needs) =
-        super::ask(&core, |answer| ChannelCommand::Resolve { name, doubt, commit, answer }).await?;
+    let (outcome, after_durable) =
+        super::ask_core(&core, |answer| ChannelCommand::Resolve { name, doubt, commit, answer }).await?;
     outcome.map_err(|refusal| refusal.to_string())?;
-    core.durable(Some(needs)).await?;
+    core.durable(Some(after_durable)).await?;
     lines.push(format!("the messages were {what}"));
     tracing::warn!(channel = %name, commit, "in-doubt batch resolved by an operator");
     Ok(lines)
 }
 
 /// Returns whether the partner committed the batch, or the reason it could not be queried.
-async fn partner_says(
+async fn query_partner(
     server: &ChannelServer,
     channel: ChannelName,
     plan: &PingPlan,
-    doubt: &DoubtReport,
+    doubt: &InDoubtReport,
 ) -> Result<bool, String> {
-    let asked = outbound::ask(server, channel, &plan.attributes, doubt.batch).await;
+    let asked = outbound::query_batch(server, channel, &plan.attributes, doubt.batch).await;
     let (partner, committed): (QMgrName, bool) = asked.map_err(|error| error.to_string())?;
     if partner == doubt.partner {
         return Ok(committed);
@@ -66,14 +70,14 @@ async fn partner_says(
     Err(format!("CONNAME reaches {partner}, but only {} knows the outcome of the batch", doubt.partner))
 }
 
-fn explain(name: Name, doubt: &DoubtReport, said: &Result<bool, String>) -> Vec<String> {
-    let DoubtReport { partner, batch, messages } = doubt;
+fn explain(name: Name, doubt: &InDoubtReport, partner_outcome: &Result<bool, String>) -> Vec<String> {
+    let InDoubtReport { partner, batch, messages } = doubt;
     let mut lines = vec![format!(
         "{name}: a batch of {messages} messages is in doubt with {partner}: unit of work {}, last \
          sequence number {}",
         batch.luwid, batch.sequence
     )];
-    lines.push(match said {
+    lines.push(match partner_outcome {
         Ok(true) => format!(
             "{partner} received the batch: committing deletes the local copy; backing out would \
              duplicate it"
@@ -92,15 +96,15 @@ fn explain(name: Name, doubt: &DoubtReport, said: &Result<bool, String>) -> Vec<
 
 /// Returns whether to commit. The operator's choice applies only if it matches the partner's outcome or is
 /// forced.
-fn decide(order: Order, said: Option<bool>) -> Result<bool, String> {
-    match (order.commit, said) {
-        (None, Some(said)) => Ok(said),
+fn decide(request: ResolveRequest, partner_outcome: Option<bool>) -> Result<bool, String> {
+    match (request.commit, partner_outcome) {
+        (None, Some(partner_outcome)) => Ok(partner_outcome),
         (None, None) => {
             Err("compare the channel status at both ends, then specify --commit or --backout with --force"
                 .to_owned())
         }
-        (Some(wanted), Some(said)) if wanted == said => Ok(wanted),
-        (Some(wanted), _) if order.force => Ok(wanted),
+        (Some(wanted), Some(partner_outcome)) if wanted == partner_outcome => Ok(wanted),
+        (Some(wanted), _) if request.force => Ok(wanted),
         (Some(_), Some(_)) => {
             Err("the requested action contradicts the partner; omit it, or add --force".to_owned())
         }
@@ -113,16 +117,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_easy_order_is_the_right_one() {
-        let order = |commit, force| Order { channel: ChannelName::BLANK, commit, force, dry_run: false };
-        for said in [true, false] {
-            assert_eq!(decide(order(None, false), Some(said)), Ok(said));
-            assert_eq!(decide(order(Some(said), false), Some(said)), Ok(said));
-            assert!(decide(order(Some(!said), false), Some(said)).is_err());
-            assert_eq!(decide(order(Some(!said), true), Some(said)), Ok(!said));
-            assert!(decide(order(Some(said), false), None).is_err());
-            assert_eq!(decide(order(Some(said), true), None), Ok(said));
+    fn resolution_follows_partner_unless_forced() {
+        let request =
+            |commit, force| ResolveRequest { channel: ChannelName::BLANK, commit, force, dry_run: false };
+        for partner_outcome in [true, false] {
+            assert_eq!(decide(request(None, false), Some(partner_outcome)), Ok(partner_outcome));
+            assert_eq!(
+                decide(request(Some(partner_outcome), false), Some(partner_outcome)),
+                Ok(partner_outcome)
+            );
+            assert!(decide(request(Some(!partner_outcome), false), Some(partner_outcome)).is_err());
+            assert_eq!(
+                decide(request(Some(!partner_outcome), true), Some(partner_outcome)),
+                Ok(!partner_outcome)
+            );
+            assert!(decide(request(Some(partner_outcome), false), None).is_err());
+            assert_eq!(decide(request(Some(partner_outcome), true), None), Ok(partner_outcome));
         }
-        assert!(decide(order(None, true), None).is_err());
+        assert!(decide(request(None, true), None).is_err());
     }
 }

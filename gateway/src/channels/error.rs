@@ -5,7 +5,7 @@ use std::io;
 use mq_channel::message::MessageError;
 use mq_wire::{QMgrName, Reason, StatusCode};
 use mqe_exits::channel::EndedByExit;
-use qmgr::{CallRefusal, NowhereToGo, TlsRefusal};
+use qmgr::{CallRefusal, DisposalError, TlsRefusal};
 
 use crate::core::Stopped;
 use crate::net::UploadError;
@@ -13,20 +13,20 @@ use crate::net::UploadError;
 /// The reason a channel stopped abnormally.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ChannelError {
-    #[error("{}", protocol(.error))]
+    #[error("{}", describe_protocol_error(.error))]
     Protocol { error: MessageError, in_doubt: bool },
     #[error("AMQ9206: connection to the partner lost: {error}; the channel will reconnect automatically")]
     Socket { error: io::Error, in_doubt: bool },
     #[error("AMQ9202: no address in CONNAME is reachable: {0}; the channel will retry automatically")]
     NoAddress(String),
-    #[error("{}", queue(*.0))]
+    #[error("{}", describe_queue_error(*.0))]
     Queue(Reason),
     #[error(
         "AMQ9507: a batch is in doubt with queue manager {other}, but the channel reached {partner}; \
          only {other} knows the outcome. Correct CONNAME, or compare DISPLAY CHSTATUS SAVED at both ends \
          and run RESOLVE CHANNEL"
     )]
-    DoubtWith { partner: QMgrName, other: QMgrName },
+    InDoubtWithOther { partner: QMgrName, other: QMgrName },
     #[error(
         "AMQ9506: the partner could not put a message on its destination or dead-letter queue ({0}); the \
          batch was backed out and will be resent. Free space at the partner, or define a dead-letter \
@@ -40,7 +40,7 @@ pub(super) enum ChannelError {
     #[error("the batch was backed out, and the sender will retry: {0}")]
     Upload(#[from] UploadError),
     #[error("AMQ9511: {what}; it stays on the transmission queue and blocks later messages: {why}")]
-    NotSent { what: String, why: NowhereToGo },
+    NotSent { what: String, why: DisposalError },
     #[error("{error}")]
     Exit { error: EndedByExit, in_doubt: bool },
     #[error(transparent)]
@@ -64,12 +64,12 @@ pub(super) enum ChannelError {
 impl ChannelError {
     /// Converts the core's reason for not opening the transmission queue. HCONN_ERROR means that the core has
     /// already stopped this channel, such as for an inbound call from the partner.
-    pub(super) fn of_queue(reason: Reason) -> Self {
+    pub(super) fn from_queue_reason(reason: Reason) -> Self {
         if reason == Reason::HCONN_ERROR { Self::Stopped { in_doubt: false } } else { Self::Queue(reason) }
     }
 
     /// Returns `true` if the partner may have committed the batch in progress.
-    pub(super) fn leaves_doubt(&self) -> bool {
+    pub(super) fn is_in_doubt(&self) -> bool {
         match self {
             Self::Protocol { in_doubt, .. }
             | Self::Socket { in_doubt, .. }
@@ -106,7 +106,7 @@ impl ChannelError {
     }
 
     /// Returns `true` if the error needs no operator action.
-    pub(super) fn is_ordinary(&self) -> bool {
+    pub(super) fn is_benign(&self) -> bool {
         matches!(self, Self::PartnerCloses | Self::Stopped { .. } | Self::CallsBack | Self::Core { .. })
     }
 }
@@ -135,7 +135,7 @@ impl From<Stopped> for ChannelError {
     }
 }
 
-fn queue(reason: Reason) -> String {
+fn describe_queue_error(reason: Reason) -> String {
     let text = match reason {
         Reason::GET_INHIBITED => {
             "AMQ9549: the transmission queue is inhibited for gets: ALTER QLOCAL() GET(ENABLED)"
@@ -152,7 +152,7 @@ fn queue(reason: Reason) -> String {
     text.to_owned()
 }
 
-fn protocol(error: &MessageError) -> String {
+fn describe_protocol_error(error: &MessageError) -> String {
     let safe = "Check that no batch is in doubt (DISPLAY CHSTATUS SAVED at both ends), then run RESET CHANNEL \
          at the sending end";
     match error {

@@ -45,7 +45,7 @@ pub(crate) fn exit_names(registry: &Registry) -> ExitNames {
 
 /// Appends the socket's available input to `bytes`. Never suspends, so the caller's read stays cancel safe.
 /// After an error, the pipe's next read returns the end of the stream.
-pub(super) async fn with_waiting(mut bytes: Bytes, pipe: &mut Pipe) -> Bytes {
+pub(super) async fn append_available(mut bytes: Bytes, pipe: &mut Pipe) -> Bytes {
     while bytes.len() < EXIT_CALL_BYTES {
         let ready = std::future::poll_fn(|context| Poll::Ready(pin!(pipe.read()).poll(context))).await;
         let Poll::Ready(Ok(Some(more))) = ready else { break };

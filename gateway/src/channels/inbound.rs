@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mq_channel::message::{Called, ChannelCall};
+use mq_channel::message::{ChannelCall, ChannelResponder};
 use mq_wire::ChannelName;
 use mqe_exits::channel::ChannelContext;
 use mqsc::{Attributes, ObjectKind};
@@ -14,17 +14,19 @@ use tracing::Instrument;
 
 use super::error::ChannelError;
 use super::link::Link;
-use super::{Channel, ChannelServer, ask};
+use super::{Channel, ChannelServer, ask_core};
 use crate::clock;
-use crate::core::{ChannelCommand, Command, CoreHandle, Farewell};
+use crate::core::{ChannelCommand, Command, CoreHandle, DisconnectGuard};
 use crate::net::Pipe;
 
 /// Serves an inbound channel until it stops. `first` is the input already read from its socket.
 pub(crate) async fn serve(server: &ChannelServer, pipe: Pipe, peer: SocketAddr, exposed: bool, first: Bytes) {
-    let Ok(core) = server.core.newest().await else { return };
+    let Ok(core) = server.core.live_connection().await else { return };
     let core = Arc::new(core);
-    let (machine, link) =
-        (Called::new(clock::now().instant, server.patience), Link::new(pipe, server.write_stall));
+    let (machine, link) = (
+        ChannelResponder::new(clock::now().instant, server.handshake_timeout),
+        Link::new(pipe, server.write_stall),
+    );
     let mut responder = Responder { server, core: Arc::clone(&core), peer, exposed, machine, link };
     let span = tracing::info_span!("channel", name = tracing::field::Empty);
     async {
@@ -58,7 +60,7 @@ struct Responder<'a> {
     peer: SocketAddr,
     /// Whether other hosts can reach the listener.
     exposed: bool,
-    machine: Called,
+    machine: ChannelResponder,
     link: Link,
 }
 
@@ -75,7 +77,7 @@ impl Responder<'_> {
     async fn admit(&mut self, first: &[u8]) -> Result<Option<Admitted>, ChannelError> {
         self.machine.handle_bytes(clock::now().instant, first)?;
         let ChannelCall { channel: name, partner, requests, wrap, secures } =
-            self.until(|machine| machine.call()).await?;
+            self.drive_until(|machine| machine.call()).await?;
         tracing::Span::current().record("name", tracing::field::display(name));
         self.server.check_encrypted(&self.link.pipe).map_err(ChannelError::NotEncrypted)?;
         let (partner, address) = (partner.qmgr_name, self.peer.ip());
@@ -94,14 +96,16 @@ impl Responder<'_> {
         qmgr::check_tls(&attributes, tls.as_deref())?;
         // A sender channel's exits run only when it calls back.
         if kind != ObjectKind::Sender {
-            self.link.serve(self.server, context, &attributes).await?;
+            self.link.start_exits(self.server, context, &attributes).await?;
             if secures {
                 self.machine.accept(clock::now().instant, self.server.terms(name, &attributes))?;
-                self.exchange().await?;
+                self.exchange_security().await?;
             }
             call.exit_user = self.link.exits.security_end().await?;
         }
-        match ask(&self.core, |answer| ChannelCommand::Called { call: Box::new(call), tls, answer }).await? {
+        match ask_core(&self.core, |answer| ChannelCommand::Accept { call: Box::new(call), tls, answer })
+            .await?
+        {
             CallOutcome::Accepted { run, attributes, .. } => Ok(Some(Admitted { run, name, attributes })),
             CallOutcome::CallsBack => {
                 tracing::info!(%partner, "the partner requested messages; calling it back");
@@ -119,7 +123,7 @@ impl Responder<'_> {
     ) -> Result<(ObjectKind, Attributes), ChannelError> {
         loop {
             let tls = self.link.pipe.session();
-            match ask(&self.core, |answer| ChannelCommand::LookUp {
+            match ask_core(&self.core, |answer| ChannelCommand::LookUp {
                 call: Box::new(call.clone()),
                 tls,
                 answer,
@@ -137,10 +141,10 @@ impl Responder<'_> {
     }
 
     /// Exchanges security messages until the local security exit has no reply.
-    async fn exchange(&mut self) -> Result<(), ChannelError> {
+    async fn exchange_security(&mut self) -> Result<(), ChannelError> {
         loop {
-            let heard = self.until(Called::poll_security).await?;
-            let Some(answer) = self.link.exits.security_message(heard).await? else { return Ok(()) };
+            let message = self.drive_until(ChannelResponder::poll_security).await?;
+            let Some(answer) = self.link.exits.security_message(message).await? else { return Ok(()) };
             self.machine.security_reply(clock::now().instant, &answer);
         }
     }
@@ -149,17 +153,18 @@ impl Responder<'_> {
     async fn run(mut self, Admitted { run, name, attributes }: Admitted) {
         let (server, core) = (self.server, Arc::clone(&self.core));
         let lost = ChannelCommand::Ended { run, ending: ChannelEnding::Failed { in_doubt: true } };
-        let farewell = Farewell::new(Arc::clone(&core), Command::MessageChannel(lost));
-        let ends = server.enter(run);
-        let channel = Channel { server, core: &core, run, name, attributes: &attributes, ends: &ends };
+        let disconnect_guard = DisconnectGuard::new(Arc::clone(&core), Command::MessageChannel(lost));
+        let stop_tokens = server.register(run);
+        let channel =
+            Channel { server, core: &core, run, name, attributes: &attributes, stop_tokens: &stop_tokens };
         let work = async {
-            let agreed = ends.at_once.run_until_cancelled(self.agree(&channel)).await;
+            let agreed = stop_tokens.immediate.run_until_cancelled(self.negotiate(&channel)).await;
             if let Err(error) = agreed.unwrap_or(Err(ChannelError::Stopped { in_doubt: false })) {
                 self.close().await;
                 return Err(error);
             }
             match self.machine.opened() {
-                Some(opened) => channel.open(opened, self.link).await,
+                Some(opened) => channel.transfer(opened, self.link).await,
                 None => Ok(()),
             }
         };
@@ -168,22 +173,25 @@ impl Responder<'_> {
             () = core.ended() => Err(ChannelError::Core { in_doubt: true }),
             outcome = work => outcome,
         };
-        channel.over(outcome).await;
-        farewell.said();
+        channel.finish(outcome).await;
+        disconnect_guard.disarm();
     }
 
-    async fn agree(&mut self, channel: &Channel<'_>) -> Result<(), ChannelError> {
+    async fn negotiate(&mut self, channel: &Channel<'_>) -> Result<(), ChannelError> {
         let now = clock::now().instant;
         // If the partner has a security exit, the terms were already agreed before the security exchange.
         match self.machine.call() {
             Some(_) => self.machine.accept(now, self.server.terms(channel.name, channel.attributes))?,
             None => self.machine.secured(now),
         }
-        self.until(|machine| machine.is_agreed().then_some(())).await
+        self.drive_until(|machine| machine.is_agreed().then_some(())).await
     }
 
     /// Drives the state machine until `wanted` returns a value.
-    async fn until<T>(&mut self, wanted: impl Fn(&mut Called) -> Option<T>) -> Result<T, ChannelError> {
+    async fn drive_until<T>(
+        &mut self,
+        wanted: impl Fn(&mut ChannelResponder) -> Option<T>,
+    ) -> Result<T, ChannelError> {
         let Self { machine, link, .. } = self;
         loop {
             link.flush(|| machine.poll_output()).await?;

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The limit that was reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Full {
+pub(crate) enum InstanceLimit {
     #[error("the channel has reached its MAXINST limit")]
     Channel,
     #[error("the client has reached the channel's MAXINSTC limit")]
@@ -28,7 +28,7 @@ struct Counts {
     all: u32,
     by_client: HashMap<IpAddr, u32>,
     /// The tokens that disconnect each client address.
-    hang_ups: HashMap<IpAddr, CancellationToken>,
+    disconnect_tokens: HashMap<IpAddr, CancellationToken>,
 }
 
 impl Instances {
@@ -39,12 +39,12 @@ impl Instances {
         client: IpAddr,
         all_max: u32,
         client_max: u32,
-    ) -> Result<Instance, Full> {
+    ) -> Result<Instance, InstanceLimit> {
         let mut counts = self.lock();
         let counted = counts.entry(channel).or_default();
         let of_client = counted.by_client.get(&client).copied().unwrap_or_default();
         if counted.all >= all_max || of_client >= client_max {
-            let full = if counted.all >= all_max { Full::Channel } else { Full::Client };
+            let full = if counted.all >= all_max { InstanceLimit::Channel } else { InstanceLimit::Client };
             if counted.all == 0 {
                 counts.remove(&channel);
             }
@@ -52,14 +52,14 @@ impl Instances {
         }
         counted.all += 1;
         counted.by_client.insert(client, of_client + 1);
-        let hung_up = counted.hang_ups.entry(client).or_default().child_token();
-        Ok(Instance { instances: self.clone(), channel, client, hung_up })
+        let disconnect_requested = counted.disconnect_tokens.entry(client).or_default().child_token();
+        Ok(Instance { instances: self.clone(), channel, client, disconnect_requested })
     }
 
     /// Closes a client's current connections on a channel.
-    pub(crate) fn hang_up(&self, channel: ChannelName, client: IpAddr) {
+    pub(crate) fn disconnect(&self, channel: ChannelName, client: IpAddr) {
         if let Some(token) =
-            self.lock().get_mut(&channel).and_then(|counted| counted.hang_ups.remove(&client))
+            self.lock().get_mut(&channel).and_then(|counted| counted.disconnect_tokens.remove(&client))
         {
             token.cancel();
         }
@@ -73,7 +73,7 @@ impl Instances {
             *of_client = of_client.saturating_sub(1);
             if *of_client == 0 {
                 counted.by_client.remove(client);
-                counted.hang_ups.remove(client);
+                counted.disconnect_tokens.remove(client);
             }
         }
         if counted.all == 0 {
@@ -93,14 +93,14 @@ pub(crate) struct Instance {
     instances: Instances,
     channel: ChannelName,
     client: IpAddr,
-    hung_up: CancellationToken,
+    disconnect_requested: CancellationToken,
 }
 
 impl Instance {
     /// Waits until an operator requests that the connection be closed. Stays pending if `instance` is `None`.
-    pub(crate) async fn hung_up(instance: Option<&Self>) {
+    pub(crate) async fn disconnect_requested(instance: Option<&Self>) {
         match instance {
-            Some(instance) => instance.hung_up.cancelled().await,
+            Some(instance) => instance.disconnect_requested.cancelled().await,
             None => std::future::pending().await,
         }
     }
@@ -119,23 +119,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn channel_and_client_have_their_limits() {
+    fn enforces_channel_and_client_limits() {
         let instances = Instances::default();
         let channel: ChannelName = "DEV.APP.SVRCONN".parse().unwrap();
         let client = |last| IpAddr::from(Ipv4Addr::new(10, 0, 0, last));
         let enter = |last| instances.enter(channel, client(last), 3, 2);
         let first = enter(1).unwrap();
         let _second = enter(1).unwrap();
-        assert_eq!(enter(1).unwrap_err(), Full::Client);
+        assert_eq!(enter(1).unwrap_err(), InstanceLimit::Client);
         let _third = enter(2).unwrap();
-        assert_eq!(enter(2).unwrap_err(), Full::Channel);
+        assert_eq!(enter(2).unwrap_err(), InstanceLimit::Channel);
         let other: ChannelName = "DEV.ADMIN.SVRCONN".parse().unwrap();
         let _other = instances.enter(other, client(1), 1, 1).unwrap();
         drop(first);
         let again = enter(1).unwrap();
         drop((again, _second, _third, _other));
         assert!(instances.lock().is_empty(), "nothing is left of those that went");
-        assert_eq!(instances.enter(channel, client(1), 0, 9).unwrap_err(), Full::Channel);
+        assert_eq!(instances.enter(channel, client(1), 0, 9).unwrap_err(), InstanceLimit::Channel);
         assert!(instances.lock().is_empty());
     }
 }

@@ -4,14 +4,14 @@ use std::io;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use mq_channel::message::Opened;
+use mq_channel::message::OpenChannel;
 use mq_channel::whole_segments;
 use mqe_exits::channel::{ChannelContext, ChannelExits, ExitPoint};
 use mqsc::{Attribute, Attributes};
 use qmgr::Traffic;
 
 use super::error::ChannelError;
-use super::exits::{EXIT_CALL_BYTES, with_waiting};
+use super::exits::{EXIT_CALL_BYTES, append_available};
 use super::{ChannelServer, named_exits};
 use crate::net::Pipe;
 
@@ -26,19 +26,19 @@ pub(super) struct Link {
     /// then.
     segment_bytes_max: Option<u32>,
     /// Input that arrived together with the end of the negotiation.
-    early: Bytes,
+    early_input: Bytes,
     /// An incomplete segment, buffered for the receive exits.
     partial: BytesMut,
 }
 
 impl Link {
     pub(super) fn new(pipe: Pipe, write_stall: Duration) -> Self {
-        let (exits, traffic, early, partial) = Default::default();
-        Self { exits, pipe, write_stall, traffic, segment_bytes_max: None, early, partial }
+        let (exits, traffic, early_input, partial) = Default::default();
+        Self { exits, pipe, write_stall, traffic, segment_bytes_max: None, early_input, partial }
     }
 
     /// Applies KAINT and starts the channel's exits, once the channel is identified.
-    pub(super) async fn serve(
+    pub(super) async fn start_exits(
         &mut self,
         server: &ChannelServer,
         channel: ChannelContext,
@@ -50,22 +50,25 @@ impl Link {
     }
 
     /// Marks the negotiation as complete. Segments pass through the exits from now on.
-    pub(super) fn open(&mut self, opened: &mut Opened) {
+    pub(super) fn open(&mut self, opened: &mut OpenChannel) {
         self.segment_bytes_max = Some(opened.terms().segment_bytes_max);
-        self.early = opened.make_way_for_exits(self.exits.space());
+        self.early_input = opened.reserve_exit_space(self.exits.space());
         // A receiver that waits to retry a message reads nothing, but sends heartbeats.
-        self.pipe.bear_with_a_peer_that_speaks();
+        self.pipe.extend_writes_on_input();
     }
 
     /// Returns the next input, or `None` at the end of the stream. Cancel safe. Once the channel is open, the
-    /// caller must pass the input through [`Self::received`].
+    /// caller must pass the input through [`Self::run_receive_exits`].
     pub(super) async fn read(&mut self) -> io::Result<Option<Bytes>> {
-        if !self.early.is_empty() {
-            return Ok(Some(std::mem::take(&mut self.early)));
+        if !self.early_input.is_empty() {
+            return Ok(Some(std::mem::take(&mut self.early_input)));
         }
         let Some(bytes) = self.pipe.read().await? else { return Ok(None) };
-        let calls_exits = self.passes(ExitPoint::Receive).or(self.passes(ExitPoint::Message)).is_some();
-        let bytes = if calls_exits { with_waiting(bytes, &mut self.pipe).await } else { bytes };
+        let calls_exits = self
+            .exit_segment_limit(ExitPoint::Receive)
+            .or(self.exit_segment_limit(ExitPoint::Message))
+            .is_some();
+        let bytes = if calls_exits { append_available(bytes, &mut self.pipe).await } else { bytes };
         self.traffic.bytes_received += bytes.len() as u64;
         self.traffic.buffers_received += 1;
         Ok(Some(bytes))
@@ -77,8 +80,8 @@ impl Link {
     }
 
     /// Runs input through the receive exits.
-    pub(super) async fn received(&mut self, bytes: Bytes) -> Result<Bytes, ChannelError> {
-        let Some(bytes_max) = self.passes(ExitPoint::Receive) else { return Ok(bytes) };
+    pub(super) async fn run_receive_exits(&mut self, bytes: Bytes) -> Result<Bytes, ChannelError> {
+        let Some(bytes_max) = self.exit_segment_limit(ExitPoint::Receive) else { return Ok(bytes) };
         self.partial.unsplit(bytes.into());
         let segments = whole_segments(&mut self.partial).map_err(io::Error::other)?;
         Ok(self.exits.segments(ExitPoint::Receive, segments, bytes_max).await?)
@@ -90,7 +93,7 @@ impl Link {
         mut next: impl FnMut() -> Option<Bytes>,
     ) -> Result<(), ChannelError> {
         while let Some(mut bytes) = next() {
-            if let Some(bytes_max) = self.passes(ExitPoint::Send) {
+            if let Some(bytes_max) = self.exit_segment_limit(ExitPoint::Send) {
                 let mut all = BytesMut::from(bytes);
                 while all.len() < EXIT_CALL_BYTES
                     && let Some(more) = next()
@@ -117,7 +120,7 @@ impl Link {
     }
 
     /// Returns the maximum segment size, if segments pass through exits at this point.
-    fn passes(&self, point: ExitPoint) -> Option<u32> {
+    fn exit_segment_limit(&self, point: ExitPoint) -> Option<u32> {
         self.segment_bytes_max.filter(|_| self.exits.has(point))
     }
 }

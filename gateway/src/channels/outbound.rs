@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mq_channel::message::{Call, Caller, LastBatch, SecurityTurn, SendingEnd, SendingEvent};
+use mq_channel::message::{Caller, HandshakeOutcome, LastBatch, SecurityExitInput, SendingEnd, SendingEvent};
 use mq_client::TlsOptions;
 use mq_wire::{ChannelName, QMgrName};
 use mqe_exits::channel::ChannelContext;
@@ -16,7 +16,7 @@ use super::error::ChannelError;
 use super::link::Link;
 use super::{Channel, ChannelServer, address};
 use crate::clock;
-use crate::core::{ChannelCommand, Command, Farewell};
+use crate::core::{ChannelCommand, Command, DisconnectGuard};
 use crate::net;
 
 /// Starts a channel, and runs it until it stops.
@@ -27,39 +27,46 @@ pub(super) async fn start(
     name: ChannelName,
     attributes: Box<Attributes>,
 ) {
-    let Ok(core) = server.core.newest().await else { return };
+    let Ok(core) = server.core.live_connection().await else { return };
     let core = Arc::new(core);
     let lost = ChannelCommand::Ended { run, ending: ChannelEnding::Failed { in_doubt: true } };
-    let farewell = Farewell::new(Arc::clone(&core), Command::MessageChannel(lost));
-    let (ends, counted) = (server.enter(run), server.count.enter());
-    let channel = Channel { server: &server, core: &core, run, name, attributes: &attributes, ends: &ends };
+    let disconnect_guard = DisconnectGuard::new(Arc::clone(&core), Command::MessageChannel(lost));
+    let (stop_tokens, counted) = (server.register(run), server.count.enter());
+    let channel = Channel {
+        server: &server,
+        core: &core,
+        run,
+        name,
+        attributes: &attributes,
+        stop_tokens: &stop_tokens,
+    };
     tracing::info!("AMQ9002: the channel is starting");
     let outcome = tokio::select! {
         biased;
         () = core.ended() => Err(ChannelError::Core { in_doubt: true }),
-        outcome = begin(&channel, kind) => outcome,
+        outcome = connect_and_run(&channel, kind) => outcome,
     };
-    channel.over(outcome).await;
-    farewell.said();
+    channel.finish(outcome).await;
+    disconnect_guard.disarm();
     drop(counted);
 }
 
-async fn begin(channel: &Channel<'_>, kind: ObjectKind) -> Result<(), ChannelError> {
+async fn connect_and_run(channel: &Channel<'_>, kind: ObjectKind) -> Result<(), ChannelError> {
     let Channel { server, run, name, attributes, .. } = *channel;
-    super::ask(channel.core, |answer| ChannelCommand::Open { run, answer })
+    super::ask_core(channel.core, |answer| ChannelCommand::Open { run, answer })
         .await?
-        .map_err(ChannelError::of_queue)?;
+        .map_err(ChannelError::from_queue_reason)?;
     let dialler =
         Dialler { server, name, attributes, sends: kind != ObjectKind::Requester, channel: Some(channel) };
     let agreed = tokio::select! {
         biased;
-        () = channel.ends.at_once.cancelled() => return Err(ChannelError::Stopped { in_doubt: false }),
-        () = channel.ends.quiesce.cancelled() => return Err(ChannelError::Stopped { in_doubt: false }),
-        agreed = dialler.reach() => agreed,
+        () = channel.stop_tokens.immediate.cancelled() => return Err(ChannelError::Stopped { in_doubt: false }),
+        () = channel.stop_tokens.quiesce.cancelled() => return Err(ChannelError::Stopped { in_doubt: false }),
+        agreed = dialler.connect() => agreed,
     };
     match agreed? {
-        (link, Call::Opened(opened)) => channel.open(opened, link).await,
-        (link, Call::CallsBack | Call::Goes(_)) => {
+        (link, HandshakeOutcome::Opened(opened)) => channel.transfer(opened, link).await,
+        (link, HandshakeOutcome::CallsBack | HandshakeOutcome::Goes(_)) => {
             link.close().await;
             Err(ChannelError::CallsBack)
         }
@@ -79,18 +86,19 @@ struct Dialler<'a> {
 
 impl Dialler<'_> {
     /// Tries each address of each host in CONNAME until one completes the handshake.
-    async fn reach(&self) -> Result<(Link, Call), ChannelError> {
+    async fn connect(&self) -> Result<(Link, HandshakeOutcome), ChannelError> {
         let conname = self.attributes.text(Attribute::CONNAME).unwrap_or_default();
-        let addresses = address::addresses(conname).map_err(ChannelError::NoAddress)?;
+        let addresses = address::parse_conname(conname).map_err(ChannelError::NoAddress)?;
         let (mut unreachable, mut failed) = (Vec::new(), Vec::new());
         for address in &addresses {
-            let resolved = self.in_time(tokio::net::lookup_host((address.host.as_str(), address.port))).await;
+            let resolved =
+                self.with_timeout(tokio::net::lookup_host((address.host.as_str(), address.port))).await;
             let partners: Vec<_> = resolved.map(Iterator::collect).unwrap_or_else(|why| {
                 unreachable.push(format!("{address}: {why}"));
                 Vec::new()
             });
             for partner in partners {
-                match self.call(address, partner).await {
+                match self.connect_to(address, partner).await {
                     Ok(reached) => return Ok(reached),
                     Err(error @ ChannelError::Core { .. }) => return Err(error),
                     Err(ChannelError::NoAddress(why)) => unreachable.push(format!("{address}: {why}")),
@@ -110,29 +118,30 @@ impl Dialler<'_> {
     }
 
     /// Connects to one address, starts the exits and negotiates.
-    async fn call(
+    async fn connect_to(
         &self,
         address: &address::Address,
         partner: SocketAddr,
-    ) -> Result<(Link, Call), ChannelError> {
+    ) -> Result<(Link, HandshakeOutcome), ChannelError> {
         let Self { server, name, attributes, channel, .. } = *self;
         let local = attributes.text(Attribute::LOCLADDR).unwrap_or_default();
-        let locals = address::local_addresses(local, partner.ip()).map_err(ChannelError::NoAddress)?;
+        let locals = address::parse_locladdr(local, partner.ip()).map_err(ChannelError::NoAddress)?;
         let tls = self.tls_options()?;
-        let mut pipe = self.in_time(net::dial(partner, &locals)).await.map_err(ChannelError::NoAddress)?;
+        let mut pipe =
+            self.with_timeout(net::dial(partner, &locals)).await.map_err(ChannelError::NoAddress)?;
         if let Some(tls) = tls {
             let handshake =
-                pipe.start_tls(|socket| tls.handshake(socket, &address.host, name, server.patience));
+                pipe.start_tls(|socket| tls.handshake(socket, &address.host, name, server.handshake_timeout));
             pipe = Box::pin(handshake).await.map_err(|error| ChannelError::Tls(error.to_string()))?;
         }
         let mut link = Link::new(pipe, server.write_stall);
         let context = ChannelContext { name, partner: QMgrName::BLANK, address: partner.ip(), calls: true };
-        link.serve(server, context, attributes).await?;
+        link.start_exits(server, context, attributes).await?;
         if let Some(channel) = channel {
             let (connection, tls) = (address.to_string(), link.pipe.session());
-            channel.tell(ChannelCommand::Binds { run: channel.run, connection, tls }).await?;
+            channel.notify_core(ChannelCommand::Binding { run: channel.run, connection, tls }).await?;
         }
-        let call = agree(self, &mut link).await?;
+        let call = negotiate(self, &mut link).await?;
         server.core.confirm_lease().await?;
         Ok((link, call))
     }
@@ -146,31 +155,31 @@ impl Dialler<'_> {
         Ok(Some(options))
     }
 
-    async fn in_time<T>(&self, step: impl Future<Output = io::Result<T>>) -> Result<T, String> {
-        match tokio::time::timeout(self.server.patience, step).await {
+    async fn with_timeout<T>(&self, step: impl Future<Output = io::Result<T>>) -> Result<T, String> {
+        match tokio::time::timeout(self.server.handshake_timeout, step).await {
             Ok(outcome) => outcome.map_err(|error| error.to_string()),
-            Err(_) => Err(format!("no response within {} s", self.server.patience.as_secs())),
+            Err(_) => Err(format!("no response within {} s", self.server.handshake_timeout.as_secs())),
         }
     }
 }
 
 /// Negotiates until both ends agree, or the partner announces that it will call back.
-async fn agree(dialler: &Dialler<'_>, link: &mut Link) -> Result<Call, ChannelError> {
+async fn negotiate(dialler: &Dialler<'_>, link: &mut Link) -> Result<HandshakeOutcome, ChannelError> {
     let Dialler { server, name, attributes, sends, .. } = *dialler;
     let mut caller =
-        Caller::new(server.terms(name, attributes), sends, clock::now().instant, server.patience);
+        Caller::new(server.terms(name, attributes), sends, clock::now().instant, server.handshake_timeout);
     loop {
         link.flush(|| caller.poll_output()).await?;
         caller = match caller.outcome() {
-            Call::Goes(goes) => goes,
-            Call::Opened(opened) => {
-                link.exits.partner_is(opened.terms().partner.qmgr_name).await?;
+            HandshakeOutcome::Goes(goes) => goes,
+            HandshakeOutcome::Opened(opened) => {
+                link.exits.set_partner(opened.terms().partner.qmgr_name).await?;
                 link.exits.security_end().await?;
-                return Ok(Call::Opened(opened));
+                return Ok(HandshakeOutcome::Opened(opened));
             }
-            Call::CallsBack => return Ok(Call::CallsBack),
+            HandshakeOutcome::CallsBack => return Ok(HandshakeOutcome::CallsBack),
         };
-        if let Err(error) = hear(&mut caller, link).await {
+        if let Err(error) = handle_input(&mut caller, link).await {
             if let Some(code) = error.status() {
                 caller.refuse(clock::now().instant, code);
             }
@@ -182,7 +191,7 @@ async fn agree(dialler: &Dialler<'_>, link: &mut Link) -> Result<Call, ChannelEr
 }
 
 /// Waits for input from the partner, and passes security messages to the security exit.
-async fn hear(caller: &mut Caller, link: &mut Link) -> Result<(), ChannelError> {
+async fn handle_input(caller: &mut Caller, link: &mut Link) -> Result<(), ChannelError> {
     tokio::select! {
         read = link.read() => match read? {
             Some(bytes) => caller.handle_bytes(clock::now().instant, &bytes)?,
@@ -195,28 +204,28 @@ async fn hear(caller: &mut Caller, link: &mut Link) -> Result<(), ChannelError> 
         },
         () = clock::until(caller.poll_timeout()) => caller.handle_timeout(clock::now().instant)?,
     }
-    let said = match caller.poll_security() {
-        Some(SecurityTurn::Begin(partner)) => {
-            link.exits.partner_is(partner).await?;
+    let reply = match caller.poll_security() {
+        Some(SecurityExitInput::Begin(partner)) => {
+            link.exits.set_partner(partner).await?;
             link.exits.security_begin().await?
         }
-        Some(SecurityTurn::Message(message)) => link.exits.security_message(message).await?,
+        Some(SecurityExitInput::Message(message)) => link.exits.security_message(message).await?,
         None => return Ok(()),
     };
-    caller.security_reply(clock::now().instant, &said.unwrap_or_default());
+    caller.security_reply(clock::now().instant, &reply.unwrap_or_default());
     Ok(())
 }
 
 /// Queries the partner for the outcome of a batch, without resolving it. Returns the partner's name, and
 /// whether it committed the batch.
-pub(super) async fn ask(
+pub(super) async fn query_batch(
     server: &ChannelServer,
     name: ChannelName,
     attributes: &Attributes,
     batch: LastBatch,
 ) -> Result<(QMgrName, bool), ChannelError> {
     let resolve = |end: &mut SendingEnd| end.resolve(clock::now().instant, batch);
-    let (partner, event) = question(server, name, attributes, resolve).await?;
+    let (partner, event) = request_once(server, name, attributes, resolve).await?;
     Ok((partner, event == SendingEvent::Resolved { committed: true }))
 }
 
@@ -228,18 +237,18 @@ pub(super) async fn ping(
     bytes: usize,
 ) -> Result<(), ChannelError> {
     let ping = |end: &mut SendingEnd| end.ping(clock::now().instant, Bytes::from(vec![b'.'; bytes]));
-    question(server, name, attributes, ping).await.map(drop)
+    request_once(server, name, attributes, ping).await.map(drop)
 }
 
 /// Connects to the partner for a single request and its response.
-async fn question(
+async fn request_once(
     server: &ChannelServer,
     name: ChannelName,
     attributes: &Attributes,
     ask: impl FnOnce(&mut SendingEnd),
 ) -> Result<(QMgrName, SendingEvent), ChannelError> {
     let dialler = Dialler { server, name, attributes, sends: true, channel: None };
-    let (mut link, Call::Opened(mut opened)) = dialler.reach().await? else {
+    let (mut link, HandshakeOutcome::Opened(mut opened)) = dialler.connect().await? else {
         return Err(ChannelError::CallsBack);
     };
     let partner = opened.terms().partner.qmgr_name;
@@ -256,7 +265,7 @@ async fn question(
         link.flush(|| end.poll_output()).await?;
         tokio::select! {
             read = link.read() => match read? {
-                Some(bytes) => end.handle_bytes(clock::now().instant, &link.received(bytes).await?)?,
+                Some(bytes) => end.handle_bytes(clock::now().instant, &link.run_receive_exits(bytes).await?)?,
                 None => end.handle_end_of_stream()?,
             },
             () = clock::until(end.poll_timeout()) => end.handle_timeout(clock::now().instant)?,

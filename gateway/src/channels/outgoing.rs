@@ -5,13 +5,13 @@
 use bytes::{Bytes, BytesMut};
 use mq_channel::message::{AgreedTerms, Partner};
 use mq_wire::{
-    ByteOrder, Coding, DecodeError, Described, EbcdicNewline, Encoding, Feedback, FormatName, Mqmd, Mqmde,
-    Mqxqh, Reader, Reason, Wanted, Writer, convert_message,
+    ByteOrder, Coding, ConvertOptions, DataDescription, DecodeError, EbcdicNewline, Encoding, Feedback,
+    FormatName, Mqmd, Mqmde, Mqxqh, Reader, Reason, Writer, convert_message,
 };
 use mqe_exits::ExitMessage;
 use mqe_exits::channel::{ChannelExits, EndedByExit, ExitPoint, Suppressed};
 use mqsc::{Attribute, Keyword};
-use qmgr::ChannelLetter;
+use qmgr::UndeliverableMessage;
 
 use super::Channel;
 use crate::core::{self, LockedBody};
@@ -21,11 +21,11 @@ use crate::core::{self, LockedBody};
 pub(super) struct Unsendable {
     pub(super) why: String,
     /// The dead letter, or `None` if the message is unreadable.
-    pub(super) letter: Option<Box<ChannelLetter>>,
+    pub(super) letter: Option<Box<UndeliverableMessage>>,
 }
 
 /// Returns the bytes to send for each message, or the reason it cannot be sent.
-pub(super) async fn messages(
+pub(super) async fn prepare_messages(
     channel: &Channel<'_>,
     locked: Vec<LockedBody>,
     terms: &AgreedTerms,
@@ -67,7 +67,7 @@ fn check(bytes: &Bytes, before: &Bytes, terms: &AgreedTerms) -> Result<(), (Reas
     }
     let broken = |why| (Reason::XQH_ERROR, format!("a message exit corrupted the header: {why}"));
     let md =
-        |bytes| header_of(bytes).map(|header| header.msg_desc).map_err(|error| broken(error.to_string()));
+        |bytes| decode_header(bytes).map(|header| header.msg_desc).map_err(|error| broken(error.to_string()));
     let (md, md_before) = (md(bytes)?, md(before)?);
     // With NPMSPEED(FAST), both ends use persistence to decide whether a message is part of the batch.
     if terms.fast && md.persistence != md_before.persistence {
@@ -102,7 +102,8 @@ async fn read(
             let reason = Reason(Feedback::XMIT_Q_MSG_ERROR.0);
             let (queue, q_mgr) =
                 (channel.attributes.name(Attribute::XMITQ).unwrap_or_default().into(), channel.server.q_mgr);
-            let letter = Some(Box::new(ChannelLetter { reason, queue, q_mgr, md: outer, body: record.body }));
+            let letter =
+                Some(Box::new(UndeliverableMessage { reason, queue, q_mgr, md: outer, body: record.body }));
             return Err(Unsendable { why: "the transmission header is missing".to_owned(), letter });
         }
     };
@@ -115,16 +116,20 @@ async fn read(
         changed = true;
     }
     if expiry_ms != 0 {
-        header.msg_desc.expiry = crate::clock::expiry_left(expiry_ms);
+        header.msg_desc.expiry = crate::clock::remaining_expiry(expiry_ms);
         changed = true;
     }
     if channel.attributes.is(Attribute::CONVERT, Keyword::YES) && header.msg_desc.format != FormatName::NONE {
-        let converted = convert_message(Described::by(&header.msg_desc), &data, &wanted(&terms.partner));
+        let converted = convert_message(
+            DataDescription::from_md(&header.msg_desc),
+            &data,
+            &conversion_target(&terms.partner),
+        );
         if converted.warning != Reason::NONE {
             let why = format!("data conversion for the partner failed: {}", converted.warning);
             return Err(Unsendable { why, letter: Some(letter(converted.warning, header, data)) });
         }
-        converted.described.describe_in(&mut header.msg_desc);
+        converted.described.apply_to(&mut header.msg_desc);
         data = converted.data;
         changed = true;
     }
@@ -137,25 +142,26 @@ async fn read(
     Ok((Mqmd { encoding: Encoding::NATIVE, ccsid: Coding::NATIVE.ccsid, ..outer }, out.freeze()))
 }
 
-fn header_of(bytes: &Bytes) -> Result<Mqxqh, DecodeError> {
+fn decode_header(bytes: &Bytes) -> Result<Mqxqh, DecodeError> {
     Mqxqh::decode(&mut Reader::new(bytes, Coding::NATIVE))
 }
 
 /// Builds the error for a refused message. The dead letter holds the message as it was before the exits,
 /// because they run again when it is re-driven.
 fn refused(before: &Bytes, reason: Reason, why: String) -> Unsendable {
-    let letter = header_of(before).ok().map(|header| letter(reason, header, before.slice(Mqxqh::LENGTH..)));
+    let letter =
+        decode_header(before).ok().map(|header| letter(reason, header, before.slice(Mqxqh::LENGTH..)));
     Unsendable { why, letter }
 }
 
-fn letter(reason: Reason, header: Mqxqh, body: Bytes) -> Box<ChannelLetter> {
+fn letter(reason: Reason, header: Mqxqh, body: Bytes) -> Box<UndeliverableMessage> {
     let Mqxqh { remote_q_name: queue, remote_q_mgr_name: q_mgr, msg_desc: md, .. } = header;
-    Box::new(ChannelLetter { reason, queue, q_mgr, md, body })
+    Box::new(UndeliverableMessage { reason, queue, q_mgr, md, body })
 }
 
 /// Returns the conversion target: the encoding and CCSID of the partner's queue manager.
-fn wanted(partner: &Partner) -> Wanted {
-    Wanted {
+fn conversion_target(partner: &Partner) -> ConvertOptions {
+    ConvertOptions {
         encoding: if partner.order == ByteOrder::Little { Encoding::LITTLE } else { Encoding::BIG },
         ccsid: partner.ccsid,
         q_mgr_ccsid: partner.ccsid,

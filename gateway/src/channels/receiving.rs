@@ -5,29 +5,29 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use mq_channel::message::{Opened, Received, ReceivingEnd, ReceivingEvent};
+use mq_channel::message::{OpenChannel, ReceivedMessage, ReceivingEnd, ReceivingEvent};
 use mq_wire::{LastBatch, Mqxqh, Reason, StatusCode};
 use mqe_exits::ExitMessage;
 use mqe_exits::channel::{ExitPoint, FailedPut, Suppressed};
 use mqsc::Attribute;
-use qmgr::{ChannelMessage, Standing};
+use qmgr::{ChannelMessage, ResyncInfo};
 
 use super::error::ChannelError;
 use super::link::Link;
-use super::{Channel, ask};
+use super::{Channel, ask_core};
 use crate::clock;
 use crate::core::{self, ChannelCommand};
-use crate::net::{Charge, Partial, Sender, Upload};
+use crate::net::{Charge, PartialMessage, SenderKind, Upload};
 
 /// Receives messages until the channel stops.
 pub(super) async fn receive(
     channel: &Channel<'_>,
-    opened: Opened,
-    standing: Standing,
+    opened: OpenChannel,
+    sync_state: ResyncInfo,
     link: &mut Link,
 ) -> Result<(), ChannelError> {
-    let Some(end) = ReceivingEnd::new(opened, standing.last, standing.next) else { return Ok(()) };
-    let upload = channel.server.incoming.upload(Sender::Server);
+    let Some(end) = ReceivingEnd::new(opened, sync_state.last, sync_state.next) else { return Ok(()) };
+    let upload = channel.server.incoming.upload(SenderKind::Server);
     let mut receiving = Receiving {
         channel,
         link,
@@ -36,9 +36,9 @@ pub(super) async fn receive(
         messages: Vec::new(),
         charges: Vec::new(),
         in_batch: false,
-        over: false,
+        is_finished: false,
     };
-    let outcome = channel.ends.at_once.run_until_cancelled(async {
+    let outcome = channel.stop_tokens.immediate.run_until_cancelled(async {
         let outcome = receiving.run().await;
         if let Some(code) = outcome.as_ref().err().and_then(ChannelError::status) {
             receiving.end.refused(clock::now().instant, code);
@@ -55,13 +55,13 @@ struct Receiving<'a> {
     link: &'a mut Link,
     end: ReceivingEnd,
     /// The messages from the last read that have not been sent to the core yet.
-    messages: Vec<Received>,
+    messages: Vec<ReceivedMessage>,
     /// The memory charges for the long messages in `messages`.
     charges: Vec<Charge>,
     upload: Upload,
     /// Whether messages have arrived whose batch is not confirmed yet.
     in_batch: bool,
-    over: bool,
+    is_finished: bool,
 }
 
 impl Receiving<'_> {
@@ -70,31 +70,32 @@ impl Receiving<'_> {
         let mut stopping = false;
         loop {
             while let Some(event) = self.end.poll_event() {
-                self.event(event).await?;
+                self.handle_event(event).await?;
             }
             self.deliver().await?;
             let (received, expected) = self.end.partial_input();
-            let reads =
-                self.upload.may_read(Partial { received: received + self.link.buffered(), expected }, true);
+            let reads = self
+                .upload
+                .may_read(PartialMessage { received: received + self.link.buffered(), expected }, true);
             // Heartbeats keep the partner from timing out while the channel waits for memory.
             let beat_at =
                 (!reads).then(|| self.end.pause(clock::now().instant, self.channel.server.write_stall / 2));
             self.flush().await?;
-            if self.over {
+            if self.is_finished {
                 return Ok(());
             }
             if stopping && !self.in_batch && self.end.is_idle() {
-                self.say_stopped();
+                self.send_stop_status();
                 return Ok(());
             }
             tokio::select! {
                 biased;
-                () = self.channel.ends.quiesce.cancelled(), if !stopping => {
+                () = self.channel.stop_tokens.quiesce.cancelled(), if !stopping => {
                     stopping = true;
                     self.end.stop();
                 }
                 read = self.link.read(), if reads => match read? {
-                    Some(bytes) => self.end.handle_bytes(clock::now().instant, &self.link.received(bytes).await?)?,
+                    Some(bytes) => self.end.handle_bytes(clock::now().instant, &self.link.run_receive_exits(bytes).await?)?,
                     None => self.end.handle_end_of_stream()?,
                 },
                 outcome = self.upload.watch() => outcome?,
@@ -105,11 +106,11 @@ impl Receiving<'_> {
         }
     }
 
-    fn say_stopped(&mut self) {
-        let ends = self.channel.server.quiesce.is_cancelled();
+    fn send_stop_status(&mut self) {
+        let is_quiescing = self.channel.server.quiesce.is_cancelled();
         self.end.refused(
             clock::now().instant,
-            if ends { StatusCode::QM_TERMINATING } else { StatusCode::USER_CLOSED },
+            if is_quiescing { StatusCode::QM_TERMINATING } else { StatusCode::USER_CLOSED },
         );
     }
 
@@ -117,7 +118,7 @@ impl Receiving<'_> {
         self.link.flush(|| self.end.poll_output()).await
     }
 
-    async fn event(&mut self, event: ReceivingEvent) -> Result<(), ChannelError> {
+    async fn handle_event(&mut self, event: ReceivingEvent) -> Result<(), ChannelError> {
         match event {
             ReceivingEvent::Message(message) => {
                 self.in_batch |= message.in_batch;
@@ -127,9 +128,9 @@ impl Receiving<'_> {
             ReceivingEvent::Confirm(batch) => self.confirm(batch).await?,
             ReceivingEvent::Reset { sequence } => {
                 tracing::info!(sequence, "the partner reset the message sequence number");
-                self.channel.tell(ChannelCommand::Reset { run: self.channel.run, sequence }).await?;
+                self.channel.notify_core(ChannelCommand::Reset { run: self.channel.run, sequence }).await?;
             }
-            ReceivingEvent::Ended(_) => self.over = true,
+            ReceivingEvent::Ended(_) => self.is_finished = true,
         }
         Ok(())
     }
@@ -137,35 +138,37 @@ impl Receiving<'_> {
     /// Runs the received messages through the exits and puts them to their queues, in order.
     async fn deliver(&mut self) -> Result<(), ChannelError> {
         let (received, _charges) = (std::mem::take(&mut self.messages), std::mem::take(&mut self.charges));
-        let mut outcomes = self.exits(&received).await?.into_iter();
+        let mut outcomes = self.run_message_exits(&received).await?.into_iter();
         let mut passed = VecDeque::with_capacity(received.len());
-        for Received { in_batch, header, data: body } in received {
+        for ReceivedMessage { in_batch, header, data: body } in received {
             let mut message = ChannelMessage { in_batch, header, body, file: None };
-            if let Some(Err(Suppressed { reason, why })) =
-                outcomes.next().map(|changed| changed?.map_or(Ok(()), |changed| adopt(&mut message, changed)))
+            if let Some(Err(Suppressed { reason, why })) = outcomes
+                .next()
+                .map(|changed| changed?.map_or(Ok(()), |changed| apply_exit_changes(&mut message, changed)))
             {
                 self.put(std::mem::take(&mut passed)).await?;
-                self.give_up(message, reason, &why).await?;
+                self.handle_undeliverable(message, reason, &why).await?;
                 continue;
             }
             // If the file cannot be written, pass the data inline. The core then detects the disk failure
             // itself.
-            message.file = core::write_long(self.channel.core, &message.body).await.unwrap_or_default();
+            message.file = core::write_body_file(self.channel.core, &message.body).await.unwrap_or_default();
             passed.push_back(message);
         }
         self.put(passed).await
     }
 
     /// Runs the message exits, if there are any. The result for an unchanged message is `None`.
-    async fn exits(
+    async fn run_message_exits(
         &self,
-        received: &[Received],
+        received: &[ReceivedMessage],
     ) -> Result<Vec<Result<Option<ExitMessage>, Suppressed>>, ChannelError> {
         if !self.link.exits.has(ExitPoint::Message) {
             return Ok(Vec::new());
         }
         let origin = self.channel.origin();
-        let wrap = |message: &Received| ExitMessage::wrap(origin.clone(), &message.header, &message.data);
+        let wrap =
+            |message: &ReceivedMessage| ExitMessage::wrap(origin.clone(), &message.header, &message.data);
         let wrapped: Vec<_> = received.iter().map(wrap).collect();
         // The original is kept alive, so an exit that changes the bytes must work on a copy at another
         // address.
@@ -182,15 +185,16 @@ impl Receiving<'_> {
         let mut count = 0_u32;
         while !messages.is_empty() {
             let (run, traffic, given) = (self.channel.run, self.link.traffic(), messages.len());
-            let put = ask(self.channel.core, |answer| ChannelCommand::Put { run, traffic, messages, answer });
+            let put =
+                ask_core(self.channel.core, |answer| ChannelCommand::Put { run, traffic, messages, answer });
             let Err((reason, left)) = put.await? else { break };
             count = if left.len() == given { count.saturating_add(1) } else { 1 };
             messages = left;
             let Some(message) = messages.pop_front() else { break };
-            if self.waited_for(&message, reason, count).await? {
+            if self.wait_for_retry(&message, reason, count).await? {
                 messages.push_front(message);
             } else {
-                self.give_up(message, reason, reason.meaning().unwrap_or_default()).await?;
+                self.handle_undeliverable(message, reason, reason.meaning().unwrap_or_default()).await?;
                 count = 0;
             }
         }
@@ -198,7 +202,7 @@ impl Receiving<'_> {
     }
 
     /// Waits until a message's next retry. Returns `false` at once if it is not to be retried.
-    async fn waited_for(
+    async fn wait_for_retry(
         &mut self,
         message: &ChannelMessage,
         reason: Reason,
@@ -218,20 +222,20 @@ impl Receiving<'_> {
             let queue = message.header.remote_q_name;
             tracing::warn!(%queue, %reason, "channel PAUSED to retry a message; check that the destination queue accepts puts");
         }
-        self.channel.tell(ChannelCommand::Pause { run: self.channel.run }).await?;
+        self.channel.notify_core(ChannelCommand::Pause { run: self.channel.run }).await?;
         let until = clock::now().instant + wait;
         loop {
             let beat = self.end.pause(clock::now().instant, self.channel.server.write_stall / 2);
             self.flush().await?;
             if self
                 .channel
-                .ends
+                .stop_tokens
                 .quiesce
                 .run_until_cancelled(clock::until(Some(until.min(beat))))
                 .await
                 .is_none()
             {
-                self.say_stopped();
+                self.send_stop_status();
                 return Err(ChannelError::Stopped { in_doubt: false });
             }
             if until <= beat {
@@ -240,14 +244,25 @@ impl Receiving<'_> {
         }
     }
 
-    async fn give_up(&self, message: ChannelMessage, reason: Reason, why: &str) -> Result<(), ChannelError> {
+    async fn handle_undeliverable(
+        &self,
+        message: ChannelMessage,
+        reason: Reason,
+        why: &str,
+    ) -> Result<(), ChannelError> {
         let Mqxqh { remote_q_name: queue, remote_q_mgr_name: q_mgr, msg_desc, .. } = &message.header;
         let what = format!(
             "message {} for {queue} at {q_mgr} could not be delivered ({reason}: {why})",
             msg_desc.msg_id
         );
         let (run, message) = (self.channel.run, Box::new(message));
-        match ask(self.channel.core, |answer| ChannelCommand::GiveUp { run, message, reason, answer }).await?
+        match ask_core(self.channel.core, |answer| ChannelCommand::Undeliverable {
+            run,
+            message,
+            reason,
+            answer,
+        })
+        .await?
         {
             Some(Ok(disposal)) => tracing::warn!("AMQ9544: {what}: {disposal}"),
             Some(Err(nowhere)) => tracing::warn!("AMQ9511: {what}, and {nowhere}"),
@@ -259,16 +274,17 @@ impl Receiving<'_> {
     async fn confirm(&mut self, last: LastBatch) -> Result<(), ChannelError> {
         self.deliver().await?;
         let Channel { core, run, .. } = *self.channel;
-        let (confirmed, needs) = ask(core, |answer| ChannelCommand::Confirm { run, last, answer }).await?;
+        let (confirmed, after_durable) =
+            ask_core(core, |answer| ChannelCommand::Confirm { run, last, answer }).await?;
         self.in_batch = false;
         let batch = confirmed.map_err(ChannelError::NotStored)?;
-        core.durable(Some(needs)).await.map_err(|_| ChannelError::Core { in_doubt: false })?;
+        core.durable(Some(after_durable)).await.map_err(|_| ChannelError::Core { in_doubt: false })?;
         Ok(self.end.committed(clock::now().instant, batch.dead_letters > 0)?)
     }
 }
 
 /// Applies the exits' changes to a message.
-fn adopt(message: &mut ChannelMessage, passed: ExitMessage) -> Result<(), Suppressed> {
+fn apply_exit_changes(message: &mut ChannelMessage, passed: ExitMessage) -> Result<(), Suppressed> {
     let broken = |error| Suppressed {
         reason: Reason::XQH_ERROR,
         why: format!("a message exit corrupted the header: {error}"),

@@ -11,29 +11,29 @@
 
 use std::time::{Duration, Instant};
 
-use mq_channel::message::{Opened, SendingEnd, SendingEvent, next_sequence};
+use mq_channel::message::{OpenChannel, SendingEnd, SendingEvent, next_sequence};
 use mq_wire::Reason;
 use mqsc::Attribute;
-use qmgr::Standing;
+use qmgr::ResyncInfo;
 use store::Position;
 use tokio::sync::oneshot;
 
 use super::error::ChannelError;
 use super::link::Link;
-use super::{Channel, ask, outgoing};
+use super::{Channel, ask_core, outgoing};
 use crate::clock;
 use crate::core::{ChannelCommand, Command, Lane, NextMessages};
 
 /// The number of bytes buffered in the state machine above which they are written.
 const UNSENT_BYTES_MAX: usize = 256 * 1024;
 
-type Given = Result<Option<NextMessages>, Reason>;
+type NextResult = Result<Option<NextMessages>, Reason>;
 
 /// Sends messages until the channel stops.
 pub(super) async fn send(
     channel: &Channel<'_>,
-    opened: Opened,
-    standing: Standing,
+    opened: OpenChannel,
+    sync_state: ResyncInfo,
     link: &mut Link,
 ) -> Result<(), ChannelError> {
     let Some(end) = SendingEnd::new(opened) else { return Ok(()) };
@@ -48,19 +48,19 @@ pub(super) async fn send(
         channel,
         link,
         end,
-        gathers_for: number(Attribute::BATCHINT).map(Duration::from_millis).unwrap_or_default(),
+        batch_interval: number(Attribute::BATCHINT).map(Duration::from_millis).unwrap_or_default(),
         check_after: number(Attribute::BATCHHB).map(Duration::from_millis),
         idle_max: number(Attribute::DISCINT).map(Duration::from_secs),
         next: None,
         woken: false,
         batch: None,
-        untold: false,
-        leaving: None,
-        quiet_since: clock::now().instant,
-        over: false,
+        commit_unreported: false,
+        closing: None,
+        idle_since: clock::now().instant,
+        is_finished: false,
     };
-    let outcome = channel.ends.at_once.run_until_cancelled(async {
-        let outcome = sending.run(standing).await;
+    let outcome = channel.stop_tokens.immediate.run_until_cancelled(async {
+        let outcome = sending.run(sync_state).await;
         if let Err(error @ (ChannelError::Protocol { .. } | ChannelError::Exit { .. })) = &outcome {
             if let Some(code) = error.status() {
                 sending.end.refuse(clock::now().instant, code);
@@ -71,7 +71,7 @@ pub(super) async fn send(
         outcome
     });
     let outcome = outcome.await.unwrap_or(Err(ChannelError::Stopped { in_doubt: false }));
-    let doubt = sending.untold || sending.end.is_in_doubt();
+    let doubt = sending.commit_unreported || sending.end.is_in_doubt();
     outcome.map_err(|error| error.in_doubt(doubt))
 }
 
@@ -80,35 +80,35 @@ struct Sending<'a> {
     link: &'a mut Link,
     end: SendingEnd,
     /// BATCHINT: how long a batch stays open for more messages.
-    gathers_for: Duration,
+    batch_interval: Duration,
     /// BATCHHB: the silence after which the partner must respond to a heartbeat before confirmation is
     /// requested.
     check_after: Option<Duration>,
     /// DISCINT: the idle time after which the channel closes.
     idle_max: Option<Duration>,
     /// The pending request for the next messages.
-    next: Option<oneshot::Receiver<Given>>,
+    next: Option<oneshot::Receiver<NextResult>>,
     /// Whether the pending request has been cancelled.
     woken: bool,
-    batch: Option<Gathering>,
+    batch: Option<OpenBatch>,
     /// Whether the partner has committed a batch that has not been reported to the core yet.
-    untold: bool,
-    leaving: Option<Leaving>,
-    quiet_since: Instant,
-    over: bool,
+    commit_unreported: bool,
+    closing: Option<CloseReason>,
+    idle_since: Instant,
+    is_finished: bool,
 }
 
 /// A batch that is being filled. Its confirmation has not been requested yet.
 #[derive(Debug, Clone, Copy)]
-struct Gathering {
+struct OpenBatch {
     since: Instant,
     /// The journal position that must be durable before confirmation is requested.
-    needs: Position,
+    after_durable: Position,
 }
 
 /// The reason the channel will close between batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Leaving {
+enum CloseReason {
     /// No message arrived within DISCINT.
     Idle,
     Stopped,
@@ -116,150 +116,155 @@ enum Leaving {
 }
 
 impl Sending<'_> {
-    async fn run(&mut self, standing: Standing) -> Result<(), ChannelError> {
+    async fn run(&mut self, sync_state: ResyncInfo) -> Result<(), ChannelError> {
         let now = clock::now().instant;
-        match standing.doubt {
+        match sync_state.doubt {
             Some(doubt) => {
                 tracing::info!(luwid = %doubt.luwid, "batch in doubt; querying the partner for its outcome");
                 self.end.resolve(now, doubt);
             }
-            None => self.begin(standing).await?,
+            None => self.begin(sync_state).await?,
         }
         let mut alarm = clock::Alarm::new();
-        while !self.over {
+        while !self.is_finished {
             self.flush().await?;
             while let Some(event) = self.end.poll_event() {
-                self.event(event, standing).await?;
+                self.handle_event(event, sync_state).await?;
                 self.flush().await?;
             }
-            if self.over {
+            if self.is_finished {
                 break;
             }
             let timeout = self.next_timeout();
-            let ends = self.channel.ends;
+            let stop_tokens = self.channel.stop_tokens;
             tokio::select! {
                 biased;
-                () = ends.quiesce.cancelled(), if self.leaving.is_none() => self.leave(Leaving::Stopped).await?,
-                given = given(&mut self.next), if self.next.is_some() => self.given(given).await?,
+                () = stop_tokens.quiesce.cancelled(), if self.closing.is_none() => self.begin_close(CloseReason::Stopped).await?,
+                result = wait_for_next(&mut self.next), if self.next.is_some() => self.handle_next(result).await?,
                 read = self.link.read() => match read? {
-                    Some(bytes) => self.end.handle_bytes(clock::now().instant, &self.link.received(bytes).await?)?,
+                    Some(bytes) => self.end.handle_bytes(clock::now().instant, &self.link.run_receive_exits(bytes).await?)?,
                     None => self.end.handle_end_of_stream()?,
                 },
-                () = alarm.until(timeout) => self.timeouts().await?,
+                () = alarm.until(timeout) => self.handle_timeout().await?,
             }
         }
-        match self.leaving {
-            Some(Leaving::PartnerCloses) => Err(ChannelError::PartnerCloses),
+        match self.closing {
+            Some(CloseReason::PartnerCloses) => Err(ChannelError::PartnerCloses),
             _ => Ok(()),
         }
     }
 
     /// Starts sending, once no batch is in doubt.
-    async fn begin(&mut self, standing: Standing) -> Result<(), ChannelError> {
-        if let Some(next) = standing.next {
+    async fn begin(&mut self, sync_state: ResyncInfo) -> Result<(), ChannelError> {
+        if let Some(next) = sync_state.next {
             self.end.reset(clock::now().instant, next);
         }
-        self.ask_next().await
+        self.request_next().await
     }
 
     async fn flush(&mut self) -> Result<(), ChannelError> {
         self.link.flush(|| self.end.poll_output()).await
     }
 
-    async fn ask_next(&mut self) -> Result<(), ChannelError> {
+    async fn request_next(&mut self) -> Result<(), ChannelError> {
         let (answer, next) = oneshot::channel();
         (self.next, self.woken) = (Some(next), false);
         let (run, traffic) = (self.channel.run, self.link.traffic());
-        self.channel.tell(ChannelCommand::Next { run, traffic, answer }).await
+        self.channel.notify_core(ChannelCommand::Next { run, traffic, answer }).await
     }
 
-    async fn leave(&mut self, why: Leaving) -> Result<(), ChannelError> {
-        self.leaving = Some(why);
+    async fn begin_close(&mut self, why: CloseReason) -> Result<(), ChannelError> {
+        self.closing = Some(why);
         self.wake().await
     }
 
     async fn wake(&mut self) -> Result<(), ChannelError> {
         if self.next.is_some() && !std::mem::replace(&mut self.woken, true) {
-            self.channel.tell(ChannelCommand::Wake { run: self.channel.run }).await?;
+            self.channel.notify_core(ChannelCommand::Wake { run: self.channel.run }).await?;
         }
         Ok(())
     }
 
-    async fn event(&mut self, event: SendingEvent, standing: Standing) -> Result<(), ChannelError> {
+    async fn handle_event(
+        &mut self,
+        event: SendingEvent,
+        sync_state: ResyncInfo,
+    ) -> Result<(), ChannelError> {
         let run = self.channel.run;
         match event {
             SendingEvent::Resolved { committed } => {
                 tracing::info!(committed, "in-doubt batch resolved with the partner");
-                self.channel.tell(ChannelCommand::Resolved { run, committed }).await?;
-                self.begin(Standing { next: standing.next.filter(|_| !committed), ..standing }).await
+                self.channel.notify_core(ChannelCommand::Resolved { run, committed }).await?;
+                self.begin(ResyncInfo { next: sync_state.next.filter(|_| !committed), ..sync_state }).await
             }
             SendingEvent::Committed { dead_letters } => {
-                self.untold = true;
+                self.commit_unreported = true;
                 if dead_letters {
                     tracing::warn!("AMQ9544: the partner has put messages on its dead-letter queue");
                 }
-                self.channel.tell(ChannelCommand::Committed { run }).await?;
-                self.untold = false;
-                self.quiet_since = clock::now().instant;
-                self.go_on().await
+                self.channel.notify_core(ChannelCommand::Committed { run }).await?;
+                self.commit_unreported = false;
+                self.idle_since = clock::now().instant;
+                self.continue_or_close().await
             }
             SendingEvent::BackedOut { code } => {
-                self.channel.tell(ChannelCommand::BackedOut { run }).await?;
+                self.channel.notify_core(ChannelCommand::BackedOut { run }).await?;
                 Err(ChannelError::BackedOut(code))
             }
-            SendingEvent::CloseWanted => self.leave(Leaving::PartnerCloses).await,
+            SendingEvent::CloseWanted => self.begin_close(CloseReason::PartnerCloses).await,
             SendingEvent::Pinged => Ok(()),
         }
     }
 
     /// Requests the next messages between batches, or closes the channel if it is stopping.
-    async fn go_on(&mut self) -> Result<(), ChannelError> {
-        if self.leaving.is_none() {
-            return self.ask_next().await;
+    async fn continue_or_close(&mut self) -> Result<(), ChannelError> {
+        if self.closing.is_none() {
+            return self.request_next().await;
         }
         self.end.close(clock::now().instant);
-        self.over = true;
+        self.is_finished = true;
         self.flush().await
     }
 
-    async fn given(&mut self, given: Option<Given>) -> Result<(), ChannelError> {
+    async fn handle_next(&mut self, result: Option<NextResult>) -> Result<(), ChannelError> {
         (self.next, self.woken) = (None, false);
-        let next = given.ok_or(ChannelError::Core { in_doubt: false })?.map_err(ChannelError::of_queue)?;
+        let next =
+            result.ok_or(ChannelError::Core { in_doubt: false })?.map_err(ChannelError::from_queue_reason)?;
         let Some(next) = next else {
-            return if self.batch.is_some() { self.confirm().await } else { self.go_on().await };
+            return if self.batch.is_some() { self.confirm().await } else { self.continue_or_close().await };
         };
         let (last, full) = (next.last, next.full);
         self.send_messages(next).await?;
         let now = clock::now().instant;
-        self.quiet_since = now;
-        let Some(batch) = self.batch else { return self.go_on().await };
-        let waits = !full && self.leaving.is_none() && (!last || now < batch.since + self.gathers_for);
-        if waits { self.ask_next().await } else { self.confirm().await }
+        self.idle_since = now;
+        let Some(batch) = self.batch else { return self.continue_or_close().await };
+        let waits = !full && self.closing.is_none() && (!last || now < batch.since + self.batch_interval);
+        if waits { self.request_next().await } else { self.confirm().await }
     }
 
     async fn send_messages(&mut self, next: NextMessages) -> Result<(), ChannelError> {
-        let NextMessages { luwid, mut before, messages, mut needs, .. } = next;
+        let NextMessages { luwid, mut before, messages, mut after_durable, .. } = next;
         let bytes = messages.iter().map(|(locked, _)| locked.length).sum();
-        let share = self.channel.server.bodies.share(bytes).await;
+        let permit = self.channel.server.bodies.acquire(bytes).await;
         let terms = self.end.terms().clone();
         let (mut unsent, now) = (0, clock::now().instant);
-        let places: Vec<_> = messages
+        let entries: Vec<_> = messages
             .iter()
             .map(|(locked, persistent)| (locked.body.id(), *persistent || !terms.fast))
             .collect();
         let locked = messages.into_iter().map(|(locked, _)| locked).collect();
-        let messages = outgoing::messages(self.channel, locked, &terms, &self.link.exits).await?;
+        let messages = outgoing::prepare_messages(self.channel, locked, &terms, &self.link.exits).await?;
         // Release the memory permit, because a receiver may pause for hours and must not block other
         // connections. A channel holds at most one group of messages at a time.
-        drop(share);
-        for ((id, in_batch), message) in places.into_iter().zip(messages) {
+        drop(permit);
+        for ((id, in_batch), message) in entries.into_iter().zip(messages) {
             let data = match message {
                 Ok(data) => data,
                 Err(unsendable) => {
-                    let aside = self.set_aside(id, unsendable).await?;
+                    let aside = self.dispose_unsendable(id, unsendable).await?;
                     // Until the removal is durable, the stored batch record still lists this message, so the
                     // partner's commit would delete it.
-                    needs = if in_batch { aside } else { needs };
+                    after_durable = if in_batch { aside } else { after_durable };
                     continue;
                 }
             };
@@ -267,9 +272,9 @@ impl Sending<'_> {
             if in_batch {
                 before = next_sequence(before, terms.wrap);
                 self.end.send(now, luwid, before, data);
-                self.batch.get_or_insert(Gathering { since: now, needs });
+                self.batch.get_or_insert(OpenBatch { since: now, after_durable });
             } else {
-                self.end.send_outside(now, data);
+                self.end.send_unbatched(now, data);
             }
             if unsent > UNSENT_BYTES_MAX {
                 self.flush().await?;
@@ -277,14 +282,14 @@ impl Sending<'_> {
             }
         }
         if let Some(batch) = &mut self.batch {
-            batch.needs = needs;
+            batch.after_durable = after_durable;
         }
         self.flush().await
     }
 
     /// Disposes of a message that cannot be sent, or leaves it on its queue if it is unreadable. Returns the
     /// journal position of that change.
-    async fn set_aside(
+    async fn dispose_unsendable(
         &self,
         id: store::Id,
         unsendable: outgoing::Unsendable,
@@ -294,62 +299,62 @@ impl Sending<'_> {
         let Some(letter) = letter else {
             let what = format!("message {id} on a transmission queue: {why}");
             core.send(Lane::Complete, Command::Damaged { id, what }).await?;
-            return Ok(ask(core, |answer| ChannelCommand::Skip { run, id, answer }).await?);
+            return Ok(ask_core(core, |answer| ChannelCommand::Skip { run, id, answer }).await?);
         };
         let what = format!(
             "message {} for {} at {} cannot be sent ({why})",
             letter.md.msg_id, letter.queue, letter.q_mgr
         );
-        let (disposed, needs) =
-            ask(core, |answer| ChannelCommand::SetAside { run, id, letter, answer }).await?;
+        let (disposed, after_durable) =
+            ask_core(core, |answer| ChannelCommand::SetAside { run, id, letter, answer }).await?;
         match disposed.ok_or(ChannelError::Stopped { in_doubt: false })? {
             Ok(disposal) => tracing::warn!("AMQ9544: {what}: {disposal}"),
             Err(why) => return Err(ChannelError::NotSent { what, why }),
         }
-        Ok(needs)
+        Ok(after_durable)
     }
 
     /// Requests confirmation of the batch from the partner, once the local record of the batch is durable.
     async fn confirm(&mut self) -> Result<(), ChannelError> {
         let Some(batch) = self.batch.take() else { return Ok(()) };
-        let durable = self.channel.core.durable(Some(batch.needs)).await;
+        let durable = self.channel.core.durable(Some(batch.after_durable)).await;
         durable.map_err(|_| ChannelError::Core { in_doubt: false })?;
-        self.channel.tell(ChannelCommand::Asks { run: self.channel.run }).await?;
+        self.channel.notify_core(ChannelCommand::AwaitingConfirm { run: self.channel.run }).await?;
         self.end.confirm(clock::now().instant, self.check_after);
         self.flush().await
     }
 
     /// Returns the BATCHINT deadline of the open batch, or the DISCINT deadline if there is no batch.
-    fn waits_until(&self) -> Option<Instant> {
+    fn wait_deadline(&self) -> Option<Instant> {
         if self.next.is_none() || self.woken {
             return None;
         }
         match self.batch {
-            Some(batch) => Some(batch.since + self.gathers_for),
-            None => self.idle_max.map(|idle| self.quiet_since + idle),
+            Some(batch) => Some(batch.since + self.batch_interval),
+            None => self.idle_max.map(|idle| self.idle_since + idle),
         }
     }
 
     fn next_timeout(&self) -> Option<Instant> {
-        [self.end.poll_timeout(), self.waits_until()].into_iter().flatten().min()
+        [self.end.poll_timeout(), self.wait_deadline()].into_iter().flatten().min()
     }
 
-    async fn timeouts(&mut self) -> Result<(), ChannelError> {
+    async fn handle_timeout(&mut self) -> Result<(), ChannelError> {
         let now = clock::now().instant;
         self.end.handle_timeout(now)?;
-        if self.waits_until().is_some_and(|at| at <= now) {
+        if self.wait_deadline().is_some_and(|at| at <= now) {
             if self.batch.is_some() {
                 return self.wake().await;
             }
             tracing::info!("AMQ9545: disconnect interval (DISCINT) expired; closing the channel");
-            return self.leave(Leaving::Idle).await;
+            return self.begin_close(CloseReason::Idle).await;
         }
         Ok(())
     }
 }
 
 /// Waits for the requested messages. Returns `None` if the core has stopped. Cancel safe.
-async fn given(next: &mut Option<oneshot::Receiver<Given>>) -> Option<Given> {
+async fn wait_for_next(next: &mut Option<oneshot::Receiver<NextResult>>) -> Option<NextResult> {
     match next {
         Some(next) => next.await.ok(),
         None => std::future::pending().await,

@@ -25,7 +25,7 @@ impl Starter {
         loop {
             let core = tokio::select! {
                 () = quiesce.cancelled() => return,
-                core = self.server.core.newest() => core,
+                core = self.server.core.live_connection() => core,
             };
             let Ok(core) = core else { return };
             // Register with each new generation of the core, which restarts the channels that ran before the
@@ -40,7 +40,7 @@ impl Starter {
                     () = quiesce.cancelled() => return,
                     () = core.ended() => break,
                     request = self.requests.recv() => match request {
-                        Some(request) => self.request(request),
+                        Some(request) => self.handle_request(request),
                         None => return,
                     }
                 }
@@ -48,16 +48,16 @@ impl Starter {
         }
     }
 
-    fn request(&self, request: ToChannels) {
+    fn handle_request(&self, request: ToChannels) {
         let server = Arc::clone(&self.server);
         match request {
             ToChannels::Request(ChannelRequest::Start { run, kind, name, attributes }) => {
                 let span = tracing::info_span!("channel", %name);
                 self.tracker.spawn(outbound::start(server, run, kind, name, attributes).instrument(span));
             }
-            ToChannels::Request(ChannelRequest::Stop { run, at_once }) => server.at_work.stop(run, at_once),
+            ToChannels::Request(ChannelRequest::Stop { run, at_once }) => server.running.stop(run, at_once),
             ToChannels::Request(ChannelRequest::HangUp { channel, address }) => {
-                server.clients.hang_up(channel, address);
+                server.clients.disconnect(channel, address);
             }
             ToChannels::Ping { name, plan, bytes, answer, result } => {
                 self.tracker.spawn(async move {

@@ -13,13 +13,13 @@ use std::time::Duration;
 use clap::Args;
 use mqe_exits::Registry;
 use mqe_tls::{EXPIRY_WARNING_DAYS, Expiry, Severity};
-use mqsc::{Effect, Located, Unmatchable};
+use mqsc::{Effect, LocatedCommand, Unmatchable};
 use serde_json::json;
 
 use super::http::ServiceArgs;
 use super::mq::runmqsc::Target;
-use super::run::{Settings, exposed_by_insecure, refuse_exposed};
-use super::{PROGRAM, Said, owner};
+use super::run::{Settings, ensure_not_exposed, exposed_by_insecure};
+use super::{AlreadyReported, PROGRAM, owner};
 use crate::core::{DEVELOPER_CHANNELS, developer_warning};
 use crate::net::Certificates;
 use crate::remote::RemoteSettings;
@@ -49,7 +49,7 @@ struct Findings {
     /// Warnings and remarks that do not fail the check.
     notes: Vec<Problem>,
     /// A summary line for each file that was read, so that the user can see what was checked.
-    read: Vec<String>,
+    summaries: Vec<String>,
 }
 
 pub(super) fn run(args: &CheckArgs, registry: &Registry) -> anyhow::Result<()> {
@@ -66,11 +66,11 @@ pub(super) fn run(args: &CheckArgs, registry: &Registry) -> anyhow::Result<()> {
         for note in &findings.notes {
             writeln!(out, "note: {note}")?;
         }
-        for read in &findings.read {
+        for read in &findings.summaries {
             writeln!(out, "{}", user_input::escape(read))?;
         }
     }
-    if findings.problems.is_empty() { Ok(()) } else { Err(Said.into()) }
+    if findings.problems.is_empty() { Ok(()) } else { Err(AlreadyReported.into()) }
 }
 
 fn check(args: &CheckArgs, registry: &Registry) -> Findings {
@@ -78,22 +78,22 @@ fn check(args: &CheckArgs, registry: &Registry) -> Findings {
         Config::examine(args.settings.place.file().as_deref(), &args.settings.overrides());
     let name =
         file.map_or_else(|| "the configuration (all defaults)".to_owned(), |file| file.display().to_string());
-    problems.extend(refusals(&config, registry).into_iter().map(Problem::of_values));
+    problems.extend(startup_errors(&config, registry).into_iter().map(Problem::without_location));
     let mut findings = Findings { problems, ..Findings::default() };
     let mut warnings = warnings(&args.settings, &config);
     check_certificates(&config, &mut findings, &mut warnings);
     if findings.problems.is_empty() {
-        warnings.extend(refusals_for_service_user(&config, registry));
+        warnings.extend(startup_errors_for_service_user(&config, registry));
     }
     // `run` starts even if the operators file is unreadable, but then rejects every named operator's token.
     if let Err(error) = crate::admin::Operators::read(&config.store.directory) {
         warnings.push(format!("{error:#}"));
     }
-    findings.read.push(match (findings.problems.len(), warnings.len()) {
+    findings.summaries.push(match (findings.problems.len(), warnings.len()) {
         (0, 1..) => format!("{name}: `run` will start, but see the notes"),
         (problems, _) => format!("{name}: {}", verdict(problems)),
     });
-    findings.notes.extend(warnings.into_iter().map(Problem::of_values));
+    findings.notes.extend(warnings.into_iter().map(Problem::without_location));
     for script in &config.queue_manager.mqsc {
         check_script(script, &config.queue_manager, &mut findings);
     }
@@ -101,8 +101,8 @@ fn check(args: &CheckArgs, registry: &Registry) -> Findings {
 }
 
 /// Returns an error if the service would not start with `config`, even though it parsed.
-pub(super) fn refuse_unusable(config: &Config, registry: &Registry) -> anyhow::Result<()> {
-    let problems = refusals(config, registry).into_iter().map(Problem::of_values).collect();
+pub(super) fn ensure_usable(config: &Config, registry: &Registry) -> anyhow::Result<()> {
+    let problems = startup_errors(config, registry).into_iter().map(Problem::without_location).collect();
     let mut findings = Findings { problems, ..Findings::default() };
     for script in config.queue_manager.mqsc.iter().filter(|_| !config.queue_manager.mqsc_continue) {
         check_script(script, &config.queue_manager, &mut findings);
@@ -111,12 +111,12 @@ pub(super) fn refuse_unusable(config: &Config, registry: &Registry) -> anyhow::R
 }
 
 /// Returns the reasons why `run` would refuse to start with the parsed `config`.
-fn refusals(config: &Config, registry: &Registry) -> Vec<String> {
+fn startup_errors(config: &Config, registry: &Registry) -> Vec<String> {
     let describe = |result: anyhow::Result<()>| result.err().map(|error| format!("{error:#}"));
     let mut found = Vec::new();
     found.extend(describe(crate::device::peers(config).map(drop)));
     found.extend(describe(Certificates::load(config).map(drop)));
-    found.extend(describe(refuse_exposed(config)));
+    found.extend(describe(ensure_not_exposed(config)));
     found.extend(describe(store::tools::check_format(&config.store.directory).map_err(Into::into)));
     let directory = config.store.directory.display().to_string();
     let is_replica = store::mirror::is_replica(&config.store.directory);
@@ -144,7 +144,7 @@ fn refusals(config: &Config, registry: &Registry) -> Vec<String> {
     }
     found.extend(describe(crate::device::fleet_rules(config).map(drop)));
     for source in &config.sources {
-        if let Err(error) = RemoteSettings::of(config, source) {
+        if let Err(error) = RemoteSettings::from_config(config, source) {
             found.push(format!("[[source]] {}: {error:#}", config.source_name(source)));
         }
     }
@@ -153,10 +153,12 @@ fn refusals(config: &Config, registry: &Registry) -> Vec<String> {
 
 /// Repeats the startup checks as the user who owns the data directory, because root can read every file but
 /// the service might not run as root.
-fn refusals_for_service_user(config: &Config, registry: &Registry) -> Vec<String> {
+fn startup_errors_for_service_user(config: &Config, registry: &Registry) -> Vec<String> {
     let found = owner::as_service_user(&config.store.directory, || {
-        let closed = |script: &PathBuf| Some(format!("{}: {}", script.display(), File::open(script).err()?));
-        [refusals(config, registry), config.queue_manager.mqsc.iter().filter_map(closed).collect()].concat()
+        let open_error =
+            |script: &PathBuf| Some(format!("{}: {}", script.display(), File::open(script).err()?));
+        [startup_errors(config, registry), config.queue_manager.mqsc.iter().filter_map(open_error).collect()]
+            .concat()
     });
     let Some((user, found)) = found else { return Vec::new() };
     found
@@ -172,8 +174,8 @@ fn warnings(settings: &Settings, config: &Config) -> Vec<String> {
         // The developer objects stay in the store after `dev_objects` is turned off, so query the store if
         // there is one.
         let stored = || {
-            let service = ServiceArgs::of(None, &settings.place, &mqe_tls::TlsArgs::default());
-            let mut target = Target::open(&service, Offline::open_unchanged)?;
+            let service = ServiceArgs::new(None, &settings.place, &mqe_tls::TlsArgs::default());
+            let mut target = Target::open(&service, Offline::open_read_only)?;
             let mut found = Vec::new();
             for channel in DEVELOPER_CHANNELS {
                 if !target.run(&format!("DISPLAY CHANNEL({channel})"), &mut io::sink())? {
@@ -192,15 +194,17 @@ fn warnings(settings: &Settings, config: &Config) -> Vec<String> {
 /// starting.
 fn check_certificates(config: &Config, findings: &mut Findings, warnings: &mut Vec<String>) {
     let certificates = Certificates::load(config).unwrap_or_default();
-    let sources =
-        config.sources.iter().filter_map(|source| RemoteSettings::of(config, source).ok()?.connector);
+    let sources = config
+        .sources
+        .iter()
+        .filter_map(|source| RemoteSettings::from_config(config, source).ok()?.connector);
     for connector in sources.chain(crate::ha::connector(config).ok().flatten()) {
         certificates.watch("", connector);
     }
     for finding in certificates.findings() {
         match finding.severity {
-            Severity::Fault => findings.problems.push(Problem::of_values(finding.to_string())),
-            Severity::Note => findings.notes.push(Problem::of_values(finding.to_string())),
+            Severity::Fault => findings.problems.push(Problem::without_location(finding.to_string())),
+            Severity::Note => findings.notes.push(Problem::without_location(finding.to_string())),
             _ => warnings.push(finding.to_string()),
         }
     }
@@ -221,7 +225,7 @@ fn check_script(file: &Path, config: &QueueManager, findings: &mut Findings) {
         for error in located.command.as_ref().err().into_iter().flatten() {
             errors += 1;
             if errors <= ERRORS_MAX {
-                findings.problems.push(at(
+                findings.problems.push(problem_at(
                     file,
                     error.place,
                     format!("{}: {}", error.mistake.amq(), error.mistake),
@@ -233,23 +237,25 @@ fn check_script(file: &Path, config: &QueueManager, findings: &mut Findings) {
             if noted.len() == NOTES_MAX && !noted.contains(&note) {
                 notes += 1;
             } else if noted.insert(note.clone()) {
-                findings.notes.push(at(file, located.place, note));
+                findings.notes.push(problem_at(file, located.place, note));
             }
         }
     });
     let more = |count: usize| {
-        (count > 0).then(|| Problem::of_values(format!("{}: and {count} more", file.display())))
+        (count > 0).then(|| Problem::without_location(format!("{}: and {count} more", file.display())))
     };
     findings.problems.extend(more(errors.saturating_sub(ERRORS_MAX)));
     findings.notes.extend(more(notes));
     match read {
-        Ok(()) => findings.read.push(format!("{}: {commands} commands, {}", file.display(), verdict(errors))),
-        Err(error) => findings.problems.push(Problem::of_values(format!("{error:#}"))),
+        Ok(()) => {
+            findings.summaries.push(format!("{}: {commands} commands, {}", file.display(), verdict(errors)))
+        }
+        Err(error) => findings.problems.push(Problem::without_location(format!("{error:#}"))),
     }
 }
 
 /// Returns notes on the parts of a command that are accepted but have no effect.
-fn notes_on(located: &Located, services: bool) -> Vec<String> {
+fn notes_on(located: &LocatedCommand, services: bool) -> Vec<String> {
     let Ok(command) = &located.command else { return Vec::new() };
     let attributes = command.rows_without_effect().filter_map(|row| {
         let when = match row.effect() {
@@ -267,7 +273,7 @@ fn notes_on(located: &Located, services: bool) -> Vec<String> {
     attributes.chain(rule).chain(insert).collect()
 }
 
-fn at(file: &Path, place: mqsc::Place, message: String) -> Problem {
+fn problem_at(file: &Path, place: mqsc::SourcePosition, message: String) -> Problem {
     let count = |number: u32| usize::try_from(number).unwrap_or(usize::MAX);
     let place = Location { file: file.to_owned(), line: count(place.line), column: count(place.column) };
     Problem { place: Some(place), message }

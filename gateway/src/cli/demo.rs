@@ -4,7 +4,7 @@ mod run;
 
 use clap::Args;
 
-use super::Said;
+use super::AlreadyReported;
 use run::DemoOptions;
 
 #[derive(Debug, Args)]
@@ -40,5 +40,5 @@ pub(super) fn run(args: &DemoArgs) -> anyhow::Result<()> {
     if args.serve {
         return runtime.block_on(run::serve(args.devices));
     }
-    if runtime.block_on(run::run(options))? { Ok(()) } else { Err(Said.into()) }
+    if runtime.block_on(run::run(options))? { Ok(()) } else { Err(AlreadyReported.into()) }
 }

@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal, Write};
 use anyhow::Context;
 use clap::Args;
 
-use super::http::{NotDone, ServiceArgs};
+use super::http::{OperationError, ServiceArgs};
 use super::response::{self, ResultArgs};
 use crate::report::{Operation, OperationReport};
 
@@ -42,7 +42,7 @@ pub(super) struct ConfirmArgs {
 /// The error returned when the running service is too old to support dry runs.
 #[derive(Debug, thiserror::Error)]
 #[error("the running service is too old to predict operations; restart it with this version")]
-pub(super) struct NoPrediction;
+pub(super) struct PredictionUnsupported;
 
 impl DryRunArgs {
     /// Performs or predicts the operation, and prints the report.
@@ -54,19 +54,21 @@ impl DryRunArgs {
 impl ConfirmArgs {
     /// Returns `true` if confirmation is needed: standard input is a terminal and `--yes` was not given.
     /// Scripts are never prompted.
-    pub(super) fn must_ask(&self) -> bool {
+    pub(super) fn needs_confirmation(&self) -> bool {
         !self.yes && io::stdin().is_terminal()
     }
 
     /// Shows what an operation would do, and fails unless the operator agrees.
     pub(super) fn confirm(&self, service: &ServiceArgs, operation: &Operation) -> anyhow::Result<()> {
-        if !self.must_ask() {
+        if !self.needs_confirmation() {
             return Ok(());
         }
         match predict(service, operation) {
             Ok(report) if report.done.is_empty() => Ok(()),
-            Ok(report) => ask(&report.done),
-            Err(error) if error.is::<NoPrediction>() => ask(&["no name limits this command".to_owned()]),
+            Ok(report) => prompt_to_continue(&report.done),
+            Err(error) if error.is::<PredictionUnsupported>() => {
+                prompt_to_continue(&["no name limits this command".to_owned()])
+            }
             Err(error) => Err(error),
         }
     }
@@ -74,11 +76,11 @@ impl ConfirmArgs {
 
 /// Asks the service what an operation would do.
 pub(super) fn predict(service: &ServiceArgs, operation: &Operation) -> anyhow::Result<OperationReport> {
-    let answer = service.ask("POST", "/operate/dry-run", &serde_json::to_string(operation)?)?;
+    let answer = service.request("POST", "/operate/dry-run", &serde_json::to_string(operation)?)?;
     // A 404 means that the route is missing, because an unknown device or message is reported with 409, as
     // for real operations.
-    anyhow::ensure!(answer.status != 404, NoPrediction);
-    anyhow::ensure!(answer.status == 200, NotDone::of(&answer));
+    anyhow::ensure!(answer.status != 404, PredictionUnsupported);
+    anyhow::ensure!(answer.status == 200, OperationError::from_response(&answer));
     response::parse(&answer.body)
 }
 
@@ -98,7 +100,7 @@ pub(super) fn print_effects(effects: &[String]) -> anyhow::Result<()> {
 }
 
 /// Shows the effects of a command on the terminal, and fails unless the operator agrees.
-pub(super) fn ask(effects: &[String]) -> anyhow::Result<()> {
+pub(super) fn prompt_to_continue(effects: &[String]) -> anyhow::Result<()> {
     // Prefer the terminal, because standard error may be redirected to a log.
     let mut terminal: Box<dyn Write> = match File::options().write(true).open("/dev/tty") {
         Ok(terminal) => Box::new(terminal),

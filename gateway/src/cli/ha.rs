@@ -1,4 +1,4 @@
-//! `ha status|switch|import|export|restored`: manages a mirrored gateway. These commands connect directly to
+//! `ha status|switch|import|export|accept_restore`: manages a mirrored gateway. These commands connect directly to
 //! the database, so they work on any node, even a stopped one.
 
 mod status;
@@ -14,10 +14,10 @@ use store::mirror::{self, Copied, Head, Mirror, ReplicaError, State};
 use store::tools;
 
 use super::destructive::{self, ConfirmArgs, DryRun};
-use super::location::Place;
+use super::location::LocationArgs;
 use super::table::bytes;
 use super::{PROGRAM, owner};
-use crate::audit::{Audit, Entry, Who};
+use crate::audit::{Actor, Audit, Entry};
 use crate::clock;
 use crate::ha::{self, accounts};
 use crate::report::NodeRole;
@@ -36,7 +36,7 @@ enum HaCommand {
     #[command(after_help = "Example:\n  mqe-gateway ha status --json")]
     Status {
         #[command(flatten)]
-        place: Place,
+        place: LocationArgs,
         /// Print the status as JSON
         #[arg(long)]
         json: bool,
@@ -45,7 +45,7 @@ enum HaCommand {
     #[command(after_help = "Example:\n  mqe-gateway ha switch --to node-b")]
     Switch {
         #[command(flatten)]
-        place: Place,
+        place: LocationArgs,
         /// The standby [default: the one with the least lag]
         #[arg(long, value_name = "NODE")]
         to: Option<String>,
@@ -54,7 +54,7 @@ enum HaCommand {
     #[command(after_help = "Example:\n  mqe-gateway ha import --config mqe-gateway.toml")]
     Import {
         #[command(flatten)]
-        place: Place,
+        place: LocationArgs,
         #[command(flatten)]
         dry_run: DryRun,
     },
@@ -65,7 +65,7 @@ enum HaCommand {
         #[arg(value_name = "DIR")]
         to: PathBuf,
         #[command(flatten)]
-        place: Place,
+        place: LocationArgs,
         #[command(flatten)]
         dry_run: DryRun,
     },
@@ -73,7 +73,7 @@ enum HaCommand {
     #[command(after_help = "Example:\n  mqe-gateway ha restored --config mqe-gateway.toml")]
     Restored {
         #[command(flatten)]
-        place: Place,
+        place: LocationArgs,
         #[command(flatten)]
         dry_run: DryRun,
         #[command(flatten)]
@@ -111,17 +111,17 @@ pub(super) fn run(args: &HaArgs) -> anyhow::Result<()> {
         }
         HaCommand::Export { to, .. } => {
             let done = export(&config, &database, to)?;
-            owner.map_or(Ok(()), |owner| owner.take(to))?;
+            owner.map_or(Ok(()), |owner| owner.take_ownership(to))?;
             ("ha-export", done)
         }
         HaCommand::Restored { dry_run, .. } if dry_run.is_on => {
-            return destructive::print_effects(&predict_restored(&config, &database)?);
+            return destructive::print_effects(&predict_accept_restore(&config, &database)?);
         }
         HaCommand::Restored { confirm, .. } => {
-            if confirm.must_ask() {
-                destructive::ask(&predict_restored(&config, &database)?)?;
+            if confirm.needs_confirmation() {
+                destructive::prompt_to_continue(&predict_accept_restore(&config, &database)?)?;
             }
-            ("ha-restored", restored(&config, &database)?)
+            ("ha-restored", accept_restore(&config, &database)?)
         }
     };
     writeln!(io::stdout(), "{done}")?;
@@ -129,7 +129,7 @@ pub(super) fn run(args: &HaArgs) -> anyhow::Result<()> {
     if data.is_dir() {
         owner::adopt(data, &[]);
         Audit::new(data, u64::MAX)
-            .record_blocking(&Entry::new(Who::this_process(), act, serde_json::json!({ "done": done })))
+            .record_blocking(&Entry::new(Actor::this_process(), act, serde_json::json!({ "done": done })))
             .context("it was done, but could not be recorded in the audit trail")?;
     }
     Ok(())
@@ -181,7 +181,7 @@ fn wait_for(
     Ok(None)
 }
 
-fn refuse_unfit_for_import(directory: &Path) -> anyhow::Result<()> {
+fn ensure_importable(directory: &Path) -> anyhow::Result<()> {
     anyhow::ensure!(tools::is_data_directory(directory), "no store found in {}", directory.display());
     anyhow::ensure!(
         !directory.join(tools::REPLAY_FILE).exists(),
@@ -198,7 +198,7 @@ fn refuse_unfit_for_import(directory: &Path) -> anyhow::Result<()> {
 
 fn predict_import(config: &Config, database: &Database) -> anyhow::Result<String> {
     let directory = &config.store.directory;
-    refuse_unfit_for_import(directory)?;
+    ensure_importable(directory)?;
     let head = database.exists()?.then(|| database.head()).transpose()?;
     Ok(match mirror::predict_import(directory, head.as_ref())? {
         Some(copied) => {
@@ -210,9 +210,9 @@ fn predict_import(config: &Config, database: &Database) -> anyhow::Result<String
 
 fn import(config: &Config, database: Arc<Database>) -> anyhow::Result<String> {
     let directory = &config.store.directory;
-    refuse_unfit_for_import(directory)?;
+    ensure_importable(directory)?;
     database.create(State::Importing)?;
-    let mut upload_accounts = || accounts::upload(&database, directory).map_err(refused);
+    let mut upload_accounts = || accounts::upload(&database, directory).map_err(to_replica_error);
     Ok(match mirror::import(directory, Arc::<Database>::clone(&database), &mut upload_accounts)? {
         Some(copied) => format!("imported the store into schema {} {}", config.ha_schema(), describe(copied)),
         None => format!("{} has already been imported", directory.display()),
@@ -220,20 +220,20 @@ fn import(config: &Config, database: Arc<Database>) -> anyhow::Result<String> {
 }
 
 fn predict_export(config: &Config, database: &Database, to: &Path) -> anyhow::Result<String> {
-    refuse_if_served(config, database)?;
+    ensure_no_active_node(config, database)?;
     let (copied, schema) = (describe(mirror::predict_export(to, database)?), config.ha_schema());
     Ok(format!("schema {schema} would be retired, and its store exported to {} {copied}", to.display()))
 }
 
 fn export(config: &Config, database: &Database, to: &Path) -> anyhow::Result<String> {
-    refuse_if_served(config, database)?;
-    let mut download_accounts = || accounts::download(database, to, &|| true).map_err(refused);
+    ensure_no_active_node(config, database)?;
+    let mut download_accounts = || accounts::download(database, to, &|| true).map_err(to_replica_error);
     let copied = mirror::export(to, database, &mut download_accounts)?;
     Ok(format!("exported the store to {} {}; run it without [ha]", to.display(), describe(copied)))
 }
 
-fn predict_restored(config: &Config, database: &Database) -> anyhow::Result<Vec<String>> {
-    refuse_if_served(config, database)?;
+fn predict_accept_restore(config: &Config, database: &Database) -> anyhow::Result<Vec<String>> {
+    ensure_no_active_node(config, database)?;
     let head = database.head()?;
     if head.state == State::Importing {
         return Err(ReplicaError::Importing.into());
@@ -249,8 +249,8 @@ fn predict_restored(config: &Config, database: &Database) -> anyhow::Result<Vec<
     Ok(effects)
 }
 
-fn restored(config: &Config, database: &Database) -> anyhow::Result<String> {
-    refuse_if_served(config, database)?;
+fn accept_restore(config: &Config, database: &Database) -> anyhow::Result<String> {
+    ensure_no_active_node(config, database)?;
     database.accept_restore()?;
     Ok("the database is accepted as it is; the nodes discard what else they have, and the store takes a new identity \
         at its next start"
@@ -259,7 +259,7 @@ fn restored(config: &Config, database: &Database) -> anyhow::Result<String> {
 
 /// Fails if a node is active. Fencing a working gateway would be safe, but the operator is unlikely to intend
 /// it.
-fn refuse_if_served(config: &Config, database: &Database) -> anyhow::Result<()> {
+fn ensure_no_active_node(config: &Config, database: &Database) -> anyhow::Result<()> {
     let head = database.head()?;
     let is_held = head.holder.is_some() && head.state == State::Live;
     anyhow::ensure!(
@@ -275,6 +275,6 @@ fn describe(copied: Copied) -> String {
     format!("({} files, {}); {identity}", copied.files, bytes(copied.bytes))
 }
 
-fn refused(error: anyhow::Error) -> ReplicaError {
+fn to_replica_error(error: anyhow::Error) -> ReplicaError {
     ReplicaError::Refused(format!("{error:#}"))
 }

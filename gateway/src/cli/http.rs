@@ -19,7 +19,7 @@ use ureq::Agent;
 use ureq::unversioned::resolver::DefaultResolver;
 
 use self::transport::{AdminTls, Link};
-use super::location::Place;
+use super::location::LocationArgs;
 use crate::admin::{
     API, MQ_UPGRADE, OPERATOR_HEADER, Problem, TOKEN_FILE, connect_to_socket, read_endpoints, read_token,
 };
@@ -32,7 +32,7 @@ const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 /// The timeout for each read and write. It exceeds the service's default request timeout.
 const READ_TIME_MAX: Duration = Duration::from_secs(60);
 /// The maximum size of a response body. A list of 100,000 devices is about 40 MB.
-const ANSWER_BYTES_MAX: u64 = 512 << 20;
+const RESPONSE_BYTES_MAX: u64 = 512 << 20;
 
 /// The maximum size of the status line and headers of an upgrade response.
 const HEAD_BYTES_MAX: usize = 16 << 10;
@@ -45,7 +45,7 @@ pub(super) struct ServiceArgs {
     #[arg(long, value_name = "ADDR")]
     admin: Option<String>,
     #[command(flatten)]
-    pub(super) place: Place,
+    pub(super) place: LocationArgs,
     #[command(flatten)]
     pub(super) tls: TlsArgs,
     /// The index in `admin` of the node that was active at the last request.
@@ -55,22 +55,22 @@ pub(super) struct ServiceArgs {
 
 /// The status and body of a response. For an error, the body is the problem's detail text.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Answer {
+pub(super) struct Response {
     pub(super) status: u16,
     pub(super) body: String,
 }
 
 /// An error response from the service to an operation.
 #[derive(Debug, thiserror::Error)]
-#[error("{}: {why} (status {status})", if self.is_refusal() { "not done" } else { "outcome unknown" })]
-pub(super) struct NotDone {
-    why: String,
+#[error("{}: {detail} (status {status})", if self.is_refusal() { "not done" } else { "outcome unknown" })]
+pub(super) struct OperationError {
+    detail: String,
     status: u16,
 }
 
-impl NotDone {
-    pub(super) fn of(answer: &Answer) -> Self {
-        Self { why: answer.body.trim().to_owned(), status: answer.status }
+impl OperationError {
+    pub(super) fn from_response(response: &Response) -> Self {
+        Self { detail: response.body.trim().to_owned(), status: response.status }
     }
 
     /// Returns `true` if the service rejected the operation without applying anything. After a server error,
@@ -83,7 +83,7 @@ impl NotDone {
 /// The service is running but rejects this client's token or TLS settings. Callers must not fall back to
 /// another way of connecting, which would hide the cause.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Denied {
+pub(super) enum AccessDenied {
     #[error("the token is read-only, and this command needs the admin role")]
     ReadOnly,
     #[error("the service at {0} requires TLS; pass its --config, or --ca")]
@@ -95,11 +95,11 @@ pub(super) enum Denied {
 }
 
 /// Adds troubleshooting advice to an error from connecting to the service at `address`.
-fn unreached(error: anyhow::Error, address: &str) -> anyhow::Error {
-    if error.is::<Denied>() {
+fn connection_error(error: anyhow::Error, address: &str) -> anyhow::Error {
+    if error.is::<AccessDenied>() {
         error
     } else if error.downcast_ref().and_then(TlsError::inside).is_some() {
-        error.context(Denied::Tls(address.to_owned()))
+        error.context(AccessDenied::Tls(address.to_owned()))
     } else {
         // Convert the error to text, because a broken pipe would otherwise be mistaken for a closed standard
         // output, which counts as success.
@@ -109,8 +109,8 @@ fn unreached(error: anyhow::Error, address: &str) -> anyhow::Error {
     }
 }
 
-impl Answer {
-    fn success(self) -> anyhow::Result<String> {
+impl Response {
+    fn into_success_body(self) -> anyhow::Result<String> {
         match self.status {
             200 => Ok(self.body),
             401 => anyhow::bail!(
@@ -124,12 +124,12 @@ impl Answer {
 
 impl ServiceArgs {
     /// Creates the options for a service with a known admin address and data directory.
-    pub(super) fn at(admin: String, data: &Path) -> Self {
-        Self::of(Some(&admin), &Place::of(data), &TlsArgs::default())
+    pub(super) fn with_address(admin: String, data: &Path) -> Self {
+        Self::new(Some(&admin), &LocationArgs::from_data_dir(data), &TlsArgs::default())
     }
 
     /// Creates the options for the service of a data directory. `admin` overrides the address recorded there.
-    pub(super) fn of(admin: Option<&str>, place: &Place, tls: &TlsArgs) -> Self {
+    pub(super) fn new(admin: Option<&str>, place: &LocationArgs, tls: &TlsArgs) -> Self {
         Self {
             admin: admin.map(str::to_owned),
             place: place.clone(),
@@ -140,17 +140,17 @@ impl ServiceArgs {
 
     /// Sends a POST request with no timeout and returns the JSON body. Fails on any status other than 200.
     pub(super) fn post_and_wait(&self, path: &str, json: &str) -> anyhow::Result<String> {
-        self.ask_within(None, "POST", path, json)?.success()
+        self.request_with_timeout(None, "POST", path, json)?.into_success_body()
     }
 
     /// Sends a GET request and returns the response.
-    pub(super) fn get(&self, path: &str) -> anyhow::Result<Answer> {
-        self.ask("GET", path, "")
+    pub(super) fn get(&self, path: &str) -> anyhow::Result<Response> {
+        self.request("GET", path, "")
     }
 
     /// Posts `operation` and prints the report.
     pub(super) fn operate(&self, operation: &Operation, json: bool) -> anyhow::Result<()> {
-        let report = self.operated(operation)?;
+        let report = self.post_operation(operation)?;
         let mut out = std::io::stdout().lock();
         if json {
             return Ok(writeln!(out, "{}", serde_json::to_string(&report)?)?);
@@ -162,19 +162,19 @@ impl ServiceArgs {
     }
 
     /// Posts `operation` and returns the report. Fails on any status other than 200.
-    pub(super) fn operated(&self, operation: &Operation) -> anyhow::Result<OperationReport> {
-        let answer = self.ask("POST", "/operate", &serde_json::to_string(operation)?)?;
-        anyhow::ensure!(answer.status == 200, NotDone::of(&answer));
-        serde_json::from_str(&answer.body).context("the response is not a valid report")
+    pub(super) fn post_operation(&self, operation: &Operation) -> anyhow::Result<OperationReport> {
+        let response = self.request("POST", "/operate", &serde_json::to_string(operation)?)?;
+        anyhow::ensure!(response.status == 200, OperationError::from_response(&response));
+        serde_json::from_str(&response.body).context("the response is not a valid report")
     }
 
     /// Runs an MQSC command. A syntax error is returned as a failed response, not as an error.
     pub(super) fn mqsc(&self, request: &MqscRequest) -> anyhow::Result<MqscAnswer> {
-        let answer = self.ask("POST", "/mqsc", &serde_json::to_string(request)?)?;
-        match answer.status {
-            200 => serde_json::from_str(&answer.body).context("the response is not a valid MQSC result"),
-            409 => Ok(MqscAnswer { text: answer.body, failed: true, after: None }),
-            status => Err(NotDone { why: answer.body.trim().to_owned(), status }.into()),
+        let response = self.request("POST", "/mqsc", &serde_json::to_string(request)?)?;
+        match response.status {
+            200 => serde_json::from_str(&response.body).context("the response is not a valid MQSC result"),
+            409 => Ok(MqscAnswer { text: response.body, failed: true, after: None }),
+            status => Err(OperationError { detail: response.body.trim().to_owned(), status }.into()),
         }
     }
 
@@ -201,66 +201,71 @@ impl ServiceArgs {
             }
             let head = String::from_utf8_lossy(&head);
             let status = head.lines().next().unwrap_or_default();
-            anyhow::ensure!(!status.contains(" 403 "), Denied::ReadOnly);
-            anyhow::ensure!(!(is_plain && status.contains(" 400 ")), Denied::TlsRequired(address.clone()));
+            anyhow::ensure!(!status.contains(" 403 "), AccessDenied::ReadOnly);
+            anyhow::ensure!(
+                !(is_plain && status.contains(" 400 ")),
+                AccessDenied::TlsRequired(address.clone())
+            );
             anyhow::ensure!(status.starts_with("HTTP/1.1 101 "), "it responded with {status:?}");
             Ok(stream)
         };
         let upgraded = tokio::time::timeout(READ_TIME_MAX, upgrade).await;
-        upgraded.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| unreached(error, &address))
+        upgraded
+            .unwrap_or_else(|elapsed| Err(elapsed.into()))
+            .map_err(|error| connection_error(error, &address))
     }
 
     /// Returns `true` if an admin address was given explicitly.
-    pub(super) fn is_named(&self) -> bool {
+    pub(super) fn has_explicit_address(&self) -> bool {
         self.admin.is_some()
     }
 
     /// Sends a request and returns the response, whatever its status.
-    pub(super) fn ask(&self, method: &str, path: &str, body: &str) -> anyhow::Result<Answer> {
-        self.ask_within(Some(READ_TIME_MAX), method, path, body)
+    pub(super) fn request(&self, method: &str, path: &str, body: &str) -> anyhow::Result<Response> {
+        self.request_with_timeout(Some(READ_TIME_MAX), method, path, body)
     }
 
-    fn ask_within(
+    fn request_with_timeout(
         &self,
         time: Option<Duration>,
         method: &str,
         path: &str,
         body: &str,
-    ) -> anyhow::Result<Answer> {
+    ) -> anyhow::Result<Response> {
         // Read the token before connecting, because a connection error would hide that the data directory is
         // wrong.
         self.token()?;
-        self.ask_at(self.link()?, time, method, path, body)
+        self.request_via(self.link()?, time, method, path, body)
     }
 
-    fn ask_at(
+    fn request_via(
         &self,
         (address, link): (String, Link),
         time: Option<Duration>,
         method: &str,
         path: &str,
         body: &str,
-    ) -> anyhow::Result<Answer> {
+    ) -> anyhow::Result<Response> {
         let (token, host) = (self.token()?, link.host(&address));
         let send = || exchange((host, host), link, &token, time, method, path, body);
         // Use a separate thread, because the caller may be inside a Tokio runtime and the TLS transport
         // blocks on its own runtime.
-        let answer = std::thread::scope(|scope| scope.spawn(send).join());
-        answer
+        let response = std::thread::scope(|scope| scope.spawn(send).join());
+        response
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-            .map_err(|error| unreached(error, &address))
+            .map_err(|error| connection_error(error, &address))
     }
 
     /// Sends a GET request and returns the JSON body. Fails on any status other than 200.
     pub(super) fn get_json(&self, path: &str) -> anyhow::Result<String> {
-        self.get(path)?.success()
+        self.get(path)?.into_success_body()
     }
 
     /// Returns the data directory.
     pub(super) fn data(&self) -> anyhow::Result<PathBuf> {
         // Do not send the installed service's token to an explicit address unless its directory was also
         // specified.
-        Ok(if self.is_named() {
+        Ok(if self.has_explicit_address() {
             self.place.without_system_file().directory()
         } else {
             self.place.directory()
@@ -295,25 +300,25 @@ impl ServiceArgs {
         };
         let mut nodes =
             list.split(',').map(|entry| host_and_port(entry.trim())).collect::<Result<Vec<_>, _>>()?;
-        let chosen = if nodes.len() == 1 { 0 } else { self.active_of(&nodes)? };
+        let chosen = if nodes.len() == 1 { 0 } else { self.find_active_node(&nodes)? };
         Ok(nodes.swap_remove(chosen))
     }
 
     /// Returns the index of the active node. Probes each node's role first, so that the actual request is
     /// sent only once.
-    fn active_of(&self, nodes: &[String]) -> anyhow::Result<usize> {
+    fn find_active_node(&self, nodes: &[String]) -> anyhow::Result<usize> {
         self.token()?;
         let (first, mut reasons) = (self.last_active.load(Ordering::Relaxed), Vec::new());
         for (index, node) in nodes.iter().enumerate().cycle().skip(first).take(nodes.len()) {
-            let ask = |link| self.ask_at(link, Some(CONNECT_TIME_MAX), "GET", "/ha", "");
-            let reason = match self.link_to(node.clone()).and_then(ask) {
-                Ok(Answer { status: 200, body }) if is_standby(&body) => "a standby".to_owned(),
+            let probe = |link| self.request_via(link, Some(CONNECT_TIME_MAX), "GET", "/ha", "");
+            let reason = match self.link_to(node.clone()).and_then(probe) {
+                Ok(Response { status: 200, body }) if is_standby(&body) => "a standby".to_owned(),
                 // A gateway without [ha] may not have the route.
-                Ok(Answer { status: 200 | 404, .. }) => {
+                Ok(Response { status: 200 | 404, .. }) => {
                     self.last_active.store(index, Ordering::Relaxed);
                     return Ok(index);
                 }
-                Ok(Answer { status, body }) => format!("{} (status {status})", body.trim()),
+                Ok(Response { status, body }) => format!("{} (status {status})", body.trim()),
                 Err(error) => error.root_cause().to_string(),
             };
             reasons.push(format!("{node}: {reason}"));
@@ -335,7 +340,7 @@ impl ServiceArgs {
             server.is_name_checked_by_caller = true;
             let mut trust_only = files.clone();
             (trust_only.cert, trust_only.key) = (None, None);
-            mqe_tls::Connector::new(trust_only).context(Denied::OwnCertificate)?;
+            mqe_tls::Connector::new(trust_only).context(AccessDenied::OwnCertificate)?;
         } else if !self.tls.is_given() {
             return Ok(None);
         }
@@ -384,11 +389,11 @@ fn host_and_port(address: &str) -> anyhow::Result<String> {
 }
 
 /// Percent-encodes a name for use in a path or query.
-pub(super) fn path_part(name: &str) -> String {
+pub(super) fn percent_encode(name: &str) -> String {
     utf8_percent_encode(name, NON_ALPHANUMERIC).to_string()
 }
 
-/// Calls `attempt` with each address of `HOST:PORT` until it succeeds. Returns the last error if it never
+/// Calls `attempt` with each address of `HOST:DEFAULT_PORT` until it succeeds. Returns the last error if it never
 /// does.
 fn first_reachable<T>(
     address: impl ToSocketAddrs,
@@ -413,7 +418,7 @@ fn exchange(
     method: &str,
     path: &str,
     body: &str,
-) -> anyhow::Result<Answer> {
+) -> anyhow::Result<Response> {
     let config = Agent::config_builder()
         .proxy(None)
         .max_redirects(0)
@@ -442,17 +447,21 @@ fn exchange(
             sent => Ok(sent),
         }
     })?;
-    let mut response = response.map_err(explain)?;
+    let mut response = response.map_err(convert_ureq_error)?;
     let status = response.status().as_u16();
     // ureq's limit is exclusive.
-    let body =
-        response.body_mut().with_config().limit(ANSWER_BYTES_MAX + 1).read_to_vec().map_err(explain)?;
+    let body = response
+        .body_mut()
+        .with_config()
+        .limit(RESPONSE_BYTES_MAX + 1)
+        .read_to_vec()
+        .map_err(convert_ureq_error)?;
     let body = String::from_utf8(body).context("the response is not UTF-8")?;
     let problem = (status != 200).then(|| serde_json::from_str::<Problem>(&body).ok()).flatten();
-    Ok(Answer { status, body: problem.map_or(body, |problem| problem.detail + "\n") })
+    Ok(Response { status, body: problem.map_or(body, |problem| problem.detail + "\n") })
 }
 
-fn explain(error: ureq::Error) -> anyhow::Error {
+fn convert_ureq_error(error: ureq::Error) -> anyhow::Error {
     match error {
         ureq::Error::Io(error) if error.kind() != ErrorKind::UnexpectedEof => error.into(),
         ureq::Error::Io(_) | ureq::Error::Protocol(_) => {
@@ -487,7 +496,7 @@ mod tests {
         address
     }
 
-    fn post(addresses: &[SocketAddr]) -> anyhow::Result<Answer> {
+    fn post(addresses: &[SocketAddr]) -> anyhow::Result<Response> {
         exchange(
             ("gateway", addresses),
             Link::Plain,
@@ -500,9 +509,9 @@ mod tests {
     }
 
     #[test]
-    fn answers() {
+    fn parses_responses_and_rejects_malformed_ones() {
         let check = |text: &str, status, body: &str| {
-            assert_eq!(post(&[serve(text)]).unwrap(), Answer { status, body: body.to_owned() });
+            assert_eq!(post(&[serve(text)]).unwrap(), Response { status, body: body.to_owned() });
         };
         check("HTTP/1.0 200 OK\r\ncontent-length: 2\r\n\r\n{}", 200, "{}");
         check("HTTP/1.1 401 Unauthorized\r\n\r\nno", 401, "no");
@@ -518,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_address_is_tried_if_the_connection_fails() {
+    fn failed_connection_tries_next_address() {
         // A socket that is bound but not listening refuses connections, and no other test can take its port.
         let closed = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
         closed.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
@@ -527,7 +536,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_was_sent_is_not_sent_again() {
+    fn sent_request_is_not_retried() {
         let (second, address) = listener();
         post(&[serve(""), address]).unwrap_err();
         second.set_nonblocking(true).unwrap();
@@ -535,7 +544,7 @@ mod tests {
     }
 
     #[test]
-    fn names_in_paths() {
-        assert_eq!(path_part("A%B/C.d_1"), "A%25B%2FC%2Ed%5F1");
+    fn path_names_are_percent_encoded() {
+        assert_eq!(percent_encode("A%B/C.d_1"), "A%25B%2FC%2Ed%5F1");
     }
 }

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use clap::Args;
 
+use super::location::LocationArgs;
 use super::owner;
-use super::location::Place;
 use crate::settings::{ANNOTATED, DEFAULT_FILE};
 
 /// The file name and contents of the example script.
@@ -48,7 +48,7 @@ pub(super) struct InitArgs {
 
 pub(super) fn run(args: &InitArgs) -> anyhow::Result<()> {
     if args.ibm_mq {
-        let config = Place::of_file(args.config.as_deref()).config()?;
+        let config = LocationArgs::from_config_file(args.config.as_deref()).config()?;
         return Ok(io::stdout().write_all(ibm_mq::commands(&config)?.as_bytes())?);
     }
     if args.production {

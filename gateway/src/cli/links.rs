@@ -28,12 +28,12 @@ pub(super) struct LinksArgs {
 
 /// The file system entry found at the path of a link to be installed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum There {
+enum ExistingEntry {
     Nothing,
     /// A link that already points to this executable.
-    Ours,
+    OwnLink,
     /// A symbolic link to another target.
-    Link,
+    OtherLink,
     /// An entry that is not a symbolic link.
     File,
 }
@@ -44,7 +44,7 @@ fn names(program: &Command) -> impl Iterator<Item = &'static str> {
 }
 
 /// Returns the tool name in `arg0` if the program was invoked through one of its links.
-pub(super) fn called_by(program: &Command, arg0: Option<&OsStr>) -> Option<&'static str> {
+pub(super) fn invoked_as(program: &Command, arg0: Option<&OsStr>) -> Option<&'static str> {
     let called = Path::new(arg0?).file_name()?;
     names(program).find(|name| called == *name)
 }
@@ -52,7 +52,7 @@ pub(super) fn called_by(program: &Command, arg0: Option<&OsStr>) -> Option<&'sta
 /// Returns the parser and arguments to use. If the program was invoked through a link, the parser treats the
 /// link's name as the command, so that usage and error messages show that name.
 pub(super) fn command_line(program: Command, mut args: Vec<OsString>) -> (Command, Vec<OsString>) {
-    match called_by(&program, args.first().map(OsString::as_os_str)) {
+    match invoked_as(&program, args.first().map(OsString::as_os_str)) {
         Some(name) => {
             args[0] = name.into();
             (program.multicall(true), args)
@@ -76,64 +76,65 @@ fn install(
     out: &mut impl Write,
 ) -> anyhow::Result<()> {
     std::fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
-    let mut wanted = Vec::new();
-    let mut in_the_way = Vec::new();
+    let mut planned = Vec::new();
+    let mut conflicts = Vec::new();
     for name in names {
         let path = directory.join(name);
-        let there = look(&path, executable).with_context(|| format!("cannot access {}", path.display()))?;
-        match there {
-            There::File => in_the_way.push(format!("{} exists and is not a link", path.display())),
-            There::Link if !force => {
-                in_the_way
+        let existing =
+            inspect_entry(&path, executable).with_context(|| format!("cannot access {}", path.display()))?;
+        match existing {
+            ExistingEntry::File => conflicts.push(format!("{} exists and is not a link", path.display())),
+            ExistingEntry::OtherLink if !force => {
+                conflicts
                     .push(format!("{} links to something else (use --force to replace it)", path.display()));
             }
-            _ => wanted.push((path, there)),
+            _ => planned.push((path, existing)),
         }
     }
-    anyhow::ensure!(in_the_way.is_empty(), "no links were created: {}", in_the_way.join("; "));
-    for (path, there) in wanted {
-        if there != There::Ours {
+    anyhow::ensure!(conflicts.is_empty(), "no links were created: {}", conflicts.join("; "));
+    for (path, existing) in planned {
+        if existing != ExistingEntry::OwnLink {
             link(&path, executable).with_context(|| format!("cannot link {}", path.display()))?;
         }
-        let so_far = if there == There::Ours { " (already exists)" } else { "" };
-        writeln!(out, "{} -> {}{so_far}", path.display(), executable.display())?;
+        let suffix = if existing == ExistingEntry::OwnLink { " (already exists)" } else { "" };
+        writeln!(out, "{} -> {}{suffix}", path.display(), executable.display())?;
     }
     Ok(())
 }
 
-fn look(path: &Path, executable: &Path) -> io::Result<There> {
+fn inspect_entry(path: &Path, executable: &Path) -> io::Result<ExistingEntry> {
     let kind = match std::fs::symlink_metadata(path) {
         Ok(metadata) => metadata.file_type(),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(There::Nothing),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(ExistingEntry::Nothing),
         Err(error) => return Err(error),
     };
     if !kind.is_symlink() {
-        return Ok(There::File);
+        return Ok(ExistingEntry::File);
     }
     let same = std::fs::read_link(path)? == executable
-        || std::fs::canonicalize(path).is_ok_and(|there| there == executable);
-    Ok(if same { There::Ours } else { There::Link })
+        || std::fs::canonicalize(path).is_ok_and(|existing| existing == executable);
+    Ok(if same { ExistingEntry::OwnLink } else { ExistingEntry::OtherLink })
 }
 
 /// Creates or replaces the link atomically, so that a concurrent invocation finds either the old link or the
 /// new one.
 fn link(path: &Path, executable: &Path) -> io::Result<()> {
-    let mut unfinished = path.as_os_str().to_owned();
-    unfinished.push(format!(".{PROGRAM}-new"));
-    let unfinished = PathBuf::from(unfinished);
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(format!(".{PROGRAM}-new"));
+    let temporary = PathBuf::from(temporary);
     // Remove a temporary link left by an interrupted run.
-    if unfinished.is_symlink() {
-        std::fs::remove_file(&unfinished)?;
+    if temporary.is_symlink() {
+        std::fs::remove_file(&temporary)?;
     }
-    std::os::unix::fs::symlink(executable, &unfinished)?;
-    std::fs::rename(&unfinished, path)
+    std::os::unix::fs::symlink(executable, &temporary)?;
+    std::fs::rename(&temporary, path)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn installed(folder: &Path, force: bool) -> Result<String, String> {
+    fn run_install(folder: &Path, force: bool) -> Result<String, String> {
         let mut out = Vec::new();
         let made =
             install(&folder.join("bin"), &folder.join("program"), &["amqsput", "mqrc"], force, &mut out);
@@ -142,30 +143,31 @@ mod tests {
     }
 
     #[test]
-    fn links_are_made_once_and_nothing_else_is_touched() {
+    fn install_is_idempotent_and_preserves_files() {
         let folder = tempfile::tempdir().unwrap();
         let folder = folder.path();
         std::fs::write(folder.join("program"), "").unwrap();
         let made = "F/bin/amqsput -> F/program\nF/bin/mqrc -> F/program\n";
-        assert_eq!(installed(folder, false).as_deref(), Ok(made));
-        let there = "F/bin/amqsput -> F/program (already exists)\nF/bin/mqrc -> F/program (already exists)\n";
-        assert_eq!(installed(folder, false).as_deref(), Ok(there));
+        assert_eq!(run_install(folder, false).as_deref(), Ok(made));
+        let existing =
+            "F/bin/amqsput -> F/program (already exists)\nF/bin/mqrc -> F/program (already exists)\n";
+        assert_eq!(run_install(folder, false).as_deref(), Ok(existing));
 
         let mqrc = folder.join("bin/mqrc");
         std::fs::remove_file(&mqrc).unwrap();
         std::fs::remove_file(folder.join("bin/amqsput")).unwrap();
         std::os::unix::fs::symlink(folder.join("other"), &mqrc).unwrap();
         let refused = "no links were created: F/bin/mqrc links to something else (use --force to replace it)";
-        assert_eq!(installed(folder, false).unwrap_err(), refused);
+        assert_eq!(run_install(folder, false).unwrap_err(), refused);
         assert!(!folder.join("bin/amqsput").exists());
-        assert_eq!(installed(folder, true).as_deref(), Ok(made));
+        assert_eq!(run_install(folder, true).as_deref(), Ok(made));
         assert_eq!(std::fs::read_link(&mqrc).unwrap(), folder.join("program"));
 
         std::fs::remove_file(&mqrc).unwrap();
         std::fs::write(&mqrc, "mine").unwrap();
         for force in [false, true] {
             assert_eq!(
-                installed(folder, force).unwrap_err(),
+                run_install(folder, force).unwrap_err(),
                 "no links were created: F/bin/mqrc exists and is not a link"
             );
         }

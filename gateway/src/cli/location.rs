@@ -20,7 +20,7 @@ use crate::settings::{Config, Overrides, Problems, StoreSection, file_to_read};
 const SYSTEM_FILE: &str = "/etc/mqe-gateway/mqe-gateway.toml";
 
 #[derive(Debug, Clone, Default, Args)]
-pub(super) struct Place {
+pub(super) struct LocationArgs {
     /// Configuration file [default: ./mqe-gateway.toml if present, otherwise
     /// /etc/mqe-gateway/mqe-gateway.toml]
     #[arg(long, value_name = "FILE")]
@@ -37,14 +37,14 @@ pub(super) struct Place {
     system: OnceLock<Option<PathBuf>>,
 }
 
-impl Place {
+impl LocationArgs {
     /// Creates the options for a known data directory.
-    pub(super) fn of(data: &Path) -> Self {
+    pub(super) fn from_data_dir(data: &Path) -> Self {
         Self { data: Some(data.to_owned()), ..Self::default() }
     }
 
     /// Creates the options for a command that has `--config` but no `--data`.
-    pub(super) fn of_file(config: Option<&Path>) -> Self {
+    pub(super) fn from_config_file(config: Option<&Path>) -> Self {
         Self { config: config.map(Path::to_owned), ..Self::default() }
     }
 
@@ -94,17 +94,17 @@ impl Place {
 
     /// Returns the data directory for a command that writes to it, and makes the new files readable for the
     /// service.
-    pub(super) fn directory_to_change(&self) -> anyhow::Result<PathBuf> {
+    pub(super) fn directory_for_writing(&self) -> anyhow::Result<PathBuf> {
         let directory = self.directory()?;
         let file = self.file().filter(|_| !directory.exists());
         owner::adopt(&directory, file.as_deref().as_slice());
-        owner::refuse_other_user(&directory)?;
+        owner::ensure_service_user(&directory)?;
         Ok(directory)
     }
 
     /// Returns a warning if the data directory is probably not used by any service, because it is missing or
     /// is the default and has no store.
-    pub(super) fn stray_warning(&self) -> Result<Option<String>, Problems> {
+    pub(super) fn unused_directory_warning(&self) -> Result<Option<String>, Problems> {
         let (directory, is_default) = (self.directory()?, self.data.is_none() && self.file().is_none());
         let state = match directory.exists() {
             false => "did not exist",

@@ -9,11 +9,11 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::destructive::{self, DryRun};
-use super::location::Place;
+use super::location::LocationArgs;
 use super::table::table;
-use super::users::check_word;
+use super::users::check_identifier;
 use crate::admin::{Operators, Role};
-use crate::audit::{Audit, Entry, Who};
+use crate::audit::{Actor, Audit, Entry};
 
 const NAME_BYTES_MAX: usize = 64;
 
@@ -31,7 +31,7 @@ enum OperatorsCommand {
     #[command(after_help = "Example:\n  mqe-gateway operators list --json")]
     List {
         #[command(flatten)]
-        place: Place,
+        place: LocationArgs,
         /// Print the list as JSON
         #[arg(long)]
         json: bool,
@@ -40,7 +40,7 @@ enum OperatorsCommand {
     #[command(after_help = "Example:\n  mqe-gateway operators add helpdesk --role read-only")]
     Add {
         #[command(flatten)]
-        named: Named,
+        named: OperatorNameArgs,
         /// What the token allows
         #[arg(long, value_enum)]
         role: Role,
@@ -49,25 +49,25 @@ enum OperatorsCommand {
     #[command(after_help = "Example:\n  mqe-gateway operators remove ann")]
     Remove {
         #[command(flatten)]
-        named: Named,
+        named: OperatorNameArgs,
         #[command(flatten)]
         dry_run: DryRun,
     },
 }
 
 #[derive(Debug, Args)]
-struct Named {
+struct OperatorNameArgs {
     /// Operator name, as recorded in the audit trail
     #[arg(value_name = "NAME")]
     name: String,
     #[command(flatten)]
-    place: Place,
+    place: LocationArgs,
 }
 
 pub(super) fn run(args: &OperatorsArgs) -> anyhow::Result<()> {
     match &args.command {
         OperatorsCommand::List { place, json } => {
-            place.stray_warning()?.inspect(|warning| eprintln!("{warning}"));
+            place.unused_directory_warning()?.inspect(|warning| eprintln!("{warning}"));
             let operators = place.with_accounts(Operators::read)?;
             let entries = operators.iter().map(|(name, role)| json!({ "operator": name, "role": role }));
             let row = |entry: Value| {
@@ -79,17 +79,17 @@ pub(super) fn run(args: &OperatorsArgs) -> anyhow::Result<()> {
             };
             Ok(io::stdout().write_all(text.as_bytes())?)
         }
-        OperatorsCommand::Add { named: Named { name, place }, role } => {
-            check_word("operator", name, NAME_BYTES_MAX)?;
-            let (warning, directory) = (place.stray_warning()?, place.directory_to_change()?);
+        OperatorsCommand::Add { named: OperatorNameArgs { name, place }, role } => {
+            check_identifier("operator", name, NAME_BYTES_MAX)?;
+            let (warning, directory) = (place.unused_directory_warning()?, place.directory_for_writing()?);
             let token = place.with_accounts(|files| Operators::change(files, |all| all.add(name, *role)))?;
             record(&directory, "add-operator", json!({ "operator": name, "role": role }))?;
             warning.inspect(|warning| eprintln!("{warning}"));
             eprintln!("added operator {name} to the gateway in {}", directory.display());
             Ok(writeln!(io::stdout(), "{token}")?)
         }
-        OperatorsCommand::Remove { named: Named { name, place }, dry_run } => {
-            let directory = place.directory_to_change()?;
+        OperatorsCommand::Remove { named: OperatorNameArgs { name, place }, dry_run } => {
+            let directory = place.directory_for_writing()?;
             let operators = place.with_accounts(Operators::read)?;
             let near = crate::settings::suggestion(name, operators.iter().map(|(name, _)| name));
             let exists = match dry_run.is_on {
@@ -109,7 +109,7 @@ pub(super) fn run(args: &OperatorsArgs) -> anyhow::Result<()> {
 }
 
 /// Removes an operator and records the removal in the audit trail. Returns `true` if the operator existed.
-pub(super) fn remove(place: &Place, name: &str) -> anyhow::Result<bool> {
+pub(super) fn remove(place: &LocationArgs, name: &str) -> anyhow::Result<bool> {
     let existed = place.with_accounts(|files| {
         let exists = Operators::read(files)?.iter().any(|(known, _)| known == name);
         Ok(exists && Operators::change(files, |operators| Ok(operators.remove(name)))?)
@@ -123,6 +123,6 @@ pub(super) fn remove(place: &Place, name: &str) -> anyhow::Result<bool> {
 fn record(directory: &Path, act: &str, details: Value) -> anyhow::Result<()> {
     // Only the service rotates the file, because it knows the size limit.
     Audit::new(directory, u64::MAX)
-        .record_blocking(&Entry::new(Who::this_process(), act, details))
+        .record_blocking(&Entry::new(Actor::this_process(), act, details))
         .context("the change was made, but could not be recorded in the audit trail")
 }

@@ -17,14 +17,14 @@ pub(super) struct Owner {
 }
 
 impl Owner {
-    fn of(path: &Path) -> Option<Self> {
+    fn for_path(path: &Path) -> Option<Self> {
         let file = path.metadata().ok()?;
         (file.uid() != 0).then(|| Self { user: file.uid(), group: file.gid() })
     }
 
     /// Changes the ownership of `directory` to this owner if it belongs to root, as a new mount point does.
-    pub(super) fn take(self, directory: &Path) -> anyhow::Result<()> {
-        if Self::of(directory).is_some() {
+    pub(super) fn take_ownership(self, directory: &Path) -> anyhow::Result<()> {
+        if Self::for_path(directory).is_some() {
             return Ok(());
         }
         std::os::unix::fs::chown(directory, Some(self.user), Some(self.group))
@@ -44,15 +44,15 @@ pub(super) fn adopt(target: &Path, related: &[&Path]) -> Option<Owner> {
     let owner = [target.as_path()].iter().chain(related).chain(&nearest).find_map(|path| {
         // The owner of a store's files is the user that runs its service, even if that is root.
         let format = path.join("format");
-        if format.exists() { Some(Owner::of(&format)) } else { Owner::of(path).map(Some) }
+        if format.exists() { Some(Owner::for_path(&format)) } else { Owner::for_path(path).map(Some) }
     })??;
     create_files_as(owner);
     Some(owner)
 }
 
 /// Fails if new files in a data directory would not belong to the service's user.
-pub(super) fn refuse_other_user(directory: &Path) -> anyhow::Result<()> {
-    let Some(Owner { user, .. }) = Owner::of(&directory.join("format")) else { return Ok(()) };
+pub(super) fn ensure_service_user(directory: &Path) -> anyhow::Result<()> {
+    let Some(Owner { user, .. }) = Owner::for_path(&directory.join("format")) else { return Ok(()) };
     // Check with a real file, because a network file system may map user ids. If none can be created, the
     // command fails later.
     let probe = tempfile::tempfile_in(directory).and_then(|file| file.metadata());
@@ -72,7 +72,7 @@ pub(super) fn as_service_user<T: Send>(
     work: impl FnOnce() -> T + Send,
 ) -> Option<(u32, T)> {
     let format = directory.join("format");
-    let owner = Owner::of(if format.exists() { &format } else { directory });
+    let owner = Owner::for_path(if format.exists() { &format } else { directory });
     let owner = owner.filter(|_| rustix::process::geteuid().is_root())?;
     let work = || become_user(owner).map(|()| (owner.user, work()));
     std::thread::scope(|scope| scope.spawn(work).join())

@@ -15,7 +15,7 @@ const LENGTH_MAX: usize = 256;
 
 /// Reads a password from the first line of `file` (`-` is standard input), or else from the environment
 /// variable, or else from a prompt. A new password (`is_new`) is prompted for twice.
-pub(super) fn password_of(user: &str, file: Option<&Path>, is_new: bool) -> anyhow::Result<Password> {
+pub(super) fn read_password(user: &str, file: Option<&Path>, is_new: bool) -> anyhow::Result<Password> {
     let password = if file == Some(Path::new("-")) {
         user_input::first_line_of_stdin().context("cannot read the password from standard input")?
     } else if let Some(file) = file {
@@ -35,19 +35,19 @@ pub(super) fn password_of(user: &str, file: Option<&Path>, is_new: bool) -> anyh
         }
         typed
     };
-    checked(user, password)
+    validate(user, password)
 }
 
-/// Like [`password_of`], but takes the first line of redirected standard input instead of prompting, as IBM
+/// Like [`read_password`], but takes the first line of redirected standard input instead of prompting, as IBM
 /// MQ's `-u` does.
 pub(super) fn password_or_first_line(user: &str, file: Option<&Path>) -> anyhow::Result<Password> {
     if file.is_some() || std::env::var_os(VARIABLE).is_some() || std::io::stdin().is_terminal() {
-        return password_of(user, file, false);
+        return read_password(user, file, false);
     }
-    checked(user, user_input::first_line_of_stdin().context("cannot read the password from standard input")?)
+    validate(user, user_input::first_line_of_stdin().context("cannot read the password from standard input")?)
 }
 
-fn checked(user: &str, password: String) -> anyhow::Result<Password> {
+fn validate(user: &str, password: String) -> anyhow::Result<Password> {
     if password.ends_with(char::is_whitespace) {
         // In cmd.exe, `echo secret > file` adds a trailing space.
         eprintln!(

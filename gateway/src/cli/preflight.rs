@@ -17,7 +17,7 @@ use serde::Serialize;
 
 use self::trace::Trace;
 use super::init::ibm_mq::Script;
-use super::location::Place;
+use super::location::LocationArgs;
 use crate::remote::RemoteSettings;
 use crate::settings::{Config, SourceSection};
 
@@ -31,7 +31,7 @@ pub(super) struct TestArgs {
     #[arg(value_name = "NAME")]
     name: String,
     #[command(flatten)]
-    place: Place,
+    place: LocationArgs,
     /// Write the protocol exchange to this new file, without credentials, for a bug report
     #[arg(long, value_name = "FILE")]
     trace: Option<PathBuf>,
@@ -68,7 +68,7 @@ pub(super) fn run(args: &TestArgs) -> anyhow::Result<()> {
         anyhow::bail!("the configuration has no [[source]] named {}; its sources: {known}", args.name);
     };
     let source = &config.sources[index];
-    let settings = &RemoteSettings::of(config, source)?;
+    let settings = &RemoteSettings::from_config(config, source)?;
     let trace = args.trace.as_deref().map(Trace::create).transpose()?;
     let script = Script::new(config, source);
     let mut preflight =
@@ -90,19 +90,19 @@ impl Preflight<'_> {
     /// Checks each address of the source. An unreachable address may be a standby, so it is a failure only if
     /// none is reachable.
     async fn check_addresses(&mut self) {
-        let (settings, mut answered) = (self.settings, false);
+        let (settings, mut any_reachable) = (self.settings, false);
         for (index, endpoint) in settings.endpoints.iter().enumerate() {
-            let is_last_chance = !answered && index + 1 == settings.endpoints.len();
-            let silence = if is_last_chance { Outcome::Failed } else { Outcome::Warning };
-            let Some(socket) = self.reach(endpoint, silence).await else { continue };
-            answered = true;
+            let is_last_chance = !any_reachable && index + 1 == settings.endpoints.len();
+            let if_unreachable = if is_last_chance { Outcome::Failed } else { Outcome::Warning };
+            let Some(socket) = self.connect_tcp(endpoint, if_unreachable).await else { continue };
+            any_reachable = true;
             if let Some(link) = self.log_in(endpoint, socket).await {
                 self.check_objects(endpoint, link).await;
             }
         }
     }
 
-    fn ok(&mut self, check: impl Display, detail: impl Display) {
+    fn report_ok(&mut self, check: impl Display, detail: impl Display) {
         self.report(Outcome::Ok, check, detail, "");
     }
 

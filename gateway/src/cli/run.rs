@@ -8,7 +8,7 @@ use clap::Args;
 use mqe_exits::Registry;
 
 use super::PROGRAM;
-use super::location::Place;
+use super::location::LocationArgs;
 use crate::service::{self, Invocation};
 use crate::settings::{Config, LogFormat, Overrides, QueueManager, Section};
 use crate::{telemetry, users};
@@ -26,7 +26,7 @@ pub(super) struct RunArgs {
 #[derive(Debug, Args)]
 pub(super) struct Settings {
     #[command(flatten)]
-    pub(super) place: Place,
+    pub(super) place: LocationArgs,
     /// MQSC script to apply at startup, after the configured scripts; can be repeated
     #[arg(long, value_name = "FILE")]
     mqsc: Vec<PathBuf>,
@@ -89,20 +89,20 @@ pub(super) fn run(args: &RunArgs, registry: Registry) -> anyhow::Result<()> {
     }
     let config = Config::load(file.as_deref(), &overrides)?;
     super::owner::adopt(&config.store.directory, &[]);
-    refuse_exposed(&config)?;
+    ensure_not_exposed(&config)?;
     telemetry::init_buffered(&config.log)?;
     warn_of_exposure(&config);
     let invocation = Invocation { file, overrides, registry: Arc::new(registry), is_tool: super::is_tool };
-    service::run(config, invocation, super::check::refuse_unusable)
+    service::run(config, invocation, super::check::ensure_usable)
 }
 
 /// Fails if a listener is reachable from other hosts without credentials, unless `--insecure` was given.
-pub(super) fn refuse_exposed(config: &Config) -> anyhow::Result<()> {
+pub(super) fn ensure_not_exposed(config: &Config) -> anyhow::Result<()> {
     // Without --insecure, an MQ listener that has no users admits only certificates that are named in a
     // channel or CHLAUTH record.
     let takes_certificates =
         config.listener_files(QueueManager::NAME).is_some_and(|files| files.ca.is_some());
-    let exposed: Vec<String> = without_credentials(config)?
+    let exposed: Vec<String> = unauthenticated_listeners(config)?
         .iter()
         .filter(|(section, _)| !(takes_certificates && *section == QueueManager::NAME))
         .map(|(section, address)| format!("[{section}] listens on {address}"))
@@ -120,7 +120,7 @@ pub(super) fn refuse_exposed(config: &Config) -> anyhow::Result<()> {
     )
 }
 
-fn without_credentials(config: &Config) -> anyhow::Result<Vec<(&'static str, SocketAddr)>> {
+fn unauthenticated_listeners(config: &Config) -> anyhow::Result<Vec<(&'static str, SocketAddr)>> {
     let directory = &config.store.directory;
     // A new node of a mirrored gateway gets its users from the database, and is checked again then.
     let is_joining = config.ha.is_on() && !store::mirror::is_replica(directory);
@@ -132,11 +132,11 @@ fn without_credentials(config: &Config) -> anyhow::Result<Vec<(&'static str, Soc
 
 /// Describes what `--insecure` exposes.
 pub(super) fn exposed_by_insecure(config: &Config) -> Vec<String> {
-    let exposed = without_credentials(config).ok().filter(|_| config.insecure).unwrap_or_default();
+    let exposed = unauthenticated_listeners(config).ok().filter(|_| config.insecure).unwrap_or_default();
     let describe = |(section, address)| {
         let risk = match section {
             QueueManager::NAME => "anyone who can reach it can use its channels without a password",
-            _ if Config::is_for_devices(section) => {
+            _ if Config::is_device_listener(section) => {
                 "anyone who can reach it can act as a device that has no token"
             }
             _ => "its tokens and responses cross the network in clear text",
@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mutual_tls_needs_no_insecure_flag_and_the_flag_names_what_it_exposes() {
+    fn exposed_listeners_need_tls_or_insecure_flag() {
         let parse = |keys: [&str; 3]| {
             let text = format!(
                 "[tls]\ncert_file = 'c'\nclient_ca_file = 'ca'\n[queue_manager]\nlisten = '0.0.0.0:1'\n{}\n\
@@ -173,24 +173,24 @@ mod tests {
             Config::parse("f.toml".as_ref(), &text).0
         };
         let secured = ["tls = true", "tls = true\nrequire_certificate = true", "tls = true"];
-        refuse_exposed(&parse(secured)).unwrap();
+        ensure_not_exposed(&parse(secured)).unwrap();
         for index in 0..3 {
             let mut keys = secured;
             keys[index] = "";
-            assert!(refuse_exposed(&parse(keys)).is_err(), "{keys:?}");
+            assert!(ensure_not_exposed(&parse(keys)).is_err(), "{keys:?}");
         }
         assert_eq!(exposed_by_insecure(&Config { insecure: true, ..parse([""; 3]) }).len(), 3);
     }
 
     #[test]
-    fn a_device_listener_that_others_can_reach_needs_tokens() {
+    fn public_device_listener_requires_tokens() {
         for (line, starts) in
             [("", false), ("require_token = true", true), ("enrolment_key_file = 'key'", true)]
         {
             for listener in ["listen", "[mqtt]\nlisten", "[http]\nlisten"] {
                 let text = format!("[devices]\n{line}\n{listener} = '0.0.0.0:1'");
                 assert_eq!(
-                    refuse_exposed(&Config::parse("f.toml".as_ref(), &text).0).is_ok(),
+                    ensure_not_exposed(&Config::parse("f.toml".as_ref(), &text).0).is_ok(),
                     starts,
                     "{text}"
                 );

@@ -18,11 +18,11 @@ use serde_json::{Value, json};
 use store::StoreError;
 use store::tools;
 
-use progress::shown;
+use progress::with_progress;
 
 use super::http::ServiceArgs;
-use super::location::Place;
-use super::{Said, owner};
+use super::location::LocationArgs;
+use super::{AlreadyReported, owner};
 use crate::audit::replay::History;
 use crate::cli::response::parse;
 use crate::report::IndexReport;
@@ -111,7 +111,7 @@ enum StoreCommand {
 #[derive(Debug, Args)]
 struct DataArgs {
     #[command(flatten)]
-    place: Place,
+    place: LocationArgs,
     /// Print the report as JSON
     #[arg(long)]
     json: bool,
@@ -147,8 +147,10 @@ pub(super) fn run(args: &StoreArgs) -> anyhow::Result<()> {
         StoreCommand::Replay { old, since, dry_run, data, tls } => {
             let history = History::read(old)?;
             eprintln!("{}", history.describe(*since));
-            stale::of_trail(old, &history, *since).iter().for_each(|warning| eprintln!("WARNING: {warning}"));
-            let mut plan = history.since(*since);
+            stale::trail_warnings(old, &history, *since)
+                .iter()
+                .for_each(|warning| eprintln!("WARNING: {warning}"));
+            let mut plan = history.plan_since(*since);
             let sentences = replay::apply(&mut plan, &data.place, tls, *dry_run)?;
             print(data.json, || json!(plan), || sentences.join("\n") + "\n")?;
             let failed = plan.not_applied.len();
@@ -165,12 +167,12 @@ pub(super) fn run(args: &StoreArgs) -> anyhow::Result<()> {
 fn salvage(from: &Path, to: &Path, dry_run: bool, as_json: bool) -> anyhow::Result<()> {
     let owner = owner::adopt(to, &[from]).filter(|_| !dry_run);
     let salvage = if dry_run { tools::predict_salvage } else { tools::salvage };
-    let mut report =
-        shown("salvage", || salvage(from, to)).map_err(|error| when_stopped(error, "salvage"))?;
-    owner.map_or(Ok(()), |owner| owner.take(to))?;
+    let mut report = with_progress("salvage", || salvage(from, to))
+        .map_err(|error| explain_if_in_use(error, "salvage"))?;
+    owner.map_or(Ok(()), |owner| owner.take_ownership(to))?;
     let users = users::read(if dry_run { from } else { to });
     report.notes.extend(users.err().map(|error| format!("The service will fail to start: {error:#}")));
-    let mut copy = CopyReport::of(from, show::salvage_json(&report), show::salvage(&report));
+    let mut copy = CopyReport::new(from, show::salvage_json(&report), show::salvage(&report));
     copy.mark_dry_run(dry_run);
     Ok(copy.print(as_json)?)
 }
@@ -183,9 +185,9 @@ struct CopyReport {
 
 impl CopyReport {
     /// Creates the report, adding a list of the files that a copy of `from` omits.
-    fn of(from: &Path, mut json: Value, mut text: String) -> Self {
-        let left_out = tools::left_out(from);
-        show::sentences(&mut text, "Omitted:", &left_out);
+    fn new(from: &Path, mut json: Value, mut text: String) -> Self {
+        let left_out = tools::excluded_files(from);
+        show::append_list(&mut text, "Omitted:", &left_out);
         json["left_out"] = left_out.into();
         Self { json, text }
     }
@@ -205,16 +207,16 @@ impl CopyReport {
 
 fn check(data: &DataArgs) -> anyhow::Result<()> {
     let directory = data.place.directory()?;
-    let report = shown("check", || tools::check(&directory));
-    let mut report = report.map_err(|error| when_stopped(error, "check"))?;
+    let report = with_progress("check", || tools::check(&directory));
+    let mut report = report.map_err(|error| explain_if_in_use(error, "check"))?;
     // Validate these files here, because the store copies them without parsing them. In a backup, checksums
     // cover them.
-    let beside = [
+    let side_files = [
         (tools::USERS_FILE, users::read(&directory).err()),
         (tools::OPERATORS_FILE, crate::admin::Operators::read(&directory).err()),
         (tools::REPLAY_FILE, crate::audit::replay::pending(&directory).err()),
     ];
-    for (name, error) in beside.into_iter().filter(|_| !report.backup) {
+    for (name, error) in side_files.into_iter().filter(|_| !report.backup) {
         let Some(error) = error else { continue };
         report.findings.insert(
             0,
@@ -224,17 +226,17 @@ fn check(data: &DataArgs) -> anyhow::Result<()> {
                 offset: None,
                 what: format!("{error:#}"),
                 to_do: "repair or replace the file; the service cannot use it".to_owned(),
-                affected: tools::Affected::default(),
+                affected: tools::AffectedMessages::default(),
             },
         );
     }
     print(data.json, || show::check_json(&report), || show::check(&report))?;
-    if report.is_damaged() { Err(Said.into()) } else { Ok(()) }
+    if report.is_damaged() { Err(AlreadyReported.into()) } else { Ok(()) }
 }
 
 /// Adds advice to the error for a store that is in use. Only `stat` and `backup` work through a running
 /// service.
-fn when_stopped(error: StoreError, command: &str) -> anyhow::Error {
+fn explain_if_in_use(error: StoreError, command: &str) -> anyhow::Error {
     if !matches!(error, StoreError::InUse { .. }) {
         return error.into();
     }
@@ -247,22 +249,26 @@ fn when_stopped(error: StoreError, command: &str) -> anyhow::Error {
 fn stat(data: &DataArgs, admin: Option<&str>, tls: &TlsArgs) -> anyhow::Result<()> {
     if admin.is_none() {
         let directory = data.place.directory()?;
-        match shown("stat", || tools::stat(&directory)) {
+        match with_progress("stat", || tools::stat(&directory)) {
             Ok(stat) => {
                 let index = tools::index_stat(&directory).map(IndexReport::from);
-                let json = || with_index(show::stopped_json(&stat), index.as_ref());
-                return Ok(print(data.json, json, || show::stopped(&stat, index.as_ref()))?);
+                let json = || with_index(show::stopped_stats_json(&stat), index.as_ref());
+                return Ok(print(data.json, json, || show::stopped_stats(&stat, index.as_ref()))?);
             }
             Err(StoreError::InUse { .. }) => {}
             Err(error) => return Err(error.into()),
         }
     }
-    let service = ServiceArgs::of(admin, &data.place, tls);
+    let service = ServiceArgs::new(admin, &data.place, tls);
     let json = service.get_json("/store")?;
     // An older service may not have this route.
     let index = service.get_json("/store/index").ok().map(|json| parse::<IndexReport>(&json)).transpose()?;
     let (value, report) = (parse(&json)?, parse(&json)?);
-    Ok(print(data.json, || with_index(value, index.as_ref()), || show::running(&report, index.as_ref()))?)
+    Ok(print(
+        data.json,
+        || with_index(value, index.as_ref()),
+        || show::running_stats(&report, index.as_ref()),
+    )?)
 }
 
 fn with_index(mut stat: Value, index: Option<&IndexReport>) -> Value {

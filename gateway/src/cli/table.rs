@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns() {
+    fn columns_are_sized_and_aligned() {
         let rows = [vec!["A".to_owned(), "7".to_owned()], vec!["LONGER".to_owned(), "1000".to_owned()]];
         assert_eq!(table(&["NAME", "DEPTH"], &rows), "NAME    DEPTH\nA           7\nLONGER   1000\n");
         assert_eq!(table(&["NAME"], &[]), "NAME\n");

@@ -5,12 +5,12 @@ use clap::CommandFactory;
 use super::*;
 
 #[test]
-fn the_definitions_hold_together() {
+fn clap_definition_is_consistent() {
     Cli::command().debug_assert();
 }
 
 #[test]
-fn what_is_understood() {
+fn accepts_valid_command_lines() {
     for line in [
         "run",
         "run --config c.toml --data d --mqsc a.mqsc --mqsc b.mqsc --mqsc-continue --no-dev-objects --insecure",
@@ -41,7 +41,7 @@ fn what_is_understood() {
 }
 
 #[test]
-fn what_is_not() {
+fn rejects_invalid_command_lines() {
     for (line, part) in [
         ("run --listen-mq 1414", "--listen-mq"),
         ("run --log-format xml", "not one of text, json"),
@@ -64,7 +64,7 @@ fn what_is_not() {
 }
 
 #[test]
-fn a_link_is_called_like_the_command() {
+fn link_name_selects_command() {
     let parse = |args: &[&str]| Cli::parse_args(args.iter().map(OsString::from).collect());
     let check =
         |args: &[&str]| assert!(matches!(parse(args).unwrap().command, Command::Amqsget(_)), "{args:?}");
@@ -81,15 +81,15 @@ fn a_link_is_called_like_the_command() {
 
 #[test]
 fn every_command_has_an_example() {
-    fn look(command: &clap::Command) {
+    fn assert_has_example(command: &clap::Command) {
         let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
         assert!(help.contains("Example:\n  "), "no example in the help of {}", command.get_name());
-        command.get_subcommands().filter(|sub| sub.get_name() != "help").for_each(look);
+        command.get_subcommands().filter(|sub| sub.get_name() != "help").for_each(assert_has_example);
     }
-    look(&Cli::command());
+    assert_has_example(&Cli::command());
 }
 
 #[test]
-fn an_error_is_one_line() {
+fn multiline_error_is_joined() {
     assert_eq!(one_line("a\n  b\n\nc"), "a; b; c");
 }

@@ -11,10 +11,10 @@ use mq_wire::UserId;
 use serde_json::json;
 
 use super::destructive::{self, DryRun};
-use super::password::password_of;
-use super::location::Place;
+use super::location::LocationArgs;
+use super::password::read_password;
 use super::table::table;
-use crate::audit::{Audit, Entry, Who};
+use crate::audit::{Actor, Audit, Entry};
 use crate::users::{self, User, UserTable};
 
 const NO_USERS_LEFT: &str = "that is the last user; without users, the queue manager checks no passwords";
@@ -35,7 +35,7 @@ enum UsersCommand {
     #[command(after_help = "Example:\n  mqe-gateway users list --json")]
     List {
         #[command(flatten)]
-        place: Place,
+        place: LocationArgs,
         /// Print the list as JSON
         #[arg(long)]
         json: bool,
@@ -44,7 +44,7 @@ enum UsersCommand {
     #[command(after_help = "Example:\n  mqe-gateway users add ann --group orders")]
     Add {
         #[command(flatten)]
-        named: Named,
+        named: UserNameArgs,
         /// Add the user to this group; can be repeated
         #[arg(long = "group", value_name = "GROUP")]
         groups: Vec<String>,
@@ -56,7 +56,7 @@ enum UsersCommand {
     #[command(after_help = "Example:\n  mqe-gateway users passwd ann")]
     Passwd {
         #[command(flatten)]
-        named: Named,
+        named: UserNameArgs,
         /// Read the password from the first line of this file; - is standard input
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,
@@ -65,7 +65,7 @@ enum UsersCommand {
     #[command(after_help = "Example:\n  mqe-gateway users groups ann orders mqm")]
     Groups {
         #[command(flatten)]
-        named: Named,
+        named: UserNameArgs,
         /// Group names
         #[arg(value_name = "GROUP")]
         groups: Vec<String>,
@@ -74,25 +74,25 @@ enum UsersCommand {
     #[command(after_help = "Example:\n  mqe-gateway users remove ann")]
     Remove {
         #[command(flatten)]
-        named: Named,
+        named: UserNameArgs,
         #[command(flatten)]
         dry_run: DryRun,
     },
 }
 
 #[derive(Debug, Args)]
-struct Named {
+struct UserNameArgs {
     /// User name
     #[arg(value_name = "USER")]
     user: String,
     #[command(flatten)]
-    place: Place,
+    place: LocationArgs,
 }
 
 pub(super) fn run(args: &UsersArgs) -> anyhow::Result<()> {
-    let (act, Named { user, place }, groups) = match &args.command {
+    let (act, UserNameArgs { user, place }, groups) = match &args.command {
         UsersCommand::List { place, .. } => {
-            place.stray_warning()?.inspect(|warning| eprintln!("{warning}"));
+            place.unused_directory_warning()?.inspect(|warning| eprintln!("{warning}"));
             return apply(args);
         }
         UsersCommand::Add { named, groups, .. } => ("add-user", named, Some(groups)),
@@ -101,10 +101,10 @@ pub(super) fn run(args: &UsersArgs) -> anyhow::Result<()> {
         UsersCommand::Remove { named, dry_run } if dry_run.is_on => return predict_removal(named),
         UsersCommand::Remove { named, .. } => ("remove-user", named, None),
     };
-    let (warning, directory) = (place.stray_warning()?, place.directory_to_change()?);
+    let (warning, directory) = (place.unused_directory_warning()?, place.directory_for_writing()?);
     warning.inspect(|warning| eprintln!("{warning}"));
     apply(args)?;
-    let entry = Entry::new(Who::this_process(), act, serde_json::json!({ "user": user, "groups": groups }));
+    let entry = Entry::new(Actor::this_process(), act, serde_json::json!({ "user": user, "groups": groups }));
     // Only the service rotates the audit file, because it knows the size limit.
     Audit::new(&directory, u64::MAX)
         .record_blocking(&entry)
@@ -123,7 +123,7 @@ fn apply(args: &UsersArgs) -> anyhow::Result<()> {
             let users = place.with_accounts(users::read)?;
             Ok(io::stdout().write_all(list(&users, *json).as_bytes())?)
         }
-        UsersCommand::Add { named: Named { user, place }, groups, password_file } => {
+        UsersCommand::Add { named: UserNameArgs { user, place }, groups, password_file } => {
             check_name(user)?;
             let groups = check_groups(groups)?;
             // Check before prompting, so that the password is not typed in vain.
@@ -131,20 +131,20 @@ fn apply(args: &UsersArgs) -> anyhow::Result<()> {
                 !place.with_accounts(users::read)?.contains_key(user),
                 "user {user} already exists"
             );
-            let password = password_of(user, password_file.as_deref(), true)?;
+            let password = read_password(user, password_file.as_deref(), true)?;
             change(place, |users| {
                 anyhow::ensure!(!users.contains_key(user), "user {user} already exists");
                 users.insert(user.clone(), User::new(password.as_bytes(), groups)?);
                 Ok(())
             })
         }
-        UsersCommand::Passwd { named: Named { user, place }, password_file } => {
+        UsersCommand::Passwd { named: UserNameArgs { user, place }, password_file } => {
             let directory = place.directory()?;
             find(&mut place.with_accounts(users::read)?, user, &directory)?;
-            let password = password_of(user, password_file.as_deref(), true)?;
+            let password = read_password(user, password_file.as_deref(), true)?;
             change(place, |users| find(users, user, &directory)?.set_password(password.as_bytes()))
         }
-        UsersCommand::Groups { named: Named { user, place }, groups } => {
+        UsersCommand::Groups { named: UserNameArgs { user, place }, groups } => {
             let (groups, directory) = (check_groups(groups)?, place.directory()?);
             // Look the user up first, so that a mistyped command does not create a directory.
             find(&mut place.with_accounts(users::read)?, user, &directory)?;
@@ -153,7 +153,7 @@ fn apply(args: &UsersArgs) -> anyhow::Result<()> {
                 Ok(())
             })
         }
-        UsersCommand::Remove { named: Named { user, place }, .. } => {
+        UsersCommand::Remove { named: UserNameArgs { user, place }, .. } => {
             let directory = place.directory()?;
             find(&mut place.with_accounts(users::read)?, user, &directory)?;
             change(place, |users| {
@@ -168,8 +168,8 @@ fn apply(args: &UsersArgs) -> anyhow::Result<()> {
     }
 }
 
-fn predict_removal(Named { user, place }: &Named) -> anyhow::Result<()> {
-    let (directory, mut users) = (place.directory_to_change()?, place.with_accounts(users::read)?);
+fn predict_removal(UserNameArgs { user, place }: &UserNameArgs) -> anyhow::Result<()> {
+    let (directory, mut users) = (place.directory_for_writing()?, place.with_accounts(users::read)?);
     find(&mut users, user, &directory)?;
     let mut effects = vec![format!("user {user} would be removed from {}", directory.display())];
     effects.extend((users.len() == 1).then(|| format!("warning: {NO_USERS_LEFT}")));
@@ -177,7 +177,7 @@ fn predict_removal(Named { user, place }: &Named) -> anyhow::Result<()> {
 }
 
 pub(super) fn change(
-    place: &Place,
+    place: &LocationArgs,
     edit: impl FnOnce(&mut UserTable) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     place.with_accounts(|directory| users::change(directory, edit))
@@ -190,10 +190,10 @@ fn find<'a>(users: &'a mut UserTable, user: &str, directory: &Path) -> anyhow::R
 
 /// Checks that a user name fits in a message descriptor and contains only characters that MQSC allows.
 fn check_name(user: &str) -> anyhow::Result<()> {
-    check_word("user", user, UserId::BLANK.as_bytes().len())
+    check_identifier("user", user, UserId::BLANK.as_bytes().len())
 }
 
-pub(super) fn check_word(kind: &str, name: &str, length_max: usize) -> anyhow::Result<()> {
+pub(super) fn check_identifier(kind: &str, name: &str, length_max: usize) -> anyhow::Result<()> {
     anyhow::ensure!(
         (1..=length_max).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_graphic()),
         "invalid {kind} name {name:?}: expected 1 to {length_max} ASCII characters without spaces"
@@ -202,7 +202,7 @@ pub(super) fn check_word(kind: &str, name: &str, length_max: usize) -> anyhow::R
 }
 
 fn check_groups(groups: &[String]) -> anyhow::Result<BTreeSet<String>> {
-    groups.iter().try_for_each(|group| check_word("group", group, 64))?;
+    groups.iter().try_for_each(|group| check_identifier("group", group, 64))?;
     if let Some(list) = groups.iter().find(|group| group.contains([',', ';', '|']) && !group.contains('=')) {
         anyhow::bail!("invalid group name {list:?}: give each group as an argument of its own");
     }
@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names() {
+    fn validates_user_and_group_names() {
         for good in ["ann", "a.b-c_d", "twelve-chars"] {
             check_name(good).unwrap();
         }
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_have_no_passwords() {
+    fn user_list_omits_passwords() {
         let mut users = UserTable::new();
         users.insert("ann".to_owned(), User::new(b"secret", ["mqm".to_owned()].into()).unwrap());
         assert_eq!(list(&users, false), "USER  GROUPS\nann   mqm\n");

@@ -27,20 +27,20 @@ pub(super) struct Guard {
     trusted: (u64, Instant),
     pub(super) jump: Option<Jump>,
     /// The number of jumps that were accepted.
-    pub(super) followed: u64,
+    pub(super) accepted: u64,
 }
 
 /// A state change caused by a clock reading, for logging.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Change {
     Jumped(i64),
-    Returned,
-    Followed(i64),
+    Reverted,
+    Accepted(i64),
 }
 
 impl Guard {
     pub(super) fn new(system_ms: u64, now: Instant) -> Self {
-        Self { trusted: (system_ms, now), jump: None, followed: 0 }
+        Self { trusted: (system_ms, now), jump: None, accepted: 0 }
     }
 
     /// Returns the time to use, given a reading of the system clock.
@@ -49,14 +49,14 @@ impl Guard {
         let expected_ms = trusted_ms + now.saturating_duration_since(trusted_at).as_millis() as u64;
         let by_ms = system_ms as i64 - expected_ms as i64;
         let change = match self.jump {
-            _ if by_ms.unsigned_abs() <= JUMP_MS_MIN => self.jump.take().map(|_| Change::Returned),
+            _ if by_ms.unsigned_abs() <= JUMP_MS_MIN => self.jump.take().map(|_| Change::Reverted),
             Some(jump) if jump.by_ms.abs_diff(by_ms) <= JUMP_MS_MIN => {
                 if now < jump.until {
                     return (expected_ms, None);
                 }
                 self.jump = None;
-                self.followed += 1;
-                Some(Change::Followed(by_ms))
+                self.accepted += 1;
+                Some(Change::Accepted(by_ms))
             }
             // A new jump restarts the hold period.
             _ => {
@@ -96,19 +96,19 @@ mod tests {
     }
 
     #[test]
-    fn small_corrections_are_followed_immediately() {
+    fn small_corrections_apply_immediately() {
         assert_eq!(offsets(&[(1, 50_000), (2, 100_000), (3, 70_000)]), [50_000, 100_000, 70_000]);
     }
 
     #[test]
-    fn a_clock_that_is_wrong_for_a_moment_is_never_used() {
+    fn temporary_jump_is_ignored() {
         for off in [MONTH, -MONTH] {
             assert_eq!(offsets(&[(1, off), (500, off), (501, 0), (2_000, 0)]), [0; 4]);
         }
     }
 
     #[test]
-    fn a_jump_that_lasts_is_followed_after_ten_minutes() {
+    fn lasting_jump_is_accepted_after_ten_minutes() {
         assert_eq!(offsets(&[(1, MONTH), (600, MONTH), (601, MONTH), (602, MONTH)]), [0, 0, MONTH, MONTH]);
         assert_eq!(offsets(&[(1, MONTH), (600, 2 * MONTH), (700, 2 * MONTH)]), [0; 3]);
     }

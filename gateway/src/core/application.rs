@@ -7,11 +7,11 @@ use mq_wire::{
     ApplName, ApplType, Coding, CompCode, GetOptions, Mqgmo, Mqmd, Mqod, OpenOptions, QMgrName, QName,
     Reader, Reason, UserId,
 };
-use qmgr::{CallId, Connect, Entrance, GetRequest, OpenRequest, Reply, Rights, Verb};
+use qmgr::{CallId, Connect, ConnectionKind, GetRequest, OpenRequest, Reply, Rights, Verb};
 use tokio::sync::mpsc;
 
 use super::command::{Command, MqReply, ToMq};
-use super::handle::{CoreHandle, Farewell};
+use super::handle::{CoreHandle, DisconnectGuard};
 use super::lanes::Lane;
 use super::storage::bodies::Bodies;
 
@@ -22,26 +22,29 @@ use super::storage::bodies::Bodies;
 pub(crate) struct Application {
     core: Arc<CoreHandle>,
     bodies: Bodies,
-    answers: mpsc::UnboundedReceiver<ToMq>,
+    responses: mpsc::UnboundedReceiver<ToMq>,
     calls: u64,
     /// Closes the connection and its open queues on drop.
-    _farewell: Farewell,
+    _disconnect_guard: DisconnectGuard,
 }
 
 impl Application {
     /// Connects with administrator rights. Waits if the store is recovering.
     pub(crate) async fn connect(core: &CoreHandle, bodies: &Bodies, name: &str) -> Result<Self, Reason> {
-        let core = Arc::new(core.newest().await.map_err(broken)?);
-        let (out, answers) = mpsc::unbounded_channel();
-        core.send(Lane::Control, Command::MqOpened { conn: core.conn(), out }).await.map_err(broken)?;
-        let farewell = Farewell::new(Arc::clone(&core), Command::MqClosed { conn: core.conn() });
-        let mut application = Self { core, bodies: bodies.clone(), answers, calls: 0, _farewell: farewell };
+        let core = Arc::new(core.live_connection().await.map_err(connection_broken)?);
+        let (out, responses) = mpsc::unbounded_channel();
+        core.send(Lane::Control, Command::MqOpened { conn: core.conn(), out })
+            .await
+            .map_err(connection_broken)?;
+        let guard = DisconnectGuard::new(Arc::clone(&core), Command::MqClosed { conn: core.conn() });
+        let mut application =
+            Self { core, bodies: bodies.clone(), responses, calls: 0, _disconnect_guard: guard };
         let connect = Connect {
             q_mgr: QMgrName::BLANK,
-            user: UserId::cut(name),
-            appl_name: ApplName::cut(name),
+            user: UserId::truncated(name),
+            appl_name: ApplName::truncated(name),
             appl_type: ApplType::QMGR,
-            entrance: Entrance::Owner(Rights::Admin),
+            entrance: ConnectionKind::Owner(Rights::Admin),
         };
         application.call(Verb::Connect(Box::new(connect))).await?;
         Ok(application)
@@ -62,13 +65,13 @@ impl Application {
             | GetOptions::NO_SYNCPOINT
             | GetOptions::FAIL_IF_QUIESCING
             | GetOptions::ACCEPT_TRUNCATED_MSG;
-        let gmo = Mqgmo { options, wait_interval: WITHOUT_END, ..Mqgmo::default() };
+        let gmo = Mqgmo { options, wait_interval: WAIT_UNLIMITED, ..Mqgmo::default() };
         let request = GetRequest::new(handle, gmo, bytes_max);
         let MqReply::Got(got, records) = self.call(Verb::Get(Box::new(request))).await? else {
             return Err(Reason::UNEXPECTED_ERROR);
         };
         let needed = got.deliver_length as usize;
-        let _share = self.bodies.share(records.bytes_up_to(needed, got.body_length as usize)).await;
+        let _permit = self.bodies.acquire(records.bytes_up_to(needed, got.body_length as usize)).await;
         let record = records.read_up_to(needed).await.map_err(|error| {
             tracing::error!(%error, "cannot read a message");
             Reason::OBJECT_DAMAGED
@@ -83,15 +86,15 @@ impl Application {
     async fn call(&mut self, verb: Verb) -> Result<MqReply, Reason> {
         self.calls += 1;
         let command = Command::Mq { conn: self.core.conn(), call: CallId(self.calls), verb };
-        self.core.send(Lane::Intake, command).await.map_err(broken)?;
-        let answer = tokio::select! {
+        self.core.send(Lane::Intake, command).await.map_err(connection_broken)?;
+        let response = tokio::select! {
             biased;
             () = self.core.ended() => None,
-            answer = self.answers.recv() => answer,
+            response = self.responses.recv() => response,
         };
-        let answer = answer.ok_or(Reason::CONNECTION_BROKEN)?;
-        self.core.durable(answer.needs).await.map_err(broken)?;
-        match answer.reply {
+        let response = response.ok_or(Reason::CONNECTION_BROKEN)?;
+        self.core.durable(response.after_durable).await.map_err(connection_broken)?;
+        match response.reply {
             MqReply::Plain(Reply::Plain { cc: CompCode::FAILED, reason }) => Err(reason),
             MqReply::Plain(Reply::NotGot(not_got)) => Err(not_got.reason),
             reply => Ok(reply),
@@ -100,8 +103,8 @@ impl Application {
 }
 
 /// The unlimited wait interval (MQWI_UNLIMITED).
-const WITHOUT_END: i32 = -1;
+const WAIT_UNLIMITED: i32 = -1;
 
-fn broken<T>(_: T) -> Reason {
+fn connection_broken<T>(_: T) -> Reason {
     Reason::CONNECTION_BROKEN
 }

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use mq_wire::{ChannelName, LastBatch, Luwid, QMgrName, Reason};
 use mqsc::{Name, Refusal};
 use qmgr::{
-    AutoDefinition, CallOutcome, CallRefusal, CalledChannel, ChannelBatch, ChannelBound, ChannelEnding,
-    ChannelLetter, ChannelMessage, ChannelRequest, ChannelRun, ChannelSummary, ConfirmedBatch, Disposal,
-    DoubtReport, NowhereToGo, PartnerCall, PingPlan, Standing, TlsSession, Traffic,
+    AutoDefinition, CallOutcome, CallRefusal, CalledChannel, ChannelBatch, ChannelEnding, ChannelMessage,
+    ChannelRequest, ChannelRun, ChannelSummary, ConfirmedBatch, Disposal, DisposalError, InDoubtReport,
+    NegotiatedParameters, PartnerCall, PingPlan, ResyncInfo, TlsSession, Traffic, UndeliverableMessage,
 };
 use store::{Id, Position};
 use tokio::sync::oneshot;
@@ -49,25 +49,25 @@ pub(crate) enum ChannelCommand {
         answer: oneshot::Sender<Result<(), Reason>>,
     },
     /// Starts the channel for an inbound partner that has passed the security exit.
-    Called { call: Box<PartnerCall>, tls: Option<Arc<TlsSession>>, answer: oneshot::Sender<CallOutcome> },
+    Accept { call: Box<PartnerCall>, tls: Option<Arc<TlsSession>>, answer: oneshot::Sender<CallOutcome> },
     /// Records the address at which the partner was reached.
-    Binds { run: ChannelRun, connection: String, tls: Option<Arc<TlsSession>> },
+    Binding { run: ChannelRun, connection: String, tls: Option<Arc<TlsSession>> },
     /// Records that negotiation is complete. The returned channel state may be sent to the partner once the
     /// returned position is durable.
     Bound {
         run: ChannelRun,
-        bound: ChannelBound,
-        answer: oneshot::Sender<(Option<Result<Standing, QMgrName>>, Position)>,
+        bound: NegotiatedParameters,
+        answer: oneshot::Sender<(Option<Result<ResyncInfo, QMgrName>>, Position)>,
     },
     /// Records the outcome of the batch that was in doubt.
     Resolved { run: ChannelRun, committed: bool },
     /// Requests the next messages to send. Waits until there are some, or returns `None` after
     /// [`ChannelCommand::Wake`].
-    Next { run: ChannelRun, traffic: Traffic, answer: NextAnswer },
+    Next { run: ChannelRun, traffic: Traffic, answer: NextReply },
     /// Cancels a pending [`ChannelCommand::Next`].
     Wake { run: ChannelRun },
     /// Records that the partner is being asked to confirm the batch.
-    Asks { run: ChannelRun },
+    AwaitingConfirm { run: ChannelRun },
     /// The partner has committed the batch.
     Committed { run: ChannelRun },
     /// The partner has backed out the batch.
@@ -76,8 +76,8 @@ pub(crate) enum ChannelCommand {
     SetAside {
         run: ChannelRun,
         id: Id,
-        letter: Box<ChannelLetter>,
-        answer: oneshot::Sender<(Disposed, Position)>,
+        letter: Box<UndeliverableMessage>,
+        answer: oneshot::Sender<(DisposalResult, Position)>,
     },
     /// Leaves an unreadable message out of the batch.
     Skip { run: ChannelRun, id: Id, answer: oneshot::Sender<Position> },
@@ -91,11 +91,11 @@ pub(crate) enum ChannelCommand {
     /// Marks the channel as PAUSED until it retries a message.
     Pause { run: ChannelRun },
     /// Treats a received message as undeliverable.
-    GiveUp {
+    Undeliverable {
         run: ChannelRun,
         message: Box<ChannelMessage>,
         reason: Reason,
-        answer: oneshot::Sender<Disposed>,
+        answer: oneshot::Sender<DisposalResult>,
     },
     /// Commits a batch that was received completely.
     Confirm {
@@ -108,21 +108,21 @@ pub(crate) enum ChannelCommand {
     /// The channel has ended.
     Ended { run: ChannelRun, ending: ChannelEnding },
     /// Requests the settings for contacting a channel's partner, and the batch that is in doubt, if any.
-    Plan { name: Name, answer: oneshot::Sender<Result<(PingPlan, Option<DoubtReport>), Refusal>> },
+    Plan { name: Name, answer: oneshot::Sender<Result<(PingPlan, Option<InDoubtReport>), Refusal>> },
     /// Applies an operator's decision on a batch that is in doubt.
     Resolve {
         name: Name,
-        doubt: DoubtReport,
+        doubt: InDoubtReport,
         commit: bool,
         answer: oneshot::Sender<(Result<(), Refusal>, Position)>,
     },
 }
 
 /// The outcome for an undeliverable message, or `None` if its batch had already failed.
-pub(crate) type Disposed = Option<Result<Disposal, NowhereToGo>>;
+pub(crate) type DisposalResult = Option<Result<Disposal, DisposalError>>;
 
 /// The reply channel for [`ChannelCommand::Next`].
-pub(crate) type NextAnswer = oneshot::Sender<Result<Option<NextMessages>, Reason>>;
+pub(crate) type NextReply = oneshot::Sender<Result<Option<NextMessages>, Reason>>;
 
 /// The next messages of a channel's batch.
 #[derive(Debug)]
@@ -137,7 +137,7 @@ pub(crate) struct NextMessages {
     /// Whether the batch is full.
     pub(crate) full: bool,
     /// The position that must be durable before the partner is asked to confirm the batch.
-    pub(crate) needs: Position,
+    pub(crate) after_durable: Position,
 }
 
 /// A request from the core to the task that starts channels.
@@ -150,7 +150,7 @@ pub(crate) enum ToChannels {
 }
 
 /// The channels that are waiting for messages.
-pub(super) type Waiting = HashMap<ChannelRun, NextAnswer>;
+pub(super) type WaitingChannels = HashMap<ChannelRun, NextReply>;
 
 impl Core {
     pub(super) fn channel_command(&mut self, command: ChannelCommand, turn: &mut Turn) {
@@ -161,7 +161,7 @@ impl Core {
             ChannelCommand::Serve => queues.serve_channels(),
             ChannelCommand::Open { run, answer } => reply(answer, queues.open_channel(now, run, batch)),
             ChannelCommand::LookUp { call, tls, answer } => {
-                reply(answer, queues.called_channel_over(now, &call, tls.as_deref(), batch, out));
+                reply(answer, queues.called_channel_with_tls(now, &call, tls.as_deref(), batch, out));
             }
             ChannelCommand::LookUpModel { channel, address, exposed, answer } => {
                 reply(answer, queues.auto_definition_for_client(channel, address, exposed));
@@ -169,11 +169,11 @@ impl Core {
             ChannelCommand::Define { definition, verdict, answer } => {
                 reply(answer, queues.auto_define(now, *definition, verdict, batch, out));
             }
-            ChannelCommand::Called { call, tls, answer } => {
-                reply(answer, queues.channel_called_over(now, &call, tls, batch, out));
+            ChannelCommand::Accept { call, tls, answer } => {
+                reply(answer, queues.channel_called_with_tls(now, &call, tls, batch, out));
             }
-            ChannelCommand::Binds { run, connection, tls } => {
-                queues.channel_binds(run, connection);
+            ChannelCommand::Binding { run, connection, tls } => {
+                queues.channel_connected(run, connection);
                 queues.channel_secured(run, tls);
             }
             ChannelCommand::Bound { run, bound, answer } => {
@@ -191,15 +191,15 @@ impl Core {
                     reply(answer, Ok(None));
                 }
             }
-            ChannelCommand::Asks { run } => queues.channel_asks(run),
+            ChannelCommand::AwaitingConfirm { run } => queues.channel_confirm_requested(run),
             ChannelCommand::Committed { run } => queues.channel_committed(run, batch),
             ChannelCommand::BackedOut { run } => queues.channel_backed_out(now, run, batch, out),
             ChannelCommand::SetAside { run, id, letter, answer } => {
-                let done = queues.channel_sets_aside(now, run, id, *letter, batch, out);
+                let done = queues.channel_dispose_unsendable(now, run, id, *letter, batch, out);
                 reply(answer, (done, batch.position()));
             }
             ChannelCommand::Skip { run, id, answer } => {
-                queues.channel_skips(run, id, batch);
+                queues.channel_skip_message(run, id, batch);
                 reply(answer, batch.position());
             }
             ChannelCommand::Put { run, traffic, mut messages, answer } => {
@@ -212,12 +212,12 @@ impl Core {
                 }
                 reply(answer, Ok(()));
             }
-            ChannelCommand::Pause { run } => queues.channel_pauses(run),
-            ChannelCommand::GiveUp { run, message, reason, answer } => {
-                reply(answer, queues.channel_gives_up(now, run, *message, reason, batch, out));
+            ChannelCommand::Pause { run } => queues.pause_channel(run),
+            ChannelCommand::Undeliverable { run, message, reason, answer } => {
+                reply(answer, queues.channel_abandon_put(now, run, *message, reason, batch, out));
             }
             ChannelCommand::Confirm { run, last, answer } => {
-                let confirmed = queues.channel_confirms(now, run, last, batch, out);
+                let confirmed = queues.channel_commit_received(now, run, last, batch, out);
                 reply(answer, (confirmed, batch.position()));
             }
             ChannelCommand::Reset { run, sequence } => queues.channel_was_reset(run, sequence, batch),
@@ -263,7 +263,7 @@ impl Core {
     }
 
     /// Fetches a channel's next messages, or keeps the request until some arrive.
-    fn next_messages(&mut self, run: ChannelRun, answer: NextAnswer, turn: &mut Turn) {
+    fn next_messages(&mut self, run: ChannelRun, answer: NextReply, turn: &mut Turn) {
         match self.queue_manager.channel_next(turn.qmgr_now(), run, &mut turn.batch) {
             Ok(Some(next)) => turn.channels.push((answer, next)),
             Ok(None) => {
@@ -287,8 +287,8 @@ impl Core {
 
     /// Sends the fetched messages to their channel tasks. The batch must have been submitted, so that the
     /// bodies are readable.
-    pub(super) fn give_to_channels(&self, given: Vec<(NextAnswer, ChannelBatch)>, needs: Position) {
-        for (answer, next) in given {
+    pub(super) fn reply_to_channels(&self, batches: Vec<(NextReply, ChannelBatch)>, after_durable: Position) {
+        for (answer, next) in batches {
             let ChannelBatch { luwid, before, messages, last, full } = next;
             let messages = messages.into_iter().map(|locked| {
                 let body = LockedBody {
@@ -298,7 +298,8 @@ impl Core {
                 };
                 (body, locked.persistent)
             });
-            let next = NextMessages { luwid, before, messages: messages.collect(), last, full, needs };
+            let next =
+                NextMessages { luwid, before, messages: messages.collect(), last, full, after_durable };
             reply(answer, Ok(Some(next)));
         }
     }

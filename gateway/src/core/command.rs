@@ -10,17 +10,17 @@ use mqe::frame::{ErrorCode, Frame, MessageHead};
 use mqe::{DeviceMessage, DeviceName, RequestId, Sequence, Uid};
 use mqe_exits::ExitMessage;
 use mqsc::{Display, Name, ObjectKind, Pattern};
-use qmgr::{CallId, ConnId, DisplayCursor, Got, Holder, NotTriggered, TriggerExplanation, Verb};
+use qmgr::{CallId, ConnId, DisplayCursor, GetResult, LockOwner, NotTriggered, TriggerExplanation, Verb};
 use store::{BodyFile, BodyRef, Id, Position, Record, SnapshotTicket};
 use tokio::sync::{mpsc, oneshot};
 
 use super::channels::ChannelCommand;
-use super::command_server::{Exchange, Shown};
+use super::command_server::{DisplayPage, Exchange};
 use super::delivery::outbox::OutboxCommand;
-use super::delivery::reports::OwedRecord;
 use super::delivery::remote::{PreparedOutcome, RemoteBatch, RemoteState};
+use super::delivery::reports::PendingReportRecord;
 use super::storage::bodies::Records;
-use super::storage::offload::ColdDone;
+use super::storage::offload::LoadResult;
 use super::storage::read_first::ReadRecord;
 use crate::report::{Operation, OperationReport, StatusReport};
 
@@ -46,7 +46,7 @@ pub(crate) enum Command {
     /// The MQ client has disconnected, or its socket has closed.
     MqClosed { conn: ConnId },
     /// Looks up the settings of a server-connection channel.
-    Channel { channel: ChannelName, answer: oneshot::Sender<Option<ChannelTerms>> },
+    Channel { channel: ChannelName, answer: oneshot::Sender<Option<ChannelSettings>> },
     /// A command from a message channel.
     MessageChannel(ChannelCommand),
     /// Registers a device connection, whose output is sent to `out`. The items are boxed because an mpsc
@@ -72,27 +72,27 @@ pub(crate) enum Command {
     /// Returns the record of a message that a device rejected permanently.
     Rejected { rejected: Box<RejectedMessage> },
     /// Returns the record of a message that has a pending report.
-    Owed { owed: Box<OwedRecord> },
+    PendingReport { owed: Box<PendingReportRecord> },
     /// Locks the next messages on a transmission queue.
     Lock {
         queue: QName,
         /// The name patterns of further transmission queues to lock from.
         further: Arc<[Pattern]>,
-        holder: Holder,
+        holder: LockOwner,
         limits: BatchLimits,
         answer: oneshot::Sender<Result<Vec<LockedBody>, Reason>>,
     },
     /// A listener, service or channel initiator has started or stopped.
-    Runs { kind: ObjectKind, name: Name, process: Option<u32> },
+    RunStateChanged { kind: ObjectKind, name: Name, process: Option<u32> },
     /// Starts the objects that are set to start with the queue manager.
     StartWithQueueManager,
     /// Starts the channel that a trigger message names.
     StartTriggered { message: Box<Mqtm>, answer: oneshot::Sender<Result<Name, NotTriggered>> },
     /// Releases all locks of `holder`.
-    Unlock { holder: Holder },
+    Unlock { holder: LockOwner },
     /// Transfers locked messages in one unit, in order, up to the first that is refused. The rest stay
     /// locked.
-    HandOver { holder: Holder, deliveries: VecDeque<HandOver>, answer: oneshot::Sender<HandedOver> },
+    Transfer { holder: LockOwner, deliveries: VecDeque<Transfer>, answer: oneshot::Sender<TransferResult> },
     /// Requests the stored state of a remote source.
     RemoteState { source: String, answer: oneshot::Sender<RemoteState> },
     /// Initialises a remote source's state with the batch number in its sync message.
@@ -125,20 +125,20 @@ pub(crate) enum Command {
         display: Arc<Display>,
         user: Option<UserId>,
         after: Option<DisplayCursor>,
-        answer: oneshot::Sender<Shown>,
+        answer: oneshot::Sender<DisplayPage>,
     },
     /// Locks the next messages on a queue, without watching it for arrivals. If `queue` is `None`, locks the
     /// next command messages, or nothing while the command server is stopped.
     LockNext {
         queue: Option<QName>,
-        holder: Holder,
+        holder: LockOwner,
         limits: BatchLimits,
         answer: oneshot::Sender<Result<Vec<LockedBody>, Reason>>,
     },
     /// Deletes locked messages and puts others, in one unit.
     Exchange { exchange: Box<Exchange>, answer: oneshot::Sender<Result<Position, Reason>> },
     /// The result of a job that loads offloaded queues.
-    Cold(ColdDone),
+    LoadResult(LoadResult),
     /// Reports that a stored message is unreadable.
     Damaged { id: Id, what: String },
     /// Requests the core's part of the status report.
@@ -165,7 +165,7 @@ pub(crate) enum Command {
 
 /// The settings of a server-connection channel.
 #[derive(Debug, Clone)]
-pub(crate) struct ChannelTerms {
+pub(crate) struct ChannelSettings {
     /// All channel attributes, used for the exits and KAINT.
     pub(crate) attributes: mqsc::Attributes,
     pub(crate) max_msg_length: u32,
@@ -174,7 +174,7 @@ pub(crate) struct ChannelTerms {
     pub(crate) conversations: u32,
     /// The maximum number of instances (MAXINST). The next field is the limit for one address (MAXINSTC).
     pub(crate) instances_max: u32,
-    pub(crate) instances_of_client_max: u32,
+    pub(crate) instances_per_client_max: u32,
     /// The idle timeout (DISCINT), or 0 for none.
     pub(crate) idle_s: u32,
     /// Whether STOP CHANNEL is in effect, so that connections are refused.
@@ -185,7 +185,7 @@ pub(crate) struct ChannelTerms {
     pub(crate) fail_delay: Duration,
 }
 
-impl ChannelTerms {
+impl ChannelSettings {
     /// Returns the settings for a connection through the admin listener, which uses no channel definition.
     pub(crate) fn for_admin() -> Self {
         Self {
@@ -194,7 +194,7 @@ impl ChannelTerms {
             heartbeat_s: 300,
             conversations: 0,
             instances_max: u32::MAX,
-            instances_of_client_max: u32::MAX,
+            instances_per_client_max: u32::MAX,
             idle_s: 0,
             stopped: false,
             ccsid: Ccsid::UTF_8,
@@ -203,11 +203,11 @@ impl ChannelTerms {
     }
 }
 
-/// A response to an MQ client. It must not be sent until `needs` is durable.
+/// A response to an MQ client. It must not be sent until `after_durable` is durable.
 #[derive(Debug)]
 pub(crate) struct ToMq {
     pub(crate) call: CallId,
-    pub(crate) needs: Option<Position>,
+    pub(crate) after_durable: Option<Position>,
     pub(crate) reply: MqReply,
 }
 
@@ -217,18 +217,18 @@ pub(crate) enum MqReply {
     /// A response that needs no read from the store.
     Plain(qmgr::Reply),
     /// A retrieved message, whose descriptor and data must still be read.
-    Got(Box<Got>, Records),
+    Got(Box<GetResult>, Records),
 }
 
 /// Output for a device. Items are sent in order, each once the position that it depends on is durable.
 #[derive(Debug)]
 pub(crate) enum ToDevice {
     /// A frame that needs no read from the store.
-    Frame { needs: Option<Position>, request: RequestId, frame: Frame },
+    Frame { after_durable: Option<Position>, request: RequestId, frame: Frame },
     /// A message, whose envelope and payload must still be read.
-    Message { needs: Position, request: RequestId, head: MessageHead, body: BodyRef, bytes: u32 },
+    Message { after_durable: Position, request: RequestId, head: MessageHead, body: BodyRef, bytes: u32 },
     /// A hosted session has opened. Sent instead of WELCOME.
-    Joined { needs: Option<Position>, joined: Box<mqe::area::Joined>, topics: Arc<super::TopicRules> },
+    Joined { after_durable: Option<Position>, joined: Box<mqe::area::Joined>, topics: Arc<super::TopicRules> },
     /// Closes the connection.
     Close { why: ErrorCode },
 }
@@ -246,13 +246,13 @@ pub(crate) struct DeviceLogin {
 
 /// The MQTT-specific options of a put.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct PutTerms {
+pub(crate) struct DevicePutOptions {
     /// The put's claim on a QoS 2 packet id.
     pub(crate) claim: Option<(u16, mqe::area::Claim)>,
     /// The correlation data to keep for the reply.
     pub(crate) correlation: Option<Bytes>,
     /// The dead letter to write if the put is refused, for a device that cannot be notified of a refusal.
-    pub(crate) letter: Option<Box<DevicePutBody>>,
+    pub(crate) dead_letter: Option<Box<DevicePutBody>>,
     /// Whether an unauthorised put is refused without a dead letter.
     pub(crate) no_letter_if_forbidden: bool,
     /// Whether a refusal ends the session, because the device's protocol has no other way to report it.
@@ -267,7 +267,7 @@ pub(crate) struct DevicePut {
     pub(crate) device: DeviceName,
     /// The message to put, or the reason why it is refused.
     pub(crate) body: Result<DevicePutBody, Reason>,
-    pub(crate) terms: PutTerms,
+    pub(crate) terms: DevicePutOptions,
 }
 
 /// The message and destination of a device's put.
@@ -302,8 +302,8 @@ pub(crate) struct LockedBody {
 
 /// A message from a source, with its destination.
 #[derive(Debug, Clone)]
-pub(crate) struct HandOver {
-    pub(crate) key: TakenKey,
+pub(crate) struct Transfer {
+    pub(crate) key: MessageKey,
     /// The message as it was on the transmission queue, for use in a dead letter.
     pub(crate) original: ExitMessage,
     /// The body file that holds the tail of the data, if any.
@@ -313,7 +313,7 @@ pub(crate) struct HandOver {
 
 /// Identifies a message while its source is processing it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct TakenKey(pub(crate) u64);
+pub(crate) struct MessageKey(pub(crate) u64);
 
 /// The destination of a message.
 #[derive(Debug, Clone)]
@@ -351,7 +351,7 @@ pub(crate) struct DeadLetter {
 
 /// The result of transferring a batch.
 #[derive(Debug, Default)]
-pub(crate) struct HandedOver {
+pub(crate) struct TransferResult {
     pub(crate) moved: u64,
     pub(crate) parked: u64,
     pub(crate) dead_lettered: u64,
@@ -359,15 +359,15 @@ pub(crate) struct HandedOver {
     /// The refused messages, in order. They remain on the transmission queue.
     pub(crate) refused: Vec<Refused>,
     /// The messages that were not transferred, in order: the refused ones and those blocked by them.
-    pub(crate) left: VecDeque<HandOver>,
+    pub(crate) remaining: VecDeque<Transfer>,
     /// The position at which the transfers are durable.
-    pub(crate) needs: Position,
+    pub(crate) after_durable: Position,
 }
 
 /// A message that its destination refused.
 #[derive(Debug, Clone)]
 pub(crate) struct Refused {
-    pub(crate) key: TakenKey,
+    pub(crate) key: MessageKey,
     pub(crate) reason: Reason,
     pub(crate) why: String,
     /// Whether a retry may succeed without intervention.
@@ -391,7 +391,7 @@ pub(crate) enum RefusedBy {
 #[derive(Debug)]
 pub(crate) struct MqscResult {
     pub(crate) outcome: mqsc::Outcome,
-    pub(crate) needs: Option<Position>,
+    pub(crate) after_durable: Option<Position>,
 }
 
 /// The size limits of a batch.

@@ -5,29 +5,29 @@ use std::sync::Arc;
 
 use mq_wire::{QName, Reason, UserId};
 use mqsc::{Display, DisplayedObject, Outcome};
-use qmgr::{DisplayCursor, Holder, Putter, UnitPut};
+use qmgr::{DisplayCursor, LockOwner, Putter, UnitPut};
 use store::{BodyFile, Commit, Id, Position};
 use tokio::sync::oneshot;
 
 use super::command::{DeadLetter, LockedBody};
-use super::event_loop::{Core, LockAnswer, Turn, reply};
+use super::event_loop::{Core, LockReply, Turn, reply};
 use crate::core::BatchLimits;
 
 /// The result of one step of a DISPLAY.
 #[derive(Debug)]
-pub(crate) struct Shown {
+pub(crate) struct DisplayPage {
     pub(crate) objects: Vec<DisplayedObject>,
     /// The cursor for the next step, or `None` after the last one.
     pub(crate) after: Option<DisplayCursor>,
     /// The position that must be durable before the result is sent.
-    pub(crate) needs: Option<Position>,
+    pub(crate) after_durable: Option<Position>,
 }
 
 /// A set of locked messages to delete and new messages to put, atomically.
 #[derive(Debug)]
 pub(crate) struct Exchange {
     /// The lock owner of the messages to delete.
-    pub(crate) holder: Holder,
+    pub(crate) holder: LockOwner,
     /// The messages to delete. Any that have lost their lock are skipped.
     pub(crate) taken: Vec<Id>,
     pub(crate) putter: Putter,
@@ -44,9 +44,9 @@ impl Core {
     pub(super) fn lock_next(
         &mut self,
         queue: Option<QName>,
-        holder: Holder,
+        holder: LockOwner,
         limits: BatchLimits,
-        answer: LockAnswer,
+        answer: LockReply,
         turn: &mut Turn,
     ) {
         let BatchLimits { messages_max, bytes_max } = limits;
@@ -55,22 +55,22 @@ impl Core {
             Some(queue) => queues.lock_next(now, &queue, holder, messages_max, bytes_max),
             None => queues.next_commands(now, holder, messages_max, bytes_max),
         };
-        self.give_locked(locked, answer, turn);
+        self.reply_with_locked(locked, answer, turn);
     }
 
     /// Responds with the locked messages. Bodies come from the open batch if necessary, so that a task
     /// draining a queue does not wait for a sync between its batches.
-    pub(super) fn give_locked(
+    pub(super) fn reply_with_locked(
         &self,
-        locked: Result<Vec<qmgr::Locked>, Reason>,
-        answer: LockAnswer,
+        locked: Result<Vec<qmgr::LockedMessage>, Reason>,
+        answer: LockReply,
         turn: &mut Turn,
     ) {
         match locked {
             // Messages relocated by compaction are readable only after the batch is submitted.
             Ok(locked) if turn.moved => turn.locked.push((answer, locked)),
             Ok(locked) => {
-                let body = |locked: qmgr::Locked| LockedBody {
+                let body = |locked: qmgr::LockedMessage| LockedBody {
                     body: turn
                         .batch
                         .body(locked.id)
@@ -86,7 +86,7 @@ impl Core {
 
     /// Runs commands until `ends` matches an outcome. Returns the outcomes and the position at which they are
     /// durable.
-    pub(super) fn script(
+    pub(super) fn run_script(
         &mut self,
         commands: &[mqsc::Command],
         ends: fn(&Outcome) -> bool,
@@ -103,23 +103,23 @@ impl Core {
     }
 
     /// Runs one step of a DISPLAY.
-    pub(super) fn show(
+    pub(super) fn display_step(
         &mut self,
         display: &Arc<Display>,
         user: Option<UserId>,
         after: Option<DisplayCursor>,
-        answer: oneshot::Sender<Shown>,
+        answer: oneshot::Sender<DisplayPage>,
         turn: &Turn,
     ) {
         if after.is_none() {
-            self.queue_manager.tell_displayed(user, display);
+            self.queue_manager.raise_display_event(user, display);
         }
         let (mut objects, after) = self.queue_manager.display(turn.qmgr_now(), display, after);
         if let Some(user) = user {
-            objects = self.queue_manager.visible(user, objects);
+            objects = self.queue_manager.filter_visible(user, objects);
         }
-        let needs = Some(self.position(turn));
-        reply(answer, Shown { objects, after, needs });
+        let after_durable = Some(self.position(turn));
+        reply(answer, DisplayPage { objects, after, after_durable });
     }
 
     /// Deletes and puts messages in one unit. On failure, returns the reason for the first refused put and
@@ -140,7 +140,11 @@ impl Core {
             let Err(reason) = done else { continue };
             let UnitPut { queue, q_mgr, md, body } = copy;
             outcome = match dead_letters {
-                true => self.letter(DeadLetter { reason, queue, q_mgr, md, body, file }, &mut commit, turn),
+                true => self.put_dead_letter_only(
+                    DeadLetter { reason, queue, q_mgr, md, body, file },
+                    &mut commit,
+                    turn,
+                ),
                 false => Err(reason),
             };
             if outcome.is_err() {
@@ -153,7 +157,7 @@ impl Core {
         }
         self.queue_manager.take_locked(holder, &taken, &mut commit);
         turn.batch.commit(commit);
-        self.queue_manager.unit_is_real(turn.qmgr_now(), unit, &mut turn.batch, &mut turn.mq);
+        self.queue_manager.on_commit(turn.qmgr_now(), unit, &mut turn.batch, &mut turn.mq);
         Ok(turn.batch.position())
     }
 }

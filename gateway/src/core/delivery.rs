@@ -2,9 +2,9 @@
 
 pub(super) mod dead_letter;
 pub(super) mod dropped_reports;
-pub(super) mod transfer;
 pub(super) mod outbox;
-pub(super) mod reports;
 pub(super) mod redrive;
 pub(super) mod remote;
+pub(super) mod reports;
 pub(super) mod tokens;
+pub(super) mod transfer;

@@ -7,16 +7,18 @@ pub(super) mod registry;
 pub(super) mod rights;
 
 use mq_wire::{ApplName, ApplType, Chars, MsgId, MsgType, QMgrName, QName, Reason, ReportOptions};
-use mqe::area::{Accepted, Counter, PutGone, Undelivered};
+use mqe::area::{Accepted, Counter, PutConflict, Undelivered};
 use mqe::fields::Value;
 use mqe::frame::{FRAME_BYTES_MAX, Frame, PutOutcome};
 use mqe::{ConnId, DeviceMessage, DeviceName, RequestId, Uid};
 use qmgr::{PutContext, Putter, Rights, UnitPut};
 use store::{BodyRef, Commit, Id, Record, UnitId};
 
-use super::command::{Command, DeadLetter, DeviceLogin, DevicePut, DevicePutBody, PutTerms, RejectedMessage};
-use super::lanes::Lane;
+use super::command::{
+    Command, DeadLetter, DeviceLogin, DevicePut, DevicePutBody, DevicePutOptions, RejectedMessage,
+};
 use super::event_loop::{Core, Turn};
+use super::lanes::Lane;
 use crate::settings::QueueAddress;
 
 /// The property with the authenticated id of the device that put a message.
@@ -25,14 +27,14 @@ const SENDER_PROPERTY: &str = "_device_id";
 const DESTINATION_PROPERTY: &str = "_mqtt_destination";
 
 /// A put, or its dead letter, in a unit that is not committed yet.
-struct Written {
+struct UncommittedPut {
     unit: UnitId,
     commit: Commit,
     msg_id: MsgId,
     /// A newly added reply token, which must be removed if the unit is dropped.
     new_token: Option<QName>,
     /// The reason why the put became a dead letter, if it did.
-    lettered: Option<Reason>,
+    dead_letter_reason: Option<Reason>,
     /// The outbox entry that the response must wait for, if any, or the reason why nothing was written.
     outcome: Result<Option<Id>, Reason>,
 }
@@ -86,7 +88,7 @@ impl Core {
         let entry = match written.outcome {
             Ok(entry) => entry,
             Err(reason) => {
-                self.discard(&written, turn);
+                self.discard_put(&written, turn);
                 if is_temporary(reason) {
                     self.area.put_busy(conn, request, sequence, busy_retry_ms(conn), &mut turn.area);
                     return false;
@@ -115,8 +117,8 @@ impl Core {
                 PutOutcome::Taken
             }
             Err(gone) => {
-                self.discard(&written, turn);
-                let PutGone::Seen(outcome) = gone else { return true };
+                self.discard_put(&written, turn);
+                let PutConflict::Seen(outcome) = gone else { return true };
                 outcome
             }
         };
@@ -130,13 +132,13 @@ impl Core {
         &mut self,
         device: DeviceName,
         body: Result<DevicePutBody, Reason>,
-        terms: &mut PutTerms,
+        terms: &mut DevicePutOptions,
         can_wait: bool,
         turn: &mut Turn,
-    ) -> Written {
+    ) -> UncommittedPut {
         let unit = turn.batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        let (mut new_token, mut lettered) = (None, None);
+        let (mut new_token, mut dead_letter_reason) = (None, None);
         let mut msg_id = body.as_ref().map(|body| body.message.descriptor.msg_id).unwrap_or_default();
         let mut outcome = body.and_then(|mut body| {
             self.add_sender(device, &mut body.message)?;
@@ -145,32 +147,32 @@ impl Core {
             {
                 new_token = Some(token);
             }
-            self.device_message(device, body, &mut msg_id, (unit, &mut commit), turn)
+            self.route_device_message(device, body, &mut msg_id, (unit, &mut commit), turn)
         });
-        if let (Err(reason), Some(letter)) = (outcome, terms.letter.take())
+        if let (Err(reason), Some(letter)) = (outcome, terms.dead_letter.take())
             && !(can_wait && is_temporary(reason))
         {
-            lettered = Some(reason);
+            dead_letter_reason = Some(reason);
             let dead = self.dead_letter_for(device, *letter, reason, terms, turn);
             outcome = dead.and_then(|dead| self.put_dead_letter(dead, &mut commit, turn)).map(|()| None);
         }
-        Written { unit, commit, msg_id, new_token, lettered, outcome }
+        UncommittedPut { unit, commit, msg_id, new_token, dead_letter_reason, outcome }
     }
 
-    fn commit_put(&mut self, device: DeviceName, mut written: Written, turn: &mut Turn) {
-        match written.lettered {
+    fn commit_put(&mut self, device: DeviceName, mut written: UncommittedPut, turn: &mut Turn) {
+        match written.dead_letter_reason {
             Some(reason) => {
                 self.note_refused_put(device, "a put, which is now a dead letter,", &written.msg_id, reason);
             }
             None => self.area.note_put(&device, &written.msg_id, None),
         }
-        if written.lettered == Some(Reason::NOT_AUTHORIZED) {
+        if written.dead_letter_reason == Some(Reason::NOT_AUTHORIZED) {
             self.area.count_puts(&device, Counter::PutNotAuthorized, 1, &mut written.commit);
         }
-        self.make_real(written.commit, turn);
+        self.commit_unit(written.commit, turn);
     }
 
-    fn discard(&mut self, written: &Written, turn: &mut Turn) {
+    fn discard_put(&mut self, written: &UncommittedPut, turn: &mut Turn) {
         written.new_token.iter().for_each(|token| self.tokens.forget(token));
         self.drop_unit(written.unit, turn);
     }
@@ -196,7 +198,7 @@ impl Core {
         device: DeviceName,
         body: DevicePutBody,
         reason: Reason,
-        terms: &PutTerms,
+        terms: &DevicePutOptions,
         turn: &Turn,
     ) -> Result<DeadLetter, Reason> {
         let is_forbidden = reason == Reason::NOT_AUTHORIZED
@@ -218,8 +220,8 @@ impl Core {
         }
         self.add_sender(device, &mut message)?;
         let q_mgr = if q_mgr.is_blank() { self.queue_manager.name() } else { q_mgr };
-        let left = message.to_mq(turn.now.wall_ms).unwrap_or_else(|| message.descriptor.clone());
-        let (md, body) = message.joined(left);
+        let remaining_md = message.to_mq(turn.now.wall_ms).unwrap_or_else(|| message.descriptor.clone());
+        let (md, body) = message.to_mq_with_descriptor(remaining_md);
         Ok(DeadLetter { reason, queue, q_mgr, md, body, file: message.file })
     }
 
@@ -227,14 +229,14 @@ impl Core {
     fn note_refused_put(&mut self, device: DeviceName, what: &'static str, msg_id: &MsgId, reason: Reason) {
         tracing::info!(%device, %reason, "device put refused");
         self.area.note_put(&device, msg_id, Some(reason));
-        self.inspector.refusals.note_of(device, what, &reason.to_string());
+        self.inspector.refusals.record(device, what, &reason.to_string());
     }
 
     /// Routes a device's message to another device, an outbox or the embedded queue manager.
     ///
     /// Returns the outbox entry that the response must wait for, if any. Sets `msg_id` if the queue manager
     /// generates one.
-    fn device_message(
+    fn route_device_message(
         &mut self,
         device: DeviceName,
         body: DevicePutBody,
@@ -249,13 +251,13 @@ impl Core {
         let is_gateway = self.wiring.names.contains(&q_mgr);
         let is_ours = q_mgr == self.queue_manager.name() || is_gateway;
         let is_named = !q_mgr.is_blank() && !is_ours;
-        if let Some(source) = self.source_of(&q_mgr).filter(|_| !is_gateway) {
+        if let Some(source) = self.source_for(&q_mgr).filter(|_| !is_gateway) {
             message.check_properties_for_mq()?;
             return self.put_into_outbox(&source, &device, QMgrName::BLANK, message, unit, turn);
         }
         let other = DeviceName::try_from(q_mgr).ok().filter(|_| is_named);
         if let Some(other) = other.filter(|other| self.area.device(other).is_some()) {
-            return self.give_to_device(&other, message, unit, commit, turn).map(|()| None);
+            return self.put_to_device(&other, message, unit, commit, turn).map(|()| None);
         }
         let default = self.wiring.device_puts.clone().filter(|_| !is_ours);
         let is_device = other.is_some_and(|other| self.area.may_enrol(&other));
@@ -266,7 +268,7 @@ impl Core {
         if let Some(source) = default {
             // An unknown name that may enrol is treated as a device. MQ resolves any other name.
             if let Some(other) = other.filter(|_| is_device) {
-                return self.give_to_device(&other, message, unit, commit, turn).map(|()| None);
+                return self.put_to_device(&other, message, unit, commit, turn).map(|()| None);
             }
             message.check_properties_for_mq()?;
             return self.put_into_outbox(&source, &device, q_mgr, message, unit, turn);
@@ -279,8 +281,8 @@ impl Core {
         };
         let putter = Putter {
             // Use the authenticated name, never one that the device supplied.
-            user: Chars::cut(&device.to_string()),
-            appl_name: ApplName::cut(&device.to_string()),
+            user: Chars::truncated(&device.to_string()),
+            appl_name: ApplName::truncated(&device.to_string()),
             appl_type: ApplType::USER,
             rights: Rights::DeviceAs(user),
             context: PutContext::Default,
@@ -295,7 +297,7 @@ impl Core {
             }
             // The name is not a known queue manager, but may be a device that is not enrolled yet.
             Err(Reason::UNKNOWN_REMOTE_Q_MGR) if !is_ours => match DeviceName::try_from(q_mgr) {
-                Ok(other) => self.give_to_device(&other, message, unit, commit, turn).map(|()| None),
+                Ok(other) => self.put_to_device(&other, message, unit, commit, turn).map(|()| None),
                 Err(_) => Err(Reason::UNKNOWN_REMOTE_Q_MGR),
             },
             Err(Reason::NOT_AUTHORIZED) => {
@@ -305,7 +307,7 @@ impl Core {
         }
     }
 
-    fn give_to_device(
+    fn put_to_device(
         &mut self,
         other: &DeviceName,
         message: DeviceMessage,
@@ -323,8 +325,9 @@ impl Core {
                 | Undelivered::Disabled { .. }),
             ) => {
                 let (queue, q_mgr) = message.address(other);
-                let left = message.to_mq(turn.now.wall_ms).unwrap_or_else(|| message.descriptor.clone());
-                let (md, body) = message.joined(left);
+                let remaining_md =
+                    message.to_mq(turn.now.wall_ms).unwrap_or_else(|| message.descriptor.clone());
+                let (md, body) = message.to_mq_with_descriptor(remaining_md);
                 let dead =
                     DeadLetter { reason: undelivered.reason(), queue, q_mgr, md, body, file: message.file };
                 self.put_dead_letter(dead, commit, turn)
@@ -340,7 +343,7 @@ impl Core {
     /// Backs out a unit that will not be committed.
     pub(super) fn drop_unit(&mut self, unit: UnitId, turn: &mut Turn) {
         self.queue_manager.unit_dropped(unit, &mut turn.batch);
-        let mut written = self.area.unit_dropped(unit);
+        let mut written = self.area.on_rollback(unit);
         written.extend(self.outbox.unit_dropped(unit));
         if !written.is_empty() {
             turn.batch.back_out(unit, written);
@@ -348,10 +351,10 @@ impl Core {
     }
 
     /// Spawns a job that reads a permanently rejected message and returns it to the core as a command.
-    pub(super) fn dead_letter_later(&self, device: DeviceName, uid: Uid, body: BodyRef, reason: Reason) {
+    pub(super) fn read_rejected_message(&self, device: DeviceName, uid: Uid, body: BodyRef, reason: Reason) {
         let (sender, bodies) = (self.sender(), self.wiring.bodies.clone());
         self.wiring.tasks.spawn_job("reader of a rejected message", async move {
-            let _share = bodies.share(FRAME_BYTES_MAX).await;
+            let _permit = bodies.acquire(FRAME_BYTES_MAX).await;
             match super::read(body).await {
                 Ok(record) => {
                     let rejected = Box::new(RejectedMessage { device, uid, reason, record });
@@ -364,7 +367,7 @@ impl Core {
     }
 
     /// Dead-letters a rejected message and deletes it from the device's queue, in one unit.
-    pub(super) fn rejected(&mut self, rejected: RejectedMessage, turn: &mut Turn) {
+    pub(super) fn dead_letter_rejected(&mut self, rejected: RejectedMessage, turn: &mut Turn) {
         let RejectedMessage { device, uid, reason, record } = rejected;
         let Record { envelope, body, file, .. } = record;
         let message = match DeviceMessage::from_envelope(&envelope, body) {
@@ -378,16 +381,17 @@ impl Core {
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
         let (queue, q_mgr) = message.address(&device);
         // A rejected message is dead-lettered even if it has expired.
-        let left = message.to_mq(turn.now.wall_ms).unwrap_or_else(|| message.descriptor.clone());
-        let (md, body) = message.joined(left);
+        let remaining_md = message.to_mq(turn.now.wall_ms).unwrap_or_else(|| message.descriptor.clone());
+        let (md, body) = message.to_mq_with_descriptor(remaining_md);
         let dead = DeadLetter { reason, queue, q_mgr, md, body, file };
-        if let Err(reason) = self.dead_letter_of(&device, message.origin_qmgr, dead, &mut commit, turn) {
+        if let Err(reason) = self.dead_letter_to_origin(&device, message.origin_qmgr, dead, &mut commit, turn)
+        {
             // The message stays in doubt, and this is retried when the device repeats the rejection.
             tracing::warn!(%device, %uid, %reason, "the dead-letter queue refused a rejected message");
             return self.drop_unit(unit, turn);
         }
         if self.area.finish_reject(&device, uid, &mut commit, &turn.batch, &mut turn.area) {
-            self.make_real(commit, turn);
+            self.commit_unit(commit, turn);
         } else {
             self.drop_unit(unit, turn);
         }

@@ -6,17 +6,17 @@ use std::collections::HashSet;
 use mq_wire::{PutOptions, QName};
 use mqe::area::AreaEffect;
 use mqe::frame::Frame;
-use qmgr::{CallId, ChannelRequest, ConnId, Effect, QueueManager, Refused, Reply, RunRequest, Verb};
+use qmgr::{AccessRefusal, CallId, ChannelRequest, ConnId, Effect, QueueManager, Reply, RunRequest, Verb};
 use store::Batch;
 
 use super::channels::ToChannels;
 use super::command::{MqReply, ToDevice, ToMq};
-use super::storage::bodies::Records;
 use super::event_loop::{Core, Turn};
-use crate::audit::{Audit, Entry, Who};
+use super::storage::bodies::Records;
+use crate::audit::{Actor, Audit, Entry};
 
 impl Core {
-    pub(super) fn leaves_at_once(&self, effect: &Effect, batch: &Batch, moved: bool) -> bool {
+    pub(super) fn try_send_immediately(&self, effect: &Effect, batch: &Batch, moved: bool) -> bool {
         match effect {
             Effect::Answer { needs: Some(_), .. }
             | Effect::Answer { reply: Reply::ReadFirst(_), .. }
@@ -25,20 +25,24 @@ impl Core {
             Effect::Answer { conn, call, needs: None, reply: Reply::Got(got) } => {
                 if let Some(out) = self.mq.get(conn) {
                     let body = |id, place| batch.body(id).unwrap_or_else(|| self.store.body(id, place));
-                    let records = Records::of((got.id, got.place), &got.parts, body);
+                    let records = Records::locate((got.id, got.place), &got.parts, body);
                     let reply = MqReply::Got(got.clone(), records);
-                    let _ = out.send(ToMq { call: *call, needs: None, reply });
+                    let _ = out.send(ToMq { call: *call, after_durable: None, reply });
                 }
                 true
             }
             Effect::Answer { conn, call, needs: None, reply } => {
                 if let Some(out) = self.mq.get(conn) {
-                    let _ = out.send(ToMq { call: *call, needs: None, reply: MqReply::Plain(reply.clone()) });
+                    let _ = out.send(ToMq {
+                        call: *call,
+                        after_durable: None,
+                        reply: MqReply::Plain(reply.clone()),
+                    });
                 }
                 true
             }
             Effect::Arrived { queue } => {
-                self.arrived(*queue);
+                self.notify_arrival(*queue);
                 true
             }
             Effect::Run(request) => {
@@ -60,10 +64,10 @@ impl Core {
         }
     }
 
-    pub(super) fn mq_effect(&mut self, effect: Effect, unawaited: &HashSet<(ConnId, CallId)>) {
+    pub(super) fn dispatch_mq_effect(&mut self, effect: Effect, async_puts: &HashSet<(ConnId, CallId)>) {
         match effect {
             Effect::Answer { conn, call, reply: Reply::ReadFirst(first), .. } => {
-                self.reads.get(conn, call, &first);
+                self.reads.queue_get(conn, call, &first);
             }
             Effect::ReadExpired { id, .. } => self.reads.expired(id),
             Effect::Answer { conn, call, needs, reply } => {
@@ -73,20 +77,20 @@ impl Core {
                 let reply = match reply {
                     Reply::Got(got) => {
                         let body = |id, place| self.store.body(id, place);
-                        let records = Records::of((got.id, got.place), &got.parts, body);
+                        let records = Records::locate((got.id, got.place), &got.parts, body);
                         MqReply::Got(got, records)
                     }
                     reply => MqReply::Plain(reply),
                 };
-                let answer = ToMq { call, needs, reply };
+                let answer = ToMq { call, after_durable: needs, reply };
                 let waits = needs.is_some_and(|needs| needs > self.store.durable());
-                if waits && !unawaited.contains(&(conn, call)) {
+                if waits && !async_puts.contains(&(conn, call)) {
                     self.waiting.push((conn, answer));
                 } else {
-                    self.to_mq(conn, answer);
+                    self.send_to_mq(conn, answer);
                 }
             }
-            Effect::Arrived { queue } => self.arrived(queue),
+            Effect::Arrived { queue } => self.notify_arrival(queue),
             Effect::Run(request) => self.run_request(&request),
             Effect::Warn(what) => tracing::warn!("{what}"),
             Effect::Channel(request) => self.channel_request(&request),
@@ -94,7 +98,7 @@ impl Core {
         }
     }
 
-    fn arrived(&self, queue: QName) {
+    fn notify_arrival(&self, queue: QName) {
         let waits = match queue {
             _ if queue == QueueManager::command_queue() => &self.wiring.commands,
             _ if queue == super::redrive_queue() => &self.wiring.redriven,
@@ -114,69 +118,72 @@ impl Core {
     }
 
     /// Sends the waiting responses whose positions have become durable.
-    pub(super) fn let_go(&mut self) {
+    pub(super) fn send_durable_replies(&mut self) {
         let durable = self.store.durable();
-        if self.waiting.is_empty() || durable == self.let_go {
+        if self.waiting.is_empty() || durable == self.replies_checked_at {
             return;
         }
-        self.let_go = durable;
+        self.replies_checked_at = durable;
         let waiting = std::mem::take(&mut self.waiting);
         for (conn, answer) in waiting {
-            match answer.needs {
+            match answer.after_durable {
                 Some(needs) if needs > durable => self.waiting.push((conn, answer)),
-                _ => self.to_mq(conn, answer),
+                _ => self.send_to_mq(conn, answer),
             }
         }
     }
 
     /// Sends a response. A failure is ignored, because a closed connection notifies the core separately.
-    fn to_mq(&self, conn: ConnId, answer: ToMq) {
+    fn send_to_mq(&self, conn: ConnId, answer: ToMq) {
         if let Some(out) = self.mq.get(&conn) {
             let _ = out.send(answer);
         }
     }
 
-    pub(super) fn area_effect(&mut self, effect: AreaEffect) {
+    pub(super) fn dispatch_area_effect(&mut self, effect: AreaEffect) {
         match effect {
-            AreaEffect::Frame { conn, needs, frame: Frame::Welcome(_), .. }
+            AreaEffect::Frame { conn, needs: after_durable, frame: Frame::Welcome(_), .. }
                 if let Some(joined) = self.area.take_joined(conn) =>
             {
                 let topics = self.area.device_of(conn).map(|device| self.topic_rules(&device));
                 // If the connection has lost its session in the meantime, the next effect reports that.
                 if let Some(topics) = topics {
-                    self.to_device(conn, ToDevice::Joined { needs, joined: Box::new(joined), topics });
+                    self.send_to_device(
+                        conn,
+                        ToDevice::Joined { after_durable, joined: Box::new(joined), topics },
+                    );
                 }
             }
-            AreaEffect::Frame { conn, needs, request, frame } => {
-                self.to_device(conn, ToDevice::Frame { needs, request, frame });
+            AreaEffect::Frame { conn, needs: after_durable, request, frame } => {
+                self.send_to_device(conn, ToDevice::Frame { after_durable, request, frame });
             }
-            AreaEffect::Message { conn, needs, request, head, id, place, bytes } => {
+            AreaEffect::Message { conn, needs: after_durable, request, head, id, place, bytes } => {
                 let body = self.store.body(id, place);
-                self.to_device(conn, ToDevice::Message { needs, request, head, body, bytes });
+                self.send_to_device(conn, ToDevice::Message { after_durable, request, head, body, bytes });
             }
-            AreaEffect::Close { conn, why } => self.to_device(conn, ToDevice::Close { why }),
+            AreaEffect::Close { conn, why } => self.send_to_device(conn, ToDevice::Close { why }),
             AreaEffect::Owes { id, place, device, owed } => {
                 let body = self.store.body(id, place);
-                self.owed_later(id, device, owed, body);
+                self.read_for_pending_report(id, device, owed, body);
             }
             AreaEffect::DeadLetter { device, uid, place, reason } => {
                 let body = self.store.body(uid.id, place);
-                self.dead_letter_later(device, uid, body, reason);
+                self.read_rejected_message(device, uid, body, reason);
             }
         }
     }
 
     /// Sends a WELCOME that is the only effect since `before`, if it does not depend on the open batch.
-    pub(super) fn welcome_at_once(&mut self, turn: &mut Turn, before: usize) {
+    pub(super) fn send_welcome_early(&mut self, turn: &mut Turn, before: usize) {
         if let [AreaEffect::Frame { needs, frame: Frame::Welcome(_), .. }] = &turn.area[before..]
             && *needs < Some(turn.batch.position())
             && let Some(welcome) = turn.area.pop()
         {
-            self.area_effect(welcome);
+            self.dispatch_area_effect(welcome);
         }
     }
 
-    fn to_device(&self, conn: mqe::ConnId, message: ToDevice) {
+    fn send_to_device(&self, conn: mqe::ConnId, message: ToDevice) {
         if let Some(out) = self.devices.get(&conn) {
             let _ = out.send(Box::new(message));
         }
@@ -185,20 +192,21 @@ impl Core {
 
 /// Logs one line for each 2035 (NOT_AUTHORIZED): the user, the request, the rule, and the command that would
 /// allow it.
-fn log_refused(refused: &Refused, audit: &Audit) {
+fn log_refused(refused: &AccessRefusal, audit: &Audit) {
     // The command comes last, so that it is easy to copy.
     if refused.only_warned {
         tracing::warn!("allowed because the record has WARN(YES): {refused}");
     } else {
         tracing::warn!("2035, not authorised: {refused}");
         let details = serde_json::json!({ "asked": refused.asked, "channel": refused.channel.to_string() });
-        audit
-            .access(&Entry::new(Who::named("mq", refused.user), "authorise", details).refused(&refused.rule));
+        audit.record_access(
+            &Entry::new(Actor::named("mq", refused.user), "authorise", details).refused(&refused.rule),
+        );
     }
 }
 
 /// Returns whether the call is an asynchronous put.
-pub(super) fn is_unawaited(verb: &Verb) -> bool {
+pub(super) fn is_async_put(verb: &Verb) -> bool {
     let options = match verb {
         Verb::Put(put) | Verb::PutFile(put, _) => put.pmo.options,
         Verb::Put1(put) | Verb::Put1File(put, _) => put.pmo.options,

@@ -9,12 +9,12 @@ use mq_wire::Reason;
 use mqe::area::{Area, AreaEffect, PutCheck};
 use mqe::outbox::Outbox;
 use qmgr::{CallExtras, CallId, ConnId, Effect, QueueManager};
-use store::{Batch, Id, Place, Position, Store, StoreError};
+use store::{Batch, Id, Location, Position, Store, StoreError};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::channels::{self, ToChannels};
-use super::command::{ChannelTerms, Command, LockedBody, MqscResult, ToDevice, ToMq};
+use super::command::{ChannelSettings, Command, LockedBody, MqscResult, ToDevice, ToMq};
 use super::delivery::dropped_reports::DroppedReports;
 use super::delivery::outbox::{NextBatch, Targets};
 use super::delivery::remote::Remotes;
@@ -22,17 +22,17 @@ use super::delivery::tokens::Tokens;
 use super::devices::moving::Links;
 use super::handle::{CoreHandle, Generation};
 use super::lanes::{self, LaneSender, Lanes};
-use super::watch;
-use super::operator::scan::{Walk, Walks};
-use super::storage::offload::{Cold, ColdCounts};
+use super::operator::scan::{DeviceScan, DeviceScans};
 use super::storage::downtime::LastWrite;
 use super::storage::durable::Durable;
 use super::storage::enrolment_times::EnrolmentTimes;
-use super::storage::history::PART_EVENTS;
+use super::storage::history::CHUNK_EVENTS;
+use super::storage::offload::{OffloadStats, QueueLoader};
 use super::storage::read_first::Reads;
-use super::storage::recovery::{Lasting, Machines, Made, Recoveries};
-use super::storage::space::Space;
+use super::storage::recovery::{ProcessState, RecoveredState, Recoveries, StateMachines};
+use super::storage::space::SpaceMonitor;
 use super::storage::uptime::Uptime;
+use super::watch;
 use super::wiring::Wiring;
 use crate::clock::{self, Moment};
 use crate::core::BatchLimits;
@@ -53,7 +53,7 @@ const DAMAGED_MAX: usize = 100;
 /// The time for which a batch stays open if no response depends on it, as with puts under syncpoint and
 /// non-persistent messages. A sync costs about as much as twenty round trips. A commit submits the batch
 /// immediately.
-const GATHER: Duration = Duration::from_millis(3);
+const BATCH_LINGER: Duration = Duration::from_millis(3);
 
 /// The interval for store maintenance, in which the store may take a checkpoint.
 const MAINTAIN_EVERY: Duration = Duration::from_secs(1);
@@ -80,7 +80,7 @@ pub(crate) struct Core {
     /// once for each response, and only for its own.
     pub(super) waiting: Vec<(ConnId, ToMq)>,
     /// The durable position when `waiting` was last checked.
-    pub(super) let_go: Position,
+    pub(super) replies_checked_at: Position,
     /// The position of the last submitted batch.
     submitted: Position,
     pub(super) dropped_reports: DroppedReports,
@@ -93,32 +93,32 @@ pub(crate) struct Core {
     pub(super) synced: (Position, Instant),
     jumps_followed: u64,
     stopped: bool,
-    pub(super) space: Space,
-    pub(super) walks: Walks,
+    pub(super) space: SpaceMonitor,
+    pub(super) device_scans: DeviceScans,
     pub(super) inspector: super::operator::inspect::Inspector,
-    pub(super) cold: Cold,
+    pub(super) loader: QueueLoader,
     /// Whether the store could serve loads at the last check.
     pub(super) index_is_ready: bool,
     pub(super) reads: Reads,
     /// The reason why the dead-letter queue refused the last dead letter, for `status`. `None` if it accepted
     /// it.
-    pub(super) letters_refused: Option<Reason>,
+    pub(super) dead_letter_refusal: Option<Reason>,
     /// The message whose pending report or dead letter was refused last, and why.
     pub(super) pending_refused: Option<(Id, Reason)>,
     /// The message channels that are waiting for messages.
-    pub(super) channels: channels::Waiting,
+    pub(super) channels: channels::WaitingChannels,
     pub(super) links: Links,
     pub(super) wiring: Wiring,
-    pub(super) lasting: Lasting,
+    pub(super) process: ProcessState,
 }
 
 /// The reply channel for a lock request.
-pub(super) type LockAnswer = oneshot::Sender<Result<Vec<LockedBody>, Reason>>;
+pub(super) type LockReply = oneshot::Sender<Result<Vec<LockedBody>, Reason>>;
 
 /// A pending response to an outbox task: the reply channel, the batch number, the entries (each with its lane
 /// and whether a device awaits it), and the time when held entries are due.
-pub(super) type OutboxAnswer =
-    (oneshot::Sender<NextBatch>, u64, Vec<(Id, Place, u64, bool)>, Option<Instant>);
+pub(super) type PendingOutboxReply =
+    (oneshot::Sender<NextBatch>, u64, Vec<(Id, Location, u64, bool)>, Option<Instant>);
 
 /// The output of a turn: the open batch, and the responses to send when it is submitted.
 #[derive(Debug)]
@@ -127,21 +127,21 @@ pub(super) struct Turn {
     pub(super) batch: Batch,
     pub(super) mq: Vec<Effect>,
     /// The number of effects in `mq` that were already checked and must wait for the batch.
-    looked_at: usize,
+    mq_checked: usize,
     pub(super) area: Vec<AreaEffect>,
     /// Lock requests to respond to after the batch is submitted, when the bodies are readable.
-    pub(super) locked: Vec<(LockAnswer, Vec<qmgr::Locked>)>,
+    pub(super) locked: Vec<(LockReply, Vec<qmgr::LockedMessage>)>,
     /// Messages to send to channel tasks after the batch is submitted.
-    pub(super) channels: Vec<(channels::NextAnswer, qmgr::ChannelBatch)>,
+    pub(super) channels: Vec<(channels::NextReply, qmgr::ChannelBatch)>,
     /// Entries to send to outbox tasks after the batch is submitted.
-    pub(super) outbox: Vec<OutboxAnswer>,
+    pub(super) outbox: Vec<PendingOutboxReply>,
     /// The asynchronous puts. Their responses are not held here, because the connection's next response waits
     /// for the disk instead.
-    pub(super) unawaited: HashSet<(ConnId, CallId)>,
+    pub(super) async_puts: HashSet<(ConnId, CallId)>,
     /// The time when the batch was opened.
     begun: Instant,
-    /// Whether the batch must be submitted as soon as possible. Otherwise it may stay open for [`GATHER`].
-    pub(super) hurry: bool,
+    /// Whether the batch must be submitted as soon as possible. Otherwise it may stay open for [`BATCH_LINGER`].
+    pub(super) urgent: bool,
     /// Whether compaction relocated messages in this batch. They are readable only after it is submitted.
     pub(super) moved: bool,
 }
@@ -158,20 +158,20 @@ impl Turn {
 
 impl Core {
     /// Creates the first generation.
-    pub(super) fn new(made: Made, durable: Durable, wiring: Wiring) -> Self {
-        Self::of_generation(made, durable, wiring, None)
+    pub(super) fn new(state: RecoveredState, durable: Durable, wiring: Wiring) -> Self {
+        Self::new_generation(state, durable, wiring, None)
     }
 
     /// Creates a generation, reusing the previous one's process state if there is one.
-    pub(super) fn of_generation(
-        made: Made,
+    pub(super) fn new_generation(
+        state: RecoveredState,
         durable: Durable,
         wiring: Wiring,
-        lasting: Option<Lasting>,
+        process: Option<ProcessState>,
     ) -> Self {
-        let Made {
+        let RecoveredState {
             store,
-            machines: Machines { queue_manager, area, outbox, .. },
+            machines: StateMachines { queue_manager, area, outbox, .. },
             tokens,
             remotes,
             targets,
@@ -180,31 +180,31 @@ impl Core {
             uptime,
             dropped_reports,
             ..
-        } = made;
+        } = state;
         let (sender, lanes) = lanes::lanes();
-        let space = Space::new();
+        let space = SpaceMonitor::new();
         let generation = Arc::new(Generation {
             lanes: sender,
             durable: durable.clone(),
             ended: CancellationToken::new(),
             body_files: store.body_files(),
-            room: space.watch(),
+            disk_space: space.subscribe(),
             audit: wiring.audit.clone(),
             lease: wiring.lease.clone(),
             services: queue_manager.starts_services(),
         });
         let now = clock::now().instant;
-        let lasting = lasting.unwrap_or_else(|| Lasting {
+        let process = process.unwrap_or_else(|| ProcessState {
             generations: watch::channel(Arc::clone(&generation)).0,
             started: now,
-            parked_why: None,
+            last_park_reason: None,
             damaged: BTreeMap::new(),
             recoveries: Recoveries::default(),
-            cold: ColdCounts::default(),
+            offload_stats: OffloadStats::default(),
             history: None,
             apply_us: store::Histogram::default(),
         });
-        lasting.generations.change(|newest| *newest = Arc::clone(&generation));
+        process.generations.update(|newest| *newest = Arc::clone(&generation));
         Self {
             store,
             queue_manager,
@@ -212,13 +212,13 @@ impl Core {
             tokens,
             remotes,
             outbox,
-            targets: targets.only(&wiring.outboxes),
+            targets: targets.retain_configured(&wiring.outboxes),
             lanes: Some(lanes),
             generation,
             durable,
             mq: HashMap::new(),
             waiting: Vec::new(),
-            let_go: Position::default(),
+            replies_checked_at: Position::default(),
             submitted: Position::default(),
             dropped_reports,
             devices: HashMap::new(),
@@ -227,50 +227,50 @@ impl Core {
             enrolment_times,
             uptime,
             synced: (Position::default(), now),
-            jumps_followed: clock::jumps_followed(),
+            jumps_followed: clock::jumps_accepted(),
             stopped: false,
             space,
-            walks: Walks::new(),
+            device_scans: DeviceScans::new(),
             inspector: Default::default(),
-            cold: Cold::default(),
+            loader: QueueLoader::default(),
             index_is_ready: true,
             reads: Reads::new(),
-            letters_refused: None,
+            dead_letter_refusal: None,
             pending_refused: None,
-            channels: channels::Waiting::default(),
+            channels: channels::WaitingChannels::default(),
             links: Links::default(),
             wiring,
-            lasting,
+            process,
         }
     }
 
     /// Returns a handle through which other tasks send commands.
     pub(crate) fn handle(&self) -> CoreHandle {
-        CoreHandle::new(self.lasting.generations.receiver())
+        CoreHandle::new(self.process.generations.receiver())
     }
 
     /// Applies commands until the core is stopped or the journal fails, and returns the error in that case.
     /// Commands that are still queued are dropped.
     pub(super) async fn run(&mut self) -> Option<Arc<StoreError>> {
         let mut lanes = self.lanes.take()?;
-        let announcer = Arc::clone(&self.wiring.announcer);
-        let mut said = std::pin::pin!(announcer.said());
+        let notifier = Arc::clone(&self.wiring.notifier);
+        let mut notified = std::pin::pin!(notifier.notified());
         let mut alarm = clock::Alarm::new();
         let mut turn: Option<Turn> = None;
         while !self.stopped {
             // The timer is needed only if no response is pending and the committer is idle. Otherwise the end
             // of the previous batch wakes the loop.
-            let gathers = |turn: &&Turn| turn.mq.is_empty() && self.store.in_flight() == 0;
-            let gather = turn.as_ref().filter(gathers).map(|turn| turn.begun + GATHER);
+            let lingers = |turn: &&Turn| turn.mq.is_empty() && self.store.in_flight() == 0;
+            let linger_until = turn.as_ref().filter(lingers).map(|turn| turn.begun + BATCH_LINGER);
             let offload = self.next_offload().filter(|_| turn.is_none());
-            let timeout = [self.next_timeout(), gather, offload].into_iter().flatten().min();
+            let timeout = [self.next_timeout(), linger_until, offload].into_iter().flatten().min();
             // While a full batch waits for the committer, new commands stay in the lanes.
             let full = turn.as_ref().is_some_and(|turn| turn.batch.bytes() >= BATCH_BYTES_FULL);
             tokio::select! {
                 biased;
-                () = &mut said => said.set(announcer.said()),
+                () = &mut notified => notified.set(notifier.notified()),
                 ready = lanes.ready(), if !full => if !ready { break },
-                () = tokio::task::yield_now(), if !self.walks.is_empty() => {}
+                () = tokio::task::yield_now(), if !self.device_scans.is_empty() => {}
                 () = alarm.until(timeout) => {}
             }
             if let Some(error) = self.durable.failure() {
@@ -282,9 +282,9 @@ impl Core {
             let mut current = turn.take().unwrap_or_else(|| self.begin());
             current.now = clock::now();
             self.area.set_wall_clock(current.now.wall_ms);
-            self.look_at_room();
+            self.check_disk_space();
             // Compact first in a new batch, so that a backlog of commands cannot starve compaction.
-            let compacted = fresh && announcer.take_turn_wanted();
+            let compacted = fresh && notifier.take_turn_request();
             if compacted {
                 self.compact(&mut current);
             }
@@ -296,22 +296,22 @@ impl Core {
                 }
                 applied += taken;
             }
-            self.walk();
-            let maintained = self.timeouts(&mut current);
+            self.step_device_scan();
+            let maintained = self.handle_timeouts(&mut current);
             self.feed_channels(&mut current);
             // Compact at most once per turn, so that commands are not delayed.
             if !compacted
                 && current.batch.bytes() < BATCH_BYTES_FULL
-                && (maintained || announcer.take_turn_wanted())
+                && (maintained || notifier.take_turn_request())
             {
                 self.compact(&mut current);
             }
             if applied > 0 {
-                self.lasting.apply_us.add((clock::now().instant - current.now.instant).as_micros() as u64);
+                self.process.apply_us.add((clock::now().instant - current.now.instant).as_micros() as u64);
             }
-            turn = self.hand_over_batch(current);
+            turn = self.submit_if_ready(current);
             // Respond after the submit, so that sending overlaps with the write.
-            self.let_go();
+            self.send_durable_replies();
         }
         if let Some(turn) = turn {
             self.submit(turn);
@@ -323,7 +323,7 @@ impl Core {
     pub(crate) fn close(mut self) -> anyhow::Result<()> {
         self.offload_all();
         self.record_history(1);
-        self.lasting.history.into_iter().for_each(super::storage::history::Recorder::close);
+        self.process.history.into_iter().for_each(super::storage::history::Recorder::close);
         Ok(self.store.close()?)
     }
 
@@ -333,42 +333,42 @@ impl Core {
         Turn {
             now,
             begun: now.instant,
-            hurry: false,
+            urgent: false,
             moved: false,
             batch: self.store.begin(),
             mq: Vec::new(),
-            looked_at: 0,
+            mq_checked: 0,
             area: Vec::new(),
             locked: Vec::new(),
             channels: Vec::new(),
             outbox: Vec::new(),
-            unawaited: HashSet::new(),
+            async_puts: HashSet::new(),
         }
     }
 
     /// Submits the batch if the committer can take it, and a response depends on it or it has been open long
     /// enough. Otherwise returns the turn, so that it keeps filling.
-    fn hand_over_batch(&mut self, mut turn: Turn) -> Option<Turn> {
+    fn submit_if_ready(&mut self, mut turn: Turn) -> Option<Turn> {
         // Send responses that depend on no write immediately, so that a non-persistent put or get never waits
         // for another client's sync.
-        let Turn { mq, looked_at, batch, moved, .. } = &mut turn;
-        if mq.len() > *looked_at {
-            let new = mq.split_off(*looked_at);
-            mq.extend(new.into_iter().filter(|effect| !self.leaves_at_once(effect, batch, *moved)));
-            *looked_at = mq.len();
+        let Turn { mq, mq_checked, batch, moved, .. } = &mut turn;
+        if mq.len() > *mq_checked {
+            let new = mq.split_off(*mq_checked);
+            mq.extend(new.into_iter().filter(|effect| !self.try_send_immediately(effect, batch, *moved)));
+            *mq_checked = mq.len();
         }
         let in_flight = self.store.in_flight();
         let free = in_flight == 0
             || (turn.batch.bytes() >= BATCH_BYTES_FULL && in_flight < BATCHES_IN_FLIGHT_MAX)
             || turn.batch.is_empty();
-        let wanted = turn.hurry
+        let wanted = turn.urgent
             || !(turn.mq.is_empty()
                 && turn.area.is_empty()
                 && turn.locked.is_empty()
                 && turn.channels.is_empty()
                 && turn.outbox.is_empty())
             || turn.batch.is_empty()
-            || turn.now.instant >= turn.begun + GATHER;
+            || turn.now.instant >= turn.begun + BATCH_LINGER;
         if (free && wanted) || self.stopped {
             self.submit(turn);
             return None;
@@ -380,22 +380,22 @@ impl Core {
     }
 
     pub(super) fn submit(&mut self, turn: Turn) {
-        let Turn { now, mut batch, mq, area, locked, channels, outbox, unawaited, .. } = turn;
+        let Turn { now, mut batch, mq, area, locked, channels, outbox, async_puts, .. } = turn;
         self.dropped_reports.collect(&mut self.queue_manager, &mut batch);
         self.last_write.save(now.wall_ms, &mut batch);
         self.enrolment_times.record(self.area.next_device_number(), now.wall_ms, &mut batch);
         let position = batch.position();
         let newest = self.store.submit(batch);
         self.submitted = newest;
-        self.give_to_links(now.instant, newest);
-        self.tend_queues(now);
-        self.record_history(PART_EVENTS);
-        self.tell_notices();
+        self.reply_to_links(now.instant, newest);
+        self.load_and_offload(now);
+        self.record_history(CHUNK_EVENTS);
+        self.log_notices();
         for effect in mq {
-            self.mq_effect(effect, &unawaited);
+            self.dispatch_mq_effect(effect, &async_puts);
         }
         for effect in area {
-            self.area_effect(effect);
+            self.dispatch_area_effect(effect);
         }
         for (answer, locked) in locked {
             let bodies = locked.into_iter().map(|locked| LockedBody {
@@ -406,9 +406,9 @@ impl Core {
             // The requester may have exited during shutdown, which also ends its locks.
             reply(answer, Ok(bodies.collect()));
         }
-        self.give_to_channels(channels, position);
-        self.give_batches(outbox, position);
-        self.give_inspected();
+        self.reply_to_channels(channels, position);
+        self.reply_to_outboxes(outbox, position);
+        self.reply_to_inspections();
         self.begin_reads();
         self.begin_scans();
     }
@@ -419,7 +419,7 @@ impl Core {
     }
 
     /// Runs the timers that are due. Returns whether store maintenance ran.
-    fn timeouts(&mut self, turn: &mut Turn) -> bool {
+    fn handle_timeouts(&mut self, turn: &mut Turn) -> bool {
         let now = turn.now.instant;
         let due = |timeout: Option<Instant>| timeout.is_some_and(|timeout| timeout <= now);
         if due(self.queue_manager.poll_timeout()) {
@@ -440,14 +440,14 @@ impl Core {
             if self.store.in_flight() == 0 || self.store.durable() != self.synced.0 {
                 self.synced = (self.store.durable(), now);
             }
-            let followed = clock::jumps_followed();
+            let followed = clock::jumps_accepted();
             if std::mem::replace(&mut self.jumps_followed, followed) != followed {
                 // Otherwise the device store would pause its sweep for a clock jump that was just held back
                 // or accepted.
                 self.area.handle_timeout(turn.mqe_now(), &mut turn.batch, &mut turn.area);
                 self.area.resume_sweep();
             }
-            let since = now.duration_since(self.lasting.started);
+            let since = now.duration_since(self.process.started);
             self.store.maintain(u64::try_from(since.as_millis()).unwrap_or(u64::MAX));
         }
         maintain
@@ -456,12 +456,12 @@ impl Core {
     pub(super) fn apply(&mut self, command: Command, turn: &mut Turn) {
         // Commands from sources, the command server and DISPLAY are served from the open batch, or wait for
         // their position themselves.
-        turn.hurry |= !matches!(
+        turn.urgent |= !matches!(
             command,
             Command::Mq { .. }
                 | Command::Jms(_)
                 | Command::Lock { .. }
-                | Command::HandOver { .. }
+                | Command::Transfer { .. }
                 | Command::Show { .. }
                 | Command::LockNext { .. }
                 | Command::Exchange { .. }
@@ -475,11 +475,11 @@ impl Core {
             Command::Jms(command) => self.jms_command(command, turn),
             Command::MqMismatched { conn, call, found } => {
                 let now = turn.qmgr_now();
-                self.queue_manager.mismatched(now, conn, call, *found, &mut turn.batch, &mut turn.mq);
+                self.queue_manager.handle_mismatch(now, conn, call, *found, &mut turn.batch, &mut turn.mq);
             }
             Command::MqUnreadable { conn, ids } => {
                 let now = turn.qmgr_now();
-                self.queue_manager.unreadable(now, conn, ids, &mut turn.batch, &mut turn.mq);
+                self.queue_manager.handle_unreadable(now, conn, ids, &mut turn.batch, &mut turn.mq);
             }
             // The memory permit is released here. The data of a report is then in the batch, which has its
             // own size limit.
@@ -487,13 +487,13 @@ impl Core {
                 let now = turn.qmgr_now();
                 self.reads.get_done();
                 self.queue_manager.record_read(now, conn, call, read.record, &mut turn.batch, &mut turn.mq);
-                drop(read.share);
+                drop(read.permit);
             }
             Command::ExpiredRead { id, read } => {
                 let now = turn.qmgr_now();
                 self.reads.expired_done();
                 self.queue_manager.expired_read(now, id, read.record, &mut turn.batch, &mut turn.mq);
-                drop(read.share);
+                drop(read.permit);
             }
             Command::MqClosed { conn } => {
                 self.mq.remove(&conn);
@@ -503,7 +503,7 @@ impl Core {
                 let view = self.queue_manager.channel(&channel).filter(|view| view.chltype == SVRCONN);
                 reply(
                     answer,
-                    view.map(|view| ChannelTerms {
+                    view.map(|view| ChannelSettings {
                         max_msg_length: u32::try_from(view.maxmsgl)
                             .ok()
                             .filter(|length| *length > 0)
@@ -511,7 +511,7 @@ impl Core {
                         heartbeat_s: u32::try_from(view.hbint).unwrap_or_default(),
                         conversations: u32::try_from(view.sharecnv).unwrap_or_default(),
                         instances_max: u32::try_from(view.maxinst).unwrap_or_default(),
-                        instances_of_client_max: u32::try_from(view.maxinstc).unwrap_or_default(),
+                        instances_per_client_max: u32::try_from(view.maxinstc).unwrap_or_default(),
                         idle_s: u32::try_from(view.discint).unwrap_or_default(),
                         stopped: self.queue_manager.is_channel_stopped(&channel),
                         ccsid: self.queue_manager.ccsid(),
@@ -544,8 +544,8 @@ impl Core {
                 self.area.closed(conn);
             }
             Command::DevicePuts { conn, puts } => self.device_puts(conn, puts, turn),
-            Command::Rejected { rejected } => self.rejected(*rejected, turn),
-            Command::Owed { owed } => self.pay(*owed, turn),
+            Command::Rejected { rejected } => self.dead_letter_rejected(*rejected, turn),
+            Command::PendingReport { owed } => self.send_pending_report(*owed, turn),
             Command::Lock { queue, further, holder, limits, answer } => {
                 let BatchLimits { messages_max, bytes_max } = limits;
                 let (now, queues) = (turn.qmgr_now(), &mut self.queue_manager);
@@ -558,10 +558,10 @@ impl Core {
                     queues.drain(queue, &further);
                     queues.lock_next_of_drained(now, holder, messages_max, bytes_max)
                 };
-                self.give_locked(locked, answer, turn);
+                self.reply_with_locked(locked, answer, turn);
             }
-            Command::Runs { kind, name, process } => {
-                self.queue_manager.runs(turn.qmgr_now(), kind, name, process);
+            Command::RunStateChanged { kind, name, process } => {
+                self.queue_manager.set_running_process(turn.qmgr_now(), kind, name, process);
             }
             Command::StartWithQueueManager => {
                 self.queue_manager.start_with_queue_manager(turn.qmgr_now(), &mut turn.mq);
@@ -573,8 +573,8 @@ impl Core {
             Command::Unlock { holder } => {
                 self.queue_manager.unlock_all(turn.qmgr_now(), holder, &mut turn.batch, &mut turn.mq);
             }
-            Command::HandOver { holder, deliveries, answer } => {
-                let handed_over = self.hand_over(holder, deliveries, turn);
+            Command::Transfer { holder, deliveries, answer } => {
+                let handed_over = self.transfer(holder, deliveries, turn);
                 reply(answer, handed_over);
             }
             Command::RemoteState { source, answer } => {
@@ -597,8 +597,8 @@ impl Core {
             Command::Mqsc { command, answer } => {
                 let outcome =
                     self.queue_manager.run(turn.qmgr_now(), &command, &mut turn.batch, &mut turn.mq);
-                let needs = Some(turn.batch.position()).filter(|_| !turn.batch.is_empty());
-                let result = MqscResult { outcome, needs };
+                let after_durable = Some(turn.batch.position()).filter(|_| !turn.batch.is_empty());
+                let result = MqscResult { outcome, after_durable };
                 if let (mqsc::Command::PingChannel { channel: name, length }, mqsc::Outcome::Done { .. }) =
                     (&*command, &result.outcome)
                     && let Some(plan) = self.queue_manager.ping_plan(*name)
@@ -611,14 +611,18 @@ impl Core {
                 }
                 reply(answer, result);
             }
-            Command::Script { commands, ends, answer } => reply(answer, self.script(&commands, ends, turn)),
+            Command::Script { commands, ends, answer } => {
+                reply(answer, self.run_script(&commands, ends, turn))
+            }
             Command::MqscAs { user, command, answer } => {
                 let (now, batch) = (turn.qmgr_now(), &mut turn.batch);
                 let outcome = self.queue_manager.run_as(user, now, &command, batch, &mut turn.mq);
-                let needs = Some(turn.batch.position()).filter(|_| !turn.batch.is_empty());
-                reply(answer, MqscResult { outcome, needs });
+                let after_durable = Some(turn.batch.position()).filter(|_| !turn.batch.is_empty());
+                reply(answer, MqscResult { outcome, after_durable });
             }
-            Command::Show { display, user, after, answer } => self.show(&display, user, after, answer, turn),
+            Command::Show { display, user, after, answer } => {
+                self.display_step(&display, user, after, answer, turn)
+            }
             Command::LockNext { queue, holder, limits, answer } => {
                 self.lock_next(queue, holder, limits, answer, turn);
             }
@@ -626,13 +630,13 @@ impl Core {
                 let outcome = self.exchange(*exchange, turn);
                 reply(answer, outcome);
             }
-            Command::Cold(done) => {
-                self.cold_done(done, turn);
+            Command::LoadResult(done) => {
+                self.on_load_result(done, turn);
                 self.inspect_loaded(turn);
             }
-            Command::Damaged { id, what } => self.damaged(id, what),
+            Command::Damaged { id, what } => self.record_damaged(id, what),
             Command::Status { answer } => {
-                self.begin_walk(Walk::status(answer));
+                self.begin_device_scan(DeviceScan::status(answer));
             }
             Command::Query(query) => query.0(self),
             Command::Snapshot { answer } => {
@@ -641,7 +645,7 @@ impl Core {
                 reply(answer, self.store.snapshot());
             }
             Command::RecordUptime { started_ms, answer } => {
-                if self.store.room() == store::Room::Enough {
+                if self.store.room() == store::DiskSpace::Enough {
                     self.uptime.record(started_ms, turn.now.wall_ms, &mut turn.batch);
                 }
                 reply(answer, self.uptime.clone());
@@ -669,8 +673,8 @@ impl Core {
 
     /// Records that a stored message is unreadable. It is logged only once, because every retry fails in the
     /// same way.
-    pub(super) fn damaged(&mut self, id: Id, what: String) {
-        let damaged = &mut self.lasting.damaged;
+    pub(super) fn record_damaged(&mut self, id: Id, what: String) {
+        let damaged = &mut self.process.damaged;
         if damaged.len() < DAMAGED_MAX && !damaged.contains_key(&id) {
             tracing::error!(what, "cannot read a stored message");
             damaged.insert(id, what);

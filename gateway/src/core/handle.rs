@@ -10,16 +10,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use mq_wire::{ChannelName, QMgrName};
 use qmgr::ConnId;
 use store::mirror::Lease;
-use store::{BodyFiles, Position, Room};
+use store::{BodyFiles, DiskSpace, Position};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use super::command::{ChannelTerms, Command, Query};
+use super::command::{ChannelSettings, Command, Query};
 use super::delivery::outbox::OutboxCommand;
-use super::lanes::{Lane, LaneSender, Stopped};
-use super::watch;
-use super::storage::durable::{Durable, NotDurable};
 use super::event_loop::{Core, reply};
+use super::lanes::{Lane, LaneSender, Stopped};
+use super::storage::durable::{Durable, NotDurable};
+use super::watch;
 use crate::audit::Audit;
 use crate::report::{Problem, RequestError};
 
@@ -32,7 +32,7 @@ pub(crate) struct Generation {
     pub(super) ended: CancellationToken,
     /// The body files. Their names include the store's start number, so they belong to one generation.
     pub(super) body_files: BodyFiles,
-    pub(super) room: watch::Receiver<Room>,
+    pub(super) disk_space: watch::Receiver<DiskSpace>,
     pub(super) services: bool,
     pub(super) audit: Audit,
     pub(super) lease: Option<Arc<Lease>>,
@@ -51,7 +51,7 @@ pub(crate) struct CoreHandle {
 
 impl CoreHandle {
     pub(super) fn new(generations: watch::Receiver<Arc<Generation>>) -> Self {
-        let generation = Arc::clone(&generations.look());
+        let generation = Arc::clone(&generations.get());
         let lanes = generation.lanes.for_connection();
         Self { generations, generation, lanes, conn: ConnId(0), conns: Arc::new(AtomicU64::new(1)) }
     }
@@ -59,7 +59,7 @@ impl CoreHandle {
     /// Returns a handle with a new connection id. Commands stay in order only within one connection. The
     /// handle belongs to the latest generation, which may have ended.
     pub(crate) fn connection(&self) -> Self {
-        let generation = Arc::clone(&self.generations.look());
+        let generation = Arc::clone(&self.generations.get());
         Self {
             generations: self.generations.clone(),
             lanes: generation.lanes.for_connection(),
@@ -70,10 +70,10 @@ impl CoreHandle {
     }
 
     /// Like [`Self::connection`], but waits for a live generation if the store is recovering.
-    pub(crate) async fn newest(&self) -> Result<Self, Stopped> {
-        let lives = |newest: &Arc<Generation>| (!newest.ended.is_cancelled()).then_some(());
+    pub(crate) async fn live_connection(&self) -> Result<Self, Stopped> {
+        let is_live = |newest: &Arc<Generation>| (!newest.ended.is_cancelled()).then_some(());
         // The sender is dropped when the core exits.
-        self.generations.wait(lives).await.map_err(|_| Stopped)?;
+        self.generations.wait(is_live).await.map_err(|_| Stopped)?;
         let newest = self.connection();
         // A recovery ends the generation before it closes the lanes, but a stop only closes them. Without
         // this check, callers that reconnect in a loop would spin on a stopped core.
@@ -95,7 +95,7 @@ impl CoreHandle {
 
     /// Returns whether the store is being recovered.
     pub(crate) fn is_recovering(&self) -> bool {
-        self.generations.look().ended.is_cancelled()
+        self.generations.get().ended.is_cancelled()
     }
 
     /// Returns this connection's id, which is unique within the process.
@@ -119,12 +119,12 @@ impl CoreHandle {
     }
 
     /// Sends a read-only command to the live generation. Waits and retries if the store is recovering.
-    pub(crate) async fn inquire<T>(
+    pub(crate) async fn ask_with_retry<T>(
         &self,
         command: impl Fn(oneshot::Sender<T>) -> Command,
     ) -> Result<T, Stopped> {
         loop {
-            let newest = self.newest().await?;
+            let newest = self.live_connection().await?;
             match newest.ask(Lane::Control, &command).await {
                 Err(Stopped) if newest.generation.ended.is_cancelled() => {}
                 outcome => return outcome,
@@ -138,7 +138,7 @@ impl CoreHandle {
         &self,
         read: impl Fn(&Core) -> T + Clone + Send + Sync + 'static,
     ) -> Result<T, Stopped> {
-        self.inquire(|answer| {
+        self.ask_with_retry(|answer| {
             let read = read.clone();
             Command::Query(Query(Box::new(move |core| reply(answer, read(core)))))
         })
@@ -146,7 +146,7 @@ impl CoreHandle {
     }
 
     /// Returns the settings of a server-connection channel, or `None` if there is no such channel.
-    pub(crate) async fn channel(&self, channel: ChannelName) -> Result<Option<ChannelTerms>, Stopped> {
+    pub(crate) async fn channel(&self, channel: ChannelName) -> Result<Option<ChannelSettings>, Stopped> {
         self.ask(Lane::Control, |answer| Command::Channel { channel, answer }).await
     }
 
@@ -201,37 +201,37 @@ impl CoreHandle {
     }
 
     /// Returns whether there is enough disk space for new messages.
-    pub(crate) fn room(&self) -> Room {
-        *self.generation.room.look()
+    pub(crate) fn disk_space(&self) -> DiskSpace {
+        *self.generation.disk_space.get()
     }
 
     /// Waits until there is enough disk space for new messages.
-    pub(crate) async fn enough_room(&self) -> Result<(), Stopped> {
+    pub(crate) async fn wait_for_disk_space(&self) -> Result<(), Stopped> {
         // The sender is dropped when the generation ends.
-        let enough = |room: &Room| (*room == Room::Enough).then_some(());
-        self.generation.room.wait(enough).await.map_err(|_| Stopped)
+        let enough = |room: &DiskSpace| (*room == DiskSpace::Enough).then_some(());
+        self.generation.disk_space.wait(enough).await.map_err(|_| Stopped)
     }
 }
 
-/// Notifies the core that a connection has closed: through [`Farewell::say`], or on drop, for example if its
+/// Notifies the core that a connection has closed: through [`DisconnectGuard::notify`], or on drop, for example if its
 /// task panics.
 #[derive(Debug)]
-pub(crate) struct Farewell {
+pub(crate) struct DisconnectGuard {
     core: Arc<CoreHandle>,
     closed: Option<Command>,
 }
 
-impl Farewell {
+impl DisconnectGuard {
     pub(crate) fn new(core: Arc<CoreHandle>, closed: Command) -> Self {
         Self { core, closed: Some(closed) }
     }
 
     /// Disarms the guard, because the core has already been notified.
-    pub(crate) fn said(mut self) {
+    pub(crate) fn disarm(mut self) {
         self.closed = None;
     }
 
-    pub(crate) async fn say(mut self) {
+    pub(crate) async fn notify(mut self) {
         if let Some(closed) = self.closed.take() {
             // A core that has stopped holds no state for the connection.
             let _ = self.core.send(Lane::Control, closed).await;
@@ -239,7 +239,7 @@ impl Farewell {
     }
 }
 
-impl Drop for Farewell {
+impl Drop for DisconnectGuard {
     fn drop(&mut self) {
         if let Some(closed) = self.closed.take() {
             let core = Arc::clone(&self.core);
@@ -252,21 +252,21 @@ impl Drop for Farewell {
 /// Counts the current and total connections of one kind.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionCount {
-    now: AtomicU64,
+    current: AtomicU64,
     total: AtomicU64,
 }
 
 impl ConnectionCount {
     /// Counts a connection until the returned guard is dropped.
-    pub(crate) fn enter(self: &Arc<Self>) -> Counted {
-        self.now.fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn enter(self: &Arc<Self>) -> ConnectionCountGuard {
+        self.current.fetch_add(1, Ordering::Relaxed);
         self.total.fetch_add(1, Ordering::Relaxed);
-        Counted(Arc::clone(self))
+        ConnectionCountGuard(Arc::clone(self))
     }
 
     /// Returns the number of open connections.
-    pub(crate) fn now(&self) -> u64 {
-        self.now.load(Ordering::Relaxed)
+    pub(crate) fn current(&self) -> u64 {
+        self.current.load(Ordering::Relaxed)
     }
 
     /// Returns the number of connections since startup.
@@ -277,11 +277,11 @@ impl ConnectionCount {
 
 /// Decrements the number of open connections on drop.
 #[derive(Debug)]
-pub(crate) struct Counted(Arc<ConnectionCount>);
+pub(crate) struct ConnectionCountGuard(Arc<ConnectionCount>);
 
-impl Drop for Counted {
+impl Drop for ConnectionCountGuard {
     fn drop(&mut self) {
-        self.0.now.fetch_sub(1, Ordering::Relaxed);
+        self.0.current.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

@@ -7,9 +7,9 @@ use store::BodyRef;
 use tokio::sync::oneshot;
 
 use super::command::Command;
+use super::event_loop::{Core, Turn, reply};
 use super::lanes::Lane;
 use super::storage::bodies::Bodies;
-use super::event_loop::{Core, Turn, reply};
 use crate::system;
 
 /// A command from an MQ client connection, or from a selector scan for one.
@@ -62,7 +62,7 @@ impl Core {
 /// be slow.
 async fn evaluate(mut scan: Scan, records: Vec<BodyRef>, bodies: &Bodies) -> Option<Scan> {
     let longest = scan.messages().iter().map(|message| message.body_length).max().unwrap_or_default();
-    let _share = bodies.share(longest as usize).await;
+    let _permit = bodies.acquire(longest as usize).await;
     let evaluated = system::blocking(move || {
         for (message, record) in scan.messages().iter_mut().zip(records) {
             match record.read() {

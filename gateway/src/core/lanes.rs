@@ -33,18 +33,18 @@ const LANE_COMMANDS_ROUND: [usize; LANES] = [32, 128, 64];
 pub(crate) struct Stopped;
 
 /// A queued command, with the guard that counts it for its connection.
-struct Waiting<C> {
+struct Queued<C> {
     command: C,
-    note: Note,
+    guard: QueuedGuard,
 }
 
 /// Counts a connection's command as queued until the core has applied it.
-struct Note {
+struct QueuedGuard {
     waiting: Arc<[AtomicU32; LANES]>,
     lane: usize,
 }
 
-impl Drop for Note {
+impl Drop for QueuedGuard {
     fn drop(&mut self) {
         self.waiting[self.lane].fetch_sub(1, Ordering::AcqRel);
     }
@@ -52,7 +52,7 @@ impl Drop for Note {
 
 /// The sending half of the lanes, for one connection.
 pub(crate) struct LaneSender<C> {
-    senders: [mpsc::Sender<Waiting<C>>; LANES],
+    senders: [mpsc::Sender<Queued<C>>; LANES],
     waiting: Arc<[AtomicU32; LANES]>,
 }
 
@@ -75,8 +75,8 @@ impl<C> LaneSender<C> {
         let in_use = (0..LANES).find(|index| self.waiting[*index].load(Ordering::Acquire) > 0);
         let lane = in_use.unwrap_or(lane as usize);
         self.waiting[lane].fetch_add(1, Ordering::AcqRel);
-        let note = Note { waiting: Arc::clone(&self.waiting), lane };
-        self.senders[lane].send(Waiting { command, note }).await.map_err(|_| Stopped)
+        let guard = QueuedGuard { waiting: Arc::clone(&self.waiting), lane };
+        self.senders[lane].send(Queued { command, guard }).await.map_err(|_| Stopped)
     }
 }
 
@@ -88,9 +88,9 @@ impl<C> std::fmt::Debug for LaneSender<C> {
 
 /// The receiving half of the lanes.
 pub(crate) struct Lanes<C> {
-    receivers: [mpsc::Receiver<Waiting<C>>; LANES],
+    receivers: [mpsc::Receiver<Queued<C>>; LANES],
     /// The command that `ready` received, held until the next round.
-    first: Option<Waiting<C>>,
+    first: Option<Queued<C>>,
 }
 
 /// Creates the lanes, and returns their sending and receiving halves.
@@ -128,16 +128,16 @@ impl<C> Lanes<C> {
     /// as queued for its connection until `apply` returns.
     pub(crate) fn round(&mut self, mut apply: impl FnMut(C)) -> usize {
         let mut taken = 0;
-        let mut one = |Waiting { command, note }: Waiting<C>| {
+        let mut one = |Queued { command, guard }: Queued<C>| {
             apply(command);
-            drop(note);
+            drop(guard);
             taken += 1;
         };
         if let Some(first) = self.first.take() {
             one(first);
         }
-        for (receiver, most) in self.receivers.iter_mut().zip(LANE_COMMANDS_ROUND) {
-            for _ in 0..most {
+        for (receiver, limit) in self.receivers.iter_mut().zip(LANE_COMMANDS_ROUND) {
+            for _ in 0..limit {
                 let Ok(waiting) = receiver.try_recv() else { break };
                 one(waiting);
             }
@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_faster_lane_overtakes_another_connection_but_not_its_own() {
+    async fn faster_lane_overtakes_only_other_connections() {
         let (sender, mut lanes) = lanes();
         let (one, two) = (sender.for_connection(), sender.for_connection());
         one.send(Lane::Intake, "one put").await.unwrap();
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slower_lane_does_not_overtake_a_long_faster_one() {
+    async fn backlog_does_not_reorder_connection() {
         let (sender, mut lanes) = lanes();
         let (others, mine) = (sender.for_connection(), sender.for_connection());
         for _ in 0..200 {
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_round_takes_the_lanes_in_a_fixed_ratio() {
+    async fn round_drains_lanes_in_fixed_ratio() {
         let (sender, mut lanes) = lanes();
         let puts = sender.for_connection();
         for _ in 0..500 {

@@ -7,5 +7,5 @@ pub(super) mod listing;
 mod near_miss;
 pub(super) mod operate;
 mod predict;
-pub(super) mod status;
 pub(super) mod scan;
+pub(super) mod status;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use mqe::DeviceName;
 use mqe::area::{Classes, FleetRules, OnboardError, Role};
-use store::Room;
+use store::DiskSpace;
 
-use super::storage::recovery::Machinery;
 use super::event_loop::{Core, Turn};
+use super::storage::recovery::StateFactory;
 use crate::core::DeviceRights;
 use crate::report::RemoveMode;
 
@@ -18,7 +18,7 @@ pub(crate) struct Reconfiguration {
     pub(crate) rules: FleetRules,
     pub(crate) rights: DeviceRights,
     /// The factory with the new settings, so that a journal recovery does not restore the old rules.
-    pub(crate) machinery: Arc<dyn Machinery>,
+    pub(crate) state_factory: Arc<dyn StateFactory>,
     pub(crate) listed: BTreeSet<DeviceName>,
     pub(crate) listed_before: BTreeSet<DeviceName>,
     /// The removal mode for devices that were taken off the list. If `None`, removals are refused, because
@@ -35,15 +35,17 @@ impl Core {
         new: Reconfiguration,
         turn: &mut Turn,
     ) -> Result<Vec<String>, String> {
-        let comes: Vec<_> = new.listed.iter().filter(|device| self.area.device(device).is_none()).collect();
-        let goes: Vec<_> = new
+        let to_add: Vec<_> = new.listed.iter().filter(|device| self.area.device(device).is_none()).collect();
+        let to_remove: Vec<_> = new
             .listed_before
             .difference(&new.listed)
-            .filter(|device| self.goes_if_unlisted(device))
+            .filter(|device| self.is_removed_if_unlisted(device))
             .collect();
-        let mut problems: Vec<String> =
-            goes.iter().filter_map(|device| self.may_go(device, new.remove).err()).collect();
-        problems.extend(self.may_regroup(&new.rules.classes).err());
+        let mut problems: Vec<String> = to_remove
+            .iter()
+            .filter_map(|device| self.check_unlisted_removal(device, new.remove).err())
+            .collect();
+        problems.extend(self.check_class_changes(&new.rules.classes).err());
         for device in new.listed.difference(&new.listed_before) {
             if self.area.device(device).is_some_and(|view| view.standing.access.is_retiring()) {
                 problems.push(format!(
@@ -51,24 +53,25 @@ impl Core {
                 ));
             }
         }
-        problems.extend(comes.iter().filter_map(|device| self.may_be_device(device).err()));
-        if let Some(device) = comes.first().filter(|_| self.store.room() == Room::Short) {
+        problems.extend(to_add.iter().filter_map(|device| self.check_device_name(device).err()));
+        if let Some(device) = to_add.first().filter(|_| self.store.room() == DiskSpace::Short) {
             problems.push(OnboardError::NoRoom { device: **device }.to_string());
         }
         if !problems.is_empty() {
             return Err(problems.join("\n"));
         }
         if new.dry_run {
-            let added = comes.iter().map(|device| Ok(format!("device {device} would be added")));
-            let removed =
-                goes.iter().map(|device| self.predict_removal(device, new.remove.unwrap_or_default(), false));
+            let added = to_add.iter().map(|device| Ok(format!("device {device} would be added")));
+            let removed = to_remove
+                .iter()
+                .map(|device| self.predict_removal(device, new.remove.unwrap_or_default(), false));
             return added.chain(removed).collect();
         }
         let mut done = Vec::new();
-        for device in comes {
+        for device in to_add {
             done.extend(self.add_device(&device.to_string(), turn)?);
         }
-        for device in goes {
+        for device in to_remove {
             done.extend(self.remove_device(
                 &device.to_string(),
                 new.remove.unwrap_or_default(),
@@ -77,11 +80,11 @@ impl Core {
             )?);
         }
         self.area.set_rules(new.rules);
-        (self.wiring.device_rights, self.wiring.machinery) = (new.rights, new.machinery);
+        (self.wiring.device_rights, self.wiring.state_factory) = (new.rights, new.state_factory);
         Ok(done)
     }
 
-    fn may_go(&self, device: &DeviceName, remove: Option<RemoveMode>) -> Result<(), String> {
+    fn check_unlisted_removal(&self, device: &DeviceName, remove: Option<RemoveMode>) -> Result<(), String> {
         let mode = remove.ok_or_else(|| {
             format!("device {device} is no longer listed; use `reload --remove MODE` to remove it")
         })?;
@@ -90,11 +93,11 @@ impl Core {
 
     /// Refuses class changes while a message is being copied to a class, because the message is for the
     /// current members.
-    fn may_regroup(&self, new: &Classes) -> Result<(), String> {
+    fn check_class_changes(&self, new: &Classes) -> Result<(), String> {
         let old = self.area.classes();
         let [before, after] =
             [old, new].map(|classes| classes.named.iter().map(|class| (&class.name, &class.pattern)));
-        match old.named.iter().find(|class| self.area.fanning_out(&class.name) > 0) {
+        match old.named.iter().find(|class| self.area.pending_fan_outs(&class.name) > 0) {
             Some(class) if before.ne(after) => Err(format!(
                 "a message to class {} is being copied; change class names and patterns after `status` \
                  shows that copying has finished",
@@ -106,7 +109,7 @@ impl Core {
 
     /// Returns whether taking a device off the list removes it. A device that is already being removed is
     /// skipped, as is one that has moved and may still need a redirect.
-    fn goes_if_unlisted(&self, device: &DeviceName) -> bool {
+    fn is_removed_if_unlisted(&self, device: &DeviceName) -> bool {
         self.area.device(device).is_some_and(|view| {
             !view.standing.access.is_retiring() && view.moving.is_none_or(|moving| moving.role != Role::Away)
         })

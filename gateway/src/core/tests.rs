@@ -1,8 +1,8 @@
 //! Tests of the core without a runtime: commands in, state and effects out. They cover steps that must be
 //! atomic across several state machines, each of which also has its own tests.
 
-mod offload;
 pub(crate) mod faulty;
+mod offload;
 mod outbox;
 pub(crate) mod read_first;
 mod recovery;
@@ -21,19 +21,19 @@ use mqe::area::{Area, AreaSettings, Classes, Onboarding, Policy};
 use mqe::outbox::{Outbox, TargetSettings};
 use mqe::{DeviceName, StoreIdentity};
 use mqe_exits::{Direction, ExitMessage, Origin};
-use qmgr::{CallId, ConnId, Entrance, Holder, QueueManager, Reply, Rights, Settings, Verb};
+use qmgr::{CallId, ConnId, ConnectionKind, LockOwner, QueueManager, Reply, Rights, Settings, Verb};
 use store::mem::MemStore;
 use store::{Batch, Op, Record, Recovered};
 use tokio::sync::{mpsc, oneshot};
 
 use super::command::{
-    Command, Delivery, HandOver, HandedOver, LockedBody, MqReply, Refused, RefusedBy, TakenKey, ToMq,
+    Command, Delivery, LockedBody, MessageKey, MqReply, Refused, RefusedBy, ToMq, Transfer, TransferResult,
 };
-use super::delivery::outbox::OutboxBell;
-use super::storage::bodies::Bodies;
-use super::storage::durable::Announcer;
-use super::storage::recovery::{Machinery, Machines, Made};
+use super::delivery::outbox::OutboxShared;
 use super::event_loop::{Core, Turn};
+use super::storage::bodies::Bodies;
+use super::storage::durable::DurabilityNotifier;
+use super::storage::recovery::{RecoveredState, StateFactory, StateMachines};
 use super::wiring::Wiring;
 use crate::clock::Moment;
 use crate::core::BatchLimits;
@@ -41,7 +41,7 @@ use crate::core::Identity;
 use crate::source::{self, Addressing};
 
 const APPLICATION: ConnId = ConnId(1);
-const HOLDER: Holder = Holder(1);
+const HOLDER: LockOwner = LockOwner(1);
 
 fn name(text: &str) -> QMgrName {
     QMgrName::new(text).unwrap()
@@ -49,14 +49,14 @@ fn name(text: &str) -> QMgrName {
 
 /// Builds a queue manager with the developer defaults, and a device store that enrols devices named `DEV...`.
 #[derive(Debug, Clone, Copy)]
-struct TestMachinery {
+struct TestStateFactory {
     area: fn(&mut AreaSettings),
 }
 
-const PLAIN: TestMachinery = TestMachinery { area: |_| {} };
+const DEFAULT_FACTORY: TestStateFactory = TestStateFactory { area: |_| {} };
 
-impl Machinery for TestMachinery {
-    fn machines(&self, recovered: &Recovered, now: Moment, batch: &mut Batch) -> anyhow::Result<Machines> {
+impl StateFactory for TestStateFactory {
+    fn build(&self, recovered: &Recovered, now: Moment, batch: &mut Batch) -> anyhow::Result<StateMachines> {
         let identity = Identity::recover(recovered, name("QM1"), now, batch)?;
         let settings = Settings::new(name("QM1"), identity.qmgr_id, name("GATE1"));
         let qmgr_now = qmgr::Now { wall_ms: now.wall_ms, instant: now.instant };
@@ -71,16 +71,16 @@ impl Machinery for TestMachinery {
         let area = Area::new(settings, recovered, mqe_now, batch)?;
         let target = TargetSettings { name: "hq".to_owned(), messages_max: 100, bytes_max: 1 << 20 };
         let outbox = Outbox::new(&[target], recovered, batch)?;
-        Ok(Machines { queue_manager, area, outbox, identity })
+        Ok(StateMachines { queue_manager, area, outbox, identity })
     }
 }
 
-fn wiring(announcer: Arc<Announcer>) -> Wiring {
+fn wiring(notifier: Arc<DurabilityNotifier>) -> Wiring {
     Wiring {
         lease: None,
         audit: crate::audit::Audit::default(),
-        device_rights: crate::core::DeviceRights::of(&Default::default()),
-        announcer,
+        device_rights: crate::core::DeviceRights::from_config(&Default::default()),
+        notifier,
         arrived: Arc::default(),
         redriven: Arc::default(),
         tasks: Default::default(),
@@ -90,40 +90,40 @@ fn wiring(announcer: Arc<Announcer>) -> Wiring {
         channels: mpsc::unbounded_channel().0,
         bodies: Bodies::new(1 << 20),
         names: Arc::from([name("GATE1")]),
-        outboxes: [("hq".to_owned(), Arc::new(OutboxBell { put_wait: true, ..OutboxBell::default() }))]
+        outboxes: [("hq".to_owned(), Arc::new(OutboxShared { put_wait: true, ..OutboxShared::default() }))]
             .into(),
         device_puts: None,
         serving: Arc::new(AtomicBool::new(true)),
-        machinery: Arc::new(PLAIN),
+        state_factory: Arc::new(DEFAULT_FACTORY),
     }
 }
 
 fn connect() -> Verb {
     Verb::Connect(Box::new(qmgr::Connect {
         q_mgr: QMgrName::BLANK,
-        user: UserId::cut("app"),
-        appl_name: ApplName::cut("test"),
+        user: UserId::truncated("app"),
+        appl_name: ApplName::truncated("test"),
         appl_type: ApplType::UNIX,
-        entrance: Entrance::Owner(Rights::Admin),
+        entrance: ConnectionKind::Owner(Rights::Admin),
     }))
 }
 
 /// A core on an in-memory store, with one connected application.
 struct Harness {
     core: Core,
-    answers: mpsc::UnboundedReceiver<ToMq>,
+    responses: mpsc::UnboundedReceiver<ToMq>,
     calls: u64,
 }
 
 impl Harness {
     fn new() -> Self {
-        let (announcer, durable) = Announcer::new();
-        let (store, recovered) = MemStore::new(Some(Arc::<Announcer>::clone(&announcer)));
-        let wiring = wiring(announcer);
-        let made = Made::of(Box::new(store), recovered, &PLAIN).unwrap();
-        let core = Core::new(made, durable, wiring);
-        let (out, answers) = mpsc::unbounded_channel();
-        let mut harness = Self { core, answers, calls: 0 };
+        let (notifier, durable) = DurabilityNotifier::new();
+        let (store, recovered) = MemStore::new(Some(Arc::<DurabilityNotifier>::clone(&notifier)));
+        let wiring = wiring(notifier);
+        let state = RecoveredState::build(Box::new(store), recovered, &DEFAULT_FACTORY).unwrap();
+        let core = Core::new(state, durable, wiring);
+        let (out, responses) = mpsc::unbounded_channel();
+        let mut harness = Self { core, responses, calls: 0 };
         harness.turn(Command::MqOpened { conn: APPLICATION, out });
         let connected = harness.call(connect());
         assert!(matches!(connected, Reply::Connected(_)), "{connected:?}");
@@ -133,7 +133,7 @@ impl Harness {
     /// Runs a turn with one command, and returns its journal operations.
     fn turn(&mut self, command: Command) -> Vec<Op> {
         let mut turn: Turn = self.core.begin();
-        self.core.look_at_room();
+        self.core.check_disk_space();
         self.core.apply(command, &mut turn);
         let ops = turn.batch.ops().to_vec();
         self.core.submit(turn);
@@ -143,7 +143,8 @@ impl Harness {
     fn call(&mut self, verb: Verb) -> Reply {
         self.calls += 1;
         self.turn(Command::Mq { conn: APPLICATION, call: CallId(self.calls), verb });
-        match self.answers.try_recv().expect("the store is in memory: every call is answered at once").reply {
+        match self.responses.try_recv().expect("the store is in memory: every call is answered at once").reply
+        {
             MqReply::Plain(reply) => reply,
             MqReply::Got(got, _) => Reply::Got(got),
         }
@@ -156,8 +157,8 @@ impl Harness {
 
     fn put_md(&mut self, queue: &str, q_mgr: &str, md: Mqmd, text: &str) {
         let od = Mqod {
-            object_name: ObjectName(Chars::cut(queue)),
-            object_q_mgr_name: QMgrName(Chars::cut(q_mgr)),
+            object_name: ObjectName(Chars::truncated(queue)),
+            object_q_mgr_name: QMgrName(Chars::truncated(q_mgr)),
             ..Mqod::default()
         };
         let pmo = Mqpmo { options: PutOptions::NO_SYNCPOINT, ..Mqpmo::default() };
@@ -170,7 +171,7 @@ impl Harness {
 
     /// Gets a message's record from a queue.
     fn get(&mut self, queue: &str) -> Option<Record> {
-        let od = Mqod { object_name: ObjectName(Chars::cut(queue)), ..Mqod::default() };
+        let od = Mqod { object_name: ObjectName(Chars::truncated(queue)), ..Mqod::default() };
         let open = qmgr::OpenRequest { od, options: OpenOptions::INPUT_SHARED };
         let Reply::Opened(opened) = self.call(Verb::Open(Box::new(open))) else {
             panic!("{queue} does not open")
@@ -203,7 +204,7 @@ impl Harness {
 
     /// Converts locked messages to transfers as a source would, and rewrites the destinations like the
     /// shipped exit.
-    fn deliveries(locked: &[LockedBody]) -> Vec<HandOver> {
+    fn deliveries(locked: &[LockedBody]) -> Vec<Transfer> {
         let deliver = |locked: &LockedBody| {
             let record = locked.body.read().unwrap();
             let md = Mqmd::decode(&mut Reader::new(&record.envelope, Coding::NATIVE)).unwrap();
@@ -218,28 +219,28 @@ impl Harness {
             drop(xqh);
             let addressing =
                 Addressing { q_mgr: name("QM1"), names: Arc::from([name("GATE1")]), refuses_segments: false };
-            let delivery = source::delivery(passed, &addressing, &original, locked.expiry_ms);
-            let key = TakenKey(locked.body.id().as_u64());
-            HandOver { key, original, file: None, delivery }
+            let delivery = source::resolve_delivery(passed, &addressing, &original, locked.expiry_ms);
+            let key = MessageKey(locked.body.id().as_u64());
+            Transfer { key, original, file: None, delivery }
         };
         locked.iter().map(deliver).collect()
     }
 
     #[track_caller]
-    fn hand_over(&mut self, deliveries: impl Into<VecDeque<HandOver>>) -> (HandedOver, Vec<Op>) {
+    fn transfer(&mut self, deliveries: impl Into<VecDeque<Transfer>>) -> (TransferResult, Vec<Op>) {
         let ((answer, mut answered), deliveries) = (oneshot::channel(), deliveries.into());
-        let ops = self.turn(Command::HandOver { holder: HOLDER, deliveries, answer });
+        let ops = self.turn(Command::Transfer { holder: HOLDER, deliveries, answer });
         (answered.try_recv().unwrap(), ops)
     }
 
-    /// Like `hand_over`, but dead-letters messages that their destination refuses, as the shipped rules
+    /// Like `transfer`, but dead-letters messages that their destination refuses, as the shipped rules
     /// eventually do. The transfer stops if the dead-letter queue refuses one.
     #[track_caller]
-    fn hand_over_by_rule(&mut self, deliveries: Vec<HandOver>) -> HandedOver {
-        let (mut done, _) = self.hand_over(deliveries);
+    fn transfer_or_dead_letter(&mut self, deliveries: Vec<Transfer>) -> TransferResult {
+        let (mut done, _) = self.transfer(deliveries);
         loop {
             let by_destination = |refused: &&Refused| refused.by == RefusedBy::Destination;
-            let reasons: HashMap<TakenKey, Reason> = done
+            let reasons: HashMap<MessageKey, Reason> = done
                 .refused
                 .iter()
                 .filter(by_destination)
@@ -248,33 +249,33 @@ impl Harness {
             if reasons.is_empty() {
                 return done;
             }
-            let mut again = std::mem::take(&mut done.left);
-            for handed in &mut again {
-                if let Some(reason) = reasons.get(&handed.key) {
-                    handed.delivery = Delivery::DeadLetter(*reason);
+            let mut again = std::mem::take(&mut done.remaining);
+            for transfer in &mut again {
+                if let Some(reason) = reasons.get(&transfer.key) {
+                    transfer.delivery = Delivery::DeadLetter(*reason);
                 }
             }
-            let (next, _) = self.hand_over(again);
+            let (next, _) = self.transfer(again);
             let (moved, dead_lettered) = (done.moved + next.moved, done.dead_lettered + next.dead_lettered);
-            done = HandedOver { moved, dead_lettered, ..next };
+            done = TransferResult { moved, dead_lettered, ..next };
         }
     }
 }
 
 /// Decodes the header of a dead letter.
-fn dead_letter(record: &Record) -> Mqdlh {
+fn dead_letter_header(record: &Record) -> Mqdlh {
     Mqdlh::decode(&mut Reader::new(&record.body, Coding::NATIVE)).unwrap()
 }
 
 #[test]
-fn a_hand_over_is_one_unit_with_one_commit_record() {
+fn transfer_writes_one_commit_record() {
     let mut harness = Harness::new();
     harness.put("ORDERS%DEV1", "GATE1", "one");
     harness.put("ORDERS%DEV2", "GATE1", "two");
     assert_eq!(harness.depth("GATE1"), 2);
     let locked = harness.lock();
-    let (handed_over, ops) = harness.hand_over(Harness::deliveries(&locked));
-    assert_eq!((handed_over.moved, handed_over.dead_lettered, handed_over.left.len()), (2, 0, 0));
+    let (result, ops) = harness.transfer(Harness::deliveries(&locked));
+    assert_eq!((result.moved, result.dead_lettered, result.remaining.len()), (2, 0, 0));
     let ahead =
         ops.iter().filter(|op| matches!(op, Op::Message(_, message) if message.unit.is_some())).count();
     let commits: Vec<_> = ops
@@ -287,50 +288,50 @@ fn a_hand_over_is_one_unit_with_one_commit_record() {
 }
 
 #[test]
-fn local_second_look_else_one_message_has_two_entries() {
+fn transfer_skips_message_that_lost_its_lock() {
     let mut harness = Harness::new();
     harness.put("ORDERS%DEV1", "GATE1", "one");
     let locked = harness.lock();
     // The lock is released while the exits run, and another application gets the message.
     harness.turn(Command::Unlock { holder: HOLDER });
     assert!(harness.get("GATE1").is_some());
-    let (handed_over, ops) = harness.hand_over(Harness::deliveries(&locked));
-    assert_eq!((handed_over.moved, ops.len()), (0, 0), "{ops:?}");
+    let (result, ops) = harness.transfer(Harness::deliveries(&locked));
+    assert_eq!((result.moved, ops.len()), (0, 0), "{ops:?}");
     assert_eq!(harness.waiting("DEV1"), 0);
 }
 
 #[test]
-fn the_same_hand_over_twice_moves_a_message_once() {
+fn repeated_transfer_moves_message_once() {
     let mut harness = Harness::new();
     harness.put("ORDERS%DEV1", "GATE1", "one");
     let locked = harness.lock();
-    assert_eq!(harness.hand_over(Harness::deliveries(&locked)).0.moved, 1);
-    assert_eq!(harness.hand_over(Harness::deliveries(&locked)).0.moved, 0);
+    assert_eq!(harness.transfer(Harness::deliveries(&locked)).0.moved, 1);
+    assert_eq!(harness.transfer(Harness::deliveries(&locked)).0.moved, 0);
     assert_eq!(harness.waiting("DEV1"), 1);
 }
 
 #[test]
-fn what_no_device_takes_is_a_dead_letter_with_the_names_as_put() {
+fn dead_letter_keeps_original_destination() {
     let mut harness = Harness::new();
     harness.put("ORDERS%STRANGER", "GATE1", "for nobody");
     harness.put("ORDERS%DEV1", "GATE1", "for somebody");
     harness.put("NOSEPARATOR", "GATE1", "for the gateway itself");
     let locked = harness.lock();
-    let handed_over = harness.hand_over_by_rule(Harness::deliveries(&locked));
-    assert_eq!((handed_over.moved, handed_over.dead_lettered), (1, 2));
+    let result = harness.transfer_or_dead_letter(Harness::deliveries(&locked));
+    assert_eq!((result.moved, result.dead_lettered), (1, 2));
     let first = harness.get("DEV.DEAD.LETTER.QUEUE").unwrap();
-    let header = dead_letter(&first);
-    assert_eq!(header.dest_q_name, QName(Chars::cut("ORDERS%STRANGER")));
+    let header = dead_letter_header(&first);
+    assert_eq!(header.dest_q_name, QName(Chars::truncated("ORDERS%STRANGER")));
     assert_eq!(header.dest_q_mgr_name.to_string(), "GATE1");
     assert_eq!(header.reason, Reason::UNKNOWN_REMOTE_Q_MGR);
     assert_eq!(&first.body[Mqdlh::length(1)..], b"for nobody");
     let second = harness.get("DEV.DEAD.LETTER.QUEUE").unwrap();
-    assert_eq!(dead_letter(&second).dest_q_name.to_string(), "NOSEPARATOR");
+    assert_eq!(dead_letter_header(&second).dest_q_name.to_string(), "NOSEPARATOR");
     assert_eq!(harness.waiting("DEV1"), 1);
 }
 
 #[test]
-fn an_exception_is_reported_and_the_message_is_discarded_if_that_is_wanted() {
+fn honours_exception_and_discard_options() {
     let mut harness = Harness::new();
     let reply_to_q = QName::new("DEV.QUEUE.1").unwrap();
     let asking = |report| Mqmd { report, reply_to_q, ..Mqmd::default() };
@@ -338,7 +339,7 @@ fn an_exception_is_reported_and_the_message_is_discarded_if_that_is_wanted() {
     harness.put_md("ORDERS%STRANGER", "GATE1", asking(exception), "for nobody");
     harness.put_md("ORDERS%STRANGER", "GATE1", asking(exception | ReportOptions::DISCARD_MSG), "for the bin");
     let locked = harness.lock();
-    harness.hand_over_by_rule(Harness::deliveries(&locked));
+    harness.transfer_or_dead_letter(Harness::deliveries(&locked));
     assert_eq!((harness.depth("GATE1"), harness.depth("DEV.DEAD.LETTER.QUEUE")), (0, 1));
     for expected in ["for nobody", "for the bin"] {
         let report = harness.get("DEV.QUEUE.1").unwrap();
@@ -352,7 +353,7 @@ fn an_exception_is_reported_and_the_message_is_discarded_if_that_is_wanted() {
 /// The gateway sends a COA when it stores a message for a device, and an expiry report when the message
 /// expires there.
 #[test]
-fn arrival_and_expiry_at_a_device_are_reported_to_the_sender() {
+fn reports_arrival_and_expiry_to_sender() {
     let mut harness = Harness::new();
     let reply_to_q = QName::new("DEV.QUEUE.1").unwrap();
     let report = ReportOptions::COA | ReportOptions::EXPIRATION_WITH_FULL_DATA;
@@ -363,7 +364,7 @@ fn arrival_and_expiry_at_a_device_are_reported_to_the_sender() {
         "short",
     );
     let locked = harness.lock();
-    assert_eq!(harness.hand_over(Harness::deliveries(&locked)).0.moved, 1);
+    assert_eq!(harness.transfer(Harness::deliveries(&locked)).0.moved, 1);
     let feedback =
         |record: &Record| Mqmd::decode(&mut Reader::new(&record.envelope, Coding::NATIVE)).unwrap().feedback;
     assert_eq!(feedback(&harness.get("DEV.QUEUE.1").unwrap()), mq_wire::Feedback::COA);
@@ -375,21 +376,24 @@ fn arrival_and_expiry_at_a_device_are_reported_to_the_sender() {
     for _ in 0..2 {
         harness.core.area.handle_timeout(now, &mut turn.batch, &mut turn.area);
     }
-    let owes = turn.area.pop().unwrap();
+    let effect = turn.area.pop().unwrap();
     harness.core.submit(turn);
-    let mqe::area::AreaEffect::Owes { id, place, device, owed } = owes else { panic!("{owes:?}") };
+    let mqe::area::AreaEffect::Owes { id, place, device, owed } = effect else { panic!("{effect:?}") };
     let record = harness.core.store().body(id, place).read();
     let mut turn = harness.core.begin();
     turn.now = later;
-    harness.core.pay(super::delivery::reports::OwedRecord::new(id, device, owed, record), &mut turn);
+    harness.core.send_pending_report(
+        super::delivery::reports::PendingReportRecord::new(id, device, owed, record),
+        &mut turn,
+    );
     harness.core.submit(turn);
     let report = harness.get("DEV.QUEUE.1").unwrap();
     assert_eq!((feedback(&report), &report.body[..]), (mq_wire::Feedback::EXPIRATION, &b"short"[..]));
-    assert_eq!((harness.core.area.owed(), harness.core.area.bytes()), (0, 0));
+    assert_eq!((harness.core.area.pending_report_count(), harness.core.area.bytes()), (0, 0));
 }
 
 #[test]
-fn a_reply_token_leads_to_the_queue_of_its_device() {
+fn reply_token_routes_to_device_queue() {
     let mut harness = Harness::new();
     let (device, queue) = (DeviceName::new("DEV1").unwrap(), QName::new("ANSWERS").unwrap());
     let token = super::delivery::tokens::reply_token(&device, &queue);
@@ -399,42 +403,42 @@ fn a_reply_token_leads_to_the_queue_of_its_device() {
     harness.put("DEV.QUEUE.1", "GATE1", "for the gateway itself");
     harness.put("NOWHERE", "GATE1", "for nobody");
     let locked = harness.lock();
-    let (handed_over, _) = harness.hand_over(Harness::deliveries(&locked));
-    assert_eq!((handed_over.moved, handed_over.refused.len()), (2, 1));
-    assert_eq!(handed_over.refused[0].reason, Reason::UNKNOWN_OBJECT_NAME);
+    let (result, _) = harness.transfer(Harness::deliveries(&locked));
+    assert_eq!((result.moved, result.refused.len()), (2, 1));
+    assert_eq!(result.refused[0].reason, Reason::UNKNOWN_OBJECT_NAME);
     assert_eq!(harness.waiting("DEV1"), 1);
     assert_eq!(&harness.get("DEV.QUEUE.1").unwrap().body[..], b"for the gateway itself");
 }
 
 /// A gateway queue that resolves back to the gateway would make a message loop forever.
 #[test]
-fn a_queue_of_the_gateway_never_leads_out_again() {
+fn refuses_gateway_queue_that_loops() {
     let mut harness = Harness::new();
     let (answer, _answered) = oneshot::channel();
     let command = mqsc::read_command("DEFINE QREMOTE(LOOP) RNAME(LOOP) RQMNAME(GATE1)").unwrap();
     harness.turn(Command::Mqsc { command: Box::new(command), answer });
     harness.put("LOOP", "GATE1", "round and round");
     let locked = harness.lock();
-    let (handed_over, _) = harness.hand_over(Harness::deliveries(&locked));
-    assert_eq!((handed_over.moved, handed_over.refused[0].reason), (0, Reason::UNKNOWN_OBJECT_NAME));
+    let (result, _) = harness.transfer(Harness::deliveries(&locked));
+    assert_eq!((result.moved, result.refused[0].reason), (0, Reason::UNKNOWN_OBJECT_NAME));
 }
 
 #[test]
-fn a_full_device_does_not_block_the_others() {
+fn full_device_does_not_block_others() {
     let mut harness = Harness::new();
     for number in 0..5 {
         harness.put("ORDERS%DEV1", "GATE1", &format!("{number}"));
     }
     harness.put("ORDERS%DEV2", "GATE1", "behind them");
     let locked = harness.lock();
-    let handed_over = harness.hand_over_by_rule(Harness::deliveries(&locked));
-    assert_eq!((handed_over.moved, handed_over.dead_lettered), (4, 2));
+    let result = harness.transfer_or_dead_letter(Harness::deliveries(&locked));
+    assert_eq!((result.moved, result.dead_lettered), (4, 2));
     assert_eq!((harness.waiting("DEV1"), harness.waiting("DEV2")), (3, 1));
-    assert_eq!(dead_letter(&harness.get("DEV.DEAD.LETTER.QUEUE").unwrap()).reason, Reason::Q_FULL);
+    assert_eq!(dead_letter_header(&harness.get("DEV.DEAD.LETTER.QUEUE").unwrap()).reason, Reason::Q_FULL);
 }
 
 #[test]
-fn without_a_dead_letter_queue_the_message_stays_and_the_others_go() {
+fn message_stays_locked_without_dead_letter_queue() {
     let mut harness = Harness::new();
     let (answer, mut answered) = oneshot::channel();
     let command = mqsc::read_command("ALTER QMGR DEADQ(' ')").unwrap();
@@ -444,16 +448,16 @@ fn without_a_dead_letter_queue_the_message_stays_and_the_others_go() {
     harness.put("ORDERS%STRANGER", "GATE1", "for nobody");
     harness.put("ORDERS%DEV1", "GATE1", "for somebody");
     let locked = harness.lock();
-    let handed_over = harness.hand_over_by_rule(Harness::deliveries(&locked));
-    assert_eq!(handed_over.refused[0].reason, Reason::UNKNOWN_OBJECT_NAME);
-    assert_eq!((handed_over.moved, handed_over.left.len()), (0, 2));
+    let result = harness.transfer_or_dead_letter(Harness::deliveries(&locked));
+    assert_eq!(result.refused[0].reason, Reason::UNKNOWN_OBJECT_NAME);
+    assert_eq!((result.moved, result.remaining.len()), (0, 2));
     assert_eq!(harness.lock().len(), 0, "it stays locked, out of the way of others");
     harness.turn(Command::Unlock { holder: HOLDER });
     assert_eq!(harness.lock().len(), 2, "and can be tried again");
 }
 
 #[test]
-fn nothing_passes_a_refused_message() {
+fn refused_message_is_not_overtaken() {
     let mut harness = Harness::new();
     for number in 0..5 {
         harness.put("ORDERS%DEV1", "GATE1", &format!("{number}"));
@@ -461,20 +465,20 @@ fn nothing_passes_a_refused_message() {
     harness.put("ORDERS%DEV2", "GATE1", "another");
     let locked = harness.lock();
     // Three messages fit. The fourth is refused, and the fifth must not overtake it.
-    let (handed_over, _) = harness.hand_over(Harness::deliveries(&locked));
-    assert_eq!((handed_over.moved, handed_over.refused.len(), handed_over.left.len()), (3, 1, 3));
-    let refused = &handed_over.refused[0];
+    let (result, _) = harness.transfer(Harness::deliveries(&locked));
+    assert_eq!((result.moved, result.refused.len(), result.remaining.len()), (3, 1, 3));
+    let refused = &result.refused[0];
     assert_eq!((refused.reason, refused.by), (Reason::Q_FULL, RefusedBy::Destination));
-    assert_eq!(refused.key, handed_over.left[0].key);
+    assert_eq!(refused.key, result.remaining[0].key);
     // Once the fourth is dead-lettered, the fifth is decided.
-    let mut left = handed_over.left;
+    let mut left = result.remaining;
     left[0].delivery = Delivery::DeadLetter(Reason::Q_FULL);
-    let (handed_over, _) = harness.hand_over(left);
-    assert_eq!((handed_over.dead_lettered, handed_over.refused.len(), handed_over.left.len()), (1, 1, 2));
+    let (result, _) = harness.transfer(left);
+    assert_eq!((result.dead_lettered, result.refused.len(), result.remaining.len()), (1, 1, 2));
 }
 
 #[test]
-fn status_tells_what_is_damaged_and_what_the_dead_letter_queue_refuses() {
+fn status_reports_damage_and_refused_dead_letters() {
     let mut harness = Harness::new();
     let problems = |harness: &mut Harness| {
         let (answer, mut answered) = oneshot::channel();
@@ -492,15 +496,15 @@ fn status_tells_what_is_damaged_and_what_the_dead_letter_queue_refuses() {
     harness.turn(Command::Mqsc { command: Box::new(command), answer });
     harness.put("ORDERS%STRANGER", "GATE1", "for nobody");
     let locked = harness.lock();
-    let handed_over = harness.hand_over_by_rule(Harness::deliveries(&locked));
-    let refused = &handed_over.refused[0];
+    let result = harness.transfer_or_dead_letter(Harness::deliveries(&locked));
+    let refused = &result.refused[0];
     assert_eq!((refused.reason, refused.by), (Reason::PUT_INHIBITED, RefusedBy::DeadLetterQueue));
     let found = problems(&mut harness);
     assert!(found.iter().any(|problem| problem.contains("2051")), "{found:?}");
 }
 
 #[test]
-fn a_display_over_many_queues_is_made_in_steps() {
+fn large_display_runs_in_steps() {
     let mut harness = Harness::new();
     for number in 0..2_500 {
         let command = mqsc::read_command(&format!("DEFINE QLOCAL(MANY.{number:05})")).unwrap();
@@ -525,7 +529,7 @@ fn a_display_over_many_queues_is_made_in_steps() {
 }
 
 #[test]
-fn a_report_over_many_devices_is_made_in_steps() {
+fn large_device_scan_runs_in_steps() {
     let mut harness = Harness::new();
     let mut turn = harness.core.begin();
     for number in 0..2_500 {
@@ -544,11 +548,11 @@ fn a_report_over_many_devices_is_made_in_steps() {
     let (mut turn, first) = (harness.core.begin(), DeviceName::new("LIST00000").unwrap());
     harness.core.area.remove_device(&first, &mut turn.batch, &mut turn.area).unwrap();
     harness.core.submit(turn);
-    (0..2).for_each(|_| harness.core.walk());
+    (0..2).for_each(|_| harness.core.step_device_scan());
     assert!(status.try_recv().is_err(), "it begins again");
-    (0..3).for_each(|_| harness.core.walk());
+    (0..3).for_each(|_| harness.core.step_device_scan());
     assert_eq!(status.try_recv().unwrap().area.devices, 2_499);
-    (0..3).for_each(|_| harness.core.walk());
+    (0..3).for_each(|_| harness.core.step_device_scan());
     let names: Vec<String> =
         devices.try_recv().unwrap().page().items.into_iter().map(|device| device.name).collect();
     assert_eq!((names.len(), names[2_498].as_str()), (2_499, "LIST02499"));

@@ -28,16 +28,16 @@ struct Shared<T> {
 #[derive(Debug)]
 struct State<T> {
     value: T,
-    is_over: bool,
+    is_closed: bool,
 }
 
 /// The sender was dropped before the awaited value appeared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Over;
+pub(crate) struct Closed;
 
 /// Creates a channel with an initial value.
 pub(crate) fn channel<T>(value: T) -> (Sender<T>, Receiver<T>) {
-    let state = Mutex::new(State { value, is_over: false });
+    let state = Mutex::new(State { value, is_closed: false });
     let shared = Arc::new(Shared { state, changed: Notify::new() });
     (Sender(Arc::clone(&shared)), Receiver(shared))
 }
@@ -49,9 +49,9 @@ impl<T> Shared<T> {
 }
 
 /// A borrow of the value. It holds the channel's lock.
-pub(crate) struct Held<'a, T>(MutexGuard<'a, State<T>>);
+pub(crate) struct Ref<'a, T>(MutexGuard<'a, State<T>>);
 
-impl<T> Deref for Held<'_, T> {
+impl<T> Deref for Ref<'_, T> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -61,14 +61,14 @@ impl<T> Deref for Held<'_, T> {
 
 impl<T> Sender<T> {
     /// Modifies the value and wakes all waiters.
-    pub(crate) fn change(&self, change: impl FnOnce(&mut T)) {
+    pub(crate) fn update(&self, change: impl FnOnce(&mut T)) {
         change(&mut self.0.lock().value);
         self.0.changed.notify_waiters();
     }
 
     /// Borrows the current value.
-    pub(crate) fn look(&self) -> Held<'_, T> {
-        Held(self.0.lock())
+    pub(crate) fn get(&self) -> Ref<'_, T> {
+        Ref(self.0.lock())
     }
 
     /// Creates another receiver.
@@ -79,30 +79,30 @@ impl<T> Sender<T> {
 
 impl<T> Drop for Sender<T> {
     fn drop(&mut self) {
-        self.0.lock().is_over = true;
+        self.0.lock().is_closed = true;
         self.0.changed.notify_waiters();
     }
 }
 
 impl<T> Receiver<T> {
     /// Borrows the current value.
-    pub(crate) fn look(&self) -> Held<'_, T> {
-        Held(self.0.lock())
+    pub(crate) fn get(&self) -> Ref<'_, T> {
+        Ref(self.0.lock())
     }
 
-    /// Waits until `look` returns `Some` for the current value. Cancel safe.
-    pub(crate) async fn wait<R>(&self, look: impl Fn(&T) -> Option<R>) -> Result<R, Over> {
+    /// Waits until `check` returns `Some` for the current value. Cancel safe.
+    pub(crate) async fn wait<R>(&self, check: impl Fn(&T) -> Option<R>) -> Result<R, Closed> {
         loop {
             let mut changed = pin!(self.0.changed.notified());
             // Register before checking the value, so that no change is missed.
             changed.as_mut().enable();
             {
                 let state = self.0.lock();
-                if let Some(seen) = look(&state.value) {
+                if let Some(seen) = check(&state.value) {
                     return Ok(seen);
                 }
-                if state.is_over {
-                    return Err(Over);
+                if state.is_closed {
+                    return Err(Closed);
                 }
             }
             changed.await;
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_came_first_is_woken_first() {
+    async fn wakes_waiters_in_order() {
         let (sender, receiver) = channel(0);
         let woken = Arc::new(Mutex::new(Vec::new()));
         let waiting: Vec<_> = (0..40)
@@ -134,7 +134,7 @@ mod tests {
             })
             .collect();
         tokio::task::yield_now().await;
-        sender.change(|value| *value = 1);
+        sender.update(|value| *value = 1);
         for one in waiting {
             one.await.unwrap();
         }
@@ -142,17 +142,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_last_value_stays_and_nothing_else_is_waited_for() {
+    async fn closed_channel_keeps_last_value() {
         let (sender, receiver) = channel(0);
         let waiting = tokio::spawn({
             let receiver = receiver.clone();
             async move { receiver.wait(|value| (*value == 2).then_some(())).await }
         });
         tokio::task::yield_now().await;
-        sender.change(|value| *value = 1);
+        sender.update(|value| *value = 1);
         drop(sender);
-        assert_eq!(waiting.await.unwrap(), Err(Over));
+        assert_eq!(waiting.await.unwrap(), Err(Closed));
         assert_eq!(receiver.wait(|value| (*value == 1).then_some(7)).await, Ok(7));
-        assert_eq!(*receiver.look(), 1);
+        assert_eq!(*receiver.get(), 1);
     }
 }

@@ -8,7 +8,7 @@ use mq_wire::QMgrName;
 use qmgr::RunRequest;
 use tokio::sync::{Notify, mpsc};
 
-use super::{Announcer, Bodies, Machinery, OutboxBell, ToChannels};
+use super::{Bodies, DurabilityNotifier, OutboxShared, StateFactory, ToChannels};
 use crate::audit::Audit;
 use crate::supervisor::Supervisor;
 
@@ -17,7 +17,7 @@ use crate::supervisor::Supervisor;
 pub(crate) struct Wiring {
     pub(crate) audit: Audit,
     /// Publishes the store's notifications.
-    pub(crate) announcer: Arc<Announcer>,
+    pub(crate) notifier: Arc<DurabilityNotifier>,
     /// Notified when a message arrives on the gateway's transmission queue.
     pub(crate) arrived: Arc<Notify>,
     /// Notified when a retried dead letter arrives on the re-drive queue.
@@ -37,7 +37,7 @@ pub(crate) struct Wiring {
     /// The names under which the gateway is addressed. The first is its primary name.
     pub(crate) names: Arc<[QMgrName]>,
     /// The state shared with each outbox task, by source name.
-    pub(crate) outboxes: BTreeMap<String, Arc<OutboxBell>>,
+    pub(crate) outboxes: BTreeMap<String, Arc<OutboxShared>>,
     /// The source that takes device puts for a blank or unknown queue manager. `None` means the embedded
     /// queue manager.
     pub(crate) device_puts: Option<String>,
@@ -49,5 +49,5 @@ pub(crate) struct Wiring {
     /// The lease, if the store is mirrored.
     pub(crate) lease: Option<Arc<store::mirror::Lease>>,
     /// Rebuilds the state machines after a journal failure.
-    pub(crate) machinery: Arc<dyn Machinery>,
+    pub(crate) state_factory: Arc<dyn StateFactory>,
 }

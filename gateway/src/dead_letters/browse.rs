@@ -1,9 +1,9 @@
 //! Lists and decodes the messages on a dead-letter queue without removing them.
 
-use mq_client::{ClientError, Connection, Got};
+use mq_client::{ClientError, Connection, GetResult};
 use mq_wire::{GetOptions, MatchOptions, Mqdlh, Mqgmo, Mqmd, Mqod, MsgId, OpenOptions, QName};
 
-use super::handler::{name_and_meaning, remedy, since};
+use super::handler::{format_put_time, name_and_meaning, remedy};
 use super::rule::Letter;
 use crate::message_dump::{Message, text};
 use crate::report::{DeadLetter, DeadLetterContent, Page};
@@ -59,7 +59,7 @@ impl Browser {
         self.connection.disconnect().await
     }
 
-    async fn next(&mut self, msg_id: MsgId, bytes_max: u32) -> Result<Option<Got>, ClientError> {
+    async fn next(&mut self, msg_id: MsgId, bytes_max: u32) -> Result<Option<GetResult>, ClientError> {
         let options =
             GetOptions::BROWSE_NEXT | GetOptions::ACCEPT_TRUNCATED_MSG | GetOptions::PROPERTIES_FORCE_MQRFH2;
         let gmo = Mqgmo { version: 2, options, match_options: MatchOptions::MSG_ID, ..Mqgmo::default() };
@@ -67,13 +67,13 @@ impl Browser {
     }
 }
 
-fn summary(got: &Got) -> DeadLetter {
+fn summary(got: &GetResult) -> DeadLetter {
     let plain = DeadLetter {
         message_id: got.md.msg_id.to_string(),
         bytes: got.total_length,
         ..DeadLetter::default()
     };
-    let Some(Letter { header, .. }) = Letter::of(got.md.clone(), got.data.clone()) else { return plain };
+    let Some(Letter { header, .. }) = Letter::parse(got.md.clone(), got.data.clone()) else { return plain };
     let (reason_name, meaning) = name_and_meaning(header.reason);
     DeadLetter {
         reason: Some(header.reason.0),
@@ -82,7 +82,7 @@ fn summary(got: &Got) -> DeadLetter {
         remedy: remedy(header.reason),
         queue: header.dest_q_name.to_string(),
         q_mgr: header.dest_q_mgr_name.to_string(),
-        since: since(Some(&(header.put_date.text(), header.put_time.text()))),
+        since: format_put_time(Some(&(header.put_date.text(), header.put_time.text()))),
         ..plain
     }
 }

@@ -8,10 +8,10 @@ use mq_wire::{CloseOptions, Mqod, ObjectName, OpenOptions, QMgrName, Reason, Sel
 
 /// The remaining capacity of each queue after the puts predicted so far.
 #[derive(Debug, Default)]
-pub(super) struct Forecast(HashMap<ObjectName, Room>);
+pub(super) struct Forecast(HashMap<ObjectName, Capacity>);
 
 #[derive(Debug, Clone, Copy)]
-struct Room {
+struct Capacity {
     inhibited: bool,
     messages: i64,
     length_max: usize,
@@ -19,7 +19,7 @@ struct Room {
 
 impl Forecast {
     /// Returns the reason why a put of `length` bytes would be refused, or `None` if it would succeed.
-    pub(super) async fn put(
+    pub(super) async fn predict_put(
         &mut self,
         connection: &mut Connection,
         od: Mqod,
@@ -48,41 +48,41 @@ impl Forecast {
         connection.close(opened.handle, CloseOptions::empty()).await?;
         let resolved = opened.od.resolved_q_name;
         // An alias or a remote queue can be inhibited too.
-        if is_local && named != resolved && self.room(connection, named).await?.inhibited {
+        if is_local && named != resolved && self.capacity(connection, named).await?.inhibited {
             return Ok(Some(Reason::PUT_INHIBITED));
         }
-        let room = self.room(connection, resolved).await?;
-        Ok(match room {
-            Room { inhibited: true, .. } => Some(Reason::PUT_INHIBITED),
-            _ if length > room.length_max => Some(Reason::MSG_TOO_BIG_FOR_Q),
-            Room { messages: ..=0, .. } => Some(Reason::Q_FULL),
+        let capacity = self.capacity(connection, resolved).await?;
+        Ok(match capacity {
+            Capacity { inhibited: true, .. } => Some(Reason::PUT_INHIBITED),
+            _ if length > capacity.length_max => Some(Reason::MSG_TOO_BIG_FOR_Q),
+            Capacity { messages: ..=0, .. } => Some(Reason::Q_FULL),
             _ => {
-                room.messages -= 1;
+                capacity.messages -= 1;
                 None
             }
         })
     }
 
-    async fn room(
+    async fn capacity(
         &mut self,
         connection: &mut Connection,
         queue: ObjectName,
-    ) -> Result<&mut Room, ClientError> {
-        let unknown = Room { inhibited: false, messages: i64::MAX, length_max: usize::MAX };
-        let room = match self.0.get(&queue) {
-            Some(room) => *room,
+    ) -> Result<&mut Capacity, ClientError> {
+        let unknown = Capacity { inhibited: false, messages: i64::MAX, length_max: usize::MAX };
+        let capacity = match self.0.get(&queue) {
+            Some(capacity) => *capacity,
             None => match inquire(connection, queue).await {
-                Ok(room) => room.unwrap_or(unknown),
+                Ok(capacity) => capacity.unwrap_or(unknown),
                 Err(error) if error.is_broken() => return Err(error),
                 // The user may be authorized to put but not to inquire.
                 Err(_) => unknown,
             },
         };
-        Ok(self.0.entry(queue).or_insert(room))
+        Ok(self.0.entry(queue).or_insert(capacity))
     }
 }
 
-async fn inquire(connection: &mut Connection, queue: ObjectName) -> Result<Option<Room>, ClientError> {
+async fn inquire(connection: &mut Connection, queue: ObjectName) -> Result<Option<Capacity>, ClientError> {
     let od = Mqod { object_name: queue, object_q_mgr_name: QMgrName::BLANK, ..Mqod::default() };
     let handle = connection.open(od, OpenOptions::INQUIRE).await?.handle;
     let selectors = [
@@ -96,7 +96,7 @@ async fn inquire(connection: &mut Connection, queue: ObjectName) -> Result<Optio
     let [inhibit, depth_max, depth, length_max] = found?.ints[..] else { return Ok(None) };
     // MQINQ returns -1 for an attribute that does not apply to the queue's type.
     let messages = if depth_max < 0 { i64::MAX } else { i64::from(depth_max) - i64::from(depth) };
-    Ok(Some(Room {
+    Ok(Some(Capacity {
         inhibited: inhibit == 1,
         messages,
         length_max: usize::try_from(length_max).unwrap_or(usize::MAX),

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io::Write;
 use std::time::{Duration, Instant};
 
-use mq_client::{ClientError, Connection, Got};
+use mq_client::{ClientError, Connection, GetResult};
 use mq_wire::{
     CorrelId, Feedback, GetOptions, Mqdlh, Mqgmo, Mqmd, Mqod, Mqpmo, MsgId, MsgToken, OpenOptions,
     PutOptions, QMgrName, QName, Reason,
@@ -27,7 +27,7 @@ const UNIT_LETTERS_MAX: usize = 50;
 /// between two rules or two queue managers.
 const RETURNS_MAX: u32 = 10;
 /// The maximum number of dead letters that are tracked for loop detection.
-const RETURNED_MAX: usize = 100_000;
+const TRACKED_LETTERS_MAX: usize = 100_000;
 
 /// The options for one run of the handler.
 #[derive(Debug)]
@@ -56,7 +56,7 @@ pub(crate) struct Totals {
 
 /// A group of dead letters with the same predicted outcome.
 #[derive(Debug, Default)]
-struct Foreseen {
+struct PredictedGroup {
     count: u64,
     /// When the oldest of the group was dead-lettered, as (`YYYYMMDD`, `HHMMSSTH`).
     oldest: Option<(String, String)>,
@@ -65,13 +65,13 @@ struct Foreseen {
 /// Identifies a dead letter on the queue.
 type Key = (MsgId, CorrelId, MsgToken);
 
-fn key(got: &Got) -> Key {
+fn key(got: &GetResult) -> Key {
     (got.md.msg_id, got.md.correl_id, got.gmo.msg_token)
 }
 
 /// The handler's state for a dead letter that is still on the queue.
 #[derive(Debug, Clone, Copy, Default)]
-struct Record {
+struct LetterState {
     /// The index of the current rule. `tries` counts the attempts with that rule.
     rule: usize,
     tries: u32,
@@ -88,7 +88,7 @@ struct Record {
 enum Step {
     Next,
     /// Other dead letters were backed out with this one, so restart from the head of the queue.
-    Again,
+    Restart,
 }
 
 /// A dead-letter handler and its connection.
@@ -98,7 +98,7 @@ pub(crate) struct Handler<W> {
     queue: QName,
     handle: i32,
     settings: Settings,
-    records: HashMap<Key, Record>,
+    records: HashMap<Key, LetterState>,
     /// For `re-drive`, the dead letters that were on the queue at the start.
     initial: Option<HashSet<Key>>,
     /// Whether a dead letter was put to a device or another queue manager, which accepts or refuses it only
@@ -106,20 +106,20 @@ pub(crate) struct Handler<W> {
     resubmitted: bool,
     /// The number of committed puts of each message, keyed by a digest of its id, put time and data. Used to
     /// detect loops.
-    returned: HashMap<u64, u32>,
+    put_counts: HashMap<u64, u32>,
     /// The digests of the messages put in the open unit of work. They count towards `returned` only if the
     /// unit commits.
-    going: Vec<u64>,
+    uncommitted_puts: Vec<u64>,
     pass: u64,
     /// Whether to use one unit of work per dead letter, until the one that failed is found.
     one_by_one: bool,
     /// Whether a dead letter is waiting for its next rule, so that the queue is scanned again immediately.
-    more: bool,
+    rescan: bool,
     /// The number of dead letters (put, discarded) in the open unit of work.
     unit: (u64, u64),
     totals: Totals,
     /// For a dry run, the predicted outcomes, grouped by reason, destination and action.
-    foreseen: BTreeMap<(Reason, String, String), Foreseen>,
+    predictions: BTreeMap<(Reason, String, String), PredictedGroup>,
     forecast: Forecast,
     out: W,
 }
@@ -145,14 +145,14 @@ impl<W: Write> Handler<W> {
             records: HashMap::new(),
             initial: None,
             resubmitted: false,
-            returned: HashMap::new(),
-            going: Vec::new(),
+            put_counts: HashMap::new(),
+            uncommitted_puts: Vec::new(),
             pass: 1,
             one_by_one: false,
-            more: false,
+            rescan: false,
             unit: (0, 0),
             totals: Totals::default(),
-            foreseen: BTreeMap::new(),
+            predictions: BTreeMap::new(),
             forecast: Forecast::default(),
             out,
         })
@@ -164,17 +164,17 @@ impl<W: Write> Handler<W> {
             // A dead letter that is refused again returns with a new token, and must not be retried in the
             // same run.
             let mut initial = HashSet::new();
-            while let Some(got) = self.look(initial.is_empty(), Duration::ZERO).await? {
+            while let Some(got) = self.browse(initial.is_empty(), Duration::ZERO).await? {
                 initial.insert(key(&got));
             }
             self.initial = Some(initial);
         }
         let retry_after = self.settings.table.control.retry_after;
-        let mut worked = clock::now().instant;
-        let mut next_pass = worked + retry_after;
+        let mut last_progress = clock::now().instant;
+        let mut next_pass = last_progress + retry_after;
         let mut first = true;
         loop {
-            let mut got = self.look(first, Duration::ZERO).await?;
+            let mut got = self.browse(first, Duration::ZERO).await?;
             first = false;
             if got.is_none() {
                 if self.unit != (0, 0) {
@@ -182,16 +182,16 @@ impl<W: Write> Handler<W> {
                     self.commit().await?;
                     continue;
                 }
-                if std::mem::take(&mut self.more) {
+                if std::mem::take(&mut self.rescan) {
                     first = true;
                     continue;
                 }
-                let Some(wait) = self.wait(clock::now().instant, worked, next_pass) else {
-                    return self.end();
+                let Some(wait) = self.wait_time(clock::now().instant, last_progress, next_pass) else {
+                    return self.finish();
                 };
-                got = match self.look(false, wait).await {
+                got = match self.browse(false, wait).await {
                     // A handler that runs as a SERVICE object exits when the queue manager quiesces.
-                    Err(error) if error.reason() == Reason::Q_MGR_QUIESCING => return self.end(),
+                    Err(error) if error.reason() == Reason::Q_MGR_QUIESCING => return self.finish(),
                     got => got?,
                 };
                 let now = clock::now().instant;
@@ -202,22 +202,22 @@ impl<W: Write> Handler<W> {
             }
             if let Some(got) = got {
                 let before = (self.totals, self.unit);
-                first |= self.handle(got).await? == Step::Again;
+                first |= self.handle(got).await? == Step::Restart;
                 if (self.totals, self.unit) != before {
-                    worked = clock::now().instant;
+                    last_progress = clock::now().instant;
                 }
             }
         }
     }
 
     /// Returns how long to wait for another dead letter, or `None` if the handler should exit.
-    fn wait(&self, now: Instant, worked: Instant, next_pass: Instant) -> Option<Duration> {
+    fn wait_time(&self, now: Instant, last_progress: Instant, next_pass: Instant) -> Option<Duration> {
         let to_pass = next_pass.saturating_duration_since(now).max(Duration::from_millis(1));
         let is_pending = self.records.values().any(|record| !record.settled);
         match self.settings.table.control.wait {
             _ if self.settings.dry_run => None,
             Wait::For(limit) if !is_pending => {
-                let left = (worked + limit).saturating_duration_since(now);
+                let left = (last_progress + limit).saturating_duration_since(now);
                 (left > Duration::ZERO).then_some(left.min(to_pass))
             }
             _ => Some(to_pass),
@@ -242,37 +242,37 @@ impl<W: Write> Handler<W> {
     }
 
     /// Browses the first or next dead letter. Reads only the dead-letter header of its data.
-    async fn look(&mut self, first: bool, wait: Duration) -> Result<Option<Got>, ClientError> {
-        let place = if first { GetOptions::BROWSE_FIRST } else { GetOptions::BROWSE_NEXT };
+    async fn browse(&mut self, first: bool, wait: Duration) -> Result<Option<GetResult>, ClientError> {
+        let cursor = if first { GetOptions::BROWSE_FIRST } else { GetOptions::BROWSE_NEXT };
         let waits = if wait.is_zero() { GetOptions::empty() } else { GetOptions::WAIT };
-        let options = place
+        let options = cursor
             | waits
             | GetOptions::FAIL_IF_QUIESCING
             | GetOptions::ACCEPT_TRUNCATED_MSG
             | self.properties();
         let wait_interval = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
         let gmo = Mqgmo { version: 3, options, wait_interval, ..Mqgmo::default() };
-        self.connection.get(self.handle, any_letter(), gmo, Mqdlh::length(1) as u32).await
+        self.connection.get(self.handle, match_any_descriptor(), gmo, Mqdlh::length(1) as u32).await
     }
 
-    async fn handle(&mut self, got: Got) -> Result<Step, HandlerError> {
+    async fn handle(&mut self, got: GetResult) -> Result<Step, HandlerError> {
         let key = key(&got);
         let (pass, unread) = (self.pass, (got.total_length as usize).saturating_sub(got.data.len()));
         let mut record = self.records.get(&key).copied().unwrap_or_default();
         record.seen_in = pass;
         if !record.settled && record.tried_in < pass {
-            let is_meant = self.settings.only.is_none_or(|id| id == got.md.msg_id)
+            let is_selected = self.settings.only.is_none_or(|id| id == got.md.msg_id)
                 && self.initial.as_ref().is_none_or(|initial| initial.contains(&key));
-            match Letter::of(got.md, got.data).filter(|_| is_meant) {
+            match Letter::parse(got.md, got.data).filter(|_| is_selected) {
                 Some(letter) if self.settings.dry_run => {
-                    let what = self.predict(&letter, unread).await?;
-                    self.foresee(&letter, &what)?;
+                    let outcome = self.predict(&letter, unread).await?;
+                    self.record_prediction(&letter, &outcome)?;
                     record.settled = true;
                 }
-                Some(letter) => return self.decide(key, record, letter).await,
+                Some(letter) => return self.apply_next_rule(key, record, letter).await,
                 None => {
                     record.settled = true;
-                    if is_meant {
+                    if is_selected {
                         writeln!(self.out, "message {}: no dead-letter header; left on the queue", key.0)?;
                     }
                 }
@@ -287,14 +287,14 @@ impl<W: Write> Handler<W> {
     async fn predict(&mut self, letter: &Letter, unread: usize) -> Result<String, ClientError> {
         let mut refusal = None;
         let rules: Vec<_> =
-            self.settings.table.rules.iter().filter(|rule| rule.fits(letter)).cloned().collect();
+            self.settings.table.rules.iter().filter(|rule| rule.matches(letter)).cloned().collect();
         for rule in rules {
             let refused = match rule.put(letter) {
                 Ok(None) => None,
-                Ok(Some(put)) => match self.loops(&put) {
+                Ok(Some(put)) => match self.loop_error(&put) {
                     None => {
                         let (od, length) = (put.descriptor(rule.as_user), put.data.len() + unread);
-                        self.forecast.put(&mut self.connection, od, rule.as_user, length).await?
+                        self.forecast.predict_put(&mut self.connection, od, rule.as_user, length).await?
                     }
                     loops => loops,
                 },
@@ -314,7 +314,7 @@ impl<W: Write> Handler<W> {
     }
 
     /// Returns an error message if the put targets the handler's own input queue.
-    fn loops(&self, put: &Put) -> Option<String> {
+    fn loop_error(&self, put: &Put) -> Option<String> {
         (self.is_local(put.q_mgr) && put.queue == self.queue)
             .then(|| format!("{} is the handler's own input queue", put.queue))
     }
@@ -324,28 +324,33 @@ impl<W: Write> Handler<W> {
     }
 
     /// Applies the next matching rule to a dead letter.
-    async fn decide(&mut self, key: Key, mut record: Record, letter: Letter) -> Result<Step, HandlerError> {
+    async fn apply_next_rule(
+        &mut self,
+        key: Key,
+        mut record: LetterState,
+        letter: Letter,
+    ) -> Result<Step, HandlerError> {
         let rules = &self.settings.table.rules;
-        let next = rules.iter().enumerate().skip(record.rule).find(|(_, rule)| rule.fits(&letter));
-        let Some((at, rule)) = next else { return Ok(self.settle(key, record)) };
+        let next = rules.iter().enumerate().skip(record.rule).find(|(_, rule)| rule.matches(&letter));
+        let Some((at, rule)) = next else { return Ok(self.leave_on_queue(key, record)) };
         let (rule, line) = (rule.clone(), rule.line);
         if at != record.rule {
             (record.rule, record.tries) = (at, 0);
         }
         if rule.action == Action::Ignore {
-            return Ok(self.settle(key, record));
+            return Ok(self.leave_on_queue(key, record));
         }
-        self.pace().await;
-        let letter = match self.take().await {
+        self.throttle().await;
+        let letter = match self.get_under_cursor().await {
             Ok(Some(letter)) => letter,
             Ok(None) => return Ok(Step::Next),
             Err(why @ ClientError::TooLongForChannel { .. }) => {
                 writeln!(self.out, "message {}: {why}; left on the queue", key.0)?;
-                return Ok(self.settle(key, record));
+                return Ok(self.leave_on_queue(key, record));
             }
             Err(error) => return Err(error.into()),
         };
-        let letter = Letter::of(letter.md, letter.data);
+        let letter = Letter::parse(letter.md, letter.data);
         let failed = match letter.as_ref().map(|letter| rule.put(letter)) {
             Some(Ok(None)) => None,
             Some(Ok(Some(put))) => self.put(put, rule.as_user).await?,
@@ -365,11 +370,11 @@ impl<W: Write> Handler<W> {
             return Ok(Step::Next);
         };
         self.connection.back().await?;
-        self.going.clear();
+        self.uncommitted_puts.clear();
         if self.unit != (0, 0) {
             self.unit = (0, 0);
             self.one_by_one = true;
-            return Ok(Step::Again);
+            return Ok(Step::Restart);
         }
         self.one_by_one = false;
         (record.tries, record.tried_in) = (record.tries + 1, self.pass);
@@ -385,28 +390,28 @@ impl<W: Write> Handler<W> {
         }
         if record.tries >= rule.tries {
             // The attempts are exhausted, so try the next rule immediately.
-            record = Record { rule: at + 1, seen_in: self.pass, ..Record::default() };
-            self.more = true;
+            record = LetterState { rule: at + 1, seen_in: self.pass, ..LetterState::default() };
+            self.rescan = true;
         }
         self.records.insert(key, record);
         Ok(Step::Next)
     }
 
     /// Leaves a dead letter on the queue permanently.
-    fn settle(&mut self, key: Key, record: Record) -> Step {
-        self.records.insert(key, Record { settled: true, ..record });
+    fn leave_on_queue(&mut self, key: Key, record: LetterState) -> Step {
+        self.records.insert(key, LetterState { settled: true, ..record });
         Step::Next
     }
 
     /// Gets the whole message under the browse cursor, under syncpoint. Returns `None` if another application
     /// has removed it.
-    async fn take(&mut self) -> Result<Option<Got>, ClientError> {
+    async fn get_under_cursor(&mut self) -> Result<Option<GetResult>, ClientError> {
         let options = GetOptions::MSG_UNDER_CURSOR
             | GetOptions::SYNCPOINT
             | GetOptions::FAIL_IF_QUIESCING
             | self.properties();
         let gmo = Mqgmo { options, ..Mqgmo::default() };
-        match self.connection.get_whole(self.handle, any_letter(), gmo).await {
+        match self.connection.get_whole(self.handle, match_any_descriptor(), gmo).await {
             Err(ClientError::Call { reason: Reason::NO_MSG_UNDER_CURSOR, .. }) => Ok(None),
             got => got,
         }
@@ -414,16 +419,16 @@ impl<W: Write> Handler<W> {
 
     /// Puts the message with its original context. Returns the reason if the put is refused.
     async fn put(&mut self, put: Put, as_user: bool) -> Result<Option<String>, ClientError> {
-        if let Some(why) = self.loops(&put) {
+        if let Some(why) = self.loop_error(&put) {
             return Ok(Some(why));
         }
         let identity =
             [&put.md.msg_id.0[..], put.md.put_date.as_bytes(), put.md.put_time.as_bytes(), &put.data];
         let identity = mqe::digest(&identity.concat());
-        if let Some(returned @ RETURNS_MAX..) = self.returned.get(&identity).copied() {
+        if let Some(returned @ RETURNS_MAX..) = self.put_counts.get(&identity).copied() {
             return Ok(Some(format!("it has returned {returned} times and appears to be looping")));
         }
-        self.going.push(identity);
+        self.uncommitted_puts.push(identity);
         let od = put.descriptor(as_user);
         let mut options =
             PutOptions::SYNCPOINT | PutOptions::FAIL_IF_QUIESCING | PutOptions::PASS_ALL_CONTEXT;
@@ -443,11 +448,11 @@ impl<W: Write> Handler<W> {
         let (put, discarded) = std::mem::take(&mut self.unit);
         if put + discarded > 0 {
             self.connection.commit().await?;
-            if self.returned.len() >= RETURNED_MAX {
-                self.returned.clear();
+            if self.put_counts.len() >= TRACKED_LETTERS_MAX {
+                self.put_counts.clear();
             }
-            for identity in self.going.drain(..) {
-                *self.returned.entry(identity).or_default() += 1;
+            for identity in self.uncommitted_puts.drain(..) {
+                *self.put_counts.entry(identity).or_default() += 1;
             }
             self.totals.put += put;
             self.totals.discarded += discarded;
@@ -456,34 +461,38 @@ impl<W: Write> Handler<W> {
     }
 
     /// Sleeps to enforce the rate limit.
-    async fn pace(&self) {
+    async fn throttle(&self) {
         if let Some(rate) = self.settings.rate_max {
             tokio::time::sleep(Duration::from_secs(1) / rate.max(1)).await;
         }
     }
 
-    fn foresee(&mut self, letter: &Letter, what: &str) -> std::io::Result<()> {
+    fn record_prediction(&mut self, letter: &Letter, outcome: &str) -> std::io::Result<()> {
         let Mqdlh { reason, dest_q_name, dest_q_mgr_name, .. } = letter.header;
         let queue = user_input::escape(&format!("{dest_q_name} at {dest_q_mgr_name}")).into_owned();
         if !self.settings.is_re_drive {
-            writeln!(self.out, "message {} for {queue}, reason {}: {what}", letter.md.msg_id, reason.0)?;
+            writeln!(self.out, "message {} for {queue}, reason {}: {outcome}", letter.md.msg_id, reason.0)?;
         }
-        let foreseen = self.foreseen.entry((reason, queue, what.to_owned())).or_default();
-        let died = (letter.header.put_date.text(), letter.header.put_time.text());
-        foreseen.count += 1;
-        foreseen.oldest = Some(foreseen.oldest.take().map_or(died.clone(), |oldest| oldest.min(died)));
+        let group = self.predictions.entry((reason, queue, outcome.to_owned())).or_default();
+        let put_time = (letter.header.put_date.text(), letter.header.put_time.text());
+        group.count += 1;
+        group.oldest = Some(group.oldest.take().map_or(put_time.clone(), |oldest| oldest.min(put_time)));
         Ok(())
     }
 
-    fn end(mut self) -> Result<Totals, HandlerError> {
+    fn finish(mut self) -> Result<Totals, HandlerError> {
         let mut explained = None;
-        for ((reason, queue, what), Foreseen { count, oldest }) in &self.foreseen {
+        for ((reason, queue, outcome), PredictedGroup { count, oldest }) in &self.predictions {
             if explained.replace(*reason) != Some(*reason) {
                 let (name, meaning) = name_and_meaning(*reason);
                 writeln!(self.out, "{} {name}: {meaning}", reason.0)?;
                 writeln!(self.out, "     fix: {}", remedy(*reason))?;
             }
-            writeln!(self.out, "{count:8} for {queue}, since {}: {what}", since(oldest.as_ref()))?;
+            writeln!(
+                self.out,
+                "{count:8} for {queue}, since {}: {outcome}",
+                format_put_time(oldest.as_ref())
+            )?;
         }
         if self.settings.is_re_drive && self.resubmitted {
             writeln!(
@@ -499,7 +508,7 @@ impl<W: Write> Handler<W> {
 
 /// Returns a version 2 descriptor that matches any message. With version 1, a message in a group would have
 /// an MQMDE before its dead-letter header.
-fn any_letter() -> Mqmd {
+fn match_any_descriptor() -> Mqmd {
     Mqmd { version: 2, ..Mqmd::default() }
 }
 
@@ -535,8 +544,8 @@ pub(super) fn remedy(reason: Reason) -> &'static str {
 
 /// Formats a dead-letter header's date and time like `2026-12-24 20:15 GMT`. Malformed values are shown
 /// verbatim.
-pub(super) fn since(died: Option<&(String, String)>) -> String {
-    let Some((date, time)) = died else { return String::new() };
+pub(super) fn format_put_time(put_time: Option<&(String, String)>) -> String {
+    let Some((date, time)) = put_time else { return String::new() };
     match (date.get(..4), date.get(4..6), date.get(6..8), time.get(..2), time.get(2..4)) {
         (Some(year), Some(month), Some(day), Some(hour), Some(minute)) => {
             format!("{year}-{month}-{day} {hour}:{minute} GMT")

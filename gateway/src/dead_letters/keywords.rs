@@ -1,30 +1,30 @@
 //! Splits an entry into keywords and their values.
 
-use super::lines::{Entry, Place};
+use super::lines::{Entry, Position};
 
 /// An error in a rules table.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Mistake {
-    pub(crate) place: Place,
+pub(crate) struct TableError {
+    pub(crate) position: Position,
     /// The keyword that caused the error, if any.
-    pub(crate) word: Option<String>,
-    pub(crate) why: String,
+    pub(crate) keyword: Option<String>,
+    pub(crate) message: String,
 }
 
-impl std::fmt::Display for Mistake {
+impl std::fmt::Display for TableError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}:{}: ", self.place.line, self.place.column)?;
-        if let Some(word) = self.word.as_ref().filter(|word| user_input::is_keyword_like(word)) {
+        write!(f, "{}:{}: ", self.position.line, self.position.column)?;
+        if let Some(word) = self.keyword.as_ref().filter(|word| user_input::is_keyword_like(word)) {
             write!(f, "{word}: ")?;
         }
-        f.write_str(&self.why)
+        f.write_str(&self.message)
     }
 }
 
 /// A keyword with its value.
 #[derive(Debug)]
-pub(super) struct Word {
-    pub(super) place: Place,
+pub(super) struct Clause {
+    pub(super) position: Position,
     /// The keyword in upper case.
     pub(super) keyword: String,
     pub(super) value: Option<Value>,
@@ -38,34 +38,34 @@ pub(super) struct Value {
     pub(super) quoted: bool,
 }
 
-impl Word {
-    pub(super) fn mistake(&self, why: impl Into<String>) -> Mistake {
-        Mistake { place: self.place, word: Some(self.keyword.clone()), why: why.into() }
+impl Clause {
+    pub(super) fn error(&self, why: impl Into<String>) -> TableError {
+        TableError { position: self.position, keyword: Some(self.keyword.clone()), message: why.into() }
     }
 }
 
 /// Parses the keywords of an entry. Stops at the first syntax error.
-pub(super) fn words(entry: &Entry) -> Result<Vec<Word>, Mistake> {
+pub(super) fn parse_clauses(entry: &Entry) -> Result<Vec<Clause>, TableError> {
     let text = &entry.text;
     let mut words = Vec::new();
     let mut at = 0;
     loop {
-        at += count(&text[at..], |c| c.is_whitespace() || c == ',');
+        at += count_while(&text[at..], |c| c.is_whitespace() || c == ',');
         if at == text.len() {
             return Ok(words);
         }
-        let length = count(&text[at..], |c| c.is_alphanumeric() || c == '_');
-        let place = entry.place(at);
+        let length = count_while(&text[at..], |c| c.is_alphanumeric() || c == '_');
+        let position = entry.position(at);
         if length == 0 {
             let why = format!("expected a keyword, found {:?}", text[at]);
-            return Err(Mistake { place, word: None, why });
+            return Err(TableError { position, keyword: None, message: why });
         }
         let keyword: String = text[at..at + length].iter().collect();
-        let mut word = Word { place, keyword: keyword.to_uppercase(), value: None };
+        let mut word = Clause { position, keyword: keyword.to_uppercase(), value: None };
         at += length;
-        let open = at + count(&text[at..], char::is_whitespace);
+        let open = at + count_while(&text[at..], char::is_whitespace);
         if text.get(open) == Some(&'(') {
-            let (value, length) = value(&text[open + 1..]).map_err(|why| word.mistake(why))?;
+            let (value, length) = value(&text[open + 1..]).map_err(|why| word.error(why))?;
             word.value = value;
             at = open + 1 + length;
         }
@@ -73,15 +73,15 @@ pub(super) fn words(entry: &Entry) -> Result<Vec<Word>, Mistake> {
     }
 }
 
-fn count(text: &[char], is_one: impl Fn(char) -> bool) -> usize {
-    text.iter().take_while(|c| is_one(**c)).count()
+fn count_while(text: &[char], predicate: impl Fn(char) -> bool) -> usize {
+    text.iter().take_while(|c| predicate(**c)).count()
 }
 
 /// Parses the value after an opening parenthesis. Also returns the number of characters consumed, including
 /// the closing parenthesis.
 fn value(text: &[char]) -> Result<(Option<Value>, usize), &'static str> {
     const OPEN: &str = "unclosed parenthesis";
-    let mut at = count(text, char::is_whitespace);
+    let mut at = count_while(text, char::is_whitespace);
     let quoted = text.get(at) == Some(&'\'');
     let mut value = String::new();
     if quoted {
@@ -102,11 +102,11 @@ fn value(text: &[char]) -> Result<(Option<Value>, usize), &'static str> {
         }
         at += 1;
     } else {
-        let length = count(&text[at..], |c| !c.is_whitespace() && !matches!(c, '(' | ')' | '\''));
+        let length = count_while(&text[at..], |c| !c.is_whitespace() && !matches!(c, '(' | ')' | '\''));
         value = text[at..at + length].iter().collect::<String>().to_uppercase();
         at += length;
     }
-    at += count(&text[at.min(text.len())..], char::is_whitespace);
+    at += count_while(&text[at.min(text.len())..], char::is_whitespace);
     match text.get(at) {
         Some(')') => Ok((Some(Value { text: value, quoted }).filter(|value| !value.text.is_empty()), at + 1)),
         Some('(') | None => Err(OPEN),

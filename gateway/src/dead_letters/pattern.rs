@@ -3,8 +3,8 @@
 
 use mq_wire::{ApplType, Feedback, MsgType, Persistence, Reason};
 
+use super::keywords::{Clause, Value};
 use super::rule::Letter;
-use super::keywords::{Value, Word};
 
 /// The largest number that a pattern may contain.
 const NUMBER_MAX: i32 = 999_999_999;
@@ -73,7 +73,7 @@ pub(super) enum Pattern {
 }
 
 impl Pattern {
-    pub(super) fn of(word: &Word, field: Field, length: usize) -> Result<Self, String> {
+    pub(super) fn parse(word: &Clause, field: Field, length: usize) -> Result<Self, String> {
         let Some(value) = &word.value else { return Err("a value is required".to_owned()) };
         if length == 0 {
             return match number_pattern(&value.text, field)? {
@@ -84,7 +84,7 @@ impl Pattern {
                 pattern => Ok(pattern),
             };
         }
-        text_allowed(value, "?*")?;
+        check_unquoted(value, "?*")?;
         let is_name =
             matches!(field, Field::DestQName | Field::DestQMgrName | Field::ReplyToQ | Field::ReplyToQMgr);
         let is_foreign = |c: &char| !"*?".contains(*c) && !u8::try_from(*c).is_ok_and(mq_wire::is_name_byte);
@@ -101,13 +101,13 @@ impl Pattern {
     }
 
     /// Returns whether the dead letter's field matches this pattern.
-    pub(super) fn fits(&self, field: Field, letter: &Letter) -> bool {
+    pub(super) fn matches(&self, field: Field, letter: &Letter) -> bool {
         match self {
             Self::Any => true,
             Self::Number(number) => letter.number(field) == Some(*number),
             Self::Text(pattern) => letter
                 .text(field)
-                .is_some_and(|text| matches(pattern, &text.trim_end().chars().collect::<Vec<_>>())),
+                .is_some_and(|text| wildcard_matches(pattern, &text.trim_end().chars().collect::<Vec<_>>())),
         }
     }
 }
@@ -134,8 +134,8 @@ fn number_pattern(text: &str, field: Field) -> Result<Pattern, String> {
 }
 
 /// Checks that an unquoted value contains only MQ name characters and the given extra characters.
-pub(super) fn text_allowed(value: &Value, more: &str) -> Result<(), String> {
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "./_%".contains(c) || more.contains(c);
+pub(super) fn check_unquoted(value: &Value, extra: &str) -> Result<(), String> {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "./_%".contains(c) || extra.contains(c);
     match value.text.chars().find(|c| !value.quoted && !is_allowed(*c)) {
         Some('"' | '‘' | '“') => {
             Err("a value must be quoted with plain single quotation marks".to_owned())
@@ -147,7 +147,7 @@ pub(super) fn text_allowed(value: &Value, more: &str) -> Result<(), String> {
 
 /// Matches `text` against a pattern in which `?` is one character and `*` is any number of them. The
 /// worst-case time is proportional to the product of the two lengths.
-fn matches(pattern: &[char], text: &[char]) -> bool {
+fn wildcard_matches(pattern: &[char], text: &[char]) -> bool {
     let pattern = wildcard::WildcardBuilder::new(pattern).without_escape().build();
     pattern.is_ok_and(|pattern| pattern.is_match(text))
 }
@@ -157,10 +157,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wildcards() {
+    fn matches_wildcards() {
         let check = |pattern: &str, text: &str, expected: bool| {
             let (pattern, text): (Vec<char>, Vec<char>) = (pattern.chars().collect(), text.chars().collect());
-            assert_eq!(matches(&pattern, &text), expected, "{pattern:?} {text:?}");
+            assert_eq!(wildcard_matches(&pattern, &text), expected, "{pattern:?} {text:?}");
         };
         check("", "", true);
         check("", "A", false);

@@ -19,7 +19,7 @@ pub(super) struct Letter {
 
 impl Letter {
     /// Parses the dead-letter header. Returns `None` if the message has no valid one.
-    pub(super) fn of(md: Mqmd, data: Bytes) -> Option<Self> {
+    pub(super) fn parse(md: Mqmd, data: Bytes) -> Option<Self> {
         if md.format != FormatName::DEAD_LETTER_HEADER {
             return None;
         }
@@ -131,8 +131,8 @@ impl Put {
 }
 
 impl Rule {
-    pub(super) fn fits(&self, letter: &Letter) -> bool {
-        self.patterns.iter().all(|(field, pattern)| pattern.fits(*field, letter))
+    pub(super) fn matches(&self, letter: &Letter) -> bool {
+        self.patterns.iter().all(|(field, pattern)| pattern.matches(*field, letter))
     }
 
     /// Returns the put that this rule makes for a dead letter, or `None` if the rule discards or ignores it.
@@ -144,8 +144,8 @@ impl Rule {
             Action::Forward { queue, q_mgr, header } => {
                 let queue = queue.resolve(letter.header.dest_q_name, letter.md.reply_to_q);
                 let q_mgr = q_mgr.resolve(letter.header.dest_q_mgr_name, letter.md.reply_to_q_mgr);
-                let as_it_is = || (letter.md.clone(), letter.data.clone());
-                (queue, q_mgr, if *header { as_it_is() } else { original() })
+                let unchanged = || (letter.md.clone(), letter.data.clone());
+                (queue, q_mgr, if *header { unchanged() } else { original() })
             }
         };
         if queue.0.trimmed().is_empty() {

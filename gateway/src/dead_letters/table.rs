@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use mq_wire::{QMgrName, QName};
 
-use super::lines::{Place, entries};
-use super::pattern::{Field, Pattern, text_allowed};
+use super::keywords::{Clause, TableError, Value, parse_clauses};
+use super::lines::{Position, entries};
+use super::pattern::{Field, Pattern, check_unquoted};
 use super::rule::{Action, Rule, Target};
-use super::keywords::{Mistake, Value, Word, words};
 use crate::settings::suggestion;
 
 const NUMBER_MAX: u32 = 999_999_999;
 const CONTROL: [&str; 4] = ["INPUTQ", "INPUTQM", "RETRYINT", "WAIT"];
 const ACTIONS: [&str; 6] = ["ACTION", "FWDQ", "FWDQM", "HEADER", "PUTAUT", "RETRY"];
 /// Common wrong keywords, each with the correction to suggest.
-const MEANT: [(&str, &str); 6] = [
+const SUGGESTIONS: [(&str, &str); 6] = [
     ("DROP", "ACTION(DISCARD)"),
     ("DELETE", "ACTION(DISCARD)"),
     ("DISCARD", "ACTION(DISCARD)"),
@@ -60,68 +60,68 @@ impl Table {
     /// Builds the table for a re-drive, which makes one attempt for each dead letter that matches `patterns`.
     pub(crate) fn for_re_drive(patterns: &str) -> Result<Self, String> {
         let rules = format!("WAIT(NO)\n{} ACTION(RETRY)\n", patterns.replace(['\n', '\r'], " "));
-        Self::read(&rules).map_err(|mistakes| {
-            mistakes.iter().map(|mistake| mistake.why.as_str()).collect::<Vec<_>>().join("; ")
+        Self::parse(&rules).map_err(|errors| {
+            errors.iter().map(|error| error.message.as_str()).collect::<Vec<_>>().join("; ")
         })
     }
 
     /// Parses a table, and returns all of its errors. A single error invalidates the whole table.
-    pub(crate) fn read(text: &str) -> Result<Self, Vec<Mistake>> {
-        let (mut control, mut rules, mut mistakes) = (Control::default(), Vec::new(), Vec::new());
+    pub(crate) fn parse(text: &str) -> Result<Self, Vec<TableError>> {
+        let (mut control, mut rules, mut errors) = (Control::default(), Vec::new(), Vec::new());
         for (entry, number) in entries(text).iter().zip(0..) {
-            let begin = entry.place(entry.text.iter().take_while(|c| c.is_whitespace()).count());
-            let read = match words(entry) {
-                Err(mistake) => Err(vec![mistake]),
+            let begin = entry.position(entry.text.iter().take_while(|c| c.is_whitespace()).count());
+            let read = match parse_clauses(entry) {
+                Err(error) => Err(vec![error]),
                 Ok(words) if number == 0 && words.iter().any(is_control) => {
-                    read_control(begin, &words).map(|found| control = found)
+                    parse_control(begin, &words).map(|found| control = found)
                 }
-                Ok(words) => read_rule(begin, &words).map(|rule| rules.push(rule)),
+                Ok(words) => parse_rule(begin, &words).map(|rule| rules.push(rule)),
             };
-            mistakes.extend(read.err().into_iter().flatten());
+            errors.extend(read.err().into_iter().flatten());
         }
-        if rules.is_empty() && mistakes.is_empty() {
-            let place = Place { line: text.lines().count().max(1) as u32, column: 1 };
-            let why = "the table has no rules; add at least one, such as ACTION(RETRY)".to_owned();
-            mistakes.push(Mistake { place, word: None, why });
+        if rules.is_empty() && errors.is_empty() {
+            let position = Position { line: text.lines().count().max(1) as u32, column: 1 };
+            let message = "the table has no rules; add at least one, such as ACTION(RETRY)".to_owned();
+            errors.push(TableError { position, keyword: None, message });
         }
-        if mistakes.is_empty() { Ok(Self { control, rules }) } else { Err(mistakes) }
+        if errors.is_empty() { Ok(Self { control, rules }) } else { Err(errors) }
     }
 }
 
-fn is_control(word: &Word) -> bool {
+fn is_control(word: &Clause) -> bool {
     CONTROL.contains(&word.keyword.as_str())
 }
 
 /// Returns an error for each occurrence of a keyword after its first.
-fn given_twice(words: &[Word]) -> impl Iterator<Item = Mistake> {
+fn duplicate_keywords(words: &[Clause]) -> impl Iterator<Item = TableError> {
     let mut seen = BTreeSet::new();
-    words.iter().filter(move |word| !seen.insert(&word.keyword)).map(|word| word.mistake("specified twice"))
+    words.iter().filter(move |word| !seen.insert(&word.keyword)).map(|word| word.error("specified twice"))
 }
 
-fn read_control(begin: Place, words: &[Word]) -> Result<Control, Vec<Mistake>> {
+fn parse_control(begin: Position, words: &[Clause]) -> Result<Control, Vec<TableError>> {
     if !words.iter().all(is_control) {
         let why = "an entry cannot mix control data and a rule; start the rule on a new line".to_owned();
-        return Err(vec![Mistake { place: begin, word: None, why }]);
+        return Err(vec![TableError { position: begin, keyword: None, message: why }]);
     }
     let mut control = Control::default();
-    let mut mistakes: Vec<Mistake> = given_twice(words).collect();
+    let mut errors: Vec<TableError> = duplicate_keywords(words).collect();
     for word in words {
         if let Err(why) = set_control(&mut control, word) {
-            mistakes.push(word.mistake(why));
+            errors.push(word.error(why));
         }
     }
-    if mistakes.is_empty() { Ok(control) } else { Err(mistakes) }
+    if errors.is_empty() { Ok(control) } else { Err(errors) }
 }
 
-fn set_control(control: &mut Control, word: &Word) -> Result<(), String> {
+fn set_control(control: &mut Control, word: &Clause) -> Result<(), String> {
     let value = word.value.as_ref().ok_or("missing value")?;
     let seconds = |text: &str| {
         let seconds: Option<u32> = text.parse().ok().filter(|seconds| *seconds <= NUMBER_MAX);
         seconds.map(|seconds| Duration::from_secs(seconds.into()))
     };
     match word.keyword.as_str() {
-        "INPUTQ" => control.queue = name(value, QName::new)?,
-        "INPUTQM" => control.q_mgr = name(value, QMgrName::new)?,
+        "INPUTQ" => control.queue = parse_name(value, QName::new)?,
+        "INPUTQM" => control.q_mgr = parse_name(value, QMgrName::new)?,
         "RETRYINT" => {
             control.retry_after =
                 seconds(&value.text).ok_or_else(|| format!("{} is not a number of seconds", value.text))?;
@@ -141,7 +141,10 @@ fn set_control(control: &mut Control, word: &Word) -> Result<(), String> {
 }
 
 /// Parses an object name. Returns `None` if it is blank.
-fn name<T, E: std::fmt::Display>(value: &Value, new: fn(&str) -> Result<T, E>) -> Result<Option<T>, String> {
+fn parse_name<T, E: std::fmt::Display>(
+    value: &Value,
+    new: fn(&str) -> Result<T, E>,
+) -> Result<Option<T>, String> {
     let text = value.text.trim_end();
     if text.is_empty() {
         return Ok(None);
@@ -149,33 +152,33 @@ fn name<T, E: std::fmt::Display>(value: &Value, new: fn(&str) -> Result<T, E>) -
     if text.contains(['*', '?']) {
         return Err(format!("{text}: wildcards are not allowed here"));
     }
-    text_allowed(value, "")?;
+    check_unquoted(value, "")?;
     new(text).map(Some).map_err(|error| format!("{text}: {error}"))
 }
 
-fn read_rule(begin: Place, words: &[Word]) -> Result<Rule, Vec<Mistake>> {
-    let mut mistakes: Vec<Mistake> = given_twice(words).collect();
+fn parse_rule(begin: Position, words: &[Clause]) -> Result<Rule, Vec<TableError>> {
+    let mut errors: Vec<TableError> = duplicate_keywords(words).collect();
     let mut patterns = Vec::new();
     for word in words {
         if let Some((_, field, length)) = Field::ALL.iter().find(|(keyword, ..)| *keyword == word.keyword) {
-            match Pattern::of(word, *field, *length) {
+            match Pattern::parse(word, *field, *length) {
                 Ok(pattern) => patterns.push((*field, pattern)),
-                Err(why) => mistakes.push(word.mistake(why)),
+                Err(why) => errors.push(word.error(why)),
             }
         } else if is_control(word) {
             let why = "control data is allowed only in the first entry; continue that entry with a trailing + \
                  or -";
-            mistakes.push(word.mistake(why));
+            errors.push(word.error(why));
         } else if !ACTIONS.contains(&word.keyword.as_str()) {
-            mistakes.push(word.mistake(unknown(&word.keyword)));
+            errors.push(word.error(unknown_keyword_message(&word.keyword)));
         }
     }
     let keyword = |name: &str| words.iter().find(|word| word.keyword == name);
-    let mut read = |name: &str, of: &mut dyn FnMut(&str, &Value) -> Result<(), String>| {
+    let mut read = |name: &str, parse: &mut dyn FnMut(&str, &Value) -> Result<(), String>| {
         let Some(word) = keyword(name) else { return };
         let done =
-            word.value.as_ref().map_or(Err("missing value".to_owned()), |value| of(&value.text, value));
-        mistakes.extend(done.err().map(|why| word.mistake(why)));
+            word.value.as_ref().map_or(Err("missing value".to_owned()), |value| parse(&value.text, value));
+        errors.extend(done.err().map(|why| word.error(why)));
     };
     let (mut queue, mut q_mgr, mut header) = (None, Target::Named(QMgrName::BLANK), true);
     let (mut tries, mut as_user, mut action) = (1, false, None);
@@ -183,7 +186,7 @@ fn read_rule(begin: Place, words: &[Word]) -> Result<Rule, Vec<Mistake>> {
         queue = Some(match text {
             "&DESTQ" => Target::Destination,
             "&REPLYQ" => Target::Reply,
-            _ => Target::Named(name(value, QName::new)?.ok_or("must not be blank")?),
+            _ => Target::Named(parse_name(value, QName::new)?.ok_or("must not be blank")?),
         });
         Ok(())
     });
@@ -191,12 +194,12 @@ fn read_rule(begin: Place, words: &[Word]) -> Result<Rule, Vec<Mistake>> {
         q_mgr = match text {
             "&DESTQM" => Target::Destination,
             "&REPLYQM" => Target::Reply,
-            _ => Target::Named(name(value, QMgrName::new)?.unwrap_or(QMgrName::BLANK)),
+            _ => Target::Named(parse_name(value, QMgrName::new)?.unwrap_or(QMgrName::BLANK)),
         };
         Ok(())
     });
-    read("HEADER", &mut |text, _| choice(text, ["YES", "NO"]).map(|first| header = first));
-    read("PUTAUT", &mut |text, _| choice(text, ["DEF", "CTX"]).map(|first| as_user = !first));
+    read("HEADER", &mut |text, _| parse_choice(text, ["YES", "NO"]).map(|first| header = first));
+    read("PUTAUT", &mut |text, _| parse_choice(text, ["DEF", "CTX"]).map(|first| as_user = !first));
     read("RETRY", &mut |text, _| {
         let count = text.parse().ok().filter(|count| (1..=NUMBER_MAX).contains(count));
         tries = count.ok_or_else(|| format!("{text}: expected a number from 1 to {NUMBER_MAX}"))?;
@@ -215,16 +218,16 @@ fn read_rule(begin: Place, words: &[Word]) -> Result<Rule, Vec<Mistake>> {
     let forwards = matches!(action, Some(Action::Forward { .. }));
     for name in ["FWDQ", "FWDQM", "HEADER"] {
         if let Some(word) = keyword(name).filter(|_| action.is_some() && !forwards) {
-            mistakes.push(word.mistake("valid only with ACTION(FWD)"));
+            errors.push(word.error("valid only with ACTION(FWD)"));
         }
     }
-    let lacks = |why: &str| vec![Mistake { place: begin, word: None, why: why.to_owned() }];
-    if !mistakes.is_empty() {
-        return Err(mistakes);
+    let missing = |why: &str| vec![TableError { position: begin, keyword: None, message: why.to_owned() }];
+    if !errors.is_empty() {
+        return Err(errors);
     }
     let action = match (action, queue) {
-        (None, _) => return Err(lacks("missing ACTION")),
-        (Some(Action::Forward { .. }), None) => return Err(lacks("ACTION(FWD) requires FWDQ")),
+        (None, _) => return Err(missing("missing ACTION")),
+        (Some(Action::Forward { .. }), None) => return Err(missing("ACTION(FWD) requires FWDQ")),
         (Some(Action::Forward { .. }), Some(queue)) => Action::Forward { queue, q_mgr, header },
         (Some(other), _) => other,
     };
@@ -232,14 +235,14 @@ fn read_rule(begin: Place, words: &[Word]) -> Result<Rule, Vec<Mistake>> {
 }
 
 /// Parses a choice between two values, and returns `true` for the first.
-fn choice(text: &str, [first, second]: [&str; 2]) -> Result<bool, String> {
+fn parse_choice(text: &str, [first, second]: [&str; 2]) -> Result<bool, String> {
     let is_known = text == first || text == second;
     is_known.then_some(text == first).ok_or_else(|| format!("{text}: expected {first} or {second}"))
 }
 
-fn unknown(keyword: &str) -> String {
-    if let Some((_, meant)) = MEANT.iter().find(|(word, _)| *word == keyword) {
-        return format!("unknown keyword, did you mean {meant}?");
+fn unknown_keyword_message(keyword: &str) -> String {
+    if let Some((_, correction)) = SUGGESTIONS.iter().find(|(word, _)| *word == keyword) {
+        return format!("unknown keyword, did you mean {correction}?");
     }
     let known = Field::ALL.iter().map(|(word, ..)| *word).chain(ACTIONS).chain(CONTROL);
     format!("unknown keyword{}", suggestion(keyword, known))

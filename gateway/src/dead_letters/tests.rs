@@ -21,15 +21,15 @@ fn cases() -> (PathBuf, Value) {
 }
 
 #[test]
-fn each_table_is_read_as_expected_or_refused_with_each_mistake() {
+fn tables_parse_or_fail_as_expected() {
     let (folder, cases) = cases();
     for (file, expected) in cases["files"].as_object().unwrap() {
-        let table = Table::read(&std::fs::read_to_string(folder.join(file)).unwrap());
+        let table = Table::parse(&std::fs::read_to_string(folder.join(file)).unwrap());
         match table {
             Ok(table) => {
                 assert_eq!(expected["valid"], true, "{file}");
-                assert_eq!(control(&table.control), expected["control"], "{file}");
-                let rules: Vec<Value> = table.rules.iter().map(rule).collect();
+                assert_eq!(control_json(&table.control), expected["control"], "{file}");
+                let rules: Vec<Value> = table.rules.iter().map(rule_json).collect();
                 let wanted = expected["rules"].as_array().unwrap();
                 assert_eq!(rules.len(), wanted.len(), "{file}");
                 for (rule, wanted) in rules.iter().zip(wanted) {
@@ -37,24 +37,24 @@ fn each_table_is_read_as_expected_or_refused_with_each_mistake() {
                         assert_eq!(&rule[key], value, "{file}: {key} of {wanted}");
                     }
                 }
-                tried(file, &table, expected);
+                check_matching_rules(file, &table, expected);
             }
-            Err(mistakes) => {
-                assert_eq!(expected["valid"], false, "{file}: {mistakes:?}");
+            Err(errors) => {
+                assert_eq!(expected["valid"], false, "{file}: {errors:?}");
                 let wanted = expected["errors"].as_array().unwrap();
-                for (mistake, wanted) in mistakes.iter().zip(wanted) {
+                for (error, wanted) in errors.iter().zip(wanted) {
                     if wanted["line"].is_number() {
-                        assert_eq!(mistake.place.line, wanted["line"], "{file}: {mistake} {wanted}");
+                        assert_eq!(error.position.line, wanted["line"], "{file}: {error} {wanted}");
                     }
-                    assert_eq!(json!(mistake.word), wanted["word"], "{file}: {mistake} {wanted}");
+                    assert_eq!(json!(error.keyword), wanted["word"], "{file}: {error} {wanted}");
                 }
-                assert_eq!(mistakes.len(), wanted.len(), "{file}: {mistakes:#?}");
+                assert_eq!(errors.len(), wanted.len(), "{file}: {errors:#?}");
             }
         }
     }
 }
 
-fn control(control: &Control) -> Value {
+fn control_json(control: &Control) -> Value {
     let wait = match control.wait {
         Wait::Forever => json!("YES"),
         Wait::For(time) if time.is_zero() => json!("NO"),
@@ -65,7 +65,7 @@ fn control(control: &Control) -> Value {
     json!({ "INPUTQ": queue, "INPUTQM": q_mgr, "RETRYINT": control.retry_after.as_secs(), "WAIT": wait })
 }
 
-fn rule(rule: &Rule) -> Value {
+fn rule_json(rule: &Rule) -> Value {
     let mut patterns = json!({});
     for (field, pattern) in &rule.patterns {
         let keyword = Field::ALL.iter().find(|(_, known, _)| known == field).unwrap().0;
@@ -104,11 +104,11 @@ fn rule(rule: &Rule) -> Value {
 }
 
 /// Checks which rules match each of the case's sample messages, and in which order.
-fn tried(file: &str, table: &Table, expected: &Value) {
+fn check_matching_rules(file: &str, table: &Table, expected: &Value) {
     for case in expected["tries"].as_array().into_iter().flatten() {
         let letter = letter(&case["message"]);
         let fit: Vec<usize> =
-            (1..).zip(&table.rules).filter(|(_, rule)| rule.fits(&letter)).map(|(at, _)| at).collect();
+            (1..).zip(&table.rules).filter(|(_, rule)| rule.matches(&letter)).map(|(at, _)| at).collect();
         // The expected list includes the rules after an IGNORE, although the handler never reaches them.
         assert_eq!(json!(fit), case["rules"], "{file}: {case}");
     }
@@ -119,9 +119,9 @@ fn letter(fields: &Value) -> Letter {
     let number = |key: &str, default: i64| i32::try_from(fields[key].as_i64().unwrap_or(default)).unwrap();
     let header = Mqdlh {
         reason: Reason(number("REASON", 0)),
-        dest_q_name: QName(Chars::cut(&text("DESTQ", ""))),
-        dest_q_mgr_name: QMgrName(Chars::cut(&text("DESTQM", ""))),
-        format: Chars::cut(&text("FORMAT", "MQSTR")),
+        dest_q_name: QName(Chars::truncated(&text("DESTQ", ""))),
+        dest_q_mgr_name: QMgrName(Chars::truncated(&text("DESTQM", ""))),
+        format: Chars::truncated(&text("FORMAT", "MQSTR")),
         ..Mqdlh::default()
     };
     let md = Mqmd {
@@ -130,24 +130,24 @@ fn letter(fields: &Value) -> Letter {
         msg_type: MsgType(number("MSGTYPE", 8)),
         feedback: Feedback(number("FEEDBACK", 0)),
         put_appl_type: ApplType(number("APPLTYPE", 0)),
-        put_appl_name: Chars::cut(&text("APPLNAME", "")),
-        appl_identity_data: Chars::cut(&text("APPLIDAT", "")),
-        user_identifier: Chars::cut(&text("USERID", "")),
-        reply_to_q: QName(Chars::cut(&text("REPLYQ", ""))),
-        reply_to_q_mgr: QMgrName(Chars::cut(&text("REPLYQM", ""))),
+        put_appl_name: Chars::truncated(&text("APPLNAME", "")),
+        appl_identity_data: Chars::truncated(&text("APPLIDAT", "")),
+        user_identifier: Chars::truncated(&text("USERID", "")),
+        reply_to_q: QName(Chars::truncated(&text("REPLYQ", ""))),
+        reply_to_q_mgr: QMgrName(Chars::truncated(&text("REPLYQM", ""))),
         ..Mqmd::default()
     };
     let mut data = BytesMut::new();
     header.encode(&mut Writer::new(&mut data, Coding::NATIVE));
     data.extend_from_slice(b"order");
-    Letter::of(md, data.freeze()).unwrap()
+    Letter::parse(md, data.freeze()).unwrap()
 }
 
 #[test]
-fn a_letter_is_again_what_it_was() {
+fn retry_restores_original_message() {
     let letter = letter(&json!({ "DESTQ": "Q", "DESTQM": "QM2", "REASON": 2053, "PERSIST": 0 }));
     let rules =
-        Table::read("ACTION(RETRY)\nACTION(FWD) FWDQ(OTHER)\nACTION(FWD) FWDQ(&REPLYQ)").unwrap().rules;
+        Table::parse("ACTION(RETRY)\nACTION(FWD) FWDQ(OTHER)\nACTION(FWD) FWDQ(&REPLYQ)").unwrap().rules;
     let put = rules[0].put(&letter).unwrap().unwrap();
     assert_eq!((put.queue.to_string(), put.q_mgr.to_string()), ("Q".into(), "QM2".into()));
     assert_eq!((put.md.format, put.data), (FormatName::STRING, Bytes::from_static(b"order")));
@@ -157,7 +157,7 @@ fn a_letter_is_again_what_it_was() {
 }
 
 #[test]
-fn a_table_of_ten_megabytes_is_read_and_each_line_of_it() {
+fn parses_ten_megabyte_table() {
     let rule = format!("DESTQ(A.QUEUE.*) REASON(MQRC_Q_FULL) ACTION(RETRY){:500}\n", "");
-    assert_eq!(Table::read(&rule.repeat(19_000)).unwrap().rules.len(), 19_000);
+    assert_eq!(Table::parse(&rule.repeat(19_000)).unwrap().rules.len(), 19_000);
 }

@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 const BURST: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Bucket {
+pub(super) struct TokenBucket {
     /// The refill rate, or 0 for no limit.
     per_second: u64,
     full_at: Option<Instant>,
 }
 
-impl Bucket {
+impl TokenBucket {
     pub(super) fn new(per_second: u64) -> Self {
         Self { per_second, full_at: None }
     }
@@ -28,9 +28,9 @@ impl Bucket {
         (full_at - now).saturating_sub(BURST)
     }
 
-    /// Takes one token and returns its delay, unless the delay would exceed `patience`.
-    pub(super) fn take_within(&mut self, now: Instant, patience: Duration) -> Option<Duration> {
+    /// Takes one token and returns its delay, unless the delay would exceed `delay_max`.
+    pub(super) fn take_within(&mut self, now: Instant, delay_max: Duration) -> Option<Duration> {
         let mut after = *self;
-        Some(after.take(now, 1)).filter(|wait| *wait <= patience).inspect(|_| *self = after)
+        Some(after.take(now, 1)).filter(|wait| *wait <= delay_max).inspect(|_| *self = after)
     }
 }

@@ -14,12 +14,12 @@ use store::{BodyRef, Position, Record};
 use tokio::sync::mpsc;
 
 use super::pacing::Backlog;
-use super::traffic::{Flow, Later};
+use super::traffic::{FlowControl, RetryLater};
 use super::{DeviceServer, secure};
 use crate::clock;
 use crate::core::{
-    self, Command, CoreHandle, DeviceLogin, Farewell, HostedCommand, Lane, Share, Stopped, ToDevice,
-    TopicRules,
+    self, Command, CoreHandle, DeviceLogin, DisconnectGuard, HostedCommand, Lane, MemoryPermit, Stopped,
+    ToDevice, TopicRules,
 };
 use crate::net::UploadError;
 
@@ -28,9 +28,9 @@ const DAMAGED_RETRY_MS: u32 = 60_000;
 /// The retry delay for a put that did not fit in the memory budget.
 const NO_MEMORY_RETRY_MS: u32 = 2_000;
 /// The number of message bytes at which buffered output is written.
-pub(super) const GATHER_BYTES_MAX: usize = 256 * 1024;
+pub(super) const COALESCE_BYTES_MAX: usize = 256 * 1024;
 /// The size of a connection's queued puts above which its reads are paused.
-pub(super) const WAITING_BYTES_MAX: usize = 1024 * 1024;
+pub(super) const QUEUED_PUT_BYTES_MAX: usize = 1024 * 1024;
 
 /// The reason a device is refused. Each protocol encodes it in its own way.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -97,7 +97,7 @@ impl Origin {
     pub(super) fn caller(&self, server: &DeviceServer, id: DeviceId) -> Result<Caller, Refusal> {
         let address = Some(self.address.ip());
         let Some(certificate) = &self.certificate else { return Ok(Caller { address, certified: None }) };
-        let certified = secure::certified(certificate, server.certificate_name, id);
+        let certified = secure::certified_device(certificate, server.certificate_name, id);
         if certified.is_none() {
             let subject = &certificate.subject;
             tracing::info!(subject, "the certificate names no device; see [devices] certificate_name");
@@ -108,50 +108,50 @@ impl Origin {
 }
 
 /// The buffered output of a device protocol.
-pub(super) trait Outlet {
+pub(super) trait ProtocolOutput {
     /// Writes the buffered output.
     async fn flush(&mut self) -> io::Result<()>;
 }
 
 /// One device's connection to the core.
-pub(super) struct Attachment<'a> {
+pub(super) struct CoreConnection<'a> {
     pub(super) server: &'a DeviceServer,
     pub(super) core: &'a CoreHandle,
     pub(super) conn: ConnId,
     /// Responses from the core. Unbounded, because the core never waits for a connection. The windows of the
     /// device's requests limit its length.
-    pub(super) answers: mpsc::UnboundedReceiver<Box<ToDevice>>,
+    pub(super) responses: mpsc::UnboundedReceiver<Box<ToDevice>>,
     pub(super) backlog: Backlog<'a>,
-    pub(super) flow: Flow<'a>,
+    pub(super) flow: FlowControl<'a>,
     /// Memory permits for bodies that have been read but not yet written to the socket.
-    pub(super) shares: Vec<Share>,
-    farewell: Farewell,
+    pub(super) permits: Vec<MemoryPermit>,
+    disconnect_guard: DisconnectGuard,
 }
 
-impl<'a> Attachment<'a> {
+impl<'a> CoreConnection<'a> {
     pub(super) async fn open(server: &'a DeviceServer, core: &'a Arc<CoreHandle>) -> Result<Self, Stopped> {
-        let (conn, (out, answers)) = (ConnId(core.conn().0), mpsc::unbounded_channel());
-        let farewell = Farewell::new(Arc::clone(core), Command::DeviceClosed { conn });
+        let (conn, (out, responses)) = (ConnId(core.conn().0), mpsc::unbounded_channel());
+        let disconnect_guard = DisconnectGuard::new(Arc::clone(core), Command::DeviceClosed { conn });
         core.send(Lane::Control, Command::DeviceOpened { conn, out }).await?;
         let (backlog, flow) = (Backlog::default(), server.traffic.flow());
-        Ok(Self { server, core, conn, answers, backlog, flow, shares: Vec::new(), farewell })
+        Ok(Self { server, core, conn, responses, backlog, flow, permits: Vec::new(), disconnect_guard })
     }
 
     /// Releases the connection's share of the rate and memory budgets, and notifies the core.
     pub(super) async fn close(self) {
-        drop((self.backlog, self.flow, self.shares));
-        self.farewell.say().await;
+        drop((self.backlog, self.flow, self.permits));
+        self.disconnect_guard.notify().await;
     }
 
     /// Applies the limits on connections and logins, and passes the login to the core.
     pub(super) async fn log_in(&mut self, login: DeviceLogin) -> Result<(), Failure> {
         match self.flow.admit(clock::now().instant) {
-            Ok(turn) if turn.is_zero() => {}
-            Ok(turn) => {
-                let wait = clock::until(Some(clock::now().instant + turn));
+            Ok(delay) if delay.is_zero() => {}
+            Ok(delay) => {
+                let wait = clock::until(Some(clock::now().instant + delay));
                 self.server.quiesce.run_until_cancelled(wait).await.ok_or(Stopped)?;
             }
-            Err(Later { why, retry_after }) => {
+            Err(RetryLater { why, retry_after }) => {
                 tracing::warn!("refused: {why}");
                 return Err(Refusal::new(ErrorCode::LATER, retry_after.as_millis() as u32, why).into());
             }
@@ -174,11 +174,15 @@ impl<'a> Attachment<'a> {
         self.log_in(login).await?;
         let mut moved_to = None;
         loop {
-            match *self.answers.recv().await.ok_or(Stopped)? {
-                ToDevice::Joined { needs, joined, topics } => return Ok((*joined, topics, needs)),
+            match *self.responses.recv().await.ok_or(Stopped)? {
+                ToDevice::Joined { after_durable, joined, topics } => {
+                    return Ok((*joined, topics, after_durable));
+                }
                 ToDevice::Frame { frame: Frame::Redirect { address, .. }, .. } => moved_to = Some(address),
-                ToDevice::Frame { needs, frame: Frame::Error { code, retry_after_ms, text }, .. } => {
-                    self.durable(needs).await?;
+                ToDevice::Frame {
+                    after_durable, frame: Frame::Error { code, retry_after_ms, text }, ..
+                } => {
+                    self.wait_durable(after_durable).await?;
                     return Err(Refusal { code, retry_after_ms, text, moved_to }.into());
                 }
                 _ => {}
@@ -187,7 +191,7 @@ impl<'a> Attachment<'a> {
     }
 
     /// Sends a command for the hosted session to the core.
-    pub(super) async fn tell(&mut self, command: HostedCommand) -> Result<(), Stopped> {
+    pub(super) async fn send_hosted(&mut self, command: HostedCommand) -> Result<(), Stopped> {
         self.core.send(Lane::Complete, Command::Hosted(command)).await
     }
 
@@ -197,8 +201,8 @@ impl<'a> Attachment<'a> {
     }
 
     /// Waits until the journal position that a response depends on is durable.
-    pub(super) async fn durable(&mut self, needs: Option<Position>) -> Result<(), Failure> {
-        self.core.durable(needs).await.map_err(|_| Failure::NotDurable)
+    pub(super) async fn wait_durable(&mut self, after_durable: Option<Position>) -> Result<(), Failure> {
+        self.core.durable(after_durable).await.map_err(|_| Failure::NotDurable)
     }
 
     /// Reports that the device received a whole message, with no other in flight, and did not settle it.
@@ -207,21 +211,26 @@ impl<'a> Attachment<'a> {
         device: DeviceName,
         uid: Uid,
     ) -> Result<(), Stopped> {
-        self.tell(HostedCommand::FailedDelivery { device, uid }).await
+        self.send_hosted(HostedCommand::FailedDelivery { device, uid }).await
     }
 
     /// Reads a message once its delivery is durable.
-    pub(super) async fn read(&mut self, needs: Position, uid: Uid, body: BodyRef) -> Result<Record, Failure> {
-        self.durable(Some(needs)).await?;
+    pub(super) async fn read_message(
+        &mut self,
+        after_durable: Position,
+        uid: Uid,
+        body: BodyRef,
+    ) -> Result<Record, Failure> {
+        self.wait_durable(Some(after_durable)).await?;
         match core::read(body).await {
             Ok(record) => Ok(record),
-            Err(error) => Err(self.damaged(uid, error.to_string()).await),
+            Err(error) => Err(self.report_damaged(uid, error.to_string()).await),
         }
     }
 
     /// Reports an unreadable message. It stays in doubt, and blocks the device's later messages until an
     /// operator intervenes.
-    pub(super) async fn damaged(&mut self, uid: Uid, error: String) -> Failure {
+    pub(super) async fn report_damaged(&mut self, uid: Uid, error: String) -> Failure {
         let what = format!("message {uid} for a device: {error}");
         if let Err(stopped) = self.core.send(Lane::Control, Command::Damaged { id: uid.id, what }).await {
             return stopped.into();
@@ -231,20 +240,20 @@ impl<'a> Attachment<'a> {
     }
 
     /// Writes the buffered output and releases its memory permits, so that a waiting connection holds none.
-    pub(super) async fn flush(&mut self, outlet: &mut impl Outlet) -> io::Result<()> {
-        outlet.flush().await?;
-        self.shares = Vec::new();
+    pub(super) async fn flush(&mut self, output: &mut impl ProtocolOutput) -> io::Result<()> {
+        output.flush().await?;
+        self.permits = Vec::new();
         Ok(())
     }
 }
 
 /// The puts that are running through the exits or being sent to the core. Later puts wait, to preserve order.
-pub(super) type Work<'a> = Option<Pin<Box<dyn Future<Output = Result<(), Stopped>> + Send + 'a>>>;
+pub(super) type PutTask<'a> = Option<Pin<Box<dyn Future<Output = Result<(), Stopped>> + Send + 'a>>>;
 
 /// Waits for the puts in progress to finish. Stays pending if there are none. Cancel safe.
-pub(super) async fn worked(work: &mut Work<'_>) -> Result<(), Stopped> {
-    let Some(running) = work else { return std::future::pending().await };
+pub(super) async fn puts_finished(task: &mut PutTask<'_>) -> Result<(), Stopped> {
+    let Some(running) = task else { return std::future::pending().await };
     let outcome = running.await;
-    *work = None;
+    *task = None;
     outcome
 }

@@ -23,7 +23,7 @@ pub(super) use routes::router;
 use super::core_connection::Origin;
 use super::{DeviceServer, secure};
 use crate::core::{Command, HostedCommand, Lane};
-use crate::net::{Accepted, Receipt};
+use crate::net::{Accepted, ReadReceipt};
 use crate::telemetry;
 
 /// The limits on a request's header count and header size.
@@ -40,23 +40,23 @@ struct Connection {
     /// Cancelled by the first request with valid credentials, which removes the socket from the pending
     /// logins.
     logged_in: CancellationToken,
-    receipt: Receipt,
+    receipt: ReadReceipt,
     /// The message in the last response, if it had been delivered before.
-    repeated: Arc<Mutex<Option<(DeviceName, Uid)>>>,
+    redelivered: Arc<Mutex<Option<(DeviceName, Uid)>>>,
 }
 
 impl Connection {
     /// Records the redelivered message in the current response, and returns the one from the previous
     /// response.
-    fn replace_repeated(&self, message: Option<(DeviceName, Uid)>) -> Option<(DeviceName, Uid)> {
+    fn replace_redelivered(&self, message: Option<(DeviceName, Uid)>) -> Option<(DeviceName, Uid)> {
         self.receipt.request(message.is_some());
-        std::mem::replace(&mut self.repeated.lock().unwrap_or_else(PoisonError::into_inner), message)
+        std::mem::replace(&mut self.redelivered.lock().unwrap_or_else(PoisonError::into_inner), message)
     }
 
     /// Reports that the client has read the last response. A redelivered message in it counts as a failed
     /// delivery unless the client has settled it.
     async fn response_was_read(&self, server: &DeviceServer) {
-        if let Some((device, uid)) = self.replace_repeated(None) {
+        if let Some((device, uid)) = self.replace_redelivered(None) {
             let failed = Command::Hosted(HostedCommand::FailedDelivery { device, uid });
             // Ignore the error: if the core has stopped, there is no count to update.
             let _ = server.core.connection().send(Lane::Control, failed).await;
@@ -70,13 +70,14 @@ pub(super) async fn serve(server: Arc<DeviceServer>, router: Router, accepted: A
     let span = telemetry::device_connection(conn, accepted.peer);
     async {
         let tls = (server.certificates.http.as_ref(), Bytes::from_static(NEEDS_TLS));
-        let Some((pipe, origin, mut waiter)) = secure::receive(&server, conn, accepted, tls).await else {
+        let Some((pipe, origin, mut pending_login)) = secure::accept(&server, conn, accepted, tls).await
+        else {
             return;
         };
         let (router, logged_in) = (TowerToHyperService::new(router), CancellationToken::new());
         let io = pipe.into_io(server.write_stall);
-        let (receipt, repeated) = (io.receipt(), Arc::default());
-        let connection = Connection { origin, logged_in: logged_in.clone(), receipt, repeated };
+        let (receipt, redelivered) = (io.receipt(), Arc::default());
+        let connection = Connection { origin, logged_in: logged_in.clone(), receipt, redelivered };
         let service = service_fn(|mut request: hyper::Request<hyper::body::Incoming>| {
             request.extensions_mut().insert(connection.clone());
             router.call(request)
@@ -90,8 +91,8 @@ pub(super) async fn serve(server: Arc<DeviceServer>, router: Router, accepted: A
             .with_upgrades();
         let mut served = std::pin::pin!(served);
         let evicted = async {
-            if logged_in.run_until_cancelled(waiter.evicted()).await.is_none() {
-                drop(waiter);
+            if logged_in.run_until_cancelled(pending_login.evicted()).await.is_none() {
+                drop(pending_login);
                 std::future::pending::<()>().await;
             }
         };

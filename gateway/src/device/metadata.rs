@@ -17,7 +17,7 @@ use crate::settings::QueueAddress;
 const CONTENT_TYPE: &str = "_mqtt_content_type";
 /// The MQ property that holds, as a JSON array of pairs, the properties whose names are duplicated or invalid
 /// in MQ.
-const OTHERS: &str = "_mqtt_user";
+const OTHER_PROPERTIES: &str = "_mqtt_user";
 
 /// All of a message's attributes except its destination and payload.
 #[derive(Debug, Default)]
@@ -65,7 +65,7 @@ impl Metadata {
                 "mq-priority" => md.priority = number(9)?,
                 "mq-ccsid" => md.ccsid = Ccsid(number(65_535)?),
                 "mq-type" => md.msg_type = MsgType(number(999_999_999)?),
-                "mq-format" if value.len() <= 8 && value.is_ascii() => md.format = Chars::cut(value),
+                "mq-format" if value.len() <= 8 && value.is_ascii() => md.format = Chars::truncated(value),
                 "mq-format" => return Err(invalid("up to 8 ASCII characters")),
                 "mq-message-id" => {
                     md.msg_id = MsgId::from_hex(value).ok_or_else(|| invalid("48 hexadecimal digits"))?;
@@ -79,10 +79,12 @@ impl Metadata {
 
         let mut counts = BTreeMap::<&str, u32>::new();
         self.properties.iter().for_each(|(name, _)| *counts.entry(name).or_default() += 1);
-        let (plain, others): (Vec<_>, Vec<_>) =
-            self.properties.iter().partition(|(name, _)| counts[name.as_str()] == 1 && is_plain_name(name));
+        let (plain, others): (Vec<_>, Vec<_>) = self
+            .properties
+            .iter()
+            .partition(|(name, _)| counts[name.as_str()] == 1 && is_usr_property_name(name));
         let others = (!others.is_empty()).then(|| serde_json::json!(others).to_string());
-        let own = [(CONTENT_TYPE, &self.content_type), (OTHERS, &others)];
+        let own = [(CONTENT_TYPE, &self.content_type), (OTHER_PROPERTIES, &others)];
         let own = own.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
         for (name, value) in plain.into_iter().map(|(name, value)| (name.as_str(), value)).chain(own) {
             set_property(&mut message, name, Value::Unicode(value.clone()))?;
@@ -91,7 +93,7 @@ impl Metadata {
     }
 
     /// Returns the metadata and payload to send to a device. Text is converted to UTF-8.
-    pub(super) fn of(message: &DeviceMessage, head: &MessageHead) -> (Self, Bytes) {
+    pub(super) fn from_message(message: &DeviceMessage, head: &MessageHead) -> (Self, Bytes) {
         let md = &message.descriptor;
         let text = utf8_payload(message);
         let reply_to = QueueAddress { queue: md.reply_to_q, q_mgr: md.reply_to_q_mgr };
@@ -120,7 +122,8 @@ impl Metadata {
         };
         for (name, value) in message.properties.iter() {
             let Some(value) = as_text(value) else { continue };
-            let others = (name == OTHERS).then(|| serde_json::from_str::<Vec<(String, String)>>(&value).ok());
+            let others = (name == OTHER_PROPERTIES)
+                .then(|| serde_json::from_str::<Vec<(String, String)>>(&value).ok());
             match others.flatten() {
                 Some(others) => metadata.properties.extend(others),
                 None if name == CONTENT_TYPE => metadata.content_type = Some(value),
@@ -152,7 +155,7 @@ pub(super) fn to_put(to: QueueAddress, message: DeviceMessage) -> Result<Put, St
 
 /// Returns `true` if the name is valid in the `usr` folder. A dot would let a device write to other folders,
 /// and the `_mqtt_` prefix would let it forge the gateway's own properties.
-fn is_plain_name(name: &str) -> bool {
+fn is_usr_property_name(name: &str) -> bool {
     !name.contains('.')
         && !name.starts_with("_mqtt_")
         && fields::is_name(name.as_bytes())

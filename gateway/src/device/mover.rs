@@ -11,9 +11,9 @@ use mqe::peer::{self, Answer, Request};
 use store::BodyRef;
 
 use super::DeviceServer;
-use super::peer_link::{Link, PATIENCE, Peer};
+use super::peer_link::{IDLE_TIMEOUT, Link, Peer};
 use crate::core::{self, Command, CoreHandle, Lane, PeerCommand, Stopped};
-use crate::net::{IncomingBudget, Pipe, Sender};
+use crate::net::{IncomingBudget, Pipe, SenderKind};
 use crate::{clock, system};
 
 /// The bounds of the backoff between attempts to connect to a peer. They are short, because a device that is
@@ -25,7 +25,7 @@ const RETRY_MAX: Duration = Duration::from_secs(5);
 pub(super) async fn run(server: Arc<DeviceServer>, mut peer: Peer) {
     let work = async {
         // Each journal recovery starts a new generation of the core.
-        while let Ok(core) = server.core.newest().await {
+        while let Ok(core) = server.core.live_connection().await {
             let Err(Stopped) = keep_linked(&server, &core, &mut peer).await;
             clock::until(Some(clock::now().instant + RETRY_FIRST)).await;
         }
@@ -44,7 +44,7 @@ pub(super) async fn serve(
     // Confirm the lease, because some responses need no write, and a replaced node would serve them from
     // stale state.
     core.confirm_lease().await?;
-    let mut upload = budget.upload(Sender::Server);
+    let mut upload = budget.upload(SenderKind::Server);
     while let Some(bytes) = link.receive_within(pipe, Some(&mut upload)).await? {
         let _charge = upload.complete(bytes.len());
         let mut requests = peer::decode_requests(&bytes)?;
@@ -52,7 +52,7 @@ pub(super) async fn serve(
             match request {
                 Request::Batch(_, messages) => {
                     for (_, message) in messages {
-                        message.file = core::write_long(core, &message.payload).await?;
+                        message.file = core::write_body_file(core, &message.payload).await?;
                     }
                 }
                 Request::End(..) => {
@@ -62,12 +62,12 @@ pub(super) async fn serve(
             }
         }
         let command = |answer| Command::Peer(PeerCommand::Requests { peer, link: conn, requests, answer });
-        let (answers, needs) = core
+        let (answers, after_durable) = core
             .ask(Lane::Intake, command)
             .await
             .ok()
             .context("replaced by a newer link, or the core has stopped")?;
-        core.durable(Some(needs)).await.ok().context("the journal failed")?;
+        core.durable(Some(after_durable)).await.ok().context("the journal failed")?;
         link.send(pipe, &peer::encode_answers(&answers)).await?;
     }
     Ok(())
@@ -80,8 +80,8 @@ async fn keep_linked(
 ) -> Result<std::convert::Infallible, Stopped> {
     let mut retry = RETRY_FIRST;
     loop {
-        has_work(core, peer).await?;
-        let ended = carry(server, core, peer, &mut retry).await;
+        wait_for_work(core, peer).await?;
+        let ended = run_link(server, core, peer, &mut retry).await;
         let trouble = ended.err().map(|error| format!("{error:#}"));
         // Log once per outage. Status keeps reporting the error.
         if let Some(trouble) = trouble.as_ref().filter(|_| retry == RETRY_FIRST) {
@@ -93,19 +93,19 @@ async fn keep_linked(
     }
 }
 
-async fn has_work(core: &CoreHandle, peer: &Peer) -> Result<(), Stopped> {
+async fn wait_for_work(core: &CoreHandle, peer: &Peer) -> Result<(), Stopped> {
     core.ask(Lane::Complete, |answer| Command::Peer(PeerCommand::Wait { peer: peer.name, answer })).await
 }
 
 /// Opens one link and uses it until it fails or has been idle for a while.
-async fn carry(
+async fn run_link(
     server: &DeviceServer,
     core: &CoreHandle,
     peer: &mut Peer,
     retry: &mut Duration,
 ) -> anyhow::Result<()> {
     let tls = peer.uses_tls.then(|| server.certificates.outbound()).transpose()?;
-    let linked = Link::call(server.names.gateway, peer, tls.as_ref(), server.handshake_timeout).await?;
+    let linked = Link::connect(server.names.gateway, peer, tls.as_ref(), server.handshake_timeout).await?;
     // The peer uses only the newest link, so a replaced node must not send on one.
     core.confirm_lease().await?;
     let ended = send_rounds(core, peer, linked, retry).await;
@@ -126,11 +126,13 @@ async fn send_rounds(
 ) -> anyhow::Result<()> {
     let mut used = clock::now().instant;
     // Close an idle link before the peer times it out.
-    while let Ok(woken) = tokio::time::timeout_at((used + PATIENCE / 2).into(), has_work(core, peer)).await {
+    while let Ok(woken) =
+        tokio::time::timeout_at((used + IDLE_TIMEOUT / 2).into(), wait_for_work(core, peer)).await
+    {
         woken?;
         let next = |answer| Command::Peer(PeerCommand::Next { peer: peer.name, answer });
-        let (round, needs) = core.ask(Lane::Complete, next).await?;
-        core.durable(Some(needs)).await.ok().context("the journal failed")?;
+        let (round, after_durable) = core.ask(Lane::Complete, next).await?;
+        core.durable(Some(after_durable)).await.ok().context("the journal failed")?;
         let (requests, mut answers) = system::blocking(move || {
             let (mut requests, mut unread) = (Vec::new(), Vec::new());
             let read = |body: BodyRef| body.read().map(|record| (record.envelope, record.body));
@@ -149,10 +151,10 @@ async fn send_rounds(
         if !requests.is_empty() {
             link.send(&mut pipe, &peer::encode_requests(&requests)).await?;
             let response = link.receive(&mut pipe).await?.context("the peer closed the connection")?;
-            let said = peer::decode_answers(&response)?;
-            let (received, sent) = (said.len(), requests.len());
+            let responses = peer::decode_answers(&response)?;
+            let (received, sent) = (responses.len(), requests.len());
             anyhow::ensure!(received == sent, "the peer sent {received} responses to {sent} requests");
-            answers.extend(requests.into_iter().map(|(device, _)| device).zip(said));
+            answers.extend(requests.into_iter().map(|(device, _)| device).zip(responses));
             (used, *retry) = (clock::now().instant, RETRY_FIRST);
         }
         core.send(Lane::Complete, Command::Peer(PeerCommand::Answered { peer: peer.name, answers })).await?;

@@ -30,11 +30,11 @@ use mqe::{ConnId, DeviceId};
 use rmqtt_codec::v5::{Connect, ConnectAck, Packet};
 use tracing::Instrument;
 
-pub(super) use takeover::Succession;
+pub(super) use takeover::Takeovers;
 pub(super) use wills::put_wills;
 
-use super::core_connection::{Attachment, Failure, Origin, Outlet};
-use super::pending_logins::Waiter;
+use super::core_connection::{CoreConnection, Failure, Origin, ProtocolOutput};
+use super::pending_logins::PendingLogin;
 use super::{DeviceServer, secure};
 use crate::core::{Command, CoreHandle, HostedCommand, Lane};
 use crate::net::{Accepted, Pipe, PipeIo};
@@ -50,14 +50,14 @@ const WINDOW_311: u32 = 16;
 
 /// The reason a connection closed, other than the client's DISCONNECT.
 #[derive(Debug, thiserror::Error)]
-enum Ended {
+enum CloseReason {
     #[error("{0}")]
     Fault(#[from] Fault),
     #[error("{0}")]
     Failure(Failure),
 }
 
-impl<T: Into<Failure>> From<T> for Ended {
+impl<T: Into<Failure>> From<T> for CloseReason {
     fn from(failure: T) -> Self {
         Self::Failure(failure.into())
     }
@@ -65,13 +65,13 @@ impl<T: Into<Failure>> From<T> for Ended {
 
 /// Serves a connection to the MQTT listener.
 pub(super) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
-    let Ok(core) = server.core.newest().await.map(Arc::new) else { return };
+    let Ok(core) = server.core.live_connection().await.map(Arc::new) else { return };
     let conn = ConnId(core.conn().0);
     let span = telemetry::device_connection(conn, accepted.peer);
     async {
         let tls = (server.certificates.mqtt.as_ref(), Bytes::new());
-        if let Some((pipe, origin, waiter)) = secure::receive(&server, conn, accepted, tls).await {
-            converse(&server, &core, Wire::new(pipe, server.write_stall), origin, waiter).await;
+        if let Some((pipe, origin, pending_login)) = secure::accept(&server, conn, accepted, tls).await {
+            run_connection(&server, &core, Wire::new(pipe, server.write_stall), origin, pending_login).await;
         }
     }
     .instrument(span)
@@ -98,12 +98,14 @@ pub(super) fn upgrade(
 }
 
 async fn serve_upgraded(server: Arc<DeviceServer>, pipe: Pipe, origin: Origin) {
-    let Ok(core) = server.core.newest().await.map(Arc::new) else { return };
+    let Ok(core) = server.core.live_connection().await.map(Arc::new) else { return };
     let conn = ConnId(core.conn().0);
-    let (span, waiter) =
-        (telemetry::device_connection(conn, origin.address), server.traffic.lobby.enter(conn, false));
+    let (span, pending_login) = (
+        telemetry::device_connection(conn, origin.address),
+        server.traffic.pending_logins.enter(conn, false),
+    );
     let wire = Wire::new(pipe, server.write_stall).over_websocket();
-    converse(&server, &core, wire, origin, waiter).instrument(span).await;
+    run_connection(&server, &core, wire, origin, pending_login).instrument(span).await;
 }
 
 /// Responds to a client's CONNECT with "server unavailable". The caller must apply a timeout.
@@ -122,32 +124,33 @@ pub(crate) async fn refuse_unavailable(pipe: Pipe, reason: &str, write_stall: Du
     Ok(())
 }
 
-async fn converse(
+async fn run_connection(
     server: &DeviceServer,
     core: &Arc<CoreHandle>,
     mut wire: Wire,
     origin: Origin,
-    waiter: Waiter<'_>,
+    pending_login: PendingLogin<'_>,
 ) {
     let _counted = server.count.enter();
     let mut id = None;
     let outcome = async {
         // Boxed, so that an idle connection's task does not reserve space for the handshake.
-        let connect = Box::pin(await_connect(server, &mut wire, waiter)).await?;
+        let connect = Box::pin(await_connect(server, &mut wire, pending_login)).await?;
         let device = DeviceId::new(&connect.client_id).map_err(|error| {
             Fault::new(reason::CLIENT_ID_NOT_VALID, format!("invalid client id: {error}"))
         })?;
         id = Some(device);
-        let succession = &server.traffic.succession;
-        let waits = !succession.has(device.name())
-            || Box::pin(is_authentic(core, server, (device, &origin), &connect)).await?;
-        let (place, caught_up) = succession.enter(device.name(), ConnId(core.conn().0), waits);
+        let takeovers = &server.traffic.takeovers;
+        let waits = !takeovers.contains(device.name())
+            || Box::pin(credentials_are_valid(core, server, (device, &origin), &connect)).await?;
+        let (ticket, caught_up) = takeovers.enter(device.name(), ConnId(core.conn().0), waits);
         // Limit the wait, because an earlier connection may be stuck writing to a broken link.
         let _ = Box::pin(tokio::time::timeout(server.handshake_timeout / 2, caught_up)).await;
-        let (mut attachment, has_will) = (Attachment::open(server, core).await?, connect.last_will.is_some());
+        let (mut core_conn, has_will) =
+            (CoreConnection::open(server, core).await?, connect.last_will.is_some());
         let run = async {
-            let mut session = Box::pin(accept(&mut attachment, &mut wire, (device, origin), connect)).await?;
-            session.run(&mut attachment, &mut wire, &place).await
+            let mut session = Box::pin(accept(&mut core_conn, &mut wire, (device, origin), connect)).await?;
+            session.run(&mut core_conn, &mut wire, &ticket).await
         };
         let outcome = tokio::select! {
             biased;
@@ -156,22 +159,22 @@ async fn converse(
         };
         // The next connection must not overtake this one's last commands. If the core has stopped, none are
         // pending.
-        let _ = attachment.barrier().await;
-        attachment.close().await;
+        let _ = core_conn.barrier().await;
+        core_conn.close().await;
         if has_will {
             server.wills.notify_one();
         }
         outcome
     }
     .await;
-    Box::pin(hang_up(core, wire, id, outcome)).await;
+    Box::pin(close_connection(core, wire, id, outcome)).await;
 }
 
 async fn await_connect(
     server: &DeviceServer,
     wire: &mut Wire,
-    mut waiter: Waiter<'_>,
-) -> Result<Box<Connect>, Ended> {
+    mut pending_login: PendingLogin<'_>,
+) -> Result<Box<Connect>, CloseReason> {
     let deadline = Some(clock::now().instant + server.handshake_timeout);
     loop {
         if let Some(Packet::Connect(connect)) = wire.next_packet()? {
@@ -180,7 +183,7 @@ async fn await_connect(
         tokio::select! {
             biased;
             () = server.quiesce.cancelled() => return Err(crate::core::Stopped.into()),
-            () = waiter.evicted() => return Err(Failure::Evicted.into()),
+            () = pending_login.evicted() => return Err(Failure::Evicted.into()),
             () = clock::until(deadline) => {
                 return Err(Fault::new(reason::UNSPECIFIED, "timed out waiting for CONNECT").into());
             }
@@ -190,7 +193,7 @@ async fn await_connect(
 }
 
 /// Returns whether a login with these credentials would succeed, without attempting it.
-async fn is_authentic(
+async fn credentials_are_valid(
     core: &CoreHandle,
     server: &DeviceServer,
     (id, origin): (DeviceId, &Origin),
@@ -203,12 +206,12 @@ async fn is_authentic(
 
 /// Logs the client in, and sends CONNACK once its session and will are durable.
 async fn accept<'a>(
-    attachment: &mut Attachment<'a>,
+    core_conn: &mut CoreConnection<'a>,
     wire: &mut Wire,
     (id, origin): (DeviceId, Origin),
     mut connect: Box<Connect>,
-) -> Result<Box<Session<'a>>, Ended> {
-    let server = attachment.server;
+) -> Result<Box<Session<'a>>, CloseReason> {
+    let server = core_conn.server;
     if connect.auth_method.is_some() {
         let text = "enhanced authentication is not supported; send the token as the password";
         return Err(Fault::new(reason::BAD_AUTHENTICATION_METHOD, text).into());
@@ -220,11 +223,11 @@ async fn accept<'a>(
     join.window = window.min(server.limits.window_messages_max);
     let mut invalid_will = None;
     if let Some(will) = connect.last_will.take() {
-        let rules = attachment.core.query(move |core| core.topic_rules(&id.name())).await?;
+        let rules = core_conn.core.query(move |core| core.topic_rules(&id.name())).await?;
         match wills::to_put(&Topics::new(id, rules, server.names.q_mgr), will) {
             Ok(will) => join.will = Some(will),
-            Err(fault) if is_authentic(attachment.core, server, (id, &origin), &connect).await? => {
-                attachment.tell(refusal_note(id, fault.text.clone())).await?;
+            Err(fault) if credentials_are_valid(core_conn.core, server, (id, &origin), &connect).await? => {
+                core_conn.send_hosted(refusal_command(id, fault.text.clone())).await?;
                 return Err(fault.into());
             }
             // The login fails below, so that an unauthenticated client learns nothing about the device's
@@ -233,10 +236,10 @@ async fn accept<'a>(
         }
     }
     let credentials = (id, connect.password.as_deref().unwrap_or_default(), origin.caller(server, id)?);
-    let (joined, rules, needs) = attachment.join(credentials, join).await?;
+    let (joined, rules, after_durable) = core_conn.join(credentials, join).await?;
     invalid_will.map_or(Ok(()), Err)?;
     if joined.owes_wills {
-        wills::put_owed(attachment.core, server, id.name()).await?;
+        wills::put_pending(core_conn.core, server, id.name()).await?;
     }
 
     let topics = Topics::new(id, rules, server.names.q_mgr);
@@ -257,48 +260,55 @@ async fn accept<'a>(
     let mut session = Box::new(Session::new(server, topics, joined, &connect, wire));
     // Request messages now, so that the request can share the disk sync that CONNACK waits for.
     let started = async {
-        session.send_steps(attachment).await?;
-        attachment.durable(needs).await
+        session.send_steps(core_conn).await?;
+        core_conn.wait_durable(after_durable).await
     };
     started.await.inspect_err(|_| wire.discard_output())?;
     Ok(session)
 }
 
 /// Returns the command that records a refusal for `devices show`. Use it only for an authenticated client.
-fn refusal_note(id: DeviceId, why: String) -> HostedCommand {
+fn refusal_command(id: DeviceId, why: String) -> HostedCommand {
     HostedCommand::Refused { device: id.name(), what: "an MQTT connection with this name", why }
 }
 
 /// Reports the reason for closing to the client, the log and `devices show`, and closes the connection.
-async fn hang_up(core: &CoreHandle, mut wire: Wire, id: Option<DeviceId>, outcome: Result<(), Ended>) {
+async fn close_connection(
+    core: &CoreHandle,
+    mut wire: Wire,
+    id: Option<DeviceId>,
+    outcome: Result<(), CloseReason>,
+) {
     let device = id.as_ref().map(DeviceId::as_str);
     match outcome {
         Ok(()) => tracing::debug!("ended"),
-        Err(Ended::Failure(Failure::Stopped(_) | Failure::Closed)) => {
-            wire.count_if_empty();
+        Err(CloseReason::Failure(Failure::Stopped(_) | Failure::Closed)) => {
+            wire.count_if_no_input();
             tracing::debug!("ended");
         }
         // Close at once and log at debug level, because the descriptor is needed now and there may be
         // thousands of evictions.
-        Err(Ended::Failure(why @ Failure::Evicted)) => return tracing::debug!(%why, "connection closed"),
-        Err(_) if wire.wanted_tls() => {
+        Err(CloseReason::Failure(why @ Failure::Evicted)) => {
+            return tracing::debug!(%why, "connection closed");
+        }
+        Err(_) if wire.client_attempted_tls() => {
             tracing::info!("refused: the caller uses TLS, but [mqtt] lacks tls = true");
         }
-        Err(Ended::Failure(Failure::Refused(refusal))) => {
+        Err(CloseReason::Failure(Failure::Refused(refusal))) => {
             tracing::info!(device, why = refusal.text, "connection closed");
             // The other gateway's MQTT port is not known, so the server reference is only its host.
             let host = refusal.moved_to.as_deref().and_then(|address| Some(address.rsplit_once(':')?.0));
             wire.refuse(
-                &Fault::new(reason::of_refusal(refusal.code, wire.is_accepted()), &*refusal.text),
+                &Fault::new(reason::from_error_code(refusal.code, wire.is_accepted()), &*refusal.text),
                 host,
             );
         }
-        Err(Ended::Failure(why)) => return tracing::info!(device, %why, "connection closed"),
-        Err(Ended::Fault(fault)) => {
+        Err(CloseReason::Failure(why)) => return tracing::info!(device, %why, "connection closed"),
+        Err(CloseReason::Fault(fault)) => {
             tracing::info!(device, why = fault.text, "connection closed");
             wire.refuse(&fault, None);
             if let Some(id) = id.filter(|_| wire.is_accepted()) {
-                let refused = refusal_note(id, fault.text);
+                let refused = refusal_command(id, fault.text);
                 // Ignore the error: if the core has stopped, the refusal cannot be recorded.
                 let _ = core.send(Lane::Control, Command::Hosted(refused)).await;
             }

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 use mqe::RequestId;
 use mqe::frame::Frame;
 
-use super::core_connection::Attachment;
+use super::core_connection::CoreConnection;
 use crate::clock;
-use crate::core::{Share, Stopped, ToDevice};
+use crate::core::{MemoryPermit, Stopped, ToDevice};
 
 /// How long a connection counts as slow after a message was delayed.
-const SLOW_FOR: Duration = Duration::from_secs(30);
+const SLOW_PERIOD: Duration = Duration::from_secs(30);
 
 /// The core's output for one connection that cannot be sent yet.
 #[derive(Default)]
@@ -32,15 +32,15 @@ enum Gate<'a> {
     Open,
     Rate(Instant),
     /// Waiting for memory. The future is kept between calls, so that it keeps its position in the queue.
-    Memory(Pin<Box<dyn Future<Output = Option<Share>> + Send + 'a>>),
-    Granted(Option<Share>),
+    Memory(Pin<Box<dyn Future<Output = Option<MemoryPermit>> + Send + 'a>>),
+    Granted(Option<MemoryPermit>),
 }
 
 impl Backlog<'_> {
     /// Marks the link as slow, which suppresses resends. On a slow link, a resend is due before the device
     /// can confirm, so resends would saturate the link forever.
-    pub(super) fn note_slow(&mut self, now: Instant) {
-        self.slow_until = Some(now + SLOW_FOR);
+    pub(super) fn mark_slow(&mut self, now: Instant) {
+        self.slow_until = Some(now + SLOW_PERIOD);
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -48,29 +48,29 @@ impl Backlog<'_> {
     }
 
     /// Returns whether a response may be sent ahead of the held messages.
-    fn is_independent(&self, answer: &ToDevice) -> bool {
-        if is_settlement(answer) {
+    fn is_independent(&self, response: &ToDevice) -> bool {
+        if is_settlement(response) {
             // After a settlement the device forgets the uid, and would treat a later resend as a new message.
-            return !self.held.iter().any(|held| is_repeat(held) || is_settlement(held));
+            return !self.held.iter().any(|held| is_resend(held) || is_settlement(held));
         }
-        !matches!(answer, ToDevice::Message { .. } | ToDevice::Frame { frame: Frame::End { .. }, .. })
+        !matches!(response, ToDevice::Message { .. } | ToDevice::Frame { frame: Frame::End { .. }, .. })
     }
 }
 
-impl Attachment<'_> {
-    /// Waits for the next response that can be sent. For a message, its memory permit is added to `shares`.
+impl CoreConnection<'_> {
+    /// Waits for the next response that can be sent. For a message, its memory permit is added to `permits`.
     /// Cancel safe.
-    pub(super) async fn next_answer(&mut self) -> Result<Box<ToDevice>, Stopped> {
+    pub(super) async fn next_response(&mut self) -> Result<Box<ToDevice>, Stopped> {
         loop {
-            if let Some(answer) = self.release_held() {
-                return Ok(answer);
+            if let Some(response) = self.release_held() {
+                return Ok(response);
             }
             tokio::select! {
                 biased;
-                () = opens(&mut self.backlog.gate) => {}
-                answer = self.answers.recv() => {
-                    if let Some(answer) = self.pass_or_hold(answer.ok_or(Stopped)?) {
-                        return Ok(answer);
+                () = wait_for_gate(&mut self.backlog.gate) => {}
+                response = self.responses.recv() => {
+                    if let Some(response) = self.pass_or_hold(response.ok_or(Stopped)?) {
+                        return Ok(response);
                     }
                 }
             }
@@ -78,77 +78,77 @@ impl Attachment<'_> {
     }
 
     /// Returns a response that can be sent without waiting.
-    pub(super) fn try_next_answer(&mut self) -> Option<Box<ToDevice>> {
+    pub(super) fn try_next_response(&mut self) -> Option<Box<ToDevice>> {
         let mut next = self.release_held();
         while next.is_none() {
-            let answer = self.answers.try_recv().ok()?;
-            next = self.pass_or_hold(answer);
+            let response = self.responses.try_recv().ok()?;
+            next = self.pass_or_hold(response);
         }
         next
     }
 
     fn release_held(&mut self) -> Option<Box<ToDevice>> {
         let bytes = message_bytes(self.backlog.held.front()?);
-        if bytes.is_some_and(|bytes| !self.admits(bytes)) {
+        if bytes.is_some_and(|bytes| !self.try_admit(bytes)) {
             return None;
         }
-        let answer = self.backlog.held.pop_front();
+        let response = self.backlog.held.pop_front();
         if self.backlog.held.is_empty() {
             self.backlog.held = VecDeque::new();
-            self.backlog.note_slow(clock::now().instant);
+            self.backlog.mark_slow(clock::now().instant);
         }
-        answer
+        response
     }
 
-    fn pass_or_hold(&mut self, answer: Box<ToDevice>) -> Option<Box<ToDevice>> {
+    fn pass_or_hold(&mut self, response: Box<ToDevice>) -> Option<Box<ToDevice>> {
         let Backlog { held, slow_until, .. } = &self.backlog;
-        if is_repeat(&answer)
+        if is_resend(&response)
             && (!held.is_empty() || slow_until.is_some_and(|until| clock::now().instant < until))
         {
             return None;
         }
         let passes = if held.is_empty() {
-            message_bytes(&answer).is_none_or(|bytes| self.admits(bytes))
+            message_bytes(&response).is_none_or(|bytes| self.try_admit(bytes))
         } else {
-            self.backlog.is_independent(&answer)
+            self.backlog.is_independent(&response)
         };
         if passes {
-            return Some(answer);
+            return Some(response);
         }
-        self.backlog.held.push_back(answer);
+        self.backlog.held.push_back(response);
         None
     }
 
     /// Charges the first message to the rate limits and reserves its memory. If that requires waiting, sets
     /// the gate and returns `false`.
-    fn admits(&mut self, bytes: u32) -> bool {
+    fn try_admit(&mut self, bytes: u32) -> bool {
         match &mut self.backlog.gate {
             Gate::Open => {}
             Gate::Rate(_) | Gate::Memory(_) => return false,
-            Gate::Granted(share) => {
-                self.shares.extend(share.take());
+            Gate::Granted(permit) => {
+                self.permits.extend(permit.take());
                 self.backlog.gate = Gate::Open;
                 return true;
             }
         }
-        let (now, messages) = (clock::now().instant, self.backlog.held.len() + self.answers.len());
-        while let Some(wait) = self.flow.pay(now, bytes.into(), messages as u64) {
+        let (now, messages) = (clock::now().instant, self.backlog.held.len() + self.responses.len());
+        while let Some(wait) = self.flow.charge(now, bytes.into(), messages as u64) {
             if !wait.is_zero() {
                 self.backlog.gate = Gate::Rate(now + wait);
                 return false;
             }
         }
         let bodies = &self.server.bodies;
-        let Some(share) = bodies.try_share(bytes as usize) else {
-            self.backlog.gate = Gate::Memory(Box::pin(bodies.share(bytes as usize)));
+        let Some(permit) = bodies.try_acquire(bytes as usize) else {
+            self.backlog.gate = Gate::Memory(Box::pin(bodies.acquire(bytes as usize)));
             return false;
         };
-        self.shares.push(share);
+        self.permits.push(permit);
         true
     }
 }
 
-async fn opens(gate: &mut Gate<'_>) {
+async fn wait_for_gate(gate: &mut Gate<'_>) {
     *gate = match gate {
         Gate::Open | Gate::Granted(_) => std::future::pending().await,
         Gate::Rate(until) => {
@@ -156,22 +156,22 @@ async fn opens(gate: &mut Gate<'_>) {
             Box::pin(clock::until(Some(*until))).await;
             Gate::Open
         }
-        Gate::Memory(share) => Gate::Granted(share.await),
+        Gate::Memory(permit) => Gate::Granted(permit.await),
     };
 }
 
-fn message_bytes(answer: &ToDevice) -> Option<u32> {
-    if let ToDevice::Message { bytes, .. } = answer { Some(*bytes) } else { None }
+fn message_bytes(response: &ToDevice) -> Option<u32> {
+    if let ToDevice::Message { bytes, .. } = response { Some(*bytes) } else { None }
 }
 
 /// Returns `true` for a native message that is resent because its confirm is late.
-fn is_repeat(answer: &ToDevice) -> bool {
-    matches!(answer, ToDevice::Message { request: RequestId(0), .. })
+fn is_resend(response: &ToDevice) -> bool {
+    matches!(response, ToDevice::Message { request: RequestId(0), .. })
 }
 
-fn is_settlement(answer: &ToDevice) -> bool {
+fn is_settlement(response: &ToDevice) -> bool {
     matches!(
-        answer,
+        response,
         ToDevice::Frame { frame: Frame::Confirmed { .. } | Frame::Released(_) | Frame::Rejected(..), .. }
     )
 }

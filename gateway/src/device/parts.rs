@@ -10,12 +10,12 @@ use mqe::frame::{Put, Welcome};
 use mqe::parts::{PartError, Span, Uploader, Uploads};
 
 use crate::clock;
-use crate::net::{Charge, IncomingBudget, Sender};
+use crate::net::{Charge, IncomingBudget, SenderKind};
 
-const SWEEP_EVERY: Duration = Duration::from_secs(1);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
-pub(crate) struct Parts {
+pub(crate) struct MultipartPuts {
     budget: IncomingBudget,
     state: Mutex<State>,
 }
@@ -27,7 +27,7 @@ struct State {
     interrupted: BTreeMap<DeviceName, (Instant, Charge)>,
 }
 
-impl Parts {
+impl MultipartPuts {
     pub(crate) fn new(budget: IncomingBudget) -> Self {
         // Disable the limit of `Uploads`, because the shared budget applies instead.
         let state = State { uploads: Uploads::new(u64::MAX), interrupted: BTreeMap::new() };
@@ -40,32 +40,32 @@ impl Parts {
     }
 
     /// Adds a part, and returns the put once it is complete.
-    pub(super) fn add(&self, by: Uploader, span: Span, part: Put) -> Result<Option<Put>, PartError> {
+    pub(super) fn add(&self, uploader: Uploader, span: Span, part: Put) -> Result<Option<Put>, PartError> {
         let mut state = self.lock();
-        let added = state.uploads.add(clock::now().instant, by, span, part);
-        if added.is_ok() || state.uploads.received(&by.device()).is_none() {
-            state.interrupted.remove(&by.device());
+        let added = state.uploads.add(clock::now().instant, uploader, span, part);
+        if added.is_ok() || state.uploads.received(&uploader.device()).is_none() {
+            state.interrupted.remove(&uploader.device());
         }
         added
     }
 
     /// Takes over the memory charge of a put whose connection closed after `received` bytes, unless a newer
     /// connection has resumed the put.
-    pub(super) fn interrupt(&self, by: Uploader, received: usize) {
+    pub(super) fn interrupt(&self, uploader: Uploader, received: usize) {
         let mut state = self.lock();
-        if state.uploads.received(&by.device()) == Some(received) {
-            state.interrupted.insert(by.device(), (clock::now().instant, self.budget.charge(received)));
+        if state.uploads.received(&uploader.device()) == Some(received) {
+            state.interrupted.insert(uploader.device(), (clock::now().instant, self.budget.charge(received)));
         }
     }
 
     /// Drops interrupted puts whenever other uploads wait for memory. Never returns.
     pub(super) async fn sweep(&self) {
         loop {
-            clock::until(Some(clock::now().instant + SWEEP_EVERY)).await;
+            clock::until(Some(clock::now().instant + SWEEP_INTERVAL)).await;
             if !self.budget.is_contended() {
                 continue;
             }
-            let (now, idle_max) = (clock::now().instant, Sender::Device.contended_stall_max());
+            let (now, idle_max) = (clock::now().instant, SenderKind::Device.contended_stall_max());
             let State { uploads, interrupted } = &mut *self.lock();
             for (device, _) in interrupted.extract_if(.., |_, (since, _)| *since + idle_max <= now) {
                 uploads.discard(&device);

@@ -18,7 +18,7 @@ use mqe::frame::{Decoded, ErrorCode, Frame, HELLO_BYTES_MAX, LENGTH_BYTES, Split
 use mqe_tls::Connector;
 use sha2::Sha256;
 
-use crate::net::{self, Partial, Pipe, Upload};
+use crate::net::{self, PartialMessage, Pipe, Upload};
 use crate::settings::{Config, SecretFile};
 use crate::system;
 
@@ -28,7 +28,7 @@ const TAG_BYTES: usize = 32;
 /// for tombstones.
 const ROUND_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// The time without progress after which a link is considered broken.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A configured peer gateway.
 #[derive(Debug, Clone)]
@@ -67,24 +67,24 @@ pub(super) struct Link {
     pub(super) peer: QMgrName,
     /// The keyed HMAC state, already updated with both PEER frames.
     mac: Hmac<Sha256>,
-    is_caller: bool,
+    is_initiator: bool,
     sent: u64,
     received: u64,
     splitter: Splitter,
 }
 
 impl Link {
-    /// Tries the peer's addresses in order, each for at most `patience`, until one completes the handshake.
+    /// Tries the peer's addresses in order, each for at most `timeout`, until one completes the handshake.
     /// That address is then first in the list.
-    pub(super) async fn call(
+    pub(super) async fn connect(
         own: QMgrName,
         peer: &mut Peer,
         tls: Option<&Connector>,
-        patience: Duration,
+        timeout: Duration,
     ) -> anyhow::Result<(Self, Pipe)> {
         let mut failures = Vec::new();
         for _ in 0..peer.addresses.len() {
-            match Self::call_host(own, peer, tls, patience).await {
+            match Self::connect_to_host(own, peer, tls, timeout).await {
                 Ok(linked) => return Ok(linked),
                 Err(error) => failures.push(format!("cannot connect to {}: {error:#}", peer.addresses[0])),
             }
@@ -96,16 +96,16 @@ impl Link {
     }
 
     /// Tries each IP address of the first host in the list.
-    async fn call_host(
+    async fn connect_to_host(
         own: QMgrName,
         peer: &Peer,
         tls: Option<&Connector>,
-        patience: Duration,
+        timeout: Duration,
     ) -> anyhow::Result<(Self, Pipe)> {
-        let found = tokio::time::timeout(patience, tokio::net::lookup_host(&peer.addresses[0])).await;
+        let found = tokio::time::timeout(timeout, tokio::net::lookup_host(&peer.addresses[0])).await;
         let mut failures = Vec::new();
         for address in found.ok().context("host name resolution timed out")?? {
-            match tokio::time::timeout(patience, Self::call_at(own, peer, tls, address)).await {
+            match tokio::time::timeout(timeout, Self::connect_to_address(own, peer, tls, address)).await {
                 Ok(Ok(linked)) => return Ok(linked),
                 Ok(Err(error)) => failures.push(format!("{address}: {error:#}")),
                 Err(_) => failures.push(format!("{address}: no response")),
@@ -114,7 +114,7 @@ impl Link {
         anyhow::bail!(failures.join("; "))
     }
 
-    async fn call_at(
+    async fn connect_to_address(
         own: QMgrName,
         peer: &Peer,
         tls: Option<&Connector>,
@@ -123,9 +123,9 @@ impl Link {
         let (mut pipe, greeting) = (net::dial(address, &[]).await?, greeting(own)?);
         if let Some(tls) = tls {
             let host = peer.addresses[0].rsplit_once(':').map_or("", |(host, _)| host);
-            pipe = pipe.start_tls(|socket| tls.connect(socket, host, PATIENCE)).await?;
+            pipe = pipe.start_tls(|socket| tls.connect(socket, host, IDLE_TIMEOUT)).await?;
         }
-        pipe.write(greeting.clone(), PATIENCE).await?;
+        pipe.write(greeting.clone(), IDLE_TIMEOUT).await?;
         let answer = next_frame(&mut Splitter::new(HELLO_BYTES_MAX), &mut pipe, None).await?;
         let answer = match Frame::decode(&answer.context("the peer closed the connection")?)?.1 {
             Decoded::Frame(answer @ Frame::Peer { gateway, .. }) if gateway == peer.name => answer,
@@ -145,29 +145,36 @@ impl Link {
     }
 
     /// Completes the handshake with a client whose PEER frame claims to be from the gateway `caller`.
-    pub(super) async fn answer(
+    pub(super) async fn accept(
         own: QMgrName,
         peers: &[Peer],
-        (caller, said): (QMgrName, &Frame),
+        (caller, peer_frame): (QMgrName, &Frame),
         pipe: &mut Pipe,
     ) -> anyhow::Result<Self> {
         let Some(peer) = peers.iter().find(|peer| peer.name == caller) else {
             let text = format!("the configuration of {own} has no [[peer]] {caller}");
-            pipe.write(Frame::error(ErrorCode::NOT_AUTHENTICATED, 0, &text).to_bytes(RequestId(0)), PATIENCE)
-                .await?;
+            pipe.write(
+                Frame::error(ErrorCode::NOT_AUTHENTICATED, 0, &text).to_bytes(RequestId(0)),
+                IDLE_TIMEOUT,
+            )
+            .await?;
             anyhow::bail!(text);
         };
         let greeting = greeting(own)?;
-        let mut link =
-            Self::new(peer.name, &peer.secret.current(), [&said.to_bytes(RequestId(0)), &greeting], false)?;
-        pipe.write(greeting, PATIENCE).await?;
+        let mut link = Self::new(
+            peer.name,
+            &peer.secret.current(),
+            [&peer_frame.to_bytes(RequestId(0)), &greeting],
+            false,
+        )?;
+        pipe.write(greeting, IDLE_TIMEOUT).await?;
         link.receive(pipe).await?.context("the peer closed the connection")?;
         link.send(pipe, &[]).await?;
         Ok(link)
     }
 
     pub(super) async fn send(&mut self, pipe: &mut Pipe, body: &[u8]) -> anyhow::Result<()> {
-        Ok(pipe.write(self.seal(body), PATIENCE).await?)
+        Ok(pipe.write(self.seal(body), IDLE_TIMEOUT).await?)
     }
 
     /// Returns the next frame's body, or `None` if the peer has closed the link.
@@ -188,11 +195,11 @@ impl Link {
         peer: QMgrName,
         secret: &[u8],
         [call, answer]: [&[u8]; 2],
-        is_caller: bool,
+        is_initiator: bool,
     ) -> anyhow::Result<Self> {
         let key = Hmac::<Sha256>::new_from_slice(secret).ok().context("the secret is not a valid key")?;
         let mac = key.chain_update(call).chain_update(answer);
-        Ok(Self { peer, mac, is_caller, sent: 0, received: 0, splitter: Splitter::new(TAG_BYTES) })
+        Ok(Self { peer, mac, is_initiator, sent: 0, received: 0, splitter: Splitter::new(TAG_BYTES) })
     }
 
     fn seal(&mut self, body: &[u8]) -> Bytes {
@@ -200,23 +207,23 @@ impl Link {
         let mut frame = BytesMut::with_capacity(LENGTH_BYTES + body.len() + TAG_BYTES);
         frame.put_u32((body.len() + TAG_BYTES) as u32);
         frame.put_slice(body);
-        frame.put_slice(&self.tag(self.is_caller, self.sent, body).finalize().into_bytes());
+        frame.put_slice(&self.tag(self.is_initiator, self.sent, body).finalize().into_bytes());
         frame.freeze()
     }
 
     fn open(&mut self, mut frame: Bytes) -> anyhow::Result<Bytes> {
         let tag = frame.split_off(frame.len().saturating_sub(TAG_BYTES));
-        let is_right = self.tag(!self.is_caller, self.received + 1, &frame).verify_slice(&tag).is_ok();
-        anyhow::ensure!(is_right, "a frame failed authentication with the secret of [[peer]] {}", self.peer);
+        let is_valid = self.tag(!self.is_initiator, self.received + 1, &frame).verify_slice(&tag).is_ok();
+        anyhow::ensure!(is_valid, "a frame failed authentication with the secret of [[peer]] {}", self.peer);
         self.received += 1;
         self.splitter.set_frame_bytes_max(ROUND_BYTES_MAX);
         Ok(frame)
     }
 
-    fn tag(&self, of_caller: bool, count: u64, body: &[u8]) -> Hmac<Sha256> {
+    fn tag(&self, from_initiator: bool, count: u64, body: &[u8]) -> Hmac<Sha256> {
         self.mac
             .clone()
-            .chain_update([u8::from(of_caller)])
+            .chain_update([u8::from(from_initiator)])
             .chain_update(count.to_be_bytes())
             .chain_update(body)
     }
@@ -237,9 +244,10 @@ async fn next_frame(
         if let Some(frame) = splitter.next_frame()? {
             return Ok(Some(frame));
         }
-        let partial = Partial { received: splitter.buffered(), expected: splitter.announced().unwrap_or(0) };
+        let partial =
+            PartialMessage { received: splitter.buffered(), expected: splitter.announced().unwrap_or(0) };
         // The timeout starts when the budget allows the read.
-        let read = async { tokio::time::timeout(PATIENCE, pipe.read()).await };
+        let read = async { tokio::time::timeout(IDLE_TIMEOUT, pipe.read()).await };
         let read = match &mut upload {
             Some(upload) => upload.read(partial, read).await?,
             None => read.await,
@@ -253,16 +261,16 @@ async fn next_frame(
 mod tests {
     use super::*;
 
-    fn end(secret: &[u8], nonce: &[u8], is_caller: bool) -> Link {
-        Link::new(QMgrName::new("GATE2").unwrap(), secret, [b"call", nonce], is_caller).unwrap()
+    fn link_end(secret: &[u8], nonce: &[u8], is_initiator: bool) -> Link {
+        Link::new(QMgrName::new("GATE2").unwrap(), secret, [b"call", nonce], is_initiator).unwrap()
     }
 
     #[test]
-    fn a_frame_is_good_once_in_its_place_on_its_own_link() {
-        let (mut caller, mut called) = (end(b"secret", b"1", true), end(b"secret", b"1", false));
+    fn rejects_forged_reordered_and_replayed_frames() {
+        let (mut caller, mut called) = (link_end(b"secret", b"1", true), link_end(b"secret", b"1", false));
         let [first, second] = [b"one", b"two"].map(|body| caller.seal(body).slice(LENGTH_BYTES..));
-        assert!(end(b"other", b"1", false).open(first.clone()).is_err(), "another secret");
-        assert!(end(b"secret", b"2", false).open(first.clone()).is_err(), "another link");
+        assert!(link_end(b"other", b"1", false).open(first.clone()).is_err(), "another secret");
+        assert!(link_end(b"secret", b"2", false).open(first.clone()).is_err(), "another link");
         assert!(caller.open(first.clone()).is_err(), "sent back");
         assert!(called.open(second.clone()).is_err(), "out of order");
         for at in 0..first.len() {

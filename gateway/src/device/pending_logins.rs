@@ -8,27 +8,27 @@ use mqe::ConnId;
 use tokio::sync::oneshot;
 
 /// The minimum capacity, however low the device limit is.
-const WAITING_MIN: usize = 256;
+const CAPACITY_MIN: usize = 256;
 
 #[derive(Debug)]
-pub(super) struct Lobby {
+pub(super) struct PendingLogins {
     /// The pending sockets. Connection ids increase, so the first entry is the oldest.
     waiting: Mutex<BTreeMap<ConnId, oneshot::Sender<()>>>,
     waiting_max: usize,
 }
 
-/// A socket's entry in [`Lobby`], removed on drop.
+/// A socket's entry in [`PendingLogins`], removed on drop.
 #[derive(Debug)]
-pub(super) struct Waiter<'a> {
-    lobby: &'a Lobby,
+pub(super) struct PendingLogin<'a> {
+    logins: &'a PendingLogins,
     conn: ConnId,
     evicted: oneshot::Receiver<()>,
 }
 
-impl Lobby {
+impl PendingLogins {
     /// Creates a set that is large enough for `connections_max` devices to connect at once.
     pub(super) fn new(connections_max: u32) -> Self {
-        Self { waiting: Mutex::default(), waiting_max: WAITING_MIN.max(connections_max as usize) }
+        Self { waiting: Mutex::default(), waiting_max: CAPACITY_MIN.max(connections_max as usize) }
     }
 
     /// Returns the number of sockets that have not logged in.
@@ -37,18 +37,18 @@ impl Lobby {
     }
 
     /// Adds an accepted socket. Evicts the oldest one if the set is full, or if file descriptors are `short`.
-    pub(super) fn enter(&self, conn: ConnId, short: bool) -> Waiter<'_> {
+    pub(super) fn enter(&self, conn: ConnId, short: bool) -> PendingLogin<'_> {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         if waiting.len() >= self.waiting_max || short {
             waiting.pop_first();
         }
-        let (stays, evicted) = oneshot::channel();
-        waiting.insert(conn, stays);
-        Waiter { lobby: self, conn, evicted }
+        let (sender, evicted) = oneshot::channel();
+        waiting.insert(conn, sender);
+        PendingLogin { logins: self, conn, evicted }
     }
 }
 
-impl Waiter<'_> {
+impl PendingLogin<'_> {
     /// Waits until this socket is evicted. Cancel safe.
     pub(super) async fn evicted(&mut self) {
         // Eviction is signalled by dropping the sender.
@@ -56,8 +56,8 @@ impl Waiter<'_> {
     }
 }
 
-impl Drop for Waiter<'_> {
+impl Drop for PendingLogin<'_> {
     fn drop(&mut self) {
-        self.lobby.waiting.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.conn);
+        self.logins.waiting.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.conn);
     }
 }

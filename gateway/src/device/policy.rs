@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unknown_file_system_size_is_no_limit() {
+    fn unknown_file_system_size_means_no_limit() {
         assert_eq!([Some(1_000), Some(0), None].map(half_of), [Some(500), None, None]);
         assert_eq!(half_of_disk("/proc".as_ref()), u64::MAX, "it reports no blocks");
     }

@@ -9,13 +9,15 @@ use mqe_exits::{Direction, ExitMessage, Origin, Verdict, jms_safe_address};
 
 use super::DeviceServer;
 use crate::clock;
-use crate::core::{Command, CoreHandle, DevicePut, DevicePutBody, Lane, PutTerms, Stopped, reply_token};
+use crate::core::{
+    Command, CoreHandle, DevicePut, DevicePutBody, DevicePutOptions, Lane, Stopped, reply_token,
+};
 use crate::net::Charge;
 use crate::settings::Config;
 
 /// The names and naming rules needed to address a put for the exits.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Names {
+pub(crate) struct AddressingRules {
     /// The gateway's name, to which replies to devices are addressed.
     pub(super) gateway: QMgrName,
     /// The embedded queue manager.
@@ -26,8 +28,8 @@ pub(crate) struct Names {
     pub(super) jms_safe: bool,
 }
 
-impl Names {
-    pub(crate) fn of(config: &Config) -> Self {
+impl AddressingRules {
+    pub(crate) fn from_config(config: &Config) -> Self {
         Self {
             gateway: config.gateway.name,
             q_mgr: config.queue_manager.name,
@@ -42,8 +44,8 @@ impl Names {
 pub(super) struct Submission {
     pub(super) request: RequestId,
     pub(super) put: Put,
-    pub(super) terms: PutTerms,
-    /// Whether a refusal can be reported to the device. If not, see [`PutTerms::letter`].
+    pub(super) terms: DevicePutOptions,
+    /// Whether a refusal can be reported to the device. If not, see [`DevicePutOptions::dead_letter`].
     pub(super) can_refuse: bool,
     /// The reason the put was refused before it reached the exits. It is submitted only to create a dead
     /// letter without a destination.
@@ -61,7 +63,7 @@ impl Submission {
         Self {
             request,
             put,
-            terms: PutTerms::default(),
+            terms: DevicePutOptions::default(),
             can_refuse: true,
             refusal: None,
             late_refusal: None,
@@ -72,7 +74,7 @@ impl Submission {
 
 /// Submits puts in order: asks the core which are new, runs those through the exits, and sends them to the
 /// core.
-pub(super) async fn deliver(
+pub(super) async fn submit(
     core: &CoreHandle,
     conn: ConnId,
     server: &DeviceServer,
@@ -99,14 +101,15 @@ pub(super) async fn prepare(
     // Keep the submissions, and with them their memory charges, until the long payloads are written to files.
     let valid = puts.iter().filter(|(_, new)| new.refusal.or(new.late_refusal).is_none());
     let valid: Vec<_> = valid.map(|(device, new)| (*device, new.put.clone())).collect();
-    let mut bodies = through_exits(core, server, valid).await.into_iter();
+    let mut bodies = run_exits(core, server, valid).await.into_iter();
     let puts = puts.into_iter().filter_map(|(device, new)| {
         let Submission { request, put, mut terms, can_refuse, refusal, late_refusal, .. } = new;
         let (sequence, body) = (put.sequence, refusal.or(late_refusal).map(Err).or_else(|| bodies.next())?);
         if !can_refuse {
-            terms.letter = body.clone().or_else(|_| as_sent(&device, put, server.names)).ok().map(Box::new);
+            terms.dead_letter =
+                body.clone().or_else(|_| original_body(&device, put, server.names)).ok().map(Box::new);
         }
-        if let Some(letter) = terms.letter.as_mut().filter(|_| refusal.is_some()) {
+        if let Some(letter) = terms.dead_letter.as_mut().filter(|_| refusal.is_some()) {
             letter.queue = QName::BLANK;
         }
         Some(DevicePut { request, sequence, device, body, terms })
@@ -115,7 +118,7 @@ pub(super) async fn prepare(
 }
 
 /// Runs puts through the exits, and returns the resulting message or the refusal reason for each.
-async fn through_exits(
+async fn run_exits(
     core: &CoreHandle,
     server: &DeviceServer,
     puts: Vec<(DeviceName, Put)>,
@@ -124,17 +127,17 @@ async fn through_exits(
     let (mut waiting, mut messages) = (Vec::new(), Vec::new());
     for (device, put) in puts {
         let (sequence, unnamed) = (put.sequence, put.queue_manager.is_blank());
-        let content = wrap(&device, put, names).map(|(message, token, wrapped)| {
+        let content = wrap_for_exits(&device, put, names).map(|(message, token, wrapped)| {
             messages.push(wrapped);
             (message, token)
         });
-        waiting.push(Waiting { sequence, device, unnamed, content });
+        waiting.push(PendingPut { sequence, device, unnamed, content });
     }
     let mut verdicts = server.chain.run(messages).await.into_iter();
     let mut bodies = Vec::with_capacity(waiting.len());
-    for Waiting { sequence, device, unnamed, content } in waiting {
+    for PendingPut { sequence, device, unnamed, content } in waiting {
         let body = content.and_then(|(message, token)| match verdicts.next() {
-            Some(Verdict::Pass(passed)) => unwrap(message, token, passed).map(|mut body| {
+            Some(Verdict::Pass(passed)) => unwrap_from_exits(message, token, passed).map(|mut body| {
                 // Restore the blank name, because the core decides which queue manager it means.
                 if unnamed && [names.q_mgr, names.gateway].contains(&body.q_mgr) {
                     body.q_mgr = QMgrName::BLANK;
@@ -153,7 +156,7 @@ async fn through_exits(
             None => Err(Reason::UNEXPECTED_ERROR),
         });
         bodies.push(match body {
-            Ok(body) => with_file(core, body).await,
+            Ok(body) => write_long_payload(core, body).await,
             Err(reason) => Err(reason),
         });
     }
@@ -161,13 +164,14 @@ async fn through_exits(
 }
 
 /// Returns a put's body without the exits' changes.
-fn as_sent(device: &DeviceName, put: Put, names: Names) -> Result<DevicePutBody, Reason> {
-    wrap(device, put, names).and_then(|(message, token, wrapped)| unwrap(message, token, wrapped))
+fn original_body(device: &DeviceName, put: Put, names: AddressingRules) -> Result<DevicePutBody, Reason> {
+    wrap_for_exits(device, put, names)
+        .and_then(|(message, token, wrapped)| unwrap_from_exits(message, token, wrapped))
 }
 
 /// Writes a long payload to a file. If the write fails, the device retries the put.
-async fn with_file(core: &CoreHandle, mut body: DevicePutBody) -> Result<DevicePutBody, Reason> {
-    body.message.file = crate::core::write_long(core, &body.message.payload).await.map_err(|error| {
+async fn write_long_payload(core: &CoreHandle, mut body: DevicePutBody) -> Result<DevicePutBody, Reason> {
+    body.message.file = crate::core::write_body_file(core, &body.message.payload).await.map_err(|error| {
         tracing::warn!(%error, "cannot accept a large put now");
         Reason::STORAGE_MEDIUM_FULL
     })?;
@@ -175,22 +179,22 @@ async fn with_file(core: &CoreHandle, mut body: DevicePutBody) -> Result<DeviceP
 }
 
 /// A reply token and the queue that it represents.
-type Token = (QName, QName);
+type ReplyToken = (QName, QName);
 
-struct Waiting {
+struct PendingPut {
     sequence: Sequence,
     device: DeviceName,
     /// Whether the put named no queue manager.
     unnamed: bool,
-    content: Result<(DeviceMessage, Option<Token>), Reason>,
+    content: Result<(DeviceMessage, Option<ReplyToken>), Reason>,
 }
 
 /// Decodes a put's message, and wraps it in a transmission header for the exits.
-fn wrap(
+fn wrap_for_exits(
     device: &DeviceName,
     put: Put,
-    names: Names,
-) -> Result<(DeviceMessage, Option<Token>, ExitMessage), Reason> {
+    names: AddressingRules,
+) -> Result<(DeviceMessage, Option<ReplyToken>, ExitMessage), Reason> {
     let Put { queue, queue_manager, envelope, payload, .. } = put;
     let mut message = DeviceMessage::from_envelope(&envelope, payload).map_err(|error| {
         tracing::info!(%device, %error, "malformed put");
@@ -198,10 +202,10 @@ fn wrap(
     })?;
     // The sender is always the authenticated name, not what the device claims. The device also cannot set the
     // address in a dead letter, to which an administrator may re-drive it.
-    message.descriptor.user_identifier = Chars::cut(&device.to_string());
+    message.descriptor.user_identifier = Chars::truncated(&device.to_string());
     message.origin_qmgr = device.queue_manager();
     (message.via_queue, message.via_qmgr) = (QName::BLANK, QMgrName::BLANK);
-    let token = reply_to(device, &mut message.descriptor, names);
+    let token = rewrite_reply_to(device, &mut message.descriptor, names);
     let q_mgr = match queue_manager.is_blank() {
         // At the gateway, a name with the separator is another device's queue.
         true if queue.to_string().contains(names.separator) => names.gateway,
@@ -223,9 +227,9 @@ fn wrap(
 
 /// Applies the exits' changes to a put. The header has no group fields, segment fields or properties, so
 /// these are unchanged.
-fn unwrap(
+fn unwrap_from_exits(
     message: DeviceMessage,
-    token: Option<Token>,
+    token: Option<ReplyToken>,
     passed: ExitMessage,
 ) -> Result<DevicePutBody, Reason> {
     // Do not use `source::split`, because an MQMDE in a device's payload belongs to the payload.
@@ -254,7 +258,7 @@ fn unwrap(
 /// Rewrites a device's own reply-to queue to `QUEUE%DEVICE` at the gateway, so that replies need no
 /// definition for each device. If that name cannot be used, substitutes a reply token, and returns the token
 /// with its queue.
-fn reply_to(device: &DeviceName, md: &mut Mqmd, names: Names) -> Option<Token> {
+fn rewrite_reply_to(device: &DeviceName, md: &mut Mqmd, names: AddressingRules) -> Option<ReplyToken> {
     let own = md.reply_to_q_mgr.is_blank() || md.reply_to_q_mgr == device.queue_manager();
     if md.reply_to_q.is_blank() || !own {
         return None;
@@ -269,7 +273,7 @@ fn reply_to(device: &DeviceName, md: &mut Mqmd, names: Names) -> Option<Token> {
         md.reply_to_q = reply_token(device, &queue);
         return Some((md.reply_to_q, queue));
     };
-    md.reply_to_q = QName(Chars::cut(&address));
+    md.reply_to_q = QName(Chars::truncated(&address));
     None
 }
 
@@ -279,37 +283,37 @@ mod tests {
 
     use super::*;
 
-    fn names() -> Names {
+    fn names() -> AddressingRules {
         let name = |text| QMgrName::new(text).unwrap();
-        Names { gateway: name("GATE1"), q_mgr: name("QM1"), separator: '%', jms_safe: false }
+        AddressingRules { gateway: name("GATE1"), q_mgr: name("QM1"), separator: '%', jms_safe: false }
     }
 
-    fn reply_to_of(queue: &str, q_mgr: &str) -> (String, String, Option<Token>) {
+    fn rewritten_reply_to(queue: &str, q_mgr: &str) -> (String, String, Option<ReplyToken>) {
         let mut md = Mqmd {
-            reply_to_q: QName(Chars::cut(queue)),
-            reply_to_q_mgr: QMgrName(Chars::cut(q_mgr)),
+            reply_to_q: QName(Chars::truncated(queue)),
+            reply_to_q_mgr: QMgrName(Chars::truncated(q_mgr)),
             ..Mqmd::default()
         };
-        let token = reply_to(&DeviceName::new("DEV00042").unwrap(), &mut md, names());
+        let token = rewrite_reply_to(&DeviceName::new("DEV00042").unwrap(), &mut md, names());
         (md.reply_to_q.to_string(), md.reply_to_q_mgr.to_string(), token)
     }
 
     #[test]
-    fn replies_to_a_device_come_through_the_gateway() {
+    fn device_reply_to_is_routed_via_gateway() {
         let home = ("ANSWERS%DEV00042".to_owned(), "GATE1".to_owned(), None);
-        assert_eq!(reply_to_of("ANSWERS", ""), home);
-        assert_eq!(reply_to_of("ANSWERS", "DEV00042"), home);
-        assert_eq!(reply_to_of("ANSWERS", "QM1"), ("ANSWERS".to_owned(), "QM1".to_owned(), None));
-        assert_eq!(reply_to_of("", ""), (String::new(), String::new(), None));
+        assert_eq!(rewritten_reply_to("ANSWERS", ""), home);
+        assert_eq!(rewritten_reply_to("ANSWERS", "DEV00042"), home);
+        assert_eq!(rewritten_reply_to("ANSWERS", "QM1"), ("ANSWERS".to_owned(), "QM1".to_owned(), None));
+        assert_eq!(rewritten_reply_to("", ""), (String::new(), String::new(), None));
         let long = "Q".repeat(40);
-        let (queue, q_mgr, token) = reply_to_of(&long, "");
+        let (queue, q_mgr, token) = rewritten_reply_to(&long, "");
         let (token, stands_for) = token.unwrap();
         assert_eq!((queue, q_mgr), (token.to_string(), "GATE1".to_owned()));
         assert_eq!(stands_for.to_string(), long);
     }
 
     #[test]
-    fn an_exit_can_change_the_expiry_of_a_put() {
+    fn exit_can_change_put_expiry() {
         let deadline_ms = clock::now().wall_ms + 3_600_000;
         let expiry_ms = |exit: fn(&mut ExitMessage)| {
             let mut sent = DeviceMessage::new(QName::new("ORDERS").unwrap(), Bytes::new());
@@ -317,9 +321,9 @@ mod tests {
             let (queue, envelope, payload) = (sent.queue, sent.envelope(), sent.payload);
             let put = Put { sequence: Sequence(1), queue, queue_manager: QMgrName::BLANK, envelope, payload };
             let (message, token, mut wrapped) =
-                wrap(&DeviceName::new("DEV1").unwrap(), put, names()).unwrap();
+                wrap_for_exits(&DeviceName::new("DEV1").unwrap(), put, names()).unwrap();
             exit(&mut wrapped);
-            unwrap(message, token, wrapped).unwrap().message.expiry_ms
+            unwrap_from_exits(message, token, wrapped).unwrap().message.expiry_ms
         };
         assert_eq!(expiry_ms(|_| {}), Some(deadline_ms));
         assert_eq!(expiry_ms(|message| message.xqh_mut().unwrap().msg_desc.expiry = -1), None);
@@ -328,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_put_keeps_its_descriptor_through_the_exits() {
+    fn put_keeps_descriptor_through_exits() {
         let device = DeviceName::new("DEV00042").unwrap();
         let mut sent = DeviceMessage::new(QName::new("ORDERS").unwrap(), Bytes::from_static(b"payload"));
         sent.descriptor.priority = 7;
@@ -340,10 +344,10 @@ mod tests {
             envelope: sent.envelope(),
             payload: sent.payload.clone(),
         };
-        let (message, token, wrapped) = wrap(&device, put, names()).unwrap();
-        let body = unwrap(message, token, wrapped).unwrap();
+        let (message, token, wrapped) = wrap_for_exits(&device, put, names()).unwrap();
+        let body = unwrap_from_exits(message, token, wrapped).unwrap();
         assert_eq!((body.queue, body.q_mgr), (sent.queue, names().q_mgr));
-        sent.descriptor.user_identifier = Chars::cut("DEV00042");
+        sent.descriptor.user_identifier = Chars::truncated("DEV00042");
         sent.origin_qmgr = device.queue_manager();
         assert_eq!(body.message, sent);
     }

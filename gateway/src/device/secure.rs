@@ -10,33 +10,33 @@ use mqe_tls::{Acceptor, Certificate, TlsError};
 
 use super::DeviceServer;
 use super::core_connection::Origin;
-use super::pending_logins::Waiter;
+use super::pending_logins::PendingLogin;
 use crate::net::{Accepted, Pipe};
 use crate::settings::CertificateName;
 
 /// Registers a new socket as a pending login, and runs the TLS handshake if the listener has an acceptor. A
 /// client that does not use TLS is then sent `needs_tls`, an error in the listener's protocol.
-pub(super) async fn receive<'a>(
+pub(super) async fn accept<'a>(
     server: &'a DeviceServer,
     conn: ConnId,
     Accepted { mut pipe, peer, over_limit, .. }: Accepted,
     (acceptor, needs_tls): (Option<&Acceptor>, Bytes),
-) -> Option<(Pipe, Origin, Waiter<'a>)> {
+) -> Option<(Pipe, Origin, PendingLogin<'a>)> {
     tracing::debug!("connected");
     pipe.tolerate_slow_link();
-    let mut waiter = server.traffic.lobby.enter(conn, over_limit.is_some());
+    let mut pending_login = server.traffic.pending_logins.enter(conn, over_limit.is_some());
     if let Some(acceptor) = acceptor {
         // Boxed to keep the task small.
         let handshake = Box::pin(handshake(pipe, acceptor, server.handshake_timeout, needs_tls));
         pipe = tokio::select! {
             biased;
             () = server.quiesce.cancelled() => return None,
-            () = waiter.evicted() => return None,
+            () = pending_login.evicted() => return None,
             secured = handshake => secured?,
         };
     }
     let certificate = pipe.tls().and_then(mqe_tls::Stream::peer).map(Arc::new);
-    Some((pipe, Origin { address: peer, certificate }, waiter))
+    Some((pipe, Origin { address: peer, certificate }, pending_login))
 }
 
 async fn handshake(mut pipe: Pipe, acceptor: &Acceptor, limit: Duration, needs_tls: Bytes) -> Option<Pipe> {
@@ -52,7 +52,7 @@ async fn handshake(mut pipe: Pipe, acceptor: &Acceptor, limit: Duration, needs_t
 
 /// Returns the device that a certificate identifies: `claimed` if the certificate has that id or name, and
 /// otherwise any other device that it names.
-pub(super) fn certified(
+pub(super) fn certified_device(
     certificate: &Certificate,
     field: CertificateName,
     claimed: DeviceId,
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn alternative_names_have_a_device_part() {
+    fn extracts_device_from_alternative_name() {
         for name in
             ["PUMP1", "PUMP1.fleet.example.com", "urn:device:PUMP1", "spiffe://example.com/device/PUMP1"]
         {

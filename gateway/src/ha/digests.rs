@@ -6,17 +6,21 @@ use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 
-use crate::settings::{Config, settings_of};
+use crate::settings::{Config, section_values};
 
 /// Returns a short digest of each part of the configuration. Omits settings that may differ between nodes:
 /// listen addresses, paths, resource limits and each node's own certificates.
 pub(crate) fn digests(config: &Config, admin_token: &str) -> BTreeMap<String, String> {
     let sections = [
-        vec![settings_of(&config.queue_manager), settings_of(&config.gateway), settings_of(&config.park)],
-        vec![settings_of(&config.devices), settings_of(&config.mqtt), settings_of(&config.http)],
-        config.sources.iter().map(settings_of).collect(),
-        config.classes.iter().map(settings_of).collect(),
-        config.peers.iter().map(settings_of).collect(),
+        vec![
+            section_values(&config.queue_manager),
+            section_values(&config.gateway),
+            section_values(&config.park),
+        ],
+        vec![section_values(&config.devices), section_values(&config.mqtt), section_values(&config.http)],
+        config.sources.iter().map(section_values).collect(),
+        config.classes.iter().map(section_values).collect(),
+        config.peers.iter().map(section_values).collect(),
     ];
     let is_shared = |key: &str| !key.ends_with("_file") && !["listen", "mqsc"].contains(&key);
     let shared = sections.into_iter().flatten().flatten().filter(|(key, _)| is_shared(key));
@@ -28,13 +32,13 @@ pub(crate) fn digests(config: &Config, admin_token: &str) -> BTreeMap<String, St
     let parts = [
         ("configuration", digest(settings)),
         ("admin token", digest([admin_token])),
-        ("MQSC scripts", of_files(&config.queue_manager.mqsc)),
-        ("keys and CAs", of_files(keys)),
+        ("MQSC scripts", digest_files(&config.queue_manager.mqsc)),
+        ("keys and CAs", digest_files(keys)),
     ];
     parts.into_iter().map(|(name, digest)| (name.to_owned(), digest)).collect()
 }
 
-fn of_files<'a>(files: impl IntoIterator<Item = &'a PathBuf>) -> String {
+fn digest_files<'a>(files: impl IntoIterator<Item = &'a PathBuf>) -> String {
     digest(files.into_iter().map(|file| std::fs::read::<&Path>(file).unwrap_or_default()))
 }
 
@@ -50,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_settings_that_must_be_equal_count() {
+    fn digests_ignore_node_specific_settings() {
         let of = |file: &str, text: &str| digests(&Config::parse(file.as_ref(), text).0, "token");
         let local = "[store]\ndirectory = 'd'\n[devices]\nlisten = '127.0.0.1:1'\n[ha]\nnode = 'b'";
         assert_eq!(of("a/f.toml", ""), of("b/f.toml", local));

@@ -1,12 +1,12 @@
 //! Splits a message into its chain of MQ headers and the data that follows them.
 
 use mq_wire::{
-    Ccsid, Coding, DecodeError, Described, Folder, FormatName, Mqdlh, Mqmde, Mqrfh2, Mqtm, Mqxqh,
+    Ccsid, Coding, DataDescription, DecodeError, Folder, FormatName, Mqdlh, Mqmde, Mqrfh2, Mqtm, Mqxqh,
     PropertyValue, Reader,
 };
 
+use super::field::Field;
 use super::pcf;
-use super::field::Shown;
 use super::structures;
 
 /// The maximum number of headers to decode. Anything after them is treated as data.
@@ -20,9 +20,9 @@ const PCF: [FormatName; 3] = [FormatName::ADMIN, FormatName::EVENT, FormatName::
 pub(super) struct Parts {
     pub(super) headers: Vec<Header>,
     /// The format, encoding and CCSID of the data, from the last header or the descriptor.
-    pub(super) described: Described,
+    pub(super) described: DataDescription,
     /// The offset at which the data starts.
-    pub(super) at: usize,
+    pub(super) data_offset: usize,
     /// The reason why an expected header could not be decoded and is shown as data.
     pub(super) problem: Option<String>,
 }
@@ -33,33 +33,33 @@ pub(super) struct Header {
     /// The structure's name, such as MQDLH.
     pub(super) name: &'static str,
     /// The header's offset in the message.
-    pub(super) at: usize,
+    pub(super) offset: usize,
     /// The header's length in bytes.
     pub(super) length: usize,
-    pub(super) fields: Vec<Shown>,
+    pub(super) fields: Vec<Field>,
     /// The folders, if the header is an MQRFH2.
-    pub(super) folders: Vec<FolderShown>,
+    pub(super) folders: Vec<Rfh2Folder>,
 }
 
 /// A folder of an MQRFH2.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct FolderShown {
+pub(super) struct Rfh2Folder {
     /// The folder's raw text, without padding.
     pub(super) text: String,
     /// The parsed folder, or the parse error.
-    pub(super) read: Result<FolderRead, String>,
+    pub(super) parsed: Result<ParsedFolder, String>,
 }
 
 /// A successfully parsed folder.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct FolderRead {
+pub(super) struct ParsedFolder {
     pub(super) name: String,
-    pub(super) properties: Vec<PropertyShown>,
+    pub(super) properties: Vec<DisplayProperty>,
 }
 
 /// A message property prepared for display: a folder element that has a value.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct PropertyShown {
+pub(crate) struct DisplayProperty {
     /// The property name, qualified by the names of its enclosing elements.
     pub(crate) name: String,
     /// The type as given by the `dt` attribute, or empty for a string.
@@ -70,27 +70,27 @@ pub(crate) struct PropertyShown {
 
 /// The result of decoding one header. `next` describes what follows it, or is `None` if the header does not
 /// describe that.
-struct Read {
+struct DecodedHeader {
     name: &'static str,
-    fields: Vec<Shown>,
-    folders: Vec<FolderShown>,
-    next: Option<Described>,
+    fields: Vec<Field>,
+    folders: Vec<Rfh2Folder>,
+    next: Option<DataDescription>,
 }
 
 impl Parts {
     /// Decodes all the headers at the start of `data`.
-    pub(super) fn of(described: Described, data: &[u8]) -> Self {
-        let mut parts = Self { headers: Vec::new(), described, at: 0, problem: None };
+    pub(super) fn parse(described: DataDescription, data: &[u8]) -> Self {
+        let mut parts = Self { headers: Vec::new(), described, data_offset: 0, problem: None };
         while parts.headers.len() < HEADERS_MAX {
-            let Described { format, encoding, ccsid } = parts.described;
+            let DataDescription { format, encoding, ccsid } = parts.described;
             let coding = Coding::of(encoding, ccsid);
-            if PCF.contains(&format) && parts.at < data.len() {
-                parts.commands(coding, data);
+            if PCF.contains(&format) && parts.data_offset < data.len() {
+                parts.decode_pcf(coding, data);
                 return parts;
             }
-            let rest = &data[parts.at..];
+            let rest = &data[parts.data_offset..];
             let mut reader = Reader::new(rest, Coding::of_header(encoding, ccsid, rest));
-            let read = match header(format, &mut reader) {
+            let read = match decode_header(format, &mut reader) {
                 None => break,
                 Some(Ok(read)) => read,
                 Some(Err(error)) => {
@@ -98,24 +98,24 @@ impl Parts {
                     return parts;
                 }
             };
-            let Read { name, fields, folders, next } = read;
+            let DecodedHeader { name, fields, folders, next } = read;
             let length = reader.position();
-            parts.headers.push(Header { name, at: parts.at, length, fields, folders });
-            parts.at += length;
-            let none = Described { format: FormatName::NONE, ..parts.described };
-            parts.described = next.map_or(none, |next| resolved(next, parts.described));
+            parts.headers.push(Header { name, offset: parts.data_offset, length, fields, folders });
+            parts.data_offset += length;
+            let none = DataDescription { format: FormatName::NONE, ..parts.described };
+            parts.described = next.map_or(none, |next| inherit_unspecified(next, parts.described));
         }
-        parts.problem = not_shown(parts.described.format, parts.at < data.len());
+        parts.problem = unsupported_header_note(parts.described.format, parts.data_offset < data.len());
         parts
     }
 
     /// Decodes the rest of `data` as a PCF message.
-    fn commands(&mut self, coding: Coding, data: &[u8]) {
-        match pcf::message(coding, &data[self.at..]) {
+    fn decode_pcf(&mut self, coding: Coding, data: &[u8]) {
+        match pcf::message(coding, &data[self.data_offset..]) {
             Ok(fields) => {
-                let (at, length) = (self.at, data.len() - self.at);
-                self.headers.push(Header { name: "PCF", at, length, fields, folders: Vec::new() });
-                self.at = data.len();
+                let (offset, length) = (self.data_offset, data.len() - self.data_offset);
+                self.headers.push(Header { name: "PCF", offset, length, fields, folders: Vec::new() });
+                self.data_offset = data.len();
                 self.described.format = FormatName::NONE;
             }
             Err(error) => self.problem = Some(format!("invalid PCF message: {error}")),
@@ -124,14 +124,14 @@ impl Parts {
 }
 
 /// Fills in the CCSID and encoding that `next` leaves unspecified from the preceding description.
-fn resolved(next: Described, before: Described) -> Described {
+fn inherit_unspecified(next: DataDescription, before: DataDescription) -> DataDescription {
     let ccsid = if matches!(next.ccsid, Ccsid::INHERIT | Ccsid::Q_MGR) { before.ccsid } else { next.ccsid };
     let encoding = if next.encoding.0 == 0 { before.encoding } else { next.encoding };
-    Described { format: next.format, encoding, ccsid }
+    DataDescription { format: next.format, encoding, ccsid }
 }
 
 /// Returns an explanation if `format` indicates a header that this module cannot decode.
-fn not_shown(format: FormatName, has_data: bool) -> Option<String> {
+fn unsupported_header_note(format: FormatName, has_data: bool) -> Option<String> {
     const KNOWN: [FormatName; 6] = [
         FormatName::CICS,
         FormatName::DIST_HEADER,
@@ -149,60 +149,71 @@ fn not_shown(format: FormatName, has_data: bool) -> Option<String> {
 }
 
 /// Decodes the header that `format` indicates. Returns `None` if it does not indicate a supported header.
-fn header(format: FormatName, reader: &mut Reader<'_>) -> Option<Result<Read, DecodeError>> {
+fn decode_header(format: FormatName, reader: &mut Reader<'_>) -> Option<Result<DecodedHeader, DecodeError>> {
     Some(match format.constant()? {
         "MQFMT_XMIT_Q_HEADER" => Mqxqh::decode(reader).map(|header| {
-            let next = Described::by(&header.msg_desc);
-            Read::new(Mqxqh::TITLE, structures::xqh(&header), Some(next))
+            let next = DataDescription::from_md(&header.msg_desc);
+            DecodedHeader::new(Mqxqh::TITLE, structures::xqh(&header), Some(next))
         }),
         "MQFMT_DEAD_LETTER_HEADER" => Mqdlh::decode(reader).map(|header| {
             let Mqdlh { format, encoding, ccsid, .. } = header;
-            Read::new(Mqdlh::TITLE, structures::dlh(&header), Some(Described { format, encoding, ccsid }))
+            DecodedHeader::new(
+                Mqdlh::TITLE,
+                structures::dlh(&header),
+                Some(DataDescription { format, encoding, ccsid }),
+            )
         }),
         "MQFMT_MD_EXTENSION" => Mqmde::decode(reader).map(|header| {
             let Mqmde { format, encoding, ccsid, .. } = header;
-            Read::new(Mqmde::TITLE, structures::mde(&header), Some(Described { format, encoding, ccsid }))
+            DecodedHeader::new(
+                Mqmde::TITLE,
+                structures::mde(&header),
+                Some(DataDescription { format, encoding, ccsid }),
+            )
         }),
         "MQFMT_RF_HEADER" => {
-            structures::rfh(reader).map(|(fields, next)| Read::new("MQRFH", fields, Some(next)))
+            structures::rfh(reader).map(|(fields, next)| DecodedHeader::new("MQRFH", fields, Some(next)))
         }
         "MQFMT_RF_HEADER_2" => Mqrfh2::decode(reader).map(|header| {
             let Mqrfh2 { format, encoding, ccsid, .. } = header;
-            Read {
+            DecodedHeader {
                 name: Mqrfh2::TITLE,
                 fields: structures::rfh2(&header, reader.position()),
-                folders: header.folders.iter().map(|text| FolderShown::of(text)).collect(),
-                next: Some(Described { format, encoding, ccsid }),
+                folders: header.folders.iter().map(|text| Rfh2Folder::parse(text)).collect(),
+                next: Some(DataDescription { format, encoding, ccsid }),
             }
         }),
         "MQFMT_TRIGGER" if reader.at_struc_id(structures::TMC_ID) => {
-            structures::tmc2(reader).map(|fields| Read::new("MQTMC2", fields, None))
+            structures::tmc2(reader).map(|fields| DecodedHeader::new("MQTMC2", fields, None))
         }
-        "MQFMT_TRIGGER" => {
-            Mqtm::decode(reader).map(|message| Read::new(Mqtm::TITLE, structures::tm(&message), None))
-        }
+        "MQFMT_TRIGGER" => Mqtm::decode(reader)
+            .map(|message| DecodedHeader::new(Mqtm::TITLE, structures::tm(&message), None)),
         _ => return None,
     })
 }
 
-impl Read {
-    fn new(name: &'static str, fields: Vec<Shown>, next: Option<Described>) -> Self {
+impl DecodedHeader {
+    fn new(name: &'static str, fields: Vec<Field>, next: Option<DataDescription>) -> Self {
         Self { name, fields, folders: Vec::new(), next }
     }
 }
 
-impl FolderShown {
-    fn of(text: &str) -> Self {
-        let read = Folder::parse(text).map_err(|error| error.to_string()).map(|folder| FolderRead {
+impl Rfh2Folder {
+    fn parse(text: &str) -> Self {
+        let parsed = Folder::parse(text).map_err(|error| error.to_string()).map(|folder| ParsedFolder {
             name: folder.name,
-            properties: folder.properties.into_iter().map(|p| PropertyShown::of(p.name, p.value)).collect(),
+            properties: folder
+                .properties
+                .into_iter()
+                .map(|p| DisplayProperty::new(p.name, p.value))
+                .collect(),
         });
-        Self { text: text.trim_matches([' ', '\0']).to_owned(), read }
+        Self { text: text.trim_matches([' ', '\0']).to_owned(), parsed }
     }
 }
 
-impl PropertyShown {
-    pub(crate) fn of(name: String, value: PropertyValue) -> Self {
+impl DisplayProperty {
+    pub(crate) fn new(name: String, value: PropertyValue) -> Self {
         let (kind, value) = match value {
             PropertyValue::Null => ("null", serde_json::Value::Null),
             PropertyValue::Boolean(value) => ("boolean", value.into()),

@@ -5,14 +5,14 @@ use std::io::{self, Write};
 use mq_wire::{Ccsid, decode_text};
 
 /// The number of bytes per line.
-const LINE: usize = 16;
+const LINE_BYTES: usize = 16;
 const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
 
 /// Writes a hex dump of all of `data`.
 pub(crate) fn dump(data: &[u8], ccsid: Ccsid, out: &mut impl Write) -> io::Result<()> {
-    let characters = printed(ccsid);
+    let characters = printable_characters(ccsid);
     let mut line = String::with_capacity(80);
-    for (number, bytes) in data.chunks(LINE).enumerate() {
+    for (number, bytes) in data.chunks(LINE_BYTES).enumerate() {
         line.clear();
         for (index, byte) in bytes.iter().enumerate() {
             if index > 0 && index % 2 == 0 {
@@ -22,10 +22,10 @@ pub(crate) fn dump(data: &[u8], ccsid: Ccsid, out: &mut impl Write) -> io::Resul
             line.push(char::from(DIGITS[usize::from(byte & 15)]));
         }
         let text = bytes.iter().map(|byte| characters[usize::from(*byte)]);
-        write!(out, "    {:08X}:  {line:39}  '", number * LINE)?;
+        write!(out, "    {:08X}:  {line:39}  '", number * LINE_BYTES)?;
         line.clear();
         line.extend(text);
-        line.extend(std::iter::repeat_n(' ', LINE - bytes.len()));
+        line.extend(std::iter::repeat_n(' ', LINE_BYTES - bytes.len()));
         writeln!(out, "{line}'")?;
     }
     Ok(())
@@ -41,7 +41,7 @@ pub(super) fn characters(ccsid: Ccsid) -> [Option<char>; 256] {
 
 /// Returns the character to print for each byte. ASCII is used for UTF-16 and unknown character sets, and `.`
 /// for unprintable bytes.
-fn printed(ccsid: Ccsid) -> [char; 256] {
+fn printable_characters(ccsid: Ccsid) -> [char; 256] {
     let characters = characters(if ccsid.is_known() && !ccsid.is_utf_16() { ccsid } else { Ccsid::ASCII });
     characters.map(|character| character.filter(|c| !c.is_control() && *c != '\u{ad}').unwrap_or('.'))
 }
@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn lines() {
+    fn formats_hex_dump_lines() {
         check(b"", 819, "");
         check(b"hello", 819, "    00000000:  6865 6C6C 6F                             'hello           '\n");
         check(
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn text_in_its_character_set() {
+    fn text_column_uses_message_ccsid() {
         check(
             b"\xD8\xD4\xF1",
             500,

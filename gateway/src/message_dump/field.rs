@@ -11,7 +11,7 @@ use mq_wire::{
 
 /// A field, named as in the IBM MQ documentation.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Shown {
+pub(super) struct Field {
     pub(super) name: Cow<'static, str>,
     pub(super) value: Value,
 }
@@ -28,10 +28,10 @@ pub(super) enum Value {
     Numbers(Vec<i64>),
     Texts(Vec<String>),
     /// A nested structure.
-    Structure(Vec<Shown>),
+    Structure(Vec<Field>),
 }
 
-impl Shown {
+impl Field {
     fn new(name: &'static str, value: Value) -> Self {
         Self { name: name.into(), value }
     }
@@ -40,8 +40,8 @@ impl Shown {
         Self::new(name, Value::Number(number.into(), String::new()))
     }
 
-    pub(super) fn called(name: &'static str, number: i32, called: impl Into<String>) -> Self {
-        Self::new(name, Value::Number(number.into(), called.into()))
+    pub(super) fn labeled(name: &'static str, number: i32, label: impl Into<String>) -> Self {
+        Self::new(name, Value::Number(number.into(), label.into()))
     }
 
     pub(super) fn text(name: &'static str, text: impl Into<String>) -> Self {
@@ -57,12 +57,12 @@ impl Shown {
     }
 
     pub(super) fn report(report: ReportOptions) -> Self {
-        let names = or_none("MQRO_", report.names(), report.unknown());
+        let names = format_flags("MQRO_", report.names(), report.unknown());
         Self::new("Report", Value::Number(report.bits().into(), names))
     }
 
     pub(super) fn msg_type(msg_type: MsgType) -> Self {
-        Self::called("MsgType", msg_type.0, msg_type.name().unwrap_or_default())
+        Self::labeled("MsgType", msg_type.0, msg_type.name().unwrap_or_default())
     }
 
     /// Creates the `Expiry` field from a value in tenths of a second.
@@ -71,13 +71,13 @@ impl Shown {
             -1 => "MQEI_UNLIMITED".to_owned(),
             tenths => format!("{}.{} s left", tenths / 10, (tenths % 10).abs()),
         };
-        Self::called("Expiry", expiry, meaning)
+        Self::labeled("Expiry", expiry, meaning)
     }
 
     /// Creates a field for a feedback or reason code. The two share no numbers other than 0.
-    pub(super) fn why(name: &'static str, code: i32) -> Self {
+    pub(super) fn feedback_or_reason(name: &'static str, code: i32) -> Self {
         let feedback = Feedback(code).name().filter(|_| name == "Feedback" || code != 0);
-        Self::called(name, code, feedback.or(Reason(code).name()).unwrap_or_default())
+        Self::labeled(name, code, feedback.or(Reason(code).name()).unwrap_or_default())
     }
 
     pub(super) fn encoding(encoding: Encoding) -> Self {
@@ -93,48 +93,48 @@ impl Shown {
             (0x400, "FLOAT_TNS"),
         ];
         let names = [integer, decimal, part(0xF00, &floats)].into_iter().flatten().collect();
-        Self::called("Encoding", encoding.0, joined("MQENC_", names))
+        Self::labeled("Encoding", encoding.0, joined("MQENC_", names))
     }
 
     /// Creates the `CodedCharSetId` field. `zero` is the constant name for 0, which differs between
     /// structures.
     pub(super) fn ccsid(ccsid: Ccsid, zero: &'static str) -> Self {
-        let called = match ccsid.0 {
+        let label = match ccsid.0 {
             0 => zero,
             -1 => "MQCCSI_EMBEDDED",
             -2 => "MQCCSI_INHERIT",
             -3 => "MQCCSI_APPL",
             _ => "",
         };
-        Self::called("CodedCharSetId", ccsid.0, called)
+        Self::labeled("CodedCharSetId", ccsid.0, label)
     }
 
     pub(super) fn format(format: FormatName) -> Self {
-        let called = format.constant().unwrap_or_default().to_owned();
-        Self::new("Format", Value::Text(format.text(), called))
+        let label = format.constant().unwrap_or_default().to_owned();
+        Self::new("Format", Value::Text(format.text(), label))
     }
 
     pub(super) fn priority(priority: i32) -> Self {
-        let called = match priority {
+        let label = match priority {
             -1 => "MQPRI_PRIORITY_AS_Q_DEF",
             -2 => "MQPRI_PRIORITY_AS_PARENT",
             -3 => "MQPRI_PRIORITY_AS_PUBLISHED",
             _ => "",
         };
-        Self::called("Priority", priority, called)
+        Self::labeled("Priority", priority, label)
     }
 
     pub(super) fn persistence(persistence: Persistence) -> Self {
-        let called = match persistence {
+        let label = match persistence {
             Persistence::AS_Q_DEF => "MQPER_PERSISTENCE_AS_Q_DEF",
             Persistence::AS_PARENT => "MQPER_PERSISTENCE_AS_PARENT",
             other => other.name().unwrap_or_default(),
         };
-        Self::called("Persistence", persistence.0, called)
+        Self::labeled("Persistence", persistence.0, label)
     }
 
     pub(super) fn appl_type(name: &'static str, appl_type: ApplType) -> Self {
-        Self::called(name, appl_type.0, appl_type.name().unwrap_or_default())
+        Self::labeled(name, appl_type.0, appl_type.name().unwrap_or_default())
     }
 
     pub(super) fn put_date(date: Chars<8>) -> Self {
@@ -150,13 +150,13 @@ impl Shown {
     }
 
     pub(super) fn msg_flags(flags: MessageFlags) -> Self {
-        let names = or_none("MQMF_", flags.names(), flags.unknown());
+        let names = format_flags("MQMF_", flags.names(), flags.unknown());
         Self::new("MsgFlags", Value::Number(flags.bits().into(), names))
     }
 
     pub(super) fn original_length(length: i32) -> Self {
-        let called = if length == -1 { "MQOL_UNDEFINED" } else { "" };
-        Self::called("OriginalLength", length, called)
+        let label = if length == -1 { "MQOL_UNDEFINED" } else { "" };
+        Self::labeled("OriginalLength", length, label)
     }
 }
 
@@ -171,7 +171,7 @@ fn joined(prefix: &str, names: Vec<&'static str>) -> String {
 
 /// Joins the names of the options that are set and any unknown bits. Returns the `NONE` constant if none is
 /// set.
-fn or_none(prefix: &str, names: Vec<&'static str>, unknown: u32) -> String {
+fn format_flags(prefix: &str, names: Vec<&'static str>, unknown: u32) -> String {
     if names.is_empty() && unknown == 0 {
         return format!("{prefix}NONE");
     }
@@ -189,45 +189,45 @@ mod tests {
     use super::*;
 
     #[track_caller]
-    fn check(shown: &Shown, expected: &str) {
+    fn check(shown: &Field, expected: &str) {
         match &shown.value {
-            Value::Number(_, called) | Value::Text(_, called) => assert_eq!(called, expected, "{shown:?}"),
+            Value::Number(_, label) | Value::Text(_, label) => assert_eq!(label, expected, "{shown:?}"),
             other => panic!("{other:?}"),
         }
     }
 
     #[test]
-    fn numbers_have_the_names_of_their_constants() {
-        check(&Shown::report(ReportOptions::empty()), "MQRO_NONE");
+    fn values_show_constant_names() {
+        check(&Field::report(ReportOptions::empty()), "MQRO_NONE");
         let report = ReportOptions::COA_WITH_DATA | ReportOptions::PASS_MSG_ID;
-        check(&Shown::report(report), "MQRO_PASS_MSG_ID + MQRO_COA_WITH_DATA");
-        check(&Shown::report(ReportOptions::from_bits_retain(0x1000_0001)), "MQRO_PAN + 0x10000000");
-        check(&Shown::msg_type(MsgType::REQUEST), "MQMT_REQUEST");
-        check(&Shown::msg_type(MsgType(70_000)), "");
-        check(&Shown::expiry(-1), "MQEI_UNLIMITED");
-        check(&Shown::expiry(305), "30.5 s left");
-        check(&Shown::why("Feedback", 0), "MQFB_NONE");
-        check(&Shown::why("Reason", 0), "MQRC_NONE");
-        check(&Shown::why("Feedback", 2053), "MQRC_Q_FULL");
-        check(&Shown::why("Reason", 271), "MQFB_XMIT_Q_MSG_ERROR");
+        check(&Field::report(report), "MQRO_PASS_MSG_ID + MQRO_COA_WITH_DATA");
+        check(&Field::report(ReportOptions::from_bits_retain(0x1000_0001)), "MQRO_PAN + 0x10000000");
+        check(&Field::msg_type(MsgType::REQUEST), "MQMT_REQUEST");
+        check(&Field::msg_type(MsgType(70_000)), "");
+        check(&Field::expiry(-1), "MQEI_UNLIMITED");
+        check(&Field::expiry(305), "30.5 s left");
+        check(&Field::feedback_or_reason("Feedback", 0), "MQFB_NONE");
+        check(&Field::feedback_or_reason("Reason", 0), "MQRC_NONE");
+        check(&Field::feedback_or_reason("Feedback", 2053), "MQRC_Q_FULL");
+        check(&Field::feedback_or_reason("Reason", 271), "MQFB_XMIT_Q_MSG_ERROR");
         check(
-            &Shown::encoding(Encoding::NATIVE),
+            &Field::encoding(Encoding::NATIVE),
             "MQENC_INTEGER_REVERSED + MQENC_DECIMAL_REVERSED + MQENC_FLOAT_IEEE_REVERSED",
         );
-        check(&Shown::encoding(Encoding(0)), "");
-        check(&Shown::ccsid(Ccsid::INHERIT, ""), "MQCCSI_INHERIT");
-        check(&Shown::ccsid(Ccsid::UTF_8, "MQCCSI_Q_MGR"), "");
-        check(&Shown::format(FormatName::RF_HEADER_2), "MQFMT_RF_HEADER_2");
-        check(&Shown::format(FormatName::cut("MINE")), "");
-        check(&Shown::persistence(Persistence::PERSISTENT), "MQPER_PERSISTENT");
-        check(&Shown::msg_flags(MessageFlags::SEGMENT), "MQMF_SEGMENT");
+        check(&Field::encoding(Encoding(0)), "");
+        check(&Field::ccsid(Ccsid::INHERIT, ""), "MQCCSI_INHERIT");
+        check(&Field::ccsid(Ccsid::UTF_8, "MQCCSI_Q_MGR"), "");
+        check(&Field::format(FormatName::RF_HEADER_2), "MQFMT_RF_HEADER_2");
+        check(&Field::format(FormatName::truncated("MINE")), "");
+        check(&Field::persistence(Persistence::PERSISTENT), "MQPER_PERSISTENT");
+        check(&Field::msg_flags(MessageFlags::SEGMENT), "MQMF_SEGMENT");
     }
 
     #[test]
-    fn dates_and_times_are_read_if_they_are_some() {
-        check(&Shown::put_date(Chars::cut("20260102")), "2026-01-02");
-        check(&Shown::put_time(Chars::cut("23595998")), "23:59:59.98 GMT");
-        check(&Shown::put_date(Chars::BLANK), "");
-        check(&Shown::put_time(Chars::cut("12:00")), "");
+    fn only_valid_dates_and_times_are_formatted() {
+        check(&Field::put_date(Chars::truncated("20260102")), "2026-01-02");
+        check(&Field::put_time(Chars::truncated("23595998")), "23:59:59.98 GMT");
+        check(&Field::put_date(Chars::BLANK), "");
+        check(&Field::put_time(Chars::truncated("12:00")), "");
     }
 }

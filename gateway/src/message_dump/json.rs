@@ -4,27 +4,27 @@ use std::borrow::Cow;
 use std::io::{self, Write};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use mq_wire::{ByteOrder, Ccsid, Described, Encoding};
+use mq_wire::{ByteOrder, Ccsid, DataDescription, Encoding};
 use serde_json::{Map, Value as Json, json};
 
 use super::Message;
-use super::chain::{FolderShown, Header, PropertyShown};
+use super::chain::{DisplayProperty, Header, Rfh2Folder};
 use super::dump::characters;
-use super::field::{Shown, Value};
+use super::field::{Field, Value};
 
 /// The number of bytes encoded at a time. It is a multiple of three, so that Base64 needs no padding between
 /// chunks.
-const PIECE: usize = 3 * 4096;
+const CHUNK_BYTES: usize = 3 * 4096;
 
 /// Writes `message` as one line of JSON.
 pub(crate) fn print(message: &Message<'_>, out: &mut impl Write) -> io::Result<()> {
     let (length, data) = (message.data_length(), message.data());
-    let Described { format, encoding, ccsid } = message.parts.described;
+    let DataDescription { format, encoding, ccsid } = message.parts.described;
     let mut object = json!({
         "number": message.number,
         "descriptor": object(&message.descriptor),
         "headers": message.parts.headers.iter().map(header).collect::<Vec<_>>(),
-        "data_offset": message.parts.at,
+        "data_offset": message.parts.data_offset,
         "data_length": length,
         "data_format": format.text(),
         "data_encoding": encoding.0,
@@ -37,11 +37,11 @@ pub(crate) fn print(message: &Message<'_>, out: &mut impl Write) -> io::Result<(
     let head = object.to_string();
     let head = head.strip_suffix('}').unwrap_or(&head);
     write!(out, "{head},\"data_base64\":\"")?;
-    for piece in data.chunks(PIECE) {
+    for piece in data.chunks(CHUNK_BYTES) {
         out.write_all(BASE64_STANDARD.encode(piece).as_bytes())?;
     }
     out.write_all(b"\"")?;
-    if let Some(text) = Text::of(data, encoding, ccsid) {
+    if let Some(text) = Text::decode(data, encoding, ccsid) {
         out.write_all(b",\"data_text\":")?;
         text.print(out)?;
     }
@@ -57,7 +57,7 @@ enum Text<'a> {
 
 impl<'a> Text<'a> {
     /// Interprets `data` as text in its own character set, or else as UTF-8. Returns `None` if neither works.
-    fn of(data: &'a [u8], encoding: Encoding, ccsid: Ccsid) -> Option<Self> {
+    fn decode(data: &'a [u8], encoding: Encoding, ccsid: Ccsid) -> Option<Self> {
         let decoded = if ccsid.is_utf_16() {
             utf_16(data, encoding).map(|text| Self::Whole(text.into()))
         } else if ccsid == Ccsid::UTF_8 || !ccsid.is_known() {
@@ -75,7 +75,7 @@ impl<'a> Text<'a> {
             Self::Whole(text) => Ok(serde_json::to_writer(out, text.as_ref())?),
             Self::Bytes(data, characters) => {
                 out.write_all(b"\"")?;
-                for piece in data.chunks(PIECE) {
+                for piece in data.chunks(CHUNK_BYTES) {
                     let text: String =
                         piece.iter().filter_map(|byte| characters[usize::from(*byte)]).collect();
                     let quoted = serde_json::to_string(&text)?;
@@ -96,12 +96,12 @@ fn utf_16(data: &[u8], encoding: Encoding) -> Option<String> {
     text.filter(|_| data.len().is_multiple_of(2))
 }
 
-fn object(fields: &[Shown]) -> Json {
+fn object(fields: &[Field]) -> Json {
     let mut object = Map::new();
-    for Shown { name, value } in fields {
-        let (value, called) = match value {
-            Value::Number(number, called) => ((*number).into(), called.as_str()),
-            Value::Text(text, called) => (text.as_str().into(), called.as_str()),
+    for Field { name, value } in fields {
+        let (value, label) = match value {
+            Value::Number(number, label) => ((*number).into(), label.as_str()),
+            Value::Text(text, label) => (text.as_str().into(), label.as_str()),
             Value::Id(bytes) => (hex::encode_upper(bytes).into(), ""),
             Value::Numbers(numbers) => (numbers.as_slice().into(), ""),
             Value::Texts(texts) => (texts.as_slice().into(), ""),
@@ -113,8 +113,8 @@ fn object(fields: &[Shown]) -> Json {
             Some(before) if before.is_object() => *before = Json::Array(vec![before.take(), value]),
             _ => _ = object.insert(name.clone().into_owned(), value),
         }
-        if !called.is_empty() {
-            object.insert(format!("{name}Name"), called.into());
+        if !label.is_empty() {
+            object.insert(format!("{name}Name"), label.into());
         }
     }
     object.into()
@@ -123,7 +123,7 @@ fn object(fields: &[Shown]) -> Json {
 fn header(header: &Header) -> Json {
     let mut json = json!({
         "name": header.name,
-        "offset": header.at,
+        "offset": header.offset,
         "length": header.length,
         "fields": object(&header.fields),
     });
@@ -133,10 +133,10 @@ fn header(header: &Header) -> Json {
     json
 }
 
-fn folder(folder: &FolderShown) -> Json {
-    match &folder.read {
+fn folder(folder: &Rfh2Folder) -> Json {
+    match &folder.parsed {
         Ok(read) => {
-            let property = |p: &PropertyShown| match p.kind {
+            let property = |p: &DisplayProperty| match p.kind {
                 "" => json!({ "name": p.name, "value": p.value }),
                 kind => json!({ "name": p.name, "type": kind, "value": p.value }),
             };

@@ -6,26 +6,26 @@ use mq_wire::pcf::{Header, Message, Parameter, ParameterId, ParameterValue, PcfE
 use mq_wire::{ApplType, Coding, Reason};
 use mqsc::{Attribute, ObjectKind, rows};
 
-use super::field::{Shown, Value};
+use super::field::{Field, Value};
 
 /// Decodes a PCF message into its header fields followed by its parameters.
-pub(super) fn message(coding: Coding, data: &[u8]) -> Result<Vec<Shown>, PcfError> {
+pub(super) fn message(coding: Coding, data: &[u8]) -> Result<Vec<Field>, PcfError> {
     let Message { header, parameters } = Message::decode(coding, data)?;
     let Header { message_type, version, command, msg_seq_number, control, comp_code, reason } = header;
     let mut fields = vec![
-        Shown::called("Type", message_type.0, message_type.name().unwrap_or_default()),
-        Shown::number("Version", version),
-        Shown::called("Command", command.0, command.name().unwrap_or_default()),
-        Shown::number("MsgSeqNumber", msg_seq_number),
-        Shown::number("Control", control.value()),
-        Shown::called("CompCode", comp_code.0, comp_code.name().unwrap_or_default()),
-        Shown::why("Reason", reason.0),
+        Field::labeled("Type", message_type.0, message_type.name().unwrap_or_default()),
+        Field::number("Version", version),
+        Field::labeled("Command", command.0, command.name().unwrap_or_default()),
+        Field::number("MsgSeqNumber", msg_seq_number),
+        Field::number("Control", control.value()),
+        Field::labeled("CompCode", comp_code.0, comp_code.name().unwrap_or_default()),
+        Field::feedback_or_reason("Reason", reason.0),
     ];
     fields.extend(parameters.iter().map(parameter));
     Ok(fields)
 }
 
-fn parameter(Parameter { id, value }: &Parameter) -> Shown {
+fn parameter(Parameter { id, value }: &Parameter) -> Field {
     let texts = |texts: &[String]| texts.iter().map(|text| text.trim_end().to_owned()).collect();
     let value = match value {
         ParameterValue::Int(number) => Value::Number((*number).into(), meaning(*id, *number)),
@@ -46,7 +46,7 @@ fn parameter(Parameter { id, value }: &Parameter) -> Shown {
             Value::Text(format!("{operator} {}", hex::encode_upper(bytes)), String::new())
         }
     };
-    Shown { name: name(*id), value }
+    Field { name: name(*id), value }
 }
 
 /// Returns a parameter's name in the IBM MQ documentation, or else the attribute's MQSC keyword, or else its

@@ -1,119 +1,119 @@
 //! Lists the fields of each MQ structure for display, in the order of the IBM MQ documentation.
 
 use mq_wire::{
-    Chars, DecodeError, DecodeErrorKind, Described, Mqdlh, Mqmd, Mqmde, Mqrfh2, Mqtm, Mqxqh, Reader,
+    Chars, DataDescription, DecodeError, DecodeErrorKind, Mqdlh, Mqmd, Mqmde, Mqrfh2, Mqtm, Mqxqh, Reader,
 };
 
-use super::field::Shown;
+use super::field::Field;
 
-pub(super) fn md(md: &Mqmd) -> Vec<Shown> {
+pub(super) fn md(md: &Mqmd) -> Vec<Field> {
     let mut fields = vec![
         id(Mqmd::ID),
-        Shown::number("Version", md.version),
-        Shown::report(md.report),
-        Shown::msg_type(md.msg_type),
-        Shown::expiry(md.expiry),
-        Shown::why("Feedback", md.feedback.0),
-        Shown::encoding(md.encoding),
-        Shown::ccsid(md.ccsid, "MQCCSI_Q_MGR"),
-        Shown::format(md.format),
-        Shown::priority(md.priority),
-        Shown::persistence(md.persistence),
-        Shown::id("MsgId", &md.msg_id.0),
-        Shown::id("CorrelId", &md.correl_id.0),
-        Shown::number("BackoutCount", md.backout_count),
-        Shown::text("ReplyToQ", md.reply_to_q.to_string()),
-        Shown::text("ReplyToQMgr", md.reply_to_q_mgr.to_string()),
-        Shown::text("UserIdentifier", md.user_identifier.text()),
-        Shown::id("AccountingToken", &md.accounting_token.0),
-        Shown::text("ApplIdentityData", md.appl_identity_data.text()),
-        Shown::appl_type("PutApplType", md.put_appl_type),
-        Shown::text("PutApplName", md.put_appl_name.text()),
-        Shown::put_date(md.put_date),
-        Shown::put_time(md.put_time),
-        Shown::text("ApplOriginData", md.appl_origin_data.text()),
+        Field::number("Version", md.version),
+        Field::report(md.report),
+        Field::msg_type(md.msg_type),
+        Field::expiry(md.expiry),
+        Field::feedback_or_reason("Feedback", md.feedback.0),
+        Field::encoding(md.encoding),
+        Field::ccsid(md.ccsid, "MQCCSI_Q_MGR"),
+        Field::format(md.format),
+        Field::priority(md.priority),
+        Field::persistence(md.persistence),
+        Field::id("MsgId", &md.msg_id.0),
+        Field::id("CorrelId", &md.correl_id.0),
+        Field::number("BackoutCount", md.backout_count),
+        Field::text("ReplyToQ", md.reply_to_q.to_string()),
+        Field::text("ReplyToQMgr", md.reply_to_q_mgr.to_string()),
+        Field::text("UserIdentifier", md.user_identifier.text()),
+        Field::id("AccountingToken", &md.accounting_token.0),
+        Field::text("ApplIdentityData", md.appl_identity_data.text()),
+        Field::appl_type("PutApplType", md.put_appl_type),
+        Field::text("PutApplName", md.put_appl_name.text()),
+        Field::put_date(md.put_date),
+        Field::put_time(md.put_time),
+        Field::text("ApplOriginData", md.appl_origin_data.text()),
     ];
     if md.version > 1 {
         fields.extend([
-            Shown::id("GroupId", &md.group_id.0),
-            Shown::number("MsgSeqNumber", md.msg_seq_number),
-            Shown::number("Offset", md.offset),
-            Shown::msg_flags(md.msg_flags),
-            Shown::original_length(md.original_length),
+            Field::id("GroupId", &md.group_id.0),
+            Field::number("MsgSeqNumber", md.msg_seq_number),
+            Field::number("Offset", md.offset),
+            Field::msg_flags(md.msg_flags),
+            Field::original_length(md.original_length),
         ]);
     }
     fields
 }
 
-pub(super) fn xqh(header: &Mqxqh) -> Vec<Shown> {
+pub(super) fn xqh(header: &Mqxqh) -> Vec<Field> {
     vec![
         id(Mqxqh::ID),
-        Shown::number("Version", header.version),
-        Shown::text("RemoteQName", header.remote_q_name.to_string()),
-        Shown::text("RemoteQMgrName", header.remote_q_mgr_name.to_string()),
-        Shown::structure("MsgDesc", md(&header.msg_desc)),
+        Field::number("Version", header.version),
+        Field::text("RemoteQName", header.remote_q_name.to_string()),
+        Field::text("RemoteQMgrName", header.remote_q_mgr_name.to_string()),
+        Field::structure("MsgDesc", md(&header.msg_desc)),
     ]
 }
 
-pub(super) fn dlh(header: &Mqdlh) -> Vec<Shown> {
+pub(super) fn dlh(header: &Mqdlh) -> Vec<Field> {
     vec![
         id(Mqdlh::ID),
-        Shown::number("Version", header.version),
-        Shown::why("Reason", header.reason.0),
-        Shown::text("DestQName", header.dest_q_name.to_string()),
-        Shown::text("DestQMgrName", header.dest_q_mgr_name.to_string()),
-        Shown::encoding(header.encoding),
-        Shown::ccsid(header.ccsid, "MQCCSI_UNDEFINED"),
-        Shown::format(header.format),
-        Shown::appl_type("PutApplType", header.put_appl_type),
-        Shown::text("PutApplName", header.put_appl_name.text()),
-        Shown::put_date(header.put_date),
-        Shown::put_time(header.put_time),
+        Field::number("Version", header.version),
+        Field::feedback_or_reason("Reason", header.reason.0),
+        Field::text("DestQName", header.dest_q_name.to_string()),
+        Field::text("DestQMgrName", header.dest_q_mgr_name.to_string()),
+        Field::encoding(header.encoding),
+        Field::ccsid(header.ccsid, "MQCCSI_UNDEFINED"),
+        Field::format(header.format),
+        Field::appl_type("PutApplType", header.put_appl_type),
+        Field::text("PutApplName", header.put_appl_name.text()),
+        Field::put_date(header.put_date),
+        Field::put_time(header.put_time),
     ]
 }
 
-pub(super) fn mde(header: &Mqmde) -> Vec<Shown> {
+pub(super) fn mde(header: &Mqmde) -> Vec<Field> {
     vec![
         id(Mqmde::ID),
-        Shown::number("Version", header.version),
-        Shown::number("StrucLength", header.struc_length),
-        Shown::encoding(header.encoding),
-        Shown::ccsid(header.ccsid, "MQCCSI_UNDEFINED"),
-        Shown::format(header.format),
-        Shown::number("Flags", header.flags),
-        Shown::id("GroupId", &header.group_id.0),
-        Shown::number("MsgSeqNumber", header.msg_seq_number),
-        Shown::number("Offset", header.offset),
-        Shown::msg_flags(header.msg_flags),
-        Shown::original_length(header.original_length),
+        Field::number("Version", header.version),
+        Field::number("StrucLength", header.struc_length),
+        Field::encoding(header.encoding),
+        Field::ccsid(header.ccsid, "MQCCSI_UNDEFINED"),
+        Field::format(header.format),
+        Field::number("Flags", header.flags),
+        Field::id("GroupId", &header.group_id.0),
+        Field::number("MsgSeqNumber", header.msg_seq_number),
+        Field::number("Offset", header.offset),
+        Field::msg_flags(header.msg_flags),
+        Field::original_length(header.original_length),
     ]
 }
 
 /// Returns the fixed fields of an MQRFH2, without its folders.
-pub(super) fn rfh2(header: &Mqrfh2, length: usize) -> Vec<Shown> {
+pub(super) fn rfh2(header: &Mqrfh2, length: usize) -> Vec<Field> {
     vec![
         id(Mqrfh2::ID),
-        Shown::number("Version", Mqrfh2::VERSION),
-        Shown::number("StrucLength", length as i64),
-        Shown::encoding(header.encoding),
-        Shown::ccsid(header.ccsid, "MQCCSI_UNDEFINED"),
-        Shown::format(header.format),
-        Shown::number("Flags", header.flags),
-        Shown::number("NameValueCCSID", header.name_value_ccsid.0),
+        Field::number("Version", Mqrfh2::VERSION),
+        Field::number("StrucLength", length as i64),
+        Field::encoding(header.encoding),
+        Field::ccsid(header.ccsid, "MQCCSI_UNDEFINED"),
+        Field::format(header.format),
+        Field::number("Flags", header.flags),
+        Field::number("NameValueCCSID", header.name_value_ccsid.0),
     ]
 }
 
-pub(super) fn tm(message: &Mqtm) -> Vec<Shown> {
+pub(super) fn tm(message: &Mqtm) -> Vec<Field> {
     vec![
         id(Mqtm::ID),
-        Shown::number("Version", message.version),
-        Shown::text("QName", message.q_name.to_string()),
-        Shown::text("ProcessName", message.process_name.text()),
-        Shown::text("TriggerData", message.trigger_data.text()),
-        Shown::appl_type("ApplType", message.appl_type),
-        Shown::text("ApplId", message.appl_id.text()),
-        Shown::text("EnvData", message.env_data.text()),
-        Shown::text("UserData", message.user_data.text()),
+        Field::number("Version", message.version),
+        Field::text("QName", message.q_name.to_string()),
+        Field::text("ProcessName", message.process_name.text()),
+        Field::text("TriggerData", message.trigger_data.text()),
+        Field::appl_type("ApplType", message.appl_type),
+        Field::text("ApplId", message.appl_id.text()),
+        Field::text("EnvData", message.env_data.text()),
+        Field::text("UserData", message.user_data.text()),
     ]
 }
 
@@ -124,10 +124,10 @@ const RFH_ID: [u8; 4] = *b"RFH ";
 
 /// Decodes a character-format trigger message (MQTMC or MQTMC2), as written by a trigger monitor. `mq_wire`
 /// only encodes this form.
-pub(super) fn tmc2(reader: &mut Reader<'_>) -> Result<Vec<Shown>, DecodeError> {
+pub(super) fn tmc2(reader: &mut Reader<'_>) -> Result<Vec<Field>, DecodeError> {
     const TITLE: &str = "MQTMC2";
-    fn text<const N: usize>(reader: &mut Reader<'_>, name: &'static str) -> Result<Shown, DecodeError> {
-        reader.field::<Chars<N>>(TITLE, name).map(|field| Shown::text(name, field.text()))
+    fn text<const N: usize>(reader: &mut Reader<'_>, name: &'static str) -> Result<Field, DecodeError> {
+        reader.field::<Chars<N>>(TITLE, name).map(|field| Field::text(name, field.text()))
     }
     reader.struc_id(TITLE, TMC_ID)?;
     let at_version = reader.clone();
@@ -142,7 +142,7 @@ pub(super) fn tmc2(reader: &mut Reader<'_>) -> Result<Vec<Shown>, DecodeError> {
     };
     let mut fields = vec![
         id(TMC_ID),
-        Shown::text("Version", version.text()),
+        Field::text("Version", version.text()),
         text::<48>(reader, "QName")?,
         text::<48>(reader, "ProcessName")?,
         text::<64>(reader, "TriggerData")?,
@@ -158,9 +158,9 @@ pub(super) fn tmc2(reader: &mut Reader<'_>) -> Result<Vec<Shown>, DecodeError> {
 }
 
 /// Decodes an MQRFH. Returns its fields and the description of the data that follows.
-pub(super) fn rfh(reader: &mut Reader<'_>) -> Result<(Vec<Shown>, Described), DecodeError> {
+pub(super) fn rfh(reader: &mut Reader<'_>) -> Result<(Vec<Field>, DataDescription), DecodeError> {
     const TITLE: &str = "MQRFH";
-    const LEAST: usize = 32;
+    const FIXED_LENGTH: usize = 32;
     let ccsid = reader.coding().ccsid;
     reader.struc_id(TITLE, RFH_ID)?;
     let at_version = reader.clone();
@@ -170,15 +170,17 @@ pub(super) fn rfh(reader: &mut Reader<'_>) -> Result<(Vec<Shown>, Described), De
     }
     let at_length = reader.clone();
     let length: i32 = reader.field(TITLE, "StrucLength")?;
-    let next = Described {
+    let next = DataDescription {
         encoding: reader.field(TITLE, "Encoding")?,
         ccsid: reader.field(TITLE, "CodedCharSetId")?,
         format: reader.field(TITLE, "Format")?,
     };
     let flags: i32 = reader.field(TITLE, "Flags")?;
-    let strings =
-        usize::try_from(length).ok().and_then(|length| length.checked_sub(LEAST)).ok_or_else(|| {
-            let (found, min, max) = (i64::from(length), LEAST as i64, i64::from(i32::MAX));
+    let strings = usize::try_from(length)
+        .ok()
+        .and_then(|length| length.checked_sub(FIXED_LENGTH))
+        .ok_or_else(|| {
+            let (found, min, max) = (i64::from(length), FIXED_LENGTH as i64, i64::from(i32::MAX));
             at_length.error(TITLE, "StrucLength", DecodeErrorKind::Range { found, min, max })
         })?;
     let strings = reader.take(TITLE, "NameValueString", strings)?;
@@ -187,17 +189,17 @@ pub(super) fn rfh(reader: &mut Reader<'_>) -> Result<(Vec<Shown>, Described), De
         .unwrap_or_else(|| String::from_utf8_lossy(&strings[..end]));
     let fields = vec![
         id(RFH_ID),
-        Shown::number("Version", 1),
-        Shown::number("StrucLength", length),
-        Shown::encoding(next.encoding),
-        Shown::ccsid(next.ccsid, "MQCCSI_UNDEFINED"),
-        Shown::format(next.format),
-        Shown::number("Flags", flags),
-        Shown::text("NameValueString", text.trim_end()),
+        Field::number("Version", 1),
+        Field::number("StrucLength", length),
+        Field::encoding(next.encoding),
+        Field::ccsid(next.ccsid, "MQCCSI_UNDEFINED"),
+        Field::format(next.format),
+        Field::number("Flags", flags),
+        Field::text("NameValueString", text.trim_end()),
     ];
     Ok((fields, next))
 }
 
-fn id(id: [u8; 4]) -> Shown {
-    Shown::text("StrucId", String::from_utf8_lossy(&id).trim_end())
+fn id(id: [u8; 4]) -> Field {
+    Field::text("StrucId", String::from_utf8_lossy(&id).trim_end())
 }

@@ -25,11 +25,11 @@ fn md(format: FormatName) -> Mqmd {
         correl_id: CorrelId([0xC1; 24]),
         reply_to_q: "REPLIES".parse().unwrap(),
         reply_to_q_mgr: "QM1".parse().unwrap(),
-        user_identifier: Chars::cut("app"),
+        user_identifier: Chars::truncated("app"),
         put_appl_type: ApplType::UNIX,
-        put_appl_name: Chars::cut("orders"),
-        put_date: Chars::cut("20260102"),
-        put_time: Chars::cut("10203040"),
+        put_appl_name: Chars::truncated("orders"),
+        put_date: Chars::truncated("20260102"),
+        put_time: Chars::truncated("10203040"),
         ..Mqmd::default()
     }
 }
@@ -56,7 +56,7 @@ fn text(md: &Mqmd, data: &[u8], max_bytes: Option<usize>) -> String {
 }
 
 /// Returns the text output that follows the message descriptor.
-fn behind(md: &Mqmd, data: &[u8]) -> String {
+fn text_after_descriptor(md: &Mqmd, data: &[u8]) -> String {
     let text = text(md, data, None);
     let end = text.find("    OriginalLength").unwrap();
     text[end..].split_once('\n').unwrap().1.to_owned()
@@ -70,7 +70,7 @@ fn json(md: &Mqmd, data: &[u8], max_bytes: Option<usize>) -> serde_json::Value {
 }
 
 #[test]
-fn a_descriptor_field_by_field() {
+fn prints_every_descriptor_field() {
     insta::assert_snapshot!(text(&md(FormatName::STRING), b"hello", None), @r"
     Message 1
       Message descriptor
@@ -109,7 +109,7 @@ fn a_descriptor_field_by_field() {
 }
 
 #[test]
-fn a_message_on_a_transmission_queue() {
+fn prints_transmission_queue_headers() {
     let embedded = Mqmd { version: 1, format: FormatName::MD_EXTENSION, ..md(FormatName::NONE) };
     let mut data = encoded(|writer| {
         Mqxqh {
@@ -129,7 +129,7 @@ fn a_message_on_a_transmission_queue() {
         .encode(writer);
     });
     data.extend_from_slice(b"an order");
-    insta::assert_snapshot!(behind(&plain(FormatName::XMIT_Q_HEADER), &data), @r"
+    insta::assert_snapshot!(text_after_descriptor(&plain(FormatName::XMIT_Q_HEADER), &data), @r"
     MQXQH at offset 0, 428 bytes
       StrucId          : 'XQH'
       Version          : 1
@@ -179,7 +179,7 @@ fn a_message_on_a_transmission_queue() {
 }
 
 #[test]
-fn a_dead_letter_with_properties() {
+fn prints_dead_letter_with_properties() {
     let mut data = encoded(|writer| {
         Mqdlh {
             reason: Reason::Q_FULL,
@@ -203,7 +203,7 @@ fn a_dead_letter_with_properties() {
     });
     data.extend_from_slice(b"text");
     let md = plain(FormatName::DEAD_LETTER_HEADER);
-    insta::assert_snapshot!(behind(&md, &data), @r"
+    insta::assert_snapshot!(text_after_descriptor(&md, &data), @r"
     MQDLH at offset 0, 172 bytes
       StrucId          : 'DLH'
       Version          : 1
@@ -249,18 +249,18 @@ fn a_dead_letter_with_properties() {
 }
 
 #[test]
-fn trigger_messages() {
+fn decodes_trigger_messages() {
     let data = encoded(|writer| {
         Mqtm {
             q_name: "ORDERS".parse().unwrap(),
-            process_name: Chars::cut("P1"),
+            process_name: Chars::truncated("P1"),
             appl_type: ApplType::UNIX,
-            appl_id: Chars::cut("/opt/app/serve"),
+            appl_id: Chars::truncated("/opt/app/serve"),
             ..Mqtm::default()
         }
         .encode(writer);
     });
-    insta::assert_snapshot!(behind(&plain(FormatName::TRIGGER), &data), @r"
+    insta::assert_snapshot!(text_after_descriptor(&plain(FormatName::TRIGGER), &data), @r"
     MQTM at offset 0, 684 bytes
       StrucId          : 'TM'
       Version          : 1
@@ -277,18 +277,18 @@ fn trigger_messages() {
     text.resize(684, b' ');
     text.extend_from_slice(b"QM1");
     text.resize(732, b' ');
-    let parts = Parts::of(Described::by(&plain(FormatName::TRIGGER)), &text);
+    let parts = Parts::parse(DataDescription::from_md(&plain(FormatName::TRIGGER)), &text);
     assert_eq!((parts.headers[0].name, parts.headers[0].length, parts.problem), ("MQTMC2", 732, None));
-    assert_eq!(parts.headers[0].fields[9], Shown::text("QMgrName", "QM1"));
+    assert_eq!(parts.headers[0].fields[9], Field::text("QMgrName", "QM1"));
     text[7] = b'1';
-    let parts = Parts::of(Described::by(&plain(FormatName::TRIGGER)), &text[..684]);
+    let parts = Parts::parse(DataDescription::from_md(&plain(FormatName::TRIGGER)), &text[..684]);
     assert_eq!((parts.headers[0].length, parts.problem), (684, None));
 }
 
 #[test]
-fn a_header_of_names_and_values() {
+fn prints_rfh_name_value_string() {
     let data = b"RFH \x01\0\0\0\x30\0\0\0\x22\x02\0\0\x33\x03\0\0MQSTR   \0\0\0\0Command 'go'\0\0\0\0data";
-    insta::assert_snapshot!(behind(&plain(FormatName::RF_HEADER), data), @r"
+    insta::assert_snapshot!(text_after_descriptor(&plain(FormatName::RF_HEADER), data), @r"
     MQRFH at offset 0, 48 bytes
       StrucId          : 'RFH'
       Version          : 1
@@ -304,9 +304,9 @@ fn a_header_of_names_and_values() {
 }
 
 #[test]
-fn what_is_broken_or_unknown_is_said_and_shown_as_data() {
+fn undecodable_header_is_shown_as_data() {
     let check = |format: FormatName, data: &[u8], part: &str| {
-        let text = behind(&plain(format), data);
+        let text = text_after_descriptor(&plain(format), data);
         let first =
             text.lines().find(|line| line.contains("; the rest is shown as data")).unwrap_or_default();
         assert!(first.contains(part), "{part}: {text}");
@@ -323,15 +323,15 @@ fn what_is_broken_or_unknown_is_said_and_shown_as_data() {
     );
     check(FormatName::TRIGGER, b"TMC    3", "MQTMC2.Version");
     check(FormatName::IMS, b"IIH ", "decoding of header MQIMS is not supported");
-    check(FormatName::cut("MQHNEW"), b"NEW ", "unknown header MQHNEW");
-    let mut behind_good = encoded(|writer| rfh2(FormatName::MD_EXTENSION, &[]).encode(writer));
-    behind_good.extend_from_slice(b"MDE \x03\0\0\0");
-    check(FormatName::RF_HEADER_2, &behind_good, "MQMDE.Version at offset 4: unknown version 3");
-    assert!(!behind(&plain(FormatName::cut("MINE")), b"x").contains("rest is shown"));
+    check(FormatName::truncated("MQHNEW"), b"NEW ", "unknown header MQHNEW");
+    let mut after_valid_header = encoded(|writer| rfh2(FormatName::MD_EXTENSION, &[]).encode(writer));
+    after_valid_header.extend_from_slice(b"MDE \x03\0\0\0");
+    check(FormatName::RF_HEADER_2, &after_valid_header, "MQMDE.Version at offset 4: unknown version 3");
+    assert!(!text_after_descriptor(&plain(FormatName::truncated("MINE")), b"x").contains("rest is shown"));
 }
 
 #[test]
-fn every_truncation_and_any_format_is_shown() {
+fn handles_any_truncation_and_format() {
     let data = encoded(|writer| {
         Mqxqh {
             msg_desc: Mqmd { format: FormatName::RF_HEADER_2, ..plain(FormatName::NONE) },
@@ -350,7 +350,7 @@ fn every_truncation_and_any_format_is_shown() {
 }
 
 #[test]
-fn data_as_text_in_its_character_set() {
+fn data_text_uses_message_ccsid() {
     let check = |ccsid: i32, encoding: Encoding, data: &[u8], expected: Option<&str>| {
         let md = Mqmd { ccsid: Ccsid(ccsid), encoding, ..plain(FormatName::STRING) };
         assert_eq!(json(&md, data, None)["data_text"].as_str(), expected, "{ccsid}");
@@ -367,7 +367,7 @@ fn data_as_text_in_its_character_set() {
 }
 
 #[test]
-fn long_data_is_encoded_in_pieces_that_fit_together() {
+fn long_data_survives_chunked_encoding() {
     let data: Vec<u8> = (0..40_000_u32).map(|at| (at % 251) as u8).collect();
     let json = json(&plain(FormatName::NONE), &data, None);
     assert_eq!(json["data_base64"], BASE64_STANDARD.encode(&data));
@@ -376,7 +376,7 @@ fn long_data_is_encoded_in_pieces_that_fit_together() {
 }
 
 #[test]
-fn an_event_by_the_names_of_its_parameters() {
+fn prints_pcf_event_with_parameter_names() {
     use mq_wire::pcf::{CommandId, Header, Message, Parameter, ParameterId};
 
     let group = |depth| {
@@ -393,7 +393,7 @@ fn an_event_by_the_names_of_its_parameters() {
     ];
     let header = Header::event(CommandId::Q_MGR_EVENT, Reason::UNKNOWN_OBJECT_NAME);
     let data = Message { header, parameters }.encode(Coding::NATIVE);
-    insta::assert_snapshot!(behind(&plain(FormatName::EVENT), &data), @r"
+    insta::assert_snapshot!(text_after_descriptor(&plain(FormatName::EVENT), &data), @r"
       PCF at offset 0, 264 bytes
         Type             : 7 (MQCFT_EVENT)
         Version          : 1
@@ -417,6 +417,6 @@ fn an_event_by_the_names_of_its_parameters() {
     let fields = &json["headers"][0]["fields"];
     assert_eq!(fields["MQGACF_Q_STATISTICS_DATA"][1]["MQIA_CURRENT_Q_DEPTH"], 6);
     assert_eq!(fields["MQIAMO_PUTS"], serde_json::json!([1, 2]));
-    let cut = behind(&plain(FormatName::ADMIN), &data[..50]);
+    let cut = text_after_descriptor(&plain(FormatName::ADMIN), &data[..50]);
     assert!(cut.contains("invalid PCF message: "), "{cut}");
 }

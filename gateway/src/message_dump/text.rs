@@ -3,9 +3,9 @@
 use std::io::{self, Write};
 
 use super::Message;
-use super::chain::{FolderShown, Header, PropertyShown};
+use super::chain::{DisplayProperty, Header, Rfh2Folder};
 use super::dump;
-use super::field::{Shown, Value};
+use super::field::{Field, Value};
 
 /// The width of the field name column.
 const NAMES_WIDTH: usize = 17;
@@ -19,23 +19,27 @@ pub(crate) fn print(message: &Message<'_>, out: &mut impl Write) -> io::Result<(
         print_header(header, out)?;
     }
     if let Some(problem) = &message.parts.problem {
-        writeln!(out, "  {}; the rest is shown as data", visible(problem))?;
+        writeln!(out, "  {}; the rest is shown as data", sanitize(problem))?;
     }
     let (length, data) = (message.data_length(), message.data());
-    let cut =
+    let truncation_note =
         if data.len() == length { String::new() } else { format!("; showing the first {}", data.len()) };
     let format = match message.parts.described.format.text() {
         format if format.is_empty() => "no format".to_owned(),
-        format => format!("format {}", visible(&format)),
+        format => format!("format {}", sanitize(&format)),
     };
-    let (at, ccsid) = (message.parts.at, message.parts.described.ccsid);
-    writeln!(out, "  Data: {length} bytes at offset {at}, {format}, character set {}{cut}", ccsid.0)?;
+    let (at, ccsid) = (message.parts.data_offset, message.parts.described.ccsid);
+    writeln!(
+        out,
+        "  Data: {length} bytes at offset {at}, {format}, character set {}{truncation_note}",
+        ccsid.0
+    )?;
     dump::dump(data, ccsid, out)?;
     writeln!(out)
 }
 
 fn print_header(header: &Header, out: &mut impl Write) -> io::Result<()> {
-    writeln!(out, "  {} at offset {}, {} bytes", header.name, header.at, header.length)?;
+    writeln!(out, "  {} at offset {}, {} bytes", header.name, header.offset, header.length)?;
     fields(&header.fields, 4, out)?;
     for folder in &header.folders {
         print_folder(folder, out)?;
@@ -43,31 +47,36 @@ fn print_header(header: &Header, out: &mut impl Write) -> io::Result<()> {
     Ok(())
 }
 
-fn print_folder(folder: &FolderShown, out: &mut impl Write) -> io::Result<()> {
-    let read = match &folder.read {
+fn print_folder(folder: &Rfh2Folder, out: &mut impl Write) -> io::Result<()> {
+    let read = match &folder.parsed {
         Ok(read) => read,
         Err(problem) => {
-            return writeln!(out, "    {}: {}", visible(&problem.to_string()), visible(&folder.text));
+            return writeln!(out, "    {}: {}", sanitize(&problem.to_string()), sanitize(&folder.text));
         }
     };
-    writeln!(out, "    folder {}", visible(&read.name))?;
-    for PropertyShown { name, kind, value } in &read.properties {
+    writeln!(out, "    folder {}", sanitize(&read.name))?;
+    for DisplayProperty { name, kind, value } in &read.properties {
         let kind = if kind.is_empty() { String::new() } else { format!(" ({kind})") };
         let value = value.as_str().map_or_else(|| value.to_string(), quoted);
-        let label = format!("{}{kind}", visible(name));
+        let label = format!("{}{kind}", sanitize(name));
         writeln!(out, "      {label:width$}: {value}", width = NAMES_WIDTH - 2)?;
     }
     Ok(())
 }
 
-fn fields(shown: &[Shown], indent: usize, out: &mut impl Write) -> io::Result<()> {
-    for Shown { name, value } in shown {
+fn fields(shown: &[Field], indent: usize, out: &mut impl Write) -> io::Result<()> {
+    for Field { name, value } in shown {
         write!(out, "{:indent$}{name:NAMES_WIDTH$}:", "")?;
         match value {
-            Value::Number(number, called) => write!(out, " {number}{}", in_parentheses(called))?,
-            Value::Text(text, called) => write!(out, " {}{}", quoted(text), in_parentheses(called))?,
+            Value::Number(number, meaning) => write!(out, " {number}{}", in_parentheses(meaning))?,
+            Value::Text(text, meaning) => write!(out, " {}{}", quoted(text), in_parentheses(meaning))?,
             Value::Id(bytes) => {
-                write!(out, " X'{}'{}", hex::encode_upper(bytes), in_parentheses(&readable(bytes)))?;
+                write!(
+                    out,
+                    " X'{}'{}",
+                    hex::encode_upper(bytes),
+                    in_parentheses(&embedded_qmgr_name(bytes))
+                )?;
             }
             Value::Numbers(numbers) => {
                 let numbers: Vec<_> = numbers.iter().map(ToString::to_string).collect();
@@ -89,23 +98,23 @@ fn fields(shown: &[Shown], indent: usize, out: &mut impl Write) -> io::Result<()
 }
 
 fn in_parentheses(text: &str) -> String {
-    if text.is_empty() { String::new() } else { format!(" ({})", visible(text)) }
+    if text.is_empty() { String::new() } else { format!(" ({})", sanitize(text)) }
 }
 
 /// Returns the queue manager name embedded in an id that a queue manager generated (one that starts with
 /// `AMQ `), or an empty string.
-fn readable(id: &[u8]) -> String {
+fn embedded_qmgr_name(id: &[u8]) -> String {
     let name = id.strip_prefix(b"AMQ ").and_then(|rest| rest.get(..12)).unwrap_or_default();
     let is_name = name.iter().all(|byte| mq_wire::is_name_byte(*byte) || *byte == b' ');
     if is_name { String::from_utf8_lossy(name).trim_end().to_owned() } else { String::new() }
 }
 
 fn quoted(text: &str) -> String {
-    format!("'{}'", visible(text))
+    format!("'{}'", sanitize(text))
 }
 
 /// Replaces characters that could break the line or affect a terminal with `.`.
-fn visible(text: &str) -> String {
+fn sanitize(text: &str) -> String {
     text.chars().map(|c| if is_harmless(c) { c } else { '.' }).collect()
 }
 

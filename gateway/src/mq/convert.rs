@@ -6,26 +6,26 @@ use std::time::Duration;
 use bytes::Bytes;
 use mq_channel as channel;
 use mq_wire::{
-    Ccsid, CompCode, Described, Encoding, FormatName, GetOptions, Mqmd, Mqod, OpenOptions, Persistence,
+    Ccsid, CompCode, DataDescription, Encoding, FormatName, GetOptions, Mqmd, Mqod, OpenOptions, Persistence,
     PropertyControl, Reason,
 };
-use qmgr::{Got, Verb};
+use qmgr::{GetResult, Verb};
 use store::Record;
 
 /// An outstanding call.
 #[derive(Debug)]
-pub(super) struct Pending {
+pub(super) struct PendingCall {
     /// The channel state machine's id for the call.
     pub(super) call: channel::CallId,
     pub(super) conversation: u32,
-    pub(super) kept: Kept,
+    pub(super) reply_context: ReplyContext,
     /// Whether the call's put or get may be under syncpoint.
     pub(super) in_unit: bool,
 }
 
 /// The parts of a request that are needed to build its reply.
 #[derive(Debug)]
-pub(super) enum Kept {
+pub(super) enum ReplyContext {
     Nothing,
     /// MQCONN: the connection id to return to the client, and the delay before a refusal.
     Connect {
@@ -56,66 +56,71 @@ pub(super) enum Kept {
 
 /// Converts a request to a verb. Refuses MQCONN, which needs the channel, and MQSTAT, which the core does not
 /// handle.
-pub(super) fn verb(
+pub(super) fn to_verb(
     request: channel::Request,
     passed: impl Fn(i32) -> Option<Box<qmgr::Context>>,
-) -> Result<(Verb, Kept), Reason> {
+) -> Result<(Verb, ReplyContext), Reason> {
     use channel::Request;
     Ok(match request {
         Request::Connect(_) | Request::Stat { .. } => return Err(Reason::FUNCTION_NOT_SUPPORTED),
         Request::Open { od, options } => {
             let save_context = options.contains(OpenOptions::SAVE_ALL_CONTEXT);
-            (Verb::Open(Box::new(qmgr::OpenRequest { od: *od, options })), Kept::Open { save_context })
+            (
+                Verb::Open(Box::new(qmgr::OpenRequest { od: *od, options })),
+                ReplyContext::Open { save_context },
+            )
         }
-        Request::Close { handle, options } => (Verb::Close { handle, options }, Kept::Close { handle }),
+        Request::Close { handle, options } => {
+            (Verb::Close { handle, options }, ReplyContext::Close { handle })
+        }
         Request::Put { handle, md, pmo, data } => {
             let passed = passed(pmo.context);
             let properties = properties(&md, &data)?;
             let put = qmgr::PutRequest { handle, md, pmo, body: data, passed, properties };
-            (Verb::Put(Box::new(put)), Kept::Nothing)
+            (Verb::Put(Box::new(put)), ReplyContext::Nothing)
         }
         Request::Put1 { od, md, pmo, data } => {
             let passed = passed(pmo.context);
             let properties = properties(&md, &data)?;
             let request = qmgr::Put1Request { od: (*od).clone(), md, pmo, body: data, passed, properties };
-            (Verb::Put1(Box::new(request)), Kept::Put1 { od })
+            (Verb::Put1(Box::new(request)), ReplyContext::Put1 { od })
         }
         Request::Get { handle, md, gmo, buffer_length } => {
             // A version 1 descriptor uses the defaults for the version 2 fields.
-            let second = if md.version >= 2 { md.clone() } else { Mqmd::default() };
+            let version_2 = if md.version >= 2 { md.clone() } else { Mqmd::default() };
             let request = qmgr::GetRequest {
                 handle,
                 msg_id: md.msg_id,
                 correl_id: md.correl_id,
-                group_id: second.group_id,
-                msg_seq_number: second.msg_seq_number,
-                offset: second.offset,
+                group_id: version_2.group_id,
+                msg_seq_number: version_2.msg_seq_number,
+                offset: version_2.offset,
                 md_version: md.version,
                 gmo,
                 buffer_length,
             };
             let converts = request.gmo.options.contains(GetOptions::CONVERT);
             let wanted = converts.then_some((md.encoding, md.ccsid));
-            (Verb::Get(Box::new(request.clone())), Kept::Get { request: Box::new(request), wanted })
+            (Verb::Get(Box::new(request.clone())), ReplyContext::Get { request: Box::new(request), wanted })
         }
         Request::Inquire { handle, selectors, int_count, char_length } => {
             let selectors = selectors.into_iter().map(|selector| selector.0).collect();
-            (Verb::Inquire { handle, selectors, int_count, char_length }, Kept::Nothing)
+            (Verb::Inquire { handle, selectors, int_count, char_length }, ReplyContext::Nothing)
         }
         Request::Set { handle, selectors, ints, chars } => {
             let selectors = selectors.into_iter().map(|selector| selector.0).collect();
             let request = qmgr::SetRequest { handle, selectors, integers: ints, characters: chars.into() };
-            (Verb::Set(Box::new(request)), Kept::Nothing)
+            (Verb::Set(Box::new(request)), ReplyContext::Nothing)
         }
-        Request::Reserve => (Verb::Reserve, Kept::Nothing),
-        Request::Commit => (Verb::Commit, Kept::Nothing),
-        Request::Back => (Verb::Back, Kept::Nothing),
-        Request::Disconnect => (Verb::Disconnect, Kept::Disconnect),
+        Request::Reserve => (Verb::Reserve, ReplyContext::Nothing),
+        Request::Commit => (Verb::Commit, ReplyContext::Nothing),
+        Request::Back => (Verb::Back, ReplyContext::Nothing),
+        Request::Disconnect => (Verb::Disconnect, ReplyContext::Disconnect),
     })
 }
 
 /// Returns the data of a put.
-pub(super) fn data(verb: &Verb) -> Option<&Bytes> {
+pub(super) fn put_data(verb: &Verb) -> Option<&Bytes> {
     match verb {
         Verb::Put(put) => Some(&put.body),
         Verb::Put1(put) => Some(&put.body),
@@ -124,14 +129,14 @@ pub(super) fn data(verb: &Verb) -> Option<&Bytes> {
 }
 
 /// Converts a queue manager reply that needs no read from the store.
-pub(super) fn reply(reply: qmgr::Reply, kept: &Kept) -> channel::Reply {
+pub(super) fn to_channel_reply(reply: qmgr::Reply, reply_context: &ReplyContext) -> channel::Reply {
     match reply {
         qmgr::Reply::Connected(connected) => channel::Reply::Connect {
             cc: CompCode::OK,
             reason: Reason::NONE,
             qmgr_name: connected.q_mgr,
-            connection_id: match kept {
-                Kept::Connect { connection_id, .. } => *connection_id,
+            connection_id: match reply_context {
+                ReplyContext::Connect { connection_id, .. } => *connection_id,
                 _ => [0; 24],
             },
         },
@@ -142,8 +147,8 @@ pub(super) fn reply(reply: qmgr::Reply, kept: &Kept) -> channel::Reply {
             od: Box::new(opened.od),
             defaults: open_defaults(opened.defaults, opened.options),
         },
-        qmgr::Reply::Put(done) => match kept {
-            Kept::Put1 { od } => channel::Reply::Put1 {
+        qmgr::Reply::Put(done) => match reply_context {
+            ReplyContext::Put1 { od } => channel::Reply::Put1 {
                 cc: done.cc,
                 reason: done.reason,
                 od: od.clone(),
@@ -159,9 +164,11 @@ pub(super) fn reply(reply: qmgr::Reply, kept: &Kept) -> channel::Reply {
             chars: inquired.characters.to_vec(),
         },
         qmgr::Reply::NotGot(not_got) => channel::Reply::failed(not_got.reason),
-        qmgr::Reply::Plain { cc, reason } => match kept {
+        qmgr::Reply::Plain { cc, reason } => match reply_context {
             // With MQGMO_UNLOCK, a get succeeds without returning a message.
-            Kept::Get { request, .. } if cc != CompCode::FAILED => nothing_got(request, cc, reason),
+            ReplyContext::Get { request, .. } if cc != CompCode::FAILED => {
+                empty_get_reply(request, cc, reason)
+            }
             _ => channel::Reply::Plain { cc, reason },
         },
         qmgr::Reply::Reserved { base } => channel::Reply::Reserved { base },
@@ -171,7 +178,7 @@ pub(super) fn reply(reply: qmgr::Reply, kept: &Kept) -> channel::Reply {
 }
 
 /// Builds the reply to a get that returns no message. It echoes the request's fields.
-fn nothing_got(request: &qmgr::GetRequest, cc: CompCode, reason: Reason) -> channel::Reply {
+fn empty_get_reply(request: &qmgr::GetRequest, cc: CompCode, reason: Reason) -> channel::Reply {
     let md = Mqmd {
         version: request.md_version,
         msg_id: request.msg_id,
@@ -208,21 +215,21 @@ fn properties(md: &Mqmd, data: &Bytes) -> Result<qmgr::Properties, Reason> {
     if md.format != FormatName::RF_HEADER_2 {
         return Ok(qmgr::Properties::default());
     }
-    let of = Described::by(md);
-    mq_wire::check_folders(of, data)?;
-    let (_, without) = mq_wire::without_properties(of, data);
+    let described = DataDescription::from_md(md);
+    mq_wire::check_folders(described, data)?;
+    let (_, without) = mq_wire::without_properties(described, data);
     let length = u32::try_from(data.len() - without.len()).unwrap_or_default();
     if length == 0 {
         return Ok(qmgr::Properties::default());
     }
     let compatible = PropertyControl::Compatibility;
-    let delivered = mq_wire::deliver(compatible, GetOptions::empty(), false, of, data);
+    let delivered = mq_wire::deliver(compatible, GetOptions::empty(), false, described, data);
     let compatible = delivered.is_ok_and(|(_, delivered)| delivered.len() == data.len());
     Ok(qmgr::Properties { length, compatible })
 }
 
 /// Decodes a message's stored descriptor, and updates it with the current values from the get.
-pub(super) fn descriptor(got: &Got, record: &Record) -> Option<Mqmd> {
+pub(super) fn descriptor(got: &GetResult, record: &Record) -> Option<Mqmd> {
     let mut reader = mq_wire::Reader::new(&record.envelope, mq_wire::Coding::NATIVE);
     let mut md = Mqmd::decode(&mut reader).ok()?;
     got.amend(&mut md);

@@ -5,7 +5,7 @@ use bytes::{Bytes, BytesMut};
 use mq_channel::{bypasses_client_exits, whole_segments};
 use mqe_exits::channel::{ChannelExits, ExitPoint};
 
-use super::socket::Ended;
+use super::socket::CloseReason;
 
 /// The exits of one socket.
 #[derive(Debug)]
@@ -29,7 +29,11 @@ impl SocketExits {
     }
 
     /// Runs the receive exits on incoming bytes.
-    pub(super) async fn received(&mut self, bytes: Bytes, segment_bytes_max: u32) -> Result<Bytes, Ended> {
+    pub(super) async fn run_receive_exits(
+        &mut self,
+        bytes: Bytes,
+        segment_bytes_max: u32,
+    ) -> Result<Bytes, CloseReason> {
         self.partial.unsplit(bytes.into());
         let mut segments = whole_segments(&mut self.partial)?.into_iter().peekable();
         let mut out = BytesMut::new();
@@ -44,10 +48,14 @@ impl SocketExits {
     }
 
     /// Runs the send exits on the state machine's output.
-    pub(super) async fn to_send(&self, mut said: BytesMut, segment_bytes_max: u32) -> Result<Bytes, Ended> {
+    pub(super) async fn run_send_exits(
+        &self,
+        mut output: BytesMut,
+        segment_bytes_max: u32,
+    ) -> Result<Bytes, CloseReason> {
         if !self.called {
-            return Ok(said.freeze());
+            return Ok(output.freeze());
         }
-        Ok(self.exits.segments(ExitPoint::Send, whole_segments(&mut said)?, segment_bytes_max).await?)
+        Ok(self.exits.segments(ExitPoint::Send, whole_segments(&mut output)?, segment_bytes_max).await?)
     }
 }

@@ -23,16 +23,17 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use super::conversation::Conversation;
-use super::convert::{self, Kept, Pending};
-use super::deliver::{Delivered, deliver};
+use super::convert::{self, PendingCall, ReplyContext};
+use super::deliver::{DeliveryResult, deliver};
 use super::exits::SocketExits;
-use super::pending::Works;
+use super::pending::PendingOps;
 use crate::channels::instances::Instance;
 use crate::channels::{self, ChannelServer};
 use crate::clock;
 use crate::core::{self, Bodies, Command, ConnectionCount, CoreHandle, JmsCommand, Lane, Stopped, ToMq};
 use crate::net::{
-    Accepted, Charge, DESCRIPTORS, IncomingBudget, Limit, Partial, Pipe, Sender, Upload, UploadError,
+    Accepted, Charge, DESCRIPTORS, IncomingBudget, Limit, PartialMessage, Pipe, SenderKind, Upload,
+    UploadError,
 };
 use crate::telemetry;
 use crate::users::Users;
@@ -72,7 +73,7 @@ const _: () = assert!(mq_channel::UNANSWERED_BYTES_MAX <= store::BODY_FILE_BYTES
 
 /// The reason why a connection ended abnormally.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Ended {
+pub(super) enum CloseReason {
     #[error("{0}")]
     Exit(#[from] EndedByExit),
     #[error("{0}")]
@@ -98,7 +99,7 @@ pub(super) enum Ended {
 /// Serves one client until it disconnects.
 pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
     // Wait for store recovery. If the core has stopped, close the connection.
-    let Ok(core) = server.core.newest().await else { return };
+    let Ok(core) = server.core.live_connection().await else { return };
     let core = Arc::new(core);
     let span = telemetry::mq_connection(core.conn(), accepted.peer);
     let counted = server.count.enter();
@@ -116,7 +117,7 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
         }
         // The channel is unbounded because the core never waits for a connection. The state machine limits
         // the outstanding calls, and thus the queued responses.
-        let (out, answers) = mpsc::unbounded_channel();
+        let (out, responses) = mpsc::unbounded_channel();
         let machine = ServerConnection::new(Arc::clone(&server.config), clock::now().instant).with_jms();
         let mut socket = Socket {
             server: &server,
@@ -124,7 +125,7 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
             peer,
             pipe,
             machine,
-            answers,
+            responses,
             out,
             channel: None,
             exits: None,
@@ -134,44 +135,45 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
             admin,
             conversations: HashMap::new(),
             pending: HashMap::new(),
-            upload: server.incoming.upload(Sender::Server),
+            upload: server.incoming.upload(SenderKind::Server),
             charges: Vec::new(),
-            works: Works::new(),
+            pending_ops: PendingOps::new(),
             next_call: 1,
-            quiet_since: clock::now().instant,
+            idle_since: clock::now().instant,
             ended: false,
         };
         let outcome = tokio::select! {
             biased;
-            () = core.ended() => Err(Ended::Recovery),
+            () = core.ended() => Err(CloseReason::Recovery),
             outcome = socket.run() => outcome,
         };
-        if let Err(Ended::Exit(_)) = outcome {
+        if let Err(CloseReason::Exit(_)) = outcome {
             socket.machine.close_with(StatusCode::CLOSED_BY_EXIT);
             // The exit that closed the channel may block this write too.
             let _ = socket.flush().await;
         }
-        let Socket { pipe, conversations, channel, exits, machine, works, upload, charges, .. } = socket;
+        let Socket { pipe, conversations, channel, exits, machine, pending_ops, upload, charges, .. } =
+            socket;
         // Closing takes a while, and other connections may be waiting for this memory.
-        drop((machine, works, upload, charges));
+        drop((machine, pending_ops, upload, charges));
         // Notify the core first, so that units of work are backed out while the socket drains.
         for conversation in conversations.into_values() {
             conversation.end().await;
         }
         match outcome {
-            _ if pipe.count_if_empty() => tracing::debug!("closed without sending anything"),
-            _ if pipe.wanted_tls() => {
+            _ if pipe.count_if_no_input() => tracing::debug!("closed without sending anything"),
+            _ if pipe.client_attempted_tls() => {
                 tracing::info!("refused: the caller uses TLS, but [queue_manager] lacks tls = true");
             }
             Ok(()) => tracing::debug!("ended"),
-            Err(Ended::Partner(_)) if let Some(limit) = over_limit => log_refusal(limit),
-            Err(Ended::Partner(first)) => {
+            Err(CloseReason::Partner(_)) if let Some(limit) = over_limit => log_refusal(limit),
+            Err(CloseReason::Partner(first)) => {
                 // Box the future, or it would enlarge every client's task.
                 Box::pin(channels::serve(&server.channels, pipe, peer, exposed, first)).await;
                 return drop((permit, counted));
             }
-            Err(Ended::Exit(why)) => tracing::warn!("{why}"),
-            Err(why @ Ended::Stopped(_)) => tracing::debug!(%why, "connection closed"),
+            Err(CloseReason::Exit(why)) => tracing::warn!("{why}"),
+            Err(why @ CloseReason::Stopped(_)) => tracing::debug!(%why, "connection closed"),
             Err(why) => tracing::info!(%why, "connection closed"),
         }
         drop(channel);
@@ -209,8 +211,8 @@ struct Socket<'a> {
     peer: SocketAddr,
     pipe: Pipe,
     machine: ServerConnection,
-    answers: mpsc::UnboundedReceiver<ToMq>,
-    /// The sender for `answers`, passed to the core with each MQCONN.
+    responses: mpsc::UnboundedReceiver<ToMq>,
+    /// The sender for `responses`, passed to the core with each MQCONN.
     out: mpsc::UnboundedSender<ToMq>,
     channel: Option<Channel>,
     /// The channel's exits, boxed because few channels have any.
@@ -224,14 +226,14 @@ struct Socket<'a> {
     exposed: bool,
     conversations: HashMap<u32, Conversation>,
     /// The outstanding calls, by their id in the core.
-    pending: HashMap<CallId, Pending>,
+    pending: HashMap<CallId, PendingCall>,
     upload: Upload,
     /// The memory charges for the large puts among the outstanding calls.
     charges: Vec<(CallId, Charge)>,
-    works: Works<Worked>,
+    pending_ops: PendingOps<Completion>,
     next_call: u64,
     /// The time of the last reply.
-    quiet_since: Instant,
+    idle_since: Instant,
     /// Whether the client has ended the connection.
     ended: bool,
 }
@@ -253,9 +255,9 @@ struct Channel {
 
 /// The result of a background operation.
 #[expect(clippy::large_enum_variant, reason = "moved once or twice; a box would be one allocation a call")]
-enum Worked {
+enum Completion {
     /// A reply is ready.
-    Delivered { id: CallId, pending: Pending, delivered: Delivered },
+    Delivered { id: CallId, pending: PendingCall, delivered: DeliveryResult },
     /// A large message's body was written to a file, so the put can be sent to the core.
     Written {
         id: CallId,
@@ -268,7 +270,7 @@ enum Worked {
 }
 
 impl Socket<'_> {
-    async fn run(&mut self) -> Result<(), Ended> {
+    async fn run(&mut self) -> Result<(), CloseReason> {
         let server = self.server;
         let mut stopped = std::pin::pin!(server.stop.cancelled());
         let mut quiesced = std::pin::pin!(server.quiesce.cancelled());
@@ -276,7 +278,7 @@ impl Socket<'_> {
         let mut alarm = clock::Alarm::new();
         loop {
             while let Some(event) = self.machine.poll_server_event() {
-                self.event(event).await?;
+                self.on_event(event).await?;
             }
             self.flush().await?;
             if self.ended || self.machine.is_finished() {
@@ -285,28 +287,28 @@ impl Socket<'_> {
             let reads = self.may_read();
             let timeout = self.machine.poll_timeout();
             let instance = self.channel.as_ref().map(|channel| &channel.instance);
-            let leave = (quiescing && self.is_quiet()).then(|| self.quiet_since + QUIESCE_IDLE);
+            let close_at = (quiescing && self.is_idle()).then(|| self.idle_since + QUIESCE_IDLE);
             tokio::select! {
                 biased;
                 () = &mut stopped => return self.stop().await,
-                () = clock::until(leave), if leave.is_some() => return self.stop().await,
+                () = clock::until(close_at), if close_at.is_some() => return self.stop().await,
                 () = &mut quiesced, if !quiescing => {
                     quiescing = true;
-                    self.quiet_since = clock::now().instant;
+                    self.idle_since = clock::now().instant;
                 }
-                worked = self.works.next() => self.worked(worked).await?,
-                Some(answer) = self.answers.recv() => {
-                    self.answer(answer)?;
-                    while let Ok(answer) = self.answers.try_recv() {
-                        self.answer(answer)?;
+                completion = self.pending_ops.next() => self.on_completion(completion).await?,
+                Some(response) = self.responses.recv() => {
+                    self.on_response(response)?;
+                    while let Ok(response) = self.responses.try_recv() {
+                        self.on_response(response)?;
                     }
                 }
-                () = Instance::hung_up(instance), if self.pending.is_empty() => return Err(Ended::ByOperator),
+                () = Instance::disconnect_requested(instance), if self.pending.is_empty() => return Err(CloseReason::ByOperator),
                 read = self.pipe.read(), if reads => match read? {
                     Some(bytes) => {
-                        let Some(mut bytes) = self.who_calls(bytes)? else { continue };
+                        let Some(mut bytes) = self.classify_peer(bytes)? else { continue };
                         if let Some(exits) = &mut self.exits {
-                            bytes = exits.received(bytes, self.machine.segment_bytes_max()).await?;
+                            bytes = exits.run_receive_exits(bytes, self.machine.segment_bytes_max()).await?;
                         }
                         let outcome = self.machine.handle_bytes(clock::now().instant, &bytes);
                         if let Some(Channel { status, .. }) = &self.channel {
@@ -351,35 +353,35 @@ impl Socket<'_> {
         self.charges.retain(|(call, _)| self.pending.contains_key(call));
         let (received, expected) = self.machine.partial_input();
         let received = received + self.exits.as_ref().map_or(0, |exits| exits.buffered());
-        self.upload.may_read(Partial { received, expected }, self.machine.wants_input())
+        self.upload.may_read(PartialMessage { received, expected }, self.machine.wants_input())
     }
 
     /// Buffers the first segment until it shows whether the peer is a client or another queue manager.
-    fn who_calls(&mut self, bytes: Bytes) -> Result<Option<Bytes>, Ended> {
+    fn classify_peer(&mut self, bytes: Bytes) -> Result<Option<Bytes>, CloseReason> {
         let Some(mut first) = self.first.take() else { return Ok(Some(bytes)) };
         first.extend_from_slice(&bytes);
-        match FirstSegment::of(&first) {
+        match FirstSegment::detect(&first) {
             FirstSegment::Unclear => {
                 self.first = Some(first);
                 Ok(None)
             }
-            FirstSegment::MessageChannel => Err(Ended::Partner(first.freeze())),
+            FirstSegment::MessageChannel => Err(CloseReason::Partner(first.freeze())),
             FirstSegment::Other => Ok(Some(first.freeze())),
         }
     }
 
     /// Returns whether no call or unit of work is in progress.
-    fn is_quiet(&self) -> bool {
+    fn is_idle(&self) -> bool {
         self.pending.is_empty() && !self.conversations.values().any(|conversation| conversation.in_unit)
     }
 
-    async fn stop(&mut self) -> Result<(), Ended> {
+    async fn stop(&mut self) -> Result<(), CloseReason> {
         self.machine.terminate();
         self.flush().await?;
         Err(Stopped.into())
     }
 
-    async fn flush(&mut self) -> Result<(), Ended> {
+    async fn flush(&mut self) -> Result<(), CloseReason> {
         let (machine, status) = (&mut self.machine, self.channel.as_ref().map(|channel| &channel.status));
         let segment_bytes_max = machine.segment_bytes_max();
         let next = || {
@@ -391,28 +393,30 @@ impl Socket<'_> {
             Some(segment)
         };
         if let Some(exits) = &self.exits {
-            let mut said = BytesMut::new();
-            said.extend(std::iter::from_fn(next));
-            let bytes = exits.to_send(said, segment_bytes_max).await?;
+            let mut output = BytesMut::new();
+            output.extend(std::iter::from_fn(next));
+            let bytes = exits.run_send_exits(output, segment_bytes_max).await?;
             return Ok(self.pipe.write(bytes, self.server.write_stall).await?);
         }
         Ok(self.pipe.write_from(next, self.server.write_stall).await?)
     }
 
-    async fn event(&mut self, event: ServerEvent) -> Result<(), Ended> {
+    async fn on_event(&mut self, event: ServerEvent) -> Result<(), CloseReason> {
         match event {
             ServerEvent::Call { conversation, call, request, details } => {
-                self.call(conversation, call, request, details).await?;
+                self.on_call(conversation, call, request, details).await?;
             }
             ServerEvent::CancelGet { call } => self.cancel_get(call).await?,
             ServerEvent::Interrupt { conversation, connection_id } => {
                 self.interrupt(conversation, connection_id).await?;
             }
-            ServerEvent::Basic(Event::ChannelRequested(request)) => Box::pin(self.channel(request)).await?,
+            ServerEvent::Basic(Event::ChannelRequested(request)) => {
+                Box::pin(self.admit_channel(request)).await?
+            }
             ServerEvent::Basic(Event::Security(message)) => {
                 if let Some(socket) = &self.exits {
-                    let answer = socket.exits.security_message(message).await?;
-                    self.machine.security_reply(answer.as_deref());
+                    let response = socket.exits.security_message(message).await?;
+                    self.machine.security_reply(response.as_deref());
                 }
             }
             ServerEvent::Basic(Event::ConversationEnded { conversation }) => {
@@ -435,13 +439,13 @@ impl Socket<'_> {
         }
     }
 
-    async fn call(
+    async fn on_call(
         &mut self,
         conversation: u32,
         call: mq_channel::CallId,
         request: Request,
         details: CallDetails,
-    ) -> Result<(), Ended> {
+    ) -> Result<(), CloseReason> {
         if let Some(Channel { status, .. }) = &self.channel {
             status.calls.fetch_add(1, Ordering::Relaxed);
             status.last_call_ms.store(clock::now().wall_ms, Ordering::Relaxed);
@@ -450,12 +454,13 @@ impl Socket<'_> {
         self.next_call += 1;
         if let Request::Connect(connect) = request {
             // Checking a password is slow, so it runs in the background.
-            let pending = Pending { call, conversation, kept: Kept::Nothing, in_unit: false };
+            let pending =
+                PendingCall { call, conversation, reply_context: ReplyContext::Nothing, in_unit: false };
             self.pending.insert(id, pending);
             let users = Arc::clone(&self.server.users);
             // Ignore a password that is not in a readable form.
             let reads = self.channel.as_ref().is_some_and(|channel| channel.reads_passwords);
-            self.works.push(async move {
+            self.pending_ops.push(async move {
                 let mut connect = connect;
                 let password = connect.password.take().filter(|_| reads);
                 let may_be_truncated = password.as_ref().is_some_and(mq_channel::Password::may_be_truncated);
@@ -467,7 +472,7 @@ impl Socket<'_> {
                          provider version 6, SHARECNV(0) and channel exits, or use a password of at most 12 characters"
                     );
                 }
-                Worked::LoggedIn { id, connect, user, login }
+                Completion::LoggedIn { id, connect, user, login }
             });
             return Ok(());
         }
@@ -477,34 +482,35 @@ impl Socket<'_> {
         };
         if let Request::Stat { .. } = request {
             // The state machine has the counts, but the puts that it counted must be durable first.
-            let needs = state.needs(None);
+            let after_durable = state.required_position(None);
             let reply =
                 core::MqReply::Plain(qmgr::Reply::Plain { cc: mq_wire::CompCode::OK, reason: Reason::NONE });
-            let nothing = || Pending { call, conversation, kept: Kept::Nothing, in_unit: false };
+            let nothing =
+                || PendingCall { call, conversation, reply_context: ReplyContext::Nothing, in_unit: false };
             let pending = nothing();
             self.pending.insert(id, nothing());
-            self.deliver(ToMq { call: id, needs, reply }, pending);
+            self.deliver(ToMq { call: id, after_durable, reply }, pending);
             return Ok(());
         }
-        let passed = |handle: i32| state.passed(handle);
-        let converted = convert::verb(request, passed).and_then(|verb| Ok((verb, jms::extras(details)?)));
-        let ((verb, kept), extras) = match converted {
+        let passed = |handle: i32| state.saved_context(handle);
+        let converted = convert::to_verb(request, passed).and_then(|verb| Ok((verb, jms::extras(details)?)));
+        let ((verb, reply_context), extras) = match converted {
             Ok(converted) => converted,
             Err(reason) => return self.reply(call, Reply::failed(reason)),
         };
-        let in_unit = state.calls(&verb);
-        self.pending.insert(id, Pending { call, conversation, kept, in_unit });
-        let data_bytes = convert::data(&verb).map_or(0, Bytes::len);
+        let in_unit = state.begin_call(&verb);
+        self.pending.insert(id, PendingCall { call, conversation, reply_context, in_unit });
+        let data_bytes = convert::put_data(&verb).map_or(0, Bytes::len);
         self.charges.extend(self.upload.complete(data_bytes).map(|charge| (id, charge)));
         if data_bytes > store::BODY_FILE_BYTES {
             let core = Arc::clone(&state.core);
-            self.works.push(async move {
+            self.pending_ops.push(async move {
                 let verb = Box::new(verb);
-                let file = match convert::data(&verb) {
-                    Some(data) => core::write_long(&core, data).await,
+                let file = match convert::put_data(&verb) {
+                    Some(data) => core::write_body_file(&core, data).await,
                     None => Ok(None),
                 };
-                Worked::Written { id, verb, extras, file }
+                Completion::Written { id, verb, extras, file }
             });
             return Ok(());
         }
@@ -518,7 +524,7 @@ impl Socket<'_> {
         conversation: u32,
         verb: Verb,
         extras: Option<CallExtras>,
-    ) -> Result<(), Ended> {
+    ) -> Result<(), CloseReason> {
         let Some(state) = self.conversations.get(&conversation) else { return Ok(()) };
         let lane = match verb {
             Verb::Commit | Verb::Back | Verb::Disconnect | Verb::Close { .. } => Lane::Complete,
@@ -533,49 +539,53 @@ impl Socket<'_> {
     }
 
     /// Handles a response from the core.
-    fn answer(&mut self, mut answer: ToMq) -> Result<(), Ended> {
+    fn on_response(&mut self, mut response: ToMq) -> Result<(), CloseReason> {
         // The conversation may have ended in the meantime.
-        let Some(pending) = self.pending.remove(&answer.call) else { return Ok(()) };
+        let Some(pending) = self.pending.remove(&response.call) else { return Ok(()) };
         let Some(state) = self.conversations.get_mut(&pending.conversation) else { return Ok(()) };
         if !self.machine.is_awaited(pending.call)
-            && let core::MqReply::Plain(reply) = answer.reply
+            && let core::MqReply::Plain(reply) = response.reply
         {
             // Complete an asynchronous put now, so that later calls can proceed. Their responses wait until
             // this put is durable too.
-            state.put_unanswered(answer.needs);
-            state.put(pending.in_unit, &reply);
-            return self.reply(pending.call, convert::reply(reply, &pending.kept));
+            state.record_async_put(response.after_durable);
+            state.record_put(pending.in_unit, &reply);
+            return self.reply(pending.call, convert::to_channel_reply(reply, &pending.reply_context));
         }
-        answer.needs = state.needs(answer.needs);
-        if let core::MqReply::Plain(reply) = &answer.reply {
-            state.handled(&pending.kept, reply);
-            state.put(pending.in_unit, reply);
+        response.after_durable = state.required_position(response.after_durable);
+        if let core::MqReply::Plain(reply) = &response.reply {
+            state.record_open_or_close(&pending.reply_context, reply);
+            state.record_put(pending.in_unit, reply);
         }
         // Keep the call outstanding, because the conversation may end before the reply is ready.
-        let open = Pending { kept: Kept::Nothing, ..pending };
-        self.pending.insert(answer.call, open);
-        self.deliver(answer, pending);
+        let open = PendingCall { reply_context: ReplyContext::Nothing, ..pending };
+        self.pending.insert(response.call, open);
+        self.deliver(response, pending);
         Ok(())
     }
 
     /// Starts building the reply to a response in the background.
-    fn deliver(&mut self, answer: ToMq, pending: Pending) {
+    fn deliver(&mut self, response: ToMq, pending: PendingCall) {
         let Some(state) = self.conversations.get(&pending.conversation) else { return };
         let (core, bodies) = (Arc::clone(&state.core), self.server.bodies.clone());
         // The default is never used, because calls arrive only after the channel is accepted.
         let ccsid = self.channel.as_ref().map_or(mq_wire::Ccsid::UTF_8, |channel| channel.ccsid);
-        let ToMq { call: id, needs, reply } = answer;
-        self.works.push(async move {
-            let delivered = deliver(core, bodies, needs, reply, ccsid, &pending.kept).await;
-            Worked::Delivered { id, pending, delivered }
+        let ToMq { call: id, after_durable, reply } = response;
+        self.pending_ops.push(async move {
+            let delivered = deliver(core, bodies, after_durable, reply, ccsid, &pending.reply_context).await;
+            Completion::Delivered { id, pending, delivered }
         });
     }
 
-    async fn worked(&mut self, worked: Worked) -> Result<(), Ended> {
-        match worked {
-            Worked::Delivered { id, pending, delivered } => self.delivered(id, pending, delivered).await,
-            Worked::LoggedIn { id, connect, user, login } => self.connect(id, *connect, user, login).await,
-            Worked::Written { id, verb, extras, file } => {
+    async fn on_completion(&mut self, completion: Completion) -> Result<(), CloseReason> {
+        match completion {
+            Completion::Delivered { id, pending, delivered } => {
+                self.on_delivered(id, pending, delivered).await
+            }
+            Completion::LoggedIn { id, connect, user, login } => {
+                self.connect(id, *connect, user, login).await
+            }
+            Completion::Written { id, verb, extras, file } => {
                 let Some(pending) = self.pending.get(&id) else { return Ok(()) };
                 let (call, conversation) = (pending.call, pending.conversation);
                 match file {
@@ -590,15 +600,20 @@ impl Socket<'_> {
         }
     }
 
-    async fn delivered(&mut self, id: CallId, pending: Pending, delivered: Delivered) -> Result<(), Ended> {
+    async fn on_delivered(
+        &mut self,
+        id: CallId,
+        pending: PendingCall,
+        delivered: DeliveryResult,
+    ) -> Result<(), CloseReason> {
         if self.pending.remove(&id).is_none() {
             return Ok(());
         }
         let Some(state) = self.conversations.get_mut(&pending.conversation) else { return Ok(()) };
         match delivered {
-            Delivered::Reply { reply, context, share } => {
+            DeliveryResult::Reply { reply, context, permit } => {
                 if let Some((handle, context)) = context {
-                    state.got(pending.in_unit, handle, context);
+                    state.record_get(pending.in_unit, handle, context);
                 }
                 if tracing::enabled!(tracing::Level::TRACE) {
                     let (cc, reason) = reply.outcome();
@@ -607,16 +622,16 @@ impl Socket<'_> {
                 self.reply(pending.call, reply)?;
                 // Hold the memory permit until the bytes are written to the socket.
                 self.flush().await?;
-                drop(share);
+                drop(permit);
                 Ok(())
             }
-            Delivered::Mismatched(found) => {
+            DeliveryResult::Mismatched(found) => {
                 let command = Command::MqMismatched { conn: state.conn(), call: id, found };
                 let core = Arc::clone(&state.core);
                 self.pending.insert(id, pending);
                 Ok(core.send(Lane::Complete, command).await?)
             }
-            Delivered::Damaged { ids, taken, what } => {
+            DeliveryResult::Damaged { ids, taken, what } => {
                 tracing::error!(what, "cannot deliver a stored message");
                 let (core, conn) = (Arc::clone(&state.core), state.conn());
                 if let Some(id) = ids.first().copied() {
@@ -631,13 +646,13 @@ impl Socket<'_> {
                 }
                 self.reply(pending.call, Reply::failed(Reason::OBJECT_DAMAGED))
             }
-            Delivered::NotDurable => Err(Ended::NotDurable),
+            DeliveryResult::NotDurable => Err(CloseReason::NotDurable),
         }
     }
 
-    fn reply(&mut self, call: mq_channel::CallId, reply: Reply) -> Result<(), Ended> {
+    fn reply(&mut self, call: mq_channel::CallId, reply: Reply) -> Result<(), CloseReason> {
         let now = clock::now().instant;
-        self.quiet_since = now;
+        self.idle_since = now;
         Ok(self.machine.reply(now, call, reply)?)
     }
 }

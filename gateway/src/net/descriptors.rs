@@ -23,7 +23,7 @@ const OVERFLOW_MAX: u64 = 64;
 
 /// The purpose of a socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Use {
+pub(crate) enum SocketKind {
     /// Accepted on an MQ listener.
     Mq,
     /// Accepted on the device listener.
@@ -42,7 +42,7 @@ pub(crate) struct Descriptors {
 struct State {
     limit: u64,
     segments: u64,
-    /// The number of open sockets, indexed by [`Use`].
+    /// The number of open sockets, indexed by [`SocketKind`].
     used: [u64; 3],
     refused: u64,
 }
@@ -62,7 +62,7 @@ pub(crate) struct Usage {
 #[derive(Debug)]
 pub(crate) struct Slot {
     budget: &'static Descriptors,
-    kind: Use,
+    kind: SocketKind,
 }
 
 impl State {
@@ -82,9 +82,9 @@ impl State {
 
     /// Returns the number of sockets that this listener may have. An eighth is reserved for the other
     /// listener, so that neither can lock the other out.
-    fn share(&self, kind: Use) -> u64 {
+    fn share(&self, kind: SocketKind) -> u64 {
         let [mq, devices, own] = self.used;
-        let other = if kind == Use::Mq { devices } else { mq };
+        let other = if kind == SocketKind::Mq { devices } else { mq };
         let capacity = self.capacity().saturating_sub(own);
         let guaranteed = capacity.div_ceil(8);
         capacity.saturating_sub(other.max(guaranteed)).max(guaranteed)
@@ -121,9 +121,10 @@ impl Descriptors {
     }
 
     /// Takes a slot, or returns `None` if both the listener's share and its overflow are used up.
-    pub(crate) fn take(&'static self, kind: Use) -> Option<Slot> {
+    pub(crate) fn take(&'static self, kind: SocketKind) -> Option<Slot> {
         let mut state = self.state();
-        let fits = kind == Use::Own || state.used[kind as usize] < state.share(kind) + state.overflow() / 2;
+        let fits =
+            kind == SocketKind::Own || state.used[kind as usize] < state.share(kind) + state.overflow() / 2;
         fits.then(|| {
             state.used[kind as usize] += 1;
             Slot { budget: self, kind }
@@ -131,7 +132,7 @@ impl Descriptors {
     }
 
     /// Waits for a slot.
-    pub(crate) async fn wait(&'static self, kind: Use) -> Slot {
+    pub(crate) async fn wait(&'static self, kind: SocketKind) -> Slot {
         loop {
             let released = self.released.notified();
             match self.take(kind) {
@@ -142,7 +143,7 @@ impl Descriptors {
     }
 
     /// Returns `true` if a listener exceeds its share, not counting `evictable` sockets.
-    pub(crate) fn is_exceeded(&self, kind: Use, evictable: u64) -> bool {
+    pub(crate) fn is_exceeded(&self, kind: SocketKind, evictable: u64) -> bool {
         let state = self.state();
         state.used[kind as usize].saturating_sub(evictable) > state.share(kind)
     }
@@ -173,14 +174,14 @@ impl Drop for Slot {
 mod tests {
     use super::*;
 
-    fn take_all(budget: &'static Descriptors, kind: Use) -> Vec<Slot> {
+    fn take_all(budget: &'static Descriptors, kind: SocketKind) -> Vec<Slot> {
         std::iter::from_fn(|| budget.take(kind)).collect()
     }
 
     #[test]
-    fn neither_listener_can_take_the_reserve_or_lock_the_other_out() {
+    fn listeners_respect_reserve_and_each_other() {
         static BUDGET: Descriptors = Descriptors::new(1_024);
-        for (first, second) in [(Use::Mq, Use::Device), (Use::Device, Use::Mq)] {
+        for (first, second) in [(SocketKind::Mq, SocketKind::Device), (SocketKind::Device, SocketKind::Mq)] {
             let (flood, others) = (take_all(&BUDGET, first), take_all(&BUDGET, second));
             assert_eq!((flood.len(), others.len()), (660, 108));
             assert_eq!(BUDGET.usage().used, 1_024 - 256);
@@ -190,10 +191,10 @@ mod tests {
     }
 
     #[test]
-    fn a_growing_store_and_outgoing_connections_leave_less_to_the_listeners() {
+    fn segments_and_outgoing_sockets_reduce_listener_share() {
         static BUDGET: Descriptors = Descriptors::new(1_024);
         BUDGET.set_segments(300);
-        let _own: Vec<_> = (0..36).map(|_| BUDGET.take(Use::Own).unwrap()).collect();
-        assert_eq!(take_all(&BUDGET, Use::Device).len(), 350 + 16);
+        let _own: Vec<_> = (0..36).map(|_| BUDGET.take(SocketKind::Own).unwrap()).collect();
+        assert_eq!(take_all(&BUDGET, SocketKind::Device).len(), 350 + 16);
     }
 }

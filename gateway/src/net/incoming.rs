@@ -17,7 +17,7 @@ use crate::report::IncomingReport;
 const SHORT_BYTES_MAX: usize = 128 * 1024;
 /// The divisor for the reserve: the part of the budget that other uploads may hold while the longest messages
 /// are received.
-const RESERVE_SHARES: usize = 8;
+const RESERVE_DIVISOR: usize = 8;
 /// The number of received bytes that counts as progress.
 const PROGRESS_BYTES: usize = 1024;
 /// The minimum size of a stalled upload that is aborted early when others wait for memory.
@@ -40,14 +40,14 @@ struct Shared {
 
 /// The kind of sender, which decides how long its upload may wait.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Sender {
+pub(crate) enum SenderKind {
     /// Devices retry automatically, so they are refused promptly.
     Device,
     /// MQ applications, queue managers and peers expect flow control, and many treat a refusal as an error.
     Server,
 }
 
-impl Sender {
+impl SenderKind {
     /// Returns how long an upload waits for memory before it is refused.
     fn wait_max(self) -> Duration {
         Duration::from_secs(match self {
@@ -77,7 +77,7 @@ pub(crate) enum UploadError {
 
 /// The input that a connection has buffered.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Partial {
+pub(crate) struct PartialMessage {
     pub(crate) received: usize,
     /// The length of the complete message, as far as it is known.
     pub(crate) expected: usize,
@@ -94,7 +94,7 @@ pub(crate) struct Charge {
 #[derive(Debug)]
 pub(crate) struct Upload {
     charge: Charge,
-    sender: Sender,
+    sender: SenderKind,
     state: State,
 }
 
@@ -104,12 +104,12 @@ enum State {
     Idle,
     /// A message is being received. `received` is its length at the time of the last progress.
     Receiving {
-        progressed: Instant,
+        last_progress: Instant,
         received: usize,
     },
     Waiting {
         since: Instant,
-        partial: Partial,
+        partial: PartialMessage,
     },
 }
 
@@ -120,7 +120,7 @@ impl IncomingBudget {
         Self(Arc::new(Shared { bytes_max, stall_max, usage, released: Notify::new() }))
     }
 
-    pub(crate) fn upload(&self, sender: Sender) -> Upload {
+    pub(crate) fn upload(&self, sender: SenderKind) -> Upload {
         Upload { charge: Charge { budget: self.clone(), bytes: 0 }, sender, state: State::Idle }
     }
 
@@ -146,7 +146,7 @@ impl IncomingBudget {
     /// and for shorter messages. A message too long for that rule fits once the others hold no more than the
     /// reserve.
     fn fits(&self, length: usize, others: usize) -> bool {
-        let reserve = self.0.bytes_max / RESERVE_SHARES;
+        let reserve = self.0.bytes_max / RESERVE_DIVISOR;
         let spare = length.saturating_mul(2).min(self.0.bytes_max / 2);
         let needed = length.saturating_add(spare).min(self.0.bytes_max - reserve);
         length <= SHORT_BYTES_MAX || others.saturating_add(needed) <= self.0.bytes_max
@@ -173,7 +173,7 @@ impl Charge {
     }
 
     /// Counts the bytes that have arrived, unless the rest of the message would not fit.
-    fn try_set(&mut self, Partial { received, expected }: Partial) -> bool {
+    fn try_set(&mut self, PartialMessage { received, expected }: PartialMessage) -> bool {
         if received <= self.bytes {
             self.set(received);
             return true;
@@ -198,7 +198,7 @@ impl Upload {
     /// Counts the buffered input, and returns whether the connection may read. `wants_input` is `false` if
     /// reads are paused for another reason. Call this before each read, and await [`Upload::watch`]
     /// concurrently with the read.
-    pub(crate) fn may_read(&mut self, partial: Partial, wants_input: bool) -> bool {
+    pub(crate) fn may_read(&mut self, partial: PartialMessage, wants_input: bool) -> bool {
         let is_counted = self.charge.try_set(partial);
         let state = match self.state {
             _ if partial.received == 0 || !wants_input => State::Idle,
@@ -209,9 +209,9 @@ impl Upload {
             {
                 return true;
             }
-            _ => State::Receiving { progressed: clock::now().instant, received: partial.received },
+            _ => State::Receiving { last_progress: clock::now().instant, received: partial.received },
         };
-        self.enter(state);
+        self.set_state(state);
         wants_input && is_counted
     }
 
@@ -221,17 +221,17 @@ impl Upload {
         // Boxed, so that idle connections reserve no space for the timers.
         let outcome = match self.state {
             State::Idle => std::future::pending().await,
-            State::Receiving { progressed, .. } => Err(Box::pin(self.stalled(progressed)).await),
-            State::Waiting { since, partial } => Box::pin(self.granted(since, partial)).await,
+            State::Receiving { last_progress, .. } => Err(Box::pin(self.wait_for_stall(last_progress)).await),
+            State::Waiting { since, partial } => Box::pin(self.wait_for_memory(since, partial)).await,
         };
-        self.enter(State::Idle);
+        self.set_state(State::Idle);
         outcome
     }
 
     /// Runs one read under the budget, for connections that wait for nothing else.
     pub(crate) async fn read<T>(
         &mut self,
-        partial: Partial,
+        partial: PartialMessage,
         read: impl Future<Output = T>,
     ) -> Result<T, UploadError> {
         while !self.may_read(partial, true) {
@@ -247,7 +247,7 @@ impl Upload {
     /// Records that a message of this length is complete. A long one counts until the returned charge is
     /// dropped, which the caller does once the message is stored or refused.
     pub(crate) fn complete(&mut self, bytes: usize) -> Option<Charge> {
-        self.enter(State::Idle);
+        self.set_state(State::Idle);
         (bytes > SHORT_BYTES_MAX).then(|| {
             let counted = bytes.min(self.charge.bytes);
             self.charge.bytes -= counted;
@@ -261,7 +261,7 @@ impl Upload {
         matches!(self.state, State::Waiting { .. })
     }
 
-    fn enter(&mut self, state: State) {
+    fn set_state(&mut self, state: State) {
         let was_waiting = self.is_waiting();
         self.state = state;
         if was_waiting != self.is_waiting() {
@@ -270,7 +270,7 @@ impl Upload {
         }
     }
 
-    async fn stalled(&self, progressed: Instant) -> UploadError {
+    async fn wait_for_stall(&self, progressed: Instant) -> UploadError {
         let budget = &self.charge.budget;
         let deadline = progressed + budget.0.stall_max;
         let mut check_at = match self.charge.bytes {
@@ -288,7 +288,7 @@ impl Upload {
         }
     }
 
-    async fn granted(&mut self, since: Instant, partial: Partial) -> Result<(), UploadError> {
+    async fn wait_for_memory(&mut self, since: Instant, partial: PartialMessage) -> Result<(), UploadError> {
         let (budget, deadline) = (self.charge.budget.clone(), since + self.sender.wait_max());
         loop {
             let released = budget.0.released.notified();
@@ -311,7 +311,7 @@ impl Upload {
 
 impl Drop for Upload {
     fn drop(&mut self) {
-        self.enter(State::Idle);
+        self.set_state(State::Idle);
     }
 }
 

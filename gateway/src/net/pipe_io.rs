@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
-use super::{Pipe, Stall, Stream};
+use super::{Pipe, StallDetector, Stream};
 
 trait Duplex: AsyncRead + AsyncWrite + Unpin {}
 
@@ -23,14 +23,14 @@ pub(crate) struct PipeIo {
     stall_max: Duration,
     /// The timer that runs while a write makes no progress.
     stalled: Option<Pin<Box<Sleep>>>,
-    stall: Stall,
-    receipt: Receipt,
+    stall: StallDetector,
+    receipt: ReadReceipt,
     is_shut_down: bool,
 }
 
 /// Reports whether the peer read all output before it closed a pipe that a library owns.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Receipt(Arc<ReceiptState>);
+pub(crate) struct ReadReceipt(Arc<ReceiptState>);
 
 #[derive(Debug, Default)]
 struct ReceiptState {
@@ -38,7 +38,7 @@ struct ReceiptState {
     is_confirmed: AtomicBool,
 }
 
-impl Receipt {
+impl ReadReceipt {
     /// Sets whether a receipt is requested. If so, a shutdown waits for the peer to close its side.
     pub(crate) fn request(&self, is_requested: bool) {
         self.0.is_requested.store(is_requested, Ordering::Relaxed);
@@ -62,13 +62,13 @@ impl Pipe {
 }
 
 impl PipeIo {
-    pub(crate) fn receipt(&self) -> Receipt {
+    pub(crate) fn receipt(&self) -> ReadReceipt {
         self.receipt.clone()
     }
 
     /// Takes the pipe back from the library. `unread` is the input that the library had buffered.
     pub(crate) fn into_pipe(self, unread: &[u8]) -> Pipe {
-        Pipe { buffer: unread.into(), heard: true, ..self.pipe }
+        Pipe { buffer: unread.into(), has_received: true, ..self.pipe }
     }
 
     fn stream(&mut self) -> io::Result<Pin<&mut dyn Duplex>> {
@@ -81,7 +81,7 @@ impl PipeIo {
         }
     }
 
-    fn unless_stalled<T>(&mut self, cx: &mut Context<'_>, poll: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+    fn check_stall<T>(&mut self, cx: &mut Context<'_>, poll: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if poll.is_ready() {
             (self.stalled, self.stall) = Default::default();
             if matches!(poll, Poll::Ready(Err(_))) {
@@ -94,9 +94,9 @@ impl PipeIo {
         let socket = self.pipe.stream.socket();
         let has_input =
             socket.is_some_and(|socket| rustix::io::ioctl_fionread(socket).is_ok_and(|bytes| bytes > 0));
-        if self.stall.is_excused(socket, has_input) {
+        if self.stall.should_keep_waiting(socket, has_input) {
             self.stalled = None;
-            return self.unless_stalled(cx, poll);
+            return self.check_stall(cx, poll);
         }
         let text = format!("the remote end read nothing for {} s", limit.as_secs());
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, text)))
@@ -113,7 +113,7 @@ impl AsyncRead for PipeIo {
         ready!(self.stream()?.poll_read(cx, buffer)).inspect_err(|_| self.receipt.request(false))?;
         if buffer.filled().len() == before && self.receipt.is_requested() {
             self.receipt.request(false);
-            self.receipt.0.is_confirmed.store(self.pipe.was_read_to_the_end(), Ordering::Relaxed);
+            self.receipt.0.is_confirmed.store(self.pipe.peer_read_all_output(), Ordering::Relaxed);
         }
         Poll::Ready(Ok(()))
     }
@@ -122,7 +122,7 @@ impl AsyncRead for PipeIo {
 impl AsyncWrite for PipeIo {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let poll = self.stream()?.poll_write(cx, bytes);
-        self.unless_stalled(cx, poll)
+        self.check_stall(cx, poll)
     }
 
     fn poll_write_vectored(
@@ -131,7 +131,7 @@ impl AsyncWrite for PipeIo {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let poll = self.stream()?.poll_write_vectored(cx, slices);
-        self.unless_stalled(cx, poll)
+        self.check_stall(cx, poll)
     }
 
     /// Without this, hyper copies each body into a buffer of its own, outside the memory budget.
@@ -141,19 +141,19 @@ impl AsyncWrite for PipeIo {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let poll = self.stream()?.poll_flush(cx);
-        if poll.is_ready() { poll } else { self.unless_stalled(cx, poll) }
+        if poll.is_ready() { poll } else { self.check_stall(cx, poll) }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if !self.is_shut_down {
             let poll = self.stream()?.poll_shutdown(cx);
-            ready!(self.unless_stalled(cx, poll))?;
+            ready!(self.check_stall(cx, poll))?;
             self.is_shut_down = true;
         }
         if !self.receipt.is_requested() {
             return Poll::Ready(Ok(()));
         }
         let poll = self.as_mut().poll_read(cx, &mut ReadBuf::new(&mut [0]));
-        self.unless_stalled(cx, poll)
+        self.check_stall(cx, poll)
     }
 }

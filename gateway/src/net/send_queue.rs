@@ -21,7 +21,7 @@ const EMPTY_BYTES_MAX: u32 = 32;
 /// The minimum number of bytes that a peer must accept between two checks of a blocked write.
 const PROGRESS_BYTES_MIN: u32 = 1024;
 /// The maximum number of consecutive timeout extensions for a peer that sends but does not read.
-const EXCUSES_MAX: u8 = 8;
+const EXTENSIONS_MAX: u8 = 8;
 
 /// Identifies the send queue of a TCP connection.
 #[derive(Debug, Clone, Copy)]
@@ -31,7 +31,7 @@ pub(crate) struct SendQueue {
 }
 
 impl SendQueue {
-    pub(super) fn of(socket: &TcpStream) -> Option<Self> {
+    pub(super) fn for_socket(socket: &TcpStream) -> Option<Self> {
         Some(Self { local: socket.local_addr().ok()?, peer: socket.peer_addr().ok()? })
     }
 
@@ -78,9 +78,9 @@ impl SendQueue {
 
 /// Returns `true` if a peer that has closed its stream had read all output. This is detectable because a
 /// socket that is closed with unread data, or receives more afterwards, resets the connection.
-pub(super) fn was_read_to_the_end(socket: Option<&TcpStream>) -> bool {
+pub(super) fn peer_read_all_output(socket: Option<&TcpStream>) -> bool {
     socket.is_none_or(|socket| {
-        SendQueue::of(socket).and_then(SendQueue::backlog).is_none()
+        SendQueue::for_socket(socket).and_then(SendQueue::backlog).is_none()
             && matches!(socket.take_error(), Ok(None))
     })
 }
@@ -88,25 +88,25 @@ pub(super) fn was_read_to_the_end(socket: Option<&TcpStream>) -> bool {
 /// Distinguishes a slow reader from a stalled one while a write is blocked. Readiness is not enough, because
 /// the socket becomes writable only when a third of its buffer has drained.
 #[derive(Debug, Default)]
-pub(super) struct Stall {
+pub(super) struct StallDetector {
     backlog: Option<u32>,
-    excuses: u8,
+    extensions: u8,
 }
 
-impl Stall {
+impl StallDetector {
     /// Returns whether to extend the write timeout by another period. `has_input` is whether the peer has
     /// sent anything meanwhile.
-    pub(super) fn is_excused(&mut self, socket: Option<&TcpStream>, has_input: bool) -> bool {
-        let backlog = socket.and_then(SendQueue::of).and_then(SendQueue::backlog);
+    pub(super) fn should_keep_waiting(&mut self, socket: Option<&TcpStream>, has_input: bool) -> bool {
+        let backlog = socket.and_then(SendQueue::for_socket).and_then(SendQueue::backlog);
         let before = std::mem::replace(&mut self.backlog, backlog);
         if backlog
             .is_some_and(|now| before.is_none_or(|before| before.saturating_sub(now) >= PROGRESS_BYTES_MIN))
         {
-            self.excuses = 0;
+            self.extensions = 0;
             return true;
         }
-        self.excuses += 1;
-        has_input && self.excuses <= EXCUSES_MAX
+        self.extensions += 1;
+        has_input && self.extensions <= EXTENSIONS_MAX
     }
 }
 
@@ -125,19 +125,19 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_slow_reader_is_told_from_a_stalled_one() {
+    async fn distinguishes_slow_reader_from_stalled_reader() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut reader = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (writer, _) = listener.accept().await.unwrap();
         writer.writable().await.unwrap();
         while writer.try_write(&[0; 1 << 16]).is_ok() {}
 
-        let mut stall = Stall::default();
-        assert!(stall.is_excused(Some(&writer), false), "the first check only measures");
-        while stall.is_excused(Some(&writer), false) {}
-        assert!(stall.is_excused(Some(&writer), true));
-        assert!(!was_read_to_the_end(Some(&writer)));
+        let mut stall = StallDetector::default();
+        assert!(stall.should_keep_waiting(Some(&writer), false), "the first check only measures");
+        while stall.should_keep_waiting(Some(&writer), false) {}
+        assert!(stall.should_keep_waiting(Some(&writer), true));
+        assert!(!peer_read_all_output(Some(&writer)));
         reader.read_exact(&mut vec![0; 1 << 18]).await.unwrap();
-        assert!(stall.is_excused(Some(&writer), false));
+        assert!(stall.should_keep_waiting(Some(&writer), false));
     }
 }

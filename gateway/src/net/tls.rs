@@ -75,11 +75,11 @@ pub(crate) struct Certificates {
     pub(crate) admin: Option<Acceptor>,
     outbound_files: Files,
     outbound: OnceLock<Connector>,
-    watched: Mutex<Vec<Watched>>,
+    watched: Mutex<Vec<WatchedFiles>>,
 }
 
 #[derive(Debug, Clone)]
-struct Watched {
+struct WatchedFiles {
     /// The configuration section that uses the files.
     user: String,
     files: Arc<dyn Reload>,
@@ -132,7 +132,7 @@ impl Certificates {
 
     /// Registers more certificate files for reloading and for `status`.
     pub(crate) fn watch(&self, user: impl Into<String>, files: impl Reload + 'static) {
-        self.watched().push(Watched { user: user.into(), files: Arc::new(files), error: None });
+        self.watched().push(WatchedFiles { user: user.into(), files: Arc::new(files), error: None });
     }
 
     /// Rereads all files. Returns a line for each set that changed, or an error for the sets that could not
@@ -158,13 +158,17 @@ impl Certificates {
     /// Fails if [`Certificates::reload`] would, and changes nothing.
     pub(crate) async fn check_reload(&self) -> anyhow::Result<()> {
         let watched = self.watched().clone();
-        let check = |Watched { user, files, .. }: &Watched| {
+        let check = |WatchedFiles { user, files, .. }: &WatchedFiles| {
             files.check_reload().with_context(|| format!("{user} would keep its previous certificates"))
         };
         crate::system::blocking(move || watched.iter().try_for_each(check)).await?
     }
 
-    fn reload_one(&self, index: usize, Watched { user, files, error: before }: &Watched) -> Option<String> {
+    fn reload_one(
+        &self,
+        index: usize,
+        WatchedFiles { user, files, error: before }: &WatchedFiles,
+    ) -> Option<String> {
         let outcome = files.reload();
         self.watched()[index].error = outcome.clone().err();
         match outcome {
@@ -193,7 +197,7 @@ impl Certificates {
     pub(crate) fn errors(&self) -> Vec<String> {
         // Group by error, because listeners often share their files.
         let mut users_by_error: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for Watched { user, error, .. } in self.watched().iter() {
+        for WatchedFiles { user, error, .. } in self.watched().iter() {
             if let Some(error) = error {
                 users_by_error.entry(error.to_string()).or_default().push(user.clone());
             }
@@ -223,7 +227,7 @@ impl Certificates {
         all
     }
 
-    fn watched(&self) -> MutexGuard<'_, Vec<Watched>> {
+    fn watched(&self) -> MutexGuard<'_, Vec<WatchedFiles>> {
         self.watched.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

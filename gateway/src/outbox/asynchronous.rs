@@ -8,30 +8,30 @@ use std::time::Duration;
 use mq_wire::PutOptions;
 use mqe::outbox::EntryKind;
 
-use super::{Open, entry};
+use super::{OpenConnection, read_entry};
 use crate::clock;
 use crate::core::NextEntry;
-use crate::remote::{Failed, RemoteSettings};
+use crate::remote::{LinkError, RemoteSettings};
 use crate::source::SourceControl;
 
 /// The maximum number of bytes of puts sent in one write.
 const GATHERED_BYTES_MAX: usize = 64 * 1024;
 
-impl Open {
+impl OpenConnection {
     /// Returns whether all entries are now in the unit of work. If not, the unit of work is empty.
     pub(super) async fn put_asynchronously(
         &mut self,
         settings: &RemoteSettings,
         control: &SourceControl,
         batch: &[NextEntry],
-    ) -> Result<bool, Failed> {
+    ) -> Result<bool, LinkError> {
         // MQSTAT costs as much as one synchronous put.
         if batch.len() < 2 || !self.link.connection.terms().unanswered_puts {
             return Ok(false);
         }
         let mut messages = Vec::with_capacity(batch.len());
         for next in batch {
-            let Ok(entry) = entry(next.body.clone()).await else { return Ok(false) };
+            let Ok(entry) = read_entry(next.body.clone()).await else { return Ok(false) };
             match (entry.kind, entry.message.to_mq_with_properties(clock::now().wall_ms)) {
                 (EntryKind::Put | EntryKind::Report, Some(message)) => messages.push((entry, message)),
                 // Dead letters and expired messages need more than a plain put.
@@ -41,10 +41,10 @@ impl Open {
         self.link.connection.gather_puts(GATHERED_BYTES_MAX);
         let (mut unanswered, mut refused) = (0, false);
         for (entry, message) in messages {
-            control.stepped(Duration::ZERO);
+            control.record_progress(Duration::ZERO);
             match self.put1(settings, &entry, message, PutOptions::ASYNC_RESPONSE).await {
                 Ok(put) => unanswered += i64::from(!put.answered),
-                Err(Failed::Refused(..) | Failed::Unit(..)) => {
+                Err(LinkError::Refused(..) | LinkError::Unit(..)) => {
                     refused = true;
                     break;
                 }
@@ -52,13 +52,13 @@ impl Open {
             }
         }
         // Call MQSTAT even after a refusal, because it resets the counts for the next batch.
-        let is_complete = match self.link.connection.stat().await.map_err(Failed::from) {
+        let is_complete = match self.link.connection.stat().await.map_err(LinkError::from) {
             Ok(puts) => {
                 !refused
                     && puts.failures == 0
                     && i64::from(puts.successes) + i64::from(puts.warnings) == unanswered
             }
-            Err(Failed::Refused(..)) => false,
+            Err(LinkError::Refused(..)) => false,
             Err(failed) => return Err(failed),
         };
         if !is_complete {

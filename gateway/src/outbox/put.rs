@@ -6,28 +6,28 @@ use mq_wire::{Chars, Feedback, Mqmd, Mqod, Mqpmo, ObjectName, PutOptions, Reason
 use mqe::outbox::{EntryKind, OutboxEntry};
 use qmgr::{ReportKind, ReportMessage, report_message};
 
-use super::Open;
+use super::OpenConnection;
 use crate::clock;
-use crate::core::{DeadLetter, EXPIRED, EndedHere};
-use crate::remote::{Failed, Refusal, RemoteSettings, is_temporary, qmgr_now};
+use crate::core::{DeadLetter, FALLBACK_EXPIRY, LocalOutcome};
+use crate::remote::{LinkError, Refusal, RemoteSettings, is_temporary, qmgr_now};
 use crate::report::SourceReport;
 use crate::settings::MessageContext;
 
 /// The result of putting an entry.
-pub(super) enum Put {
+pub(super) enum PutResult {
     /// The entry is complete once the unit of work commits.
-    Done(End),
+    Done(EntryOutcome),
     /// The entry was refused temporarily.
-    Later(Reason),
+    Deferred(Reason),
     /// The entry was refused permanently: the remote dead-letter queue refused it too, or its device is
     /// waiting for the outcome.
-    Never(Reason, String),
+    Refused(Reason, String),
 }
 
 /// The final outcome for an entry.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum End {
-    Put,
+pub(super) enum EntryOutcome {
+    Forwarded,
     DeadLettered,
     /// Discarded because of the message's report options.
     Discarded,
@@ -44,17 +44,17 @@ pub(super) struct Counts {
 }
 
 impl Counts {
-    pub(super) fn add(&mut self, end: End) {
-        *match end {
-            End::Put => &mut self.put,
-            End::DeadLettered => &mut self.dead_lettered,
-            End::Discarded => &mut self.discarded,
-            End::Expired => &mut self.expired,
+    pub(super) fn add(&mut self, entry_outcome: EntryOutcome) {
+        *match entry_outcome {
+            EntryOutcome::Forwarded => &mut self.put,
+            EntryOutcome::DeadLettered => &mut self.dead_lettered,
+            EntryOutcome::Discarded => &mut self.discarded,
+            EntryOutcome::Expired => &mut self.expired,
         } += 1;
     }
 
     /// Adds the counts to a source's status report.
-    pub(super) fn tell(&self, report: &mut SourceReport) {
+    pub(super) fn add_to_report(&self, report: &mut SourceReport) {
         report.moved += self.put;
         report.dead_lettered += self.dead_lettered;
         report.discarded += self.discarded;
@@ -63,17 +63,17 @@ impl Counts {
 }
 
 /// Counts an entry that was resolved locally.
-pub(super) fn tell_ended(ended: EndedHere, report: &mut SourceReport) {
-    match ended {
-        EndedHere::DeadLettered => report.dead_lettered += 1,
-        EndedHere::Parked => report.parked += 1,
-        EndedHere::Discarded => report.discarded += 1,
+pub(super) fn count_local_outcome(outcome: LocalOutcome, report: &mut SourceReport) {
+    match outcome {
+        LocalOutcome::DeadLettered => report.dead_lettered += 1,
+        LocalOutcome::Parked => report.parked += 1,
+        LocalOutcome::Discarded => report.discarded += 1,
         // A refusal is counted for its device instead.
-        EndedHere::Refused | EndedHere::Gone => {}
+        LocalOutcome::Refused | LocalOutcome::Gone => {}
     }
 }
 
-impl Open {
+impl OpenConnection {
     /// Puts an entry in the unit of work. If its device is waiting for the outcome, a refusal goes to the
     /// device instead of the remote dead-letter queue.
     pub(super) async fn put(
@@ -81,16 +81,16 @@ impl Open {
         settings: &RemoteSettings,
         entry: &OutboxEntry,
         awaited: bool,
-    ) -> Result<Put, Failed> {
+    ) -> Result<PutResult, LinkError> {
         let message = &entry.message;
         let Some((md, body)) = message.to_mq_with_properties(clock::now().wall_ms) else {
-            return self.expired(entry).await;
+            return self.put_expiry_report(entry).await;
         };
         let refused = match entry.kind {
             EntryKind::Put => {
                 match self.put1(settings, entry, (md.clone(), body.clone()), PutOptions::empty()).await {
                     Ok(_) => None,
-                    Err(Failed::Refused(reason, why)) => Some((reason, why)),
+                    Err(LinkError::Refused(reason, why)) => Some((reason, why)),
                     Err(failed) => return Err(failed),
                 }
             }
@@ -98,23 +98,23 @@ impl Open {
                 let (queue, q_mgr) = (message.queue, entry.q_mgr);
                 let report = ReportMessage { queue, q_mgr, md, body };
                 if matches!(report.md.feedback, Feedback::COA | Feedback::COD | Feedback::EXPIRATION) {
-                    return self.report(report, End::Put).await;
+                    return self.put_report(report, EntryOutcome::Forwarded).await;
                 }
                 // An exception report may be the only trace of its message, so it is never dropped.
-                return Ok(match self.letters.try_report(&mut self.link, &report).await? {
-                    None => Put::Done(End::Put),
-                    Some(Refusal { reason, .. }) if is_temporary(reason) => Put::Later(reason),
-                    Some(Refusal { reason, why, .. }) => Put::Never(reason, why),
+                return Ok(match self.letters.try_put_report(&mut self.link, &report).await? {
+                    None => PutResult::Done(EntryOutcome::Forwarded),
+                    Some(Refusal { reason, .. }) if is_temporary(reason) => PutResult::Deferred(reason),
+                    Some(Refusal { reason, why, .. }) => PutResult::Refused(reason, why),
                 });
             }
             EntryKind::DeadLetter(reason) => Some((reason, String::new())),
         };
-        let Some((reason, why)) = refused else { return Ok(Put::Done(End::Put)) };
+        let Some((reason, why)) = refused else { return Ok(PutResult::Done(EntryOutcome::Forwarded)) };
         if is_temporary(reason) && entry.kind == EntryKind::Put {
-            return Ok(Put::Later(reason));
+            return Ok(PutResult::Deferred(reason));
         }
         if awaited {
-            return Ok(Put::Never(reason, why));
+            return Ok(PutResult::Refused(reason, why));
         }
         if entry.kind == EntryKind::Put {
             let source = &settings.name;
@@ -127,36 +127,42 @@ impl Open {
         let discarded = md.report.contains(ReportOptions::DISCARD_MSG);
         let dead = DeadLetter { reason, queue, q_mgr, md, body, file: None };
         Ok(match self.letters.put(&mut self.link, &dead, false).await? {
-            None => Put::Done(if discarded { End::Discarded } else { End::DeadLettered }),
-            Some(Refusal { reason: refused, why: letter_why, .. }) if is_for_ever(refused) => {
+            None => {
+                PutResult::Done(if discarded { EntryOutcome::Discarded } else { EntryOutcome::DeadLettered })
+            }
+            Some(Refusal { reason: refused, why: letter_why, .. }) if is_permanent(refused) => {
                 match entry.kind {
-                    EntryKind::Put => Put::Never(reason, format!("{why}; {letter_why}")),
-                    _ => Put::Never(refused, letter_why),
+                    EntryKind::Put => PutResult::Refused(reason, format!("{why}; {letter_why}")),
+                    _ => PutResult::Refused(refused, letter_why),
                 }
             }
             Some(Refusal { reason, why, .. }) => {
                 tracing::warn!(source = settings.name, %reason, why, "the remote dead-letter queue refused the message");
-                Put::Later(reason)
+                PutResult::Deferred(reason)
             }
         })
     }
 
     /// Handles an expired entry as a queue would: puts only the expiry report, if one is requested.
-    async fn expired(&mut self, entry: &OutboxEntry) -> Result<Put, Failed> {
-        let md = Mqmd { expiry: EXPIRED, ..entry.message.descriptor.clone() };
-        let (md, data) = entry.message.joined(md);
+    async fn put_expiry_report(&mut self, entry: &OutboxEntry) -> Result<PutResult, LinkError> {
+        let md = Mqmd { expiry: FALLBACK_EXPIRY, ..entry.message.descriptor.clone() };
+        let (md, data) = entry.message.to_mq_with_descriptor(md);
         let (this, kind) = (self.link.q_mgr, ReportKind::Expiration);
         match report_message(qmgr_now(), this, kind, &md, &data, md.expiry) {
-            Some(report) => self.report(report, End::Expired).await,
-            None => Ok(Put::Done(End::Expired)),
+            Some(report) => self.put_report(report, EntryOutcome::Expired).await,
+            None => Ok(PutResult::Done(EntryOutcome::Expired)),
         }
     }
 
     /// Puts the report that completes an entry.
-    async fn report(&mut self, report: ReportMessage, end: End) -> Result<Put, Failed> {
-        match self.letters.report(&mut self.link, report).await {
-            Err(Failed::Refused(reason, _)) => Ok(Put::Later(reason)),
-            outcome => outcome.map(|()| Put::Done(end)),
+    async fn put_report(
+        &mut self,
+        report: ReportMessage,
+        entry_outcome: EntryOutcome,
+    ) -> Result<PutResult, LinkError> {
+        match self.letters.put_report(&mut self.link, report).await {
+            Err(LinkError::Refused(reason, _)) => Ok(PutResult::Deferred(reason)),
+            outcome => outcome.map(|()| PutResult::Done(entry_outcome)),
         }
     }
 
@@ -167,7 +173,7 @@ impl Open {
         entry: &OutboxEntry,
         (mut md, body): (Mqmd, Bytes),
         mut options: PutOptions,
-    ) -> Result<mq_client::Put, Failed> {
+    ) -> Result<mq_client::PutResult, LinkError> {
         let object_name = ObjectName::from(entry.message.queue);
         let od = Mqod { object_name, object_q_mgr_name: entry.q_mgr, ..Mqod::default() };
         options |= PutOptions::SYNCPOINT | PutOptions::FAIL_IF_QUIESCING;
@@ -176,7 +182,7 @@ impl Open {
         {
             options |= PutOptions::SET_IDENTITY_CONTEXT;
             // Use the authenticated name, never one that the device supplied.
-            md.user_identifier = Chars::cut(&device.to_string());
+            md.user_identifier = Chars::truncated(&device.to_string());
         }
         Ok(self.link.connection.put1(od, md, Mqpmo { options, ..Mqpmo::default() }, body).await?)
     }
@@ -184,7 +190,7 @@ impl Open {
 
 /// Returns whether a refusal by the dead-letter queue is permanent: the queue does not exist, the put is not
 /// authorised, or the message is too long for the queue or the channel.
-fn is_for_ever(reason: Reason) -> bool {
+fn is_permanent(reason: Reason) -> bool {
     matches!(
         reason,
         Reason::UNKNOWN_OBJECT_NAME

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-const FIRST: Duration = Duration::from_secs(1);
-const LONGEST: Duration = Duration::from_secs(60);
+const FIRST_DELAY: Duration = Duration::from_secs(1);
+const DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// The retry state of one source.
 #[derive(Debug, Clone)]
@@ -27,7 +27,7 @@ impl Backoff {
 
     /// Returns the next delay.
     pub(crate) fn next(&mut self) -> Duration {
-        let wait = FIRST.saturating_mul(1 << self.tries.min(6)).min(LONGEST);
+        let wait = FIRST_DELAY.saturating_mul(1 << self.tries.min(6)).min(DELAY_MAX);
         self.tries = self.tries.saturating_add(1);
         self.seed = self.seed.wrapping_mul(0x5851_F42D_4C95_7F2D).wrapping_add(1);
         // Subtract up to an eighth as jitter.
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_grow_to_a_minute_and_begin_again() {
+    fn delay_grows_to_one_minute_and_resets() {
         let mut backoff = Backoff::new("hq", &[1; 16]);
         let waits: Vec<u64> = (0..9).map(|_| backoff.next().as_millis() as u64).collect();
         for (wait, whole) in waits.iter().zip([1, 2, 4, 8, 16, 32, 60, 60, 60]) {
@@ -49,7 +49,7 @@ mod tests {
         }
         assert_ne!(waits[7], waits[8]);
         backoff.reset();
-        assert!(backoff.next() <= FIRST);
+        assert!(backoff.next() <= FIRST_DELAY);
         let first = |name: &str, store| Backoff::new(name, &[store; 16]).next();
         assert_ne!(first("hq", 1), first("branch", 1));
         assert_ne!(first("hq", 1), first("hq", 2));

@@ -7,7 +7,7 @@ use mq_wire::{
 };
 use qmgr::{DroppedReport, ReportKind, ReportMessage, report_message};
 
-use super::link::{Failed, Link};
+use super::link::{Link, LinkError};
 use super::reasons::is_temporary;
 use crate::clock;
 use crate::core::{
@@ -16,7 +16,7 @@ use crate::core::{
 
 /// Puts dead letters and reports. Opens the dead-letter queue on first use.
 #[derive(Debug)]
-pub(crate) struct Letters {
+pub(crate) struct DeadLetterWriter {
     queue: Option<QName>,
     /// The dead-letter queue's handle, and whether the message's own context may be set.
     handle: Option<(i32, bool)>,
@@ -37,7 +37,7 @@ pub(crate) fn qmgr_now() -> qmgr::Now {
     qmgr::Now { wall_ms: now.wall_ms, instant: now.instant }
 }
 
-impl Letters {
+impl DeadLetterWriter {
     pub(crate) fn new(queue: Option<QName>) -> Self {
         Self { queue, handle: None, dropped: Vec::new() }
     }
@@ -66,30 +66,36 @@ impl Letters {
         link: &mut Link,
         dead: &DeadLetter,
         discard: bool,
-    ) -> Result<Option<Refusal>, Failed> {
+    ) -> Result<Option<Refusal>, LinkError> {
         let now = qmgr_now();
         let kind = ReportKind::Exception(Feedback(dead.reason.0));
         let report = report_message(now, link.q_mgr, kind, &dead.md, &dead.body, dead.md.expiry);
         if discard || dead.md.report.contains(ReportOptions::DISCARD_MSG) {
             let Some(report) = report else { return Ok(None) };
-            return self.try_report(link, &report).await;
+            return self.try_put_report(link, &report).await;
         }
         let (md, body) = dead_letter_message(dead, now.wall_ms);
-        if let Some((reason, why)) = self.letter(link, md, body).await? {
+        if let Some((reason, why)) = self.put_dead_letter(link, md, body).await? {
             return Ok(Some(Refusal { reason, why, by: RefusedBy::DeadLetterQueue }));
         }
         if let Some(report) = report {
-            self.report(link, report).await?;
+            self.put_report(link, report).await?;
         }
         Ok(None)
     }
 
     /// Puts a report, or drops it if no queue accepts it. If a persistent report is refused temporarily by
-    /// either queue, returns [`Failed::Refused`] instead, and the caller retries.
-    pub(crate) async fn report(&mut self, link: &mut Link, report: ReportMessage) -> Result<(), Failed> {
-        let Some(Refusal { reason, why, .. }) = self.try_report(link, &report).await? else { return Ok(()) };
+    /// either queue, returns [`LinkError::Refused`] instead, and the caller retries.
+    pub(crate) async fn put_report(
+        &mut self,
+        link: &mut Link,
+        report: ReportMessage,
+    ) -> Result<(), LinkError> {
+        let Some(Refusal { reason, why, .. }) = self.try_put_report(link, &report).await? else {
+            return Ok(());
+        };
         if is_temporary(reason) && report.md.persistence == Persistence::PERSISTENT {
-            return Err(Failed::Refused(reason, why));
+            return Err(LinkError::Refused(reason, why));
         }
         self.dropped.push(DroppedReport::new(&report.md, (report.queue, report.q_mgr), reason));
         Ok(())
@@ -98,24 +104,26 @@ impl Letters {
     /// Puts a report to its reply-to queue, or else to the dead-letter queue. If both refuse it, returns the
     /// refusal, preferring a temporary reason. A report that has inherited MQRO_DISCARD_MSG is dropped
     /// instead.
-    pub(crate) async fn try_report(
+    pub(crate) async fn try_put_report(
         &mut self,
         link: &mut Link,
         report: &ReportMessage,
-    ) -> Result<Option<Refusal>, Failed> {
+    ) -> Result<Option<Refusal>, LinkError> {
         let ReportMessage { queue, q_mgr, md, body } = report.clone();
         let od = Mqod { object_name: ObjectName::from(queue), object_q_mgr_name: q_mgr, ..Mqod::default() };
         let pmo =
             Mqpmo { options: PutOptions::SYNCPOINT | PutOptions::FAIL_IF_QUIESCING, ..Mqpmo::default() };
         let (reason, why) =
-            match link.connection.put1(od, md.clone(), pmo, body.clone()).await.map_err(Failed::from) {
+            match link.connection.put1(od, md.clone(), pmo, body.clone()).await.map_err(LinkError::from) {
                 Ok(_) => return Ok(None),
-                Err(Failed::Refused(reason, why)) => (reason, why),
+                Err(LinkError::Refused(reason, why)) => (reason, why),
                 Err(failed) => return Err(failed),
             };
         let dead = DeadLetter { reason, queue, q_mgr, md, body, file: None };
         let (md, body) = dead_letter_message(&dead, clock::now().wall_ms);
-        let Some((of_letter, letter_why)) = self.letter(link, md, body).await? else { return Ok(None) };
+        let Some((of_letter, letter_why)) = self.put_dead_letter(link, md, body).await? else {
+            return Ok(None);
+        };
         if report.md.report.contains(ReportOptions::DISCARD_MSG) {
             self.dropped.push(DroppedReport::new(&report.md, (queue, q_mgr), reason));
             return Ok(None);
@@ -126,12 +134,12 @@ impl Letters {
     }
 
     /// Puts a dead letter. Returns the reason if the dead-letter queue refuses it.
-    async fn letter(
+    async fn put_dead_letter(
         &mut self,
         link: &mut Link,
         md: mq_wire::Mqmd,
         body: bytes::Bytes,
-    ) -> Result<Option<(Reason, String)>, Failed> {
+    ) -> Result<Option<(Reason, String)>, LinkError> {
         let Some(queue) = self.queue else {
             let why = "the queue manager has no dead-letter queue".to_owned();
             return Ok(Some((Reason::UNKNOWN_OBJECT_NAME, why)));
@@ -140,7 +148,7 @@ impl Letters {
             Some(handle) => handle,
             None => match open(link, queue).await {
                 Ok(handle) => *self.handle.insert(handle),
-                Err(Failed::Refused(reason, why)) => return Ok(Some((reason, why))),
+                Err(LinkError::Refused(reason, why)) => return Ok(Some((reason, why))),
                 Err(failed) => return Err(failed),
             },
         };
@@ -154,18 +162,18 @@ impl Letters {
     }
 }
 
-fn refusal(error: ClientError, queue: QName) -> Result<Option<(Reason, String)>, Failed> {
-    match Failed::from(error) {
-        Failed::Refused(reason, why) => Ok(Some((reason, format!("{queue}: {why}")))),
+fn refusal(error: ClientError, queue: QName) -> Result<Option<(Reason, String)>, LinkError> {
+    match LinkError::from(error) {
+        LinkError::Refused(reason, why) => Ok(Some((reason, format!("{queue}: {why}")))),
         failed => Err(failed),
     }
 }
 
 /// Opens the dead-letter queue. Without the authority to set all context, dead letters get the context of the
 /// channel's user.
-async fn open(link: &mut Link, queue: QName) -> Result<(i32, bool), Failed> {
+async fn open(link: &mut Link, queue: QName) -> Result<(i32, bool), LinkError> {
     match link.open(queue, OpenOptions::OUTPUT | OpenOptions::SET_ALL_CONTEXT).await {
-        Err(Failed::Refused(Reason::NOT_AUTHORIZED, _)) => {
+        Err(LinkError::Refused(Reason::NOT_AUTHORIZED, _)) => {
             link.open(queue, OpenOptions::OUTPUT).await.map(|handle| (handle, false))
         }
         opened => opened.map(|handle| (handle, true)),

@@ -26,9 +26,9 @@ pub(crate) struct Endpoint {
 impl Endpoint {
     /// Returns a source's addresses in the order in which they are tried. The source's keys override those of
     /// a CCDT.
-    pub(crate) fn all_of(source: &SourceSection) -> anyhow::Result<Vec<Self>> {
-        let cipher: Option<CipherSpec> = unless_empty(&source.cipher_spec).context("cipher_spec")?;
-        let peer_name: Option<PeerName> = unless_empty(&source.peer_name).context("peer_name")?;
+    pub(crate) fn for_source(source: &SourceSection) -> anyhow::Result<Vec<Self>> {
+        let cipher: Option<CipherSpec> = parse_unless_empty(&source.cipher_spec).context("cipher_spec")?;
+        let peer_name: Option<PeerName> = parse_unless_empty(&source.peer_name).context("peer_name")?;
         let endpoint = |options, own_cipher: Option<_>, own_peer_name: Option<_>| Self {
             options,
             cipher: cipher.or(own_cipher).or(source.tls.then_some(CipherSpec::ANY)),
@@ -85,7 +85,7 @@ pub(crate) fn certificate_files(config: &Config, source: &SourceSection) -> File
     files
 }
 
-fn unless_empty<T: std::str::FromStr>(text: &str) -> Result<Option<T>, T::Err> {
+fn parse_unless_empty<T: std::str::FromStr>(text: &str) -> Result<Option<T>, T::Err> {
     (!text.is_empty()).then(|| text.parse()).transpose()
 }
 
@@ -96,7 +96,7 @@ mod tests {
     fn endpoints(keys: &str) -> Result<Vec<Endpoint>, String> {
         let (config, _) =
             Config::parse("f.toml".as_ref(), &format!("[[source]]\nconnect = 'A/TCP/h(1)'\n{keys}"));
-        Endpoint::all_of(&config.sources[0]).map_err(|error| format!("{error:#}"))
+        Endpoint::for_source(&config.sources[0]).map_err(|error| format!("{error:#}"))
     }
 
     #[test]

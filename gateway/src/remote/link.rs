@@ -20,47 +20,50 @@ pub(crate) struct Link {
 
 /// An error from a call to the remote queue manager.
 #[derive(Debug)]
-pub(crate) enum Failed {
+pub(crate) enum LinkError {
     /// The connection is lost, or the queue manager is stopping. Reconnect later.
-    Gone(String),
+    Disconnected(String),
     /// The call was refused, but the connection is still usable.
     Refused(Reason, String),
     /// The unit of work is full (2024) or was backed out (2003). No single message is at fault, so the whole
     /// unit is retried.
     Unit(Reason, String),
     /// The outcome of the commit is unknown. Reconnect and check.
-    Unknown(String),
+    OutcomeUnknown(String),
 }
 
-impl Failed {
+impl LinkError {
     /// Returns the error's description.
     pub(crate) fn why(&self) -> &str {
         match self {
-            Self::Gone(why) | Self::Refused(_, why) | Self::Unit(_, why) | Self::Unknown(why) => why,
+            Self::Disconnected(why)
+            | Self::Refused(_, why)
+            | Self::Unit(_, why)
+            | Self::OutcomeUnknown(why) => why,
         }
     }
 }
 
-impl From<ClientError> for Failed {
+impl From<ClientError> for LinkError {
     fn from(error: ClientError) -> Self {
         let (reason, why) = (error.reason(), error.to_string());
         match error {
-            ClientError::OutcomeUnknown { .. } => Self::Unknown(why),
+            ClientError::OutcomeUnknown { .. } => Self::OutcomeUnknown(why),
             // In both a controlled and an immediate shutdown, this and all later calls fail in this way.
-            _ if is_ending(reason) => Self::Gone(why),
+            _ if is_disconnect(reason) => Self::Disconnected(why),
             ClientError::Call { reason: Reason::BACKED_OUT | Reason::SYNCPOINT_LIMIT_REACHED, .. } => {
                 Self::Unit(reason, why)
             }
             ClientError::Call { reason, .. } => Self::Refused(reason, why),
             ClientError::TooLongForChannel { .. } => Self::Refused(reason, why),
-            _ => Self::Gone(why),
+            _ => Self::Disconnected(why),
         }
     }
 }
 
 /// Returns `true` if the reason code means that the queue manager is stopping or the connection is closing or
 /// broken.
-fn is_ending(reason: Reason) -> bool {
+fn is_disconnect(reason: Reason) -> bool {
     is_shutdown(reason) || reason == Reason::CONNECTION_BROKEN
 }
 
@@ -79,39 +82,39 @@ impl Link {
     /// Connects to the first address that responds and has the expected queue manager. The error lists every
     /// address tried.
     pub(crate) async fn connect(settings: &RemoteSettings, asynchronous_puts: bool) -> Result<Self, String> {
-        let mut wrong = Vec::new();
+        let mut errors = Vec::new();
         for address in &settings.endpoints {
             let (options, tls) = settings.connect_options(address);
             let options = ConnectOptions { asynchronous_puts, ..options };
             let connected = match net::connect_with(&options, tls.as_ref()).await {
-                Ok(connection) => Self::introduced(connection, address.to_string()).await,
+                Ok(connection) => Self::from_connection(connection, address.to_string()).await,
                 Err(error) => Err(error.to_string()),
             };
             match connected {
                 Ok(link) if settings.q_mgr.is_none_or(|wanted| wanted == link.q_mgr) => return Ok(link),
                 Ok(link) => {
                     let wanted = settings.q_mgr.unwrap_or_default();
-                    wrong.push(format!("{address}: the queue manager is {}, not {wanted}", link.q_mgr));
+                    errors.push(format!("{address}: the queue manager is {}, not {wanted}", link.q_mgr));
                 }
-                Err(why) => wrong.push(format!("{address}: {why}")),
+                Err(why) => errors.push(format!("{address}: {why}")),
             }
         }
-        Err(wrong.join("; "))
+        Err(errors.join("; "))
     }
 
     /// Wraps a connection, and inquires the queue manager's name, identifier and dead-letter queue.
-    pub(crate) async fn introduced(mut connection: Connection, address: String) -> Result<Self, String> {
+    pub(crate) async fn from_connection(mut connection: Connection, address: String) -> Result<Self, String> {
         let od = Mqod { object_type: ObjectType::Q_MGR, ..Mqod::default() };
-        let asking = OpenOptions::INQUIRE | OpenOptions::FAIL_IF_QUIESCING;
-        let asked = async {
-            let object = connection.open(od, asking).await?;
+        let open_options = OpenOptions::INQUIRE | OpenOptions::FAIL_IF_QUIESCING;
+        let inquiry = async {
+            let object = connection.open(od, open_options).await?;
             let selectors =
                 vec![Selector::CA_DEAD_LETTER_Q_NAME, Selector::CA_Q_MGR_IDENTIFIER, Selector::CA_Q_MGR_NAME];
             let found = connection.inquire(object.handle, selectors, 3 * 48).await?;
             connection.close(object.handle, CloseOptions::empty()).await?;
             Ok::<_, ClientError>(found)
         };
-        let found = asked.await.map_err(|error| {
+        let found = inquiry.await.map_err(|error| {
             format!(
                 "cannot inquire the queue manager's attributes (the user needs +inq on the queue \
                  manager): {error}"
@@ -132,11 +135,11 @@ impl Link {
     }
 
     /// Opens a queue with MQOPEN, and returns its handle.
-    pub(crate) async fn open(&mut self, queue: QName, options: OpenOptions) -> Result<i32, Failed> {
+    pub(crate) async fn open(&mut self, queue: QName, options: OpenOptions) -> Result<i32, LinkError> {
         let od = Mqod { object_name: ObjectName::from(queue), ..Mqod::default() };
         let opened = self.connection.open(od, options | OpenOptions::FAIL_IF_QUIESCING).await;
-        opened.map(|opened| opened.handle).map_err(|error| match Failed::from(error) {
-            Failed::Refused(reason, why) => Failed::Refused(reason, format!("{queue}: {why}")),
+        opened.map(|opened| opened.handle).map_err(|error| match LinkError::from(error) {
+            LinkError::Refused(reason, why) => LinkError::Refused(reason, format!("{queue}: {why}")),
             other => other,
         })
     }

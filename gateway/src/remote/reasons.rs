@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn outages_of_coupling_facilities_and_clusters_are_temporary() {
+    fn coupling_facility_and_cluster_outages_are_temporary() {
         assert!([2053, 2189, 2268, 2345, 2346, 2347, 2373].map(Reason).into_iter().all(is_temporary));
         assert!(![2030, 2035, 2085, 2087].map(Reason).into_iter().any(is_temporary));
     }

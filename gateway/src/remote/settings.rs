@@ -41,10 +41,10 @@ pub(crate) struct RemoteSettings {
 
 impl RemoteSettings {
     /// Builds the settings from the configuration. Fails if a file cannot be read.
-    pub(crate) fn of(config: &Config, source: &SourceSection) -> anyhow::Result<Self> {
+    pub(crate) fn from_config(config: &Config, source: &SourceSection) -> anyhow::Result<Self> {
         let password_file = source.password_file.as_deref().map(SecretFile::password);
         let password = std::env::var("MQ_PASSWORD").ok().filter(|_| !source.user.is_empty());
-        let endpoints = Endpoint::all_of(source)?;
+        let endpoints = Endpoint::for_source(source)?;
         let uses_tls = endpoints.iter().any(|endpoint| endpoint.cipher.is_some());
         let (files, mut notes) = (certificate_files(config, source), std::collections::BTreeSet::new());
         for entry in endpoints.iter().filter_map(|endpoint| endpoint.entry.as_ref()) {
@@ -81,7 +81,7 @@ impl RemoteSettings {
             qmgr_name: self.q_mgr.unwrap_or(QMgrName::BLANK),
             user: self.user.clone(),
             password: of_file.or_else(|| self.password.clone()),
-            appl_name: ApplName::cut(crate::core::APPL_NAME),
+            appl_name: ApplName::truncated(crate::core::APPL_NAME),
             connect_timeout: CONNECT_MAX,
             reply_timeout: REPLY_MAX,
             ..endpoint.options.clone()

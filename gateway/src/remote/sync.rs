@@ -15,7 +15,7 @@ use mq_wire::{
 use mqe::digest;
 use store::Id;
 
-use super::link::{Failed, Link};
+use super::link::{Link, LinkError};
 
 /// The direction in which a unit of work moves messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,7 +58,7 @@ impl SyncKey {
         CorrelId(id)
     }
 
-    fn body(&self, number: u64, entries: &[Id]) -> Bytes {
+    fn encode_body(&self, number: u64, entries: &[Id]) -> Bytes {
         let mut out = BytesMut::with_capacity(40 + self.source.len() + 8 * entries.len());
         out.put_slice(&self.tag());
         out.put_u8(VERSION);
@@ -75,7 +75,7 @@ impl SyncKey {
 
     /// Decodes the number and entries from a body. Returns `None` if it is malformed or belongs to another
     /// key.
-    fn read(&self, body: &[u8]) -> Option<(u64, Vec<Id>)> {
+    fn decode_body(&self, body: &[u8]) -> Option<(u64, Vec<Id>)> {
         let mut rest = body.strip_prefix(&self.tag())?.strip_prefix(&[VERSION])?.strip_prefix(&self.store)?;
         let number = rest.try_get_u64().ok()?;
         let length = usize::from(rest.try_get_u16().ok()?);
@@ -90,7 +90,7 @@ impl SyncKey {
 
 /// The result of looking up the sync message.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Found {
+pub(crate) enum SyncLookup {
     /// The sync message's number, and the entries that it lists.
     Message { number: u64, entries: Vec<Id> },
     /// Not found, but the queue has uncommitted changes, so an old unit of work may hold the message.
@@ -114,14 +114,14 @@ pub(crate) struct SyncQueue {
 
 impl SyncQueue {
     /// Opens the queue for shared input, because other stores and the other direction use it too.
-    pub(crate) async fn open(link: &mut Link, queue: QName, key: SyncKey) -> Result<Self, Failed> {
+    pub(crate) async fn open(link: &mut Link, queue: QName, key: SyncKey) -> Result<Self, LinkError> {
         let options =
             OpenOptions::INPUT_SHARED | OpenOptions::OUTPUT | OpenOptions::BROWSE | OpenOptions::INQUIRE;
         let handle = link.open(queue, options).await?;
         Ok(Self { handle, key, current: None, next: None })
     }
 
-    fn matching(options: GetOptions) -> Mqgmo {
+    fn correl_id_gmo(options: GetOptions) -> Mqgmo {
         Mqgmo {
             version: 2,
             options: options | GetOptions::FAIL_IF_QUIESCING,
@@ -131,29 +131,29 @@ impl SyncQueue {
     }
 
     /// Looks up the sync message.
-    pub(crate) async fn find(&mut self, link: &mut Link) -> Result<Found, Failed> {
-        match self.find_now(link).await? {
-            Found::None if !self.is_settled(link).await? => Ok(Found::Unsettled),
+    pub(crate) async fn find(&mut self, link: &mut Link) -> Result<SyncLookup, LinkError> {
+        match self.browse(link).await? {
+            SyncLookup::None if !self.is_settled(link).await? => Ok(SyncLookup::Unsettled),
             // Browse again, because an old unit of work may have been committed since the first browse. None
             // can add the message later, because the queue would have been unsettled.
-            Found::None => self.find_now(link).await,
+            SyncLookup::None => self.browse(link).await,
             found => Ok(found),
         }
     }
 
     /// Browses for the sync message, which fails to find it while a unit of work holds it. A destructive get
     /// is avoided, because its unit of work, if left open by a disconnect, would make the queue look cleared.
-    async fn find_now(&mut self, link: &mut Link) -> Result<Found, Failed> {
+    async fn browse(&mut self, link: &mut Link) -> Result<SyncLookup, LinkError> {
         let md = Mqmd { correl_id: self.key.correl_id(), ..Mqmd::default() };
-        let gmo = Self::matching(GetOptions::BROWSE_FIRST);
+        let gmo = Self::correl_id_gmo(GetOptions::BROWSE_FIRST);
         let got = link.connection.get_whole(self.handle, md, gmo).await?;
-        let Some(got) = got else { return Ok(Found::None) };
-        Ok(match self.key.read(&got.data) {
+        let Some(got) = got else { return Ok(SyncLookup::None) };
+        Ok(match self.key.decode_body(&got.data) {
             Some((number, entries)) => {
                 self.current = Some(got.md.msg_id);
-                Found::Message { number, entries }
+                SyncLookup::Message { number, entries }
             }
-            None => Found::Foreign,
+            None => SyncLookup::Foreign,
         })
     }
 
@@ -164,7 +164,7 @@ impl SyncQueue {
         link: &mut Link,
         number: u64,
         entries: &[Id],
-    ) -> Result<bool, Failed> {
+    ) -> Result<bool, LinkError> {
         let md = Mqmd {
             format: FormatName::NONE,
             persistence: Persistence::PERSISTENT,
@@ -174,13 +174,13 @@ impl SyncQueue {
         };
         let options = PutOptions::SYNCPOINT | PutOptions::NEW_MSG_ID | PutOptions::FAIL_IF_QUIESCING;
         let pmo = Mqpmo { options, ..Mqpmo::default() };
-        let put = link.connection.put(self.handle, md, pmo, self.key.body(number, entries)).await?;
+        let put = link.connection.put(self.handle, md, pmo, self.key.encode_body(number, entries)).await?;
         self.next = Some(put.md.msg_id);
         let Some(current) = self.current else { return Ok(true) };
         // A shared queue on z/OS has one index. With INDXTYPE(CORRELID) it finds a MsgId only together with
         // the CorrelId.
         let md = Mqmd { msg_id: current, correl_id: self.key.correl_id(), ..Mqmd::default() };
-        let mut gmo = Self::matching(GetOptions::SYNCPOINT | GetOptions::ACCEPT_TRUNCATED_MSG);
+        let mut gmo = Self::correl_id_gmo(GetOptions::SYNCPOINT | GetOptions::ACCEPT_TRUNCATED_MSG);
         gmo.match_options |= MatchOptions::MSG_ID;
         Ok(link.connection.get(self.handle, md, gmo, 0).await?.is_some())
     }
@@ -199,12 +199,12 @@ impl SyncQueue {
 
     /// Returns `true` if the queue has no uncommitted changes: its depth before and after browsing equals the
     /// number of messages browsed.
-    async fn is_settled(&self, link: &mut Link) -> Result<bool, Failed> {
+    async fn is_settled(&self, link: &mut Link) -> Result<bool, LinkError> {
         let before = self.depth(link).await?;
         let mut found = 0;
         let mut options = GetOptions::BROWSE_FIRST;
         loop {
-            let mut gmo = Self::matching(options | GetOptions::ACCEPT_TRUNCATED_MSG);
+            let mut gmo = Self::correl_id_gmo(options | GetOptions::ACCEPT_TRUNCATED_MSG);
             gmo.match_options = MatchOptions::empty();
             if link.connection.get(self.handle, Mqmd::default(), gmo, 0).await?.is_none() {
                 break;
@@ -216,7 +216,7 @@ impl SyncQueue {
     }
 
     /// Returns the queue's depth, including the sync messages of other keys.
-    pub(crate) async fn depth(&self, link: &mut Link) -> Result<i32, Failed> {
+    pub(crate) async fn depth(&self, link: &mut Link) -> Result<i32, LinkError> {
         let selectors = vec![Selector::IA_CURRENT_Q_DEPTH];
         let inquired = link.connection.inquire(self.handle, selectors, 0).await?;
         Ok(inquired.ints.first().copied().unwrap_or_default())
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn each_store_source_and_direction_has_its_own() {
+    fn keys_differ_by_store_source_and_direction() {
         let hq = key("hq", SyncDirection::Source);
         let others = [
             key("hq", SyncDirection::Outbox),
@@ -241,19 +241,19 @@ mod tests {
         ];
         for other in others {
             assert_ne!(hq.correl_id(), other.correl_id());
-            assert_eq!(other.read(&hq.body(7, &[])), None);
+            assert_eq!(other.decode_body(&hq.encode_body(7, &[])), None);
         }
     }
 
     #[test]
-    fn bodies_say_number_and_entries_and_nothing_cut_is_read() {
+    fn body_round_trips_and_rejects_wrong_length() {
         let key = key("hq", SyncDirection::Outbox);
         let entries = [Id::new(1, 2), Id::new(3, 4)];
-        let body = key.body(42, &entries);
-        assert_eq!(key.read(&body), Some((42, entries.to_vec())));
+        let body = key.encode_body(42, &entries);
+        assert_eq!(key.decode_body(&body), Some((42, entries.to_vec())));
         for length in 0..body.len() {
-            assert_eq!(key.read(&body[..length]), None, "{length}");
+            assert_eq!(key.decode_body(&body[..length]), None, "{length}");
         }
-        assert_eq!(key.read(&[&body[..], b"x"].concat()), None);
+        assert_eq!(key.decode_body(&[&body[..], b"x"].concat()), None);
     }
 }

@@ -3,7 +3,7 @@
 
 use mq_wire::Reason;
 
-use super::link::Failed;
+use super::link::LinkError;
 
 /// The number of commits after which a reduced limit is doubled, in case its cause is gone.
 const COMMITS_BEFORE_GROWING: u32 = 1000;
@@ -35,8 +35,8 @@ impl UnitLimit {
 
     /// Records why a unit of work with this many messages failed, and halves the limit if the unit was too
     /// large. One back-out can have any cause; a second one in a row suggests a full log.
-    pub(crate) fn failed(&mut self, source: &str, failed: &Failed, messages: usize) {
-        let Failed::Unit(reason, _) = failed else { return };
+    pub(crate) fn failed(&mut self, source: &str, failed: &LinkError, messages: usize) {
+        let LinkError::Unit(reason, _) = failed else { return };
         if *reason == Reason::BACKED_OUT && !std::mem::replace(&mut self.backed_out, true) {
             return;
         }
@@ -51,10 +51,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_limit_halves_on_2024_and_on_a_repeated_2003_and_grows_back() {
+    fn limit_halves_on_overflow_and_grows_back() {
         let mut limit = UnitLimit::default();
         let mut fail = |reason, messages| {
-            limit.failed("hq", &Failed::Unit(reason, String::new()), messages);
+            limit.failed("hq", &LinkError::Unit(reason, String::new()), messages);
             limit.apply(50)
         };
         assert_eq!(fail(Reason::BACKED_OUT, 50), 50);

@@ -1,7 +1,7 @@
 //! Selects the objects to export by type and name.
 
 use mq_wire::{Chars, QName};
-use mqsc::{Kinds, ObjectKind, Pattern, Space};
+use mqsc::{Kinds, Namespace, ObjectKind, Pattern};
 
 /// Expands the abbreviations of object types that IBM MQ's control commands accept.
 pub(crate) fn full_type_name(name: &str) -> &str {
@@ -22,39 +22,39 @@ pub(crate) fn full_type_name(name: &str) -> &str {
 
 /// Builds the object filter for `dmpmqcfg -t TYPE -n NAME`.
 pub(crate) fn definition_filter(kind: &str, name: &str) -> Result<(Kinds, Pattern), String> {
-    let spaces: &[(&str, &[Space])] = &[
+    let spaces: &[(&str, &[Namespace])] = &[
         ("all", &[]),
-        ("qmgr", &[Space::QueueManager]),
-        ("queue", &[Space::Queue]),
-        ("channel", &[Space::Channel]),
-        ("clntconn", &[Space::ClientChannel]),
-        ("process", &[Space::Process]),
-        ("namelist", &[Space::Namelist]),
-        ("listener", &[Space::Listener]),
-        ("service", &[Space::Service]),
-        ("authinfo", &[Space::AuthInfo]),
-        ("topic", &[Space::Topic]),
-        ("sub", &[Space::Subscription]),
-        ("comminfo", &[Space::CommInfo]),
-        ("chlauth", &[Space::ChannelAuth]),
-        ("authrec", &[Space::Authority]),
+        ("qmgr", &[Namespace::QueueManager]),
+        ("queue", &[Namespace::Queue]),
+        ("channel", &[Namespace::Channel]),
+        ("clntconn", &[Namespace::ClientChannel]),
+        ("process", &[Namespace::Process]),
+        ("namelist", &[Namespace::Namelist]),
+        ("listener", &[Namespace::Listener]),
+        ("service", &[Namespace::Service]),
+        ("authinfo", &[Namespace::AuthInfo]),
+        ("topic", &[Namespace::Topic]),
+        ("sub", &[Namespace::Subscription]),
+        ("comminfo", &[Namespace::CommInfo]),
+        ("chlauth", &[Namespace::ChannelAuth]),
+        ("authrec", &[Namespace::Authority]),
     ];
     let kind = full_type_name(kind);
     let found = spaces.iter().find(|(word, _)| word.eq_ignore_ascii_case(kind)).ok_or_else(|| {
         let words: Vec<_> = spaces.iter().map(|(word, _)| *word).collect();
         format!("unknown object type {kind:?}; expected one of {}", words.join(", "))
     })?;
-    let is_meant = |kind: &ObjectKind| {
+    let is_selected = |kind: &ObjectKind| {
         let has_definition = kind.is_defined()
             || *kind == ObjectKind::QueueManager
             || *kind == ObjectKind::AuthorityRecord
             || Kinds::CHANNEL_AUTHS.contains(*kind);
-        has_definition && (found.1.is_empty() || found.1.contains(&kind.space()))
+        has_definition && (found.1.is_empty() || found.1.contains(&kind.namespace()))
     };
-    let kinds: Vec<ObjectKind> = ObjectKind::ALL.iter().copied().filter(is_meant).collect();
+    let kinds: Vec<ObjectKind> = ObjectKind::ALL.iter().copied().filter(is_selected).collect();
     let (beginning, generic) = name.strip_suffix('*').map_or((name, false), |beginning| (beginning, true));
     let object = match beginning {
-        "" => QName(Chars::cut("")),
+        "" => QName(Chars::truncated("")),
         text => QName::new(text).map_err(|error| format!("invalid name {name:?}: {error}"))?,
     };
     let pattern = if generic || name.is_empty() {

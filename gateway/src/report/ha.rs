@@ -84,12 +84,12 @@ impl HaReport {
 
     /// Returns the problems of all nodes.
     pub fn problems(&self) -> Vec<String> {
-        problems_of_nodes(&Vec::from_iter(std::iter::once(&self.own).chain(&self.others)))
+        node_problems(&Vec::from_iter(std::iter::once(&self.own).chain(&self.others)))
     }
 }
 
 /// Returns the problems of the nodes that are running.
-pub(crate) fn problems_of_nodes(nodes: &[&NodeReport]) -> Vec<String> {
+pub(crate) fn node_problems(nodes: &[&NodeReport]) -> Vec<String> {
     let mut problems = Vec::new();
     if !nodes.iter().any(|node| node.role == NodeRole::Active) {
         problems.push("no node is active".to_owned());

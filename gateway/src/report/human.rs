@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes() {
+    fn formats_sizes() {
         let check = |count, expected: &str| assert_eq!(bytes(count), expected);
         check(0, "0 B");
         check(1023, "1023 B");

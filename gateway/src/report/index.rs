@@ -47,7 +47,7 @@ impl From<IndexStat> for IndexReport {
             runs: stat.runs,
             content_bytes: stat.content_bytes,
             disk_bytes: stat.disk_bytes,
-            position: store::Place { segment, offset, record: 0 }.to_string(),
+            position: store::Location { segment, offset, record: 0 }.to_string(),
             buffered_entries: stat.buffered_entries,
             entries_read: stat.entries_read,
             flushes: stat.flushes,

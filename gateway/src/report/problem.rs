@@ -70,14 +70,18 @@ impl From<RequestError> for Problem {
 
 /// Extracts the reason code from an error message that contains text such as
 /// `2085 (MQRC_UNKNOWN_OBJECT_NAME)`. The backend's errors are plain strings.
-fn reason_in(detail: &str) -> Option<i32> {
+fn parse_reason_code(detail: &str) -> Option<i32> {
     detail.split_once(" (MQRC_")?.0.rsplit(' ').next()?.parse().ok()
 }
 
 impl Problem {
     /// Builds the error for a failed object lookup: 404 if the object does not exist.
-    pub(crate) fn of_lookup(why: String) -> Self {
-        if reason_in(&why) == Some(Reason::UNKNOWN_OBJECT_NAME.0) { Self::not_found(why) } else { why.into() }
+    pub(crate) fn from_lookup_error(why: String) -> Self {
+        if parse_reason_code(&why) == Some(Reason::UNKNOWN_OBJECT_NAME.0) {
+            Self::not_found(why)
+        } else {
+            why.into()
+        }
     }
 
     pub(crate) fn new(status: StatusCode, detail: impl Into<String>) -> Self {
@@ -113,7 +117,7 @@ impl From<String> for Problem {
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        let body = Json(Body { reason: reason_in(&self.detail), problem: self });
+        let body = Json(Body { reason: parse_reason_code(&self.detail), problem: self });
         (status, [(header::CONTENT_TYPE, CONTENT_TYPE)], body).into_response()
     }
 }

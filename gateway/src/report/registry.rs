@@ -47,7 +47,7 @@ pub enum RemoveMode {
 
 impl RemoveMode {
     /// Describes what happens to the device's messages.
-    pub(crate) fn fate(self) -> &'static str {
+    pub(crate) fn describe_outcome(self) -> &'static str {
         match self {
             Self::Refuse => "gone",
             Self::Drain => "fetched",

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use store::{Histogram, Room, Stat};
+use store::{DiskSpace, Histogram, Stat};
 
 /// Store statistics. Counters cover the time since the store was last opened, unless noted otherwise.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -192,7 +192,7 @@ impl From<Stat> for StoreReport {
             wait_us: (&stat.wait_us).into(),
             index_rebuilds: stat.index_rebuilds,
             memory_bytes: stat.memory_bytes,
-            short_of_room: stat.room == Room::Short,
+            short_of_room: stat.room == DiskSpace::Short,
             recoveries: stat.recoveries,
             recovered: None,
             damaged: stat.damaged,
@@ -230,7 +230,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shares_are_of_what_there_is() {
+    fn live_ratios_ignore_empty_segments() {
         let segment = |number, records, live| SegmentStat { number, bytes: 4096, records, live };
         let mut stat = Stat { written_bytes: 1000, moved_bytes: 250, ..Stat::default() };
         stat.by_segment = vec![segment(1, 10, 1), segment(2, 30, 19), segment(3, 0, 0)];

@@ -12,16 +12,16 @@ use store::tools::Snapshot;
 use tokio::sync::Mutex;
 
 use super::backup_target;
-use super::health::Health;
+use super::dry_run::RouteContext;
+use super::health::HealthMonitor;
 use super::listeners::OpenListeners;
 use super::node::NodeState;
 use super::reload::Reloader;
-use super::dry_run::Ways;
-use super::{execute, operations, startup, trigger, messages};
+use super::{execute, messages, operations, startup, trigger};
 use crate::admin::{AdminBackend, BackupError, Operators, Problem, last_backup};
-use crate::audit::{Audit, Who};
+use crate::audit::{Actor, Audit};
 use crate::clock;
-use crate::core::{Command, ConnectionCount, Core, CoreHandle, Holder, OutboxCommand};
+use crate::core::{Command, ConnectionCount, Core, CoreHandle, MessageOwner, OutboxCommand};
 use crate::mq::{self, MqServer};
 use crate::net::{Accepted, Pipe, Stream};
 use crate::report::{
@@ -44,7 +44,7 @@ pub(super) struct Backend {
     pub(super) listening: Arc<OpenListeners>,
     pub(super) devices: Arc<ConnectionCount>,
     pub(super) sources: Arc<Sources>,
-    pub(super) health: Health,
+    pub(super) health: HealthMonitor,
     pub(super) mq_server: Arc<MqServer>,
     pub(super) tasks: Supervisor,
     pub(super) chain: Arc<Chain>,
@@ -54,7 +54,7 @@ pub(super) struct Backend {
     /// Held while a backup is being made.
     pub(super) backup: Arc<Mutex<()>>,
     pub(super) gateway: String,
-    pub(super) ways: Ways,
+    pub(super) routing: RouteContext,
     pub(super) reloader: Arc<Reloader>,
     pub(super) started: std::time::Instant,
 }
@@ -62,7 +62,7 @@ pub(super) struct Backend {
 impl Backend {
     /// Serves an upgraded admin connection as an MQ client with every permission.
     fn serve_operator(&self, stream: Stream, peer: std::net::SocketAddr) {
-        let pipe = Pipe::own(stream);
+        let pipe = Pipe::with_own_slot(stream);
         let accepted = Accepted { pipe, peer, over_limit: None, admin: true, exposed: false, permit: None };
         self.tasks.tracker.spawn(mq::serve(Arc::clone(&self.mq_server), accepted));
     }
@@ -92,14 +92,14 @@ impl AdminBackend for Backend {
     }
 
     async fn try_status(&self) -> Result<(StatusReport, HealthReport), Problem> {
-        let core = self.core.inquire(|answer| Command::Status { answer }).await?;
+        let core = self.core.ask_with_retry(|answer| Command::Status { answer }).await?;
         let mut report = StatusReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             uptime_s: clock::now().instant.duration_since(self.started).as_secs(),
             listeners: self.listeners.clone(),
-            mq_connections: self.mq_server.count.now(),
+            mq_connections: self.mq_server.count.current(),
             mq_connections_total: self.mq_server.count.total(),
-            device_connections: self.devices.now(),
+            device_connections: self.devices.current(),
             device_connections_total: self.devices.total(),
             sources: self.try_sources().await?,
             exits: source::exit_reports(&self.chain),
@@ -162,12 +162,12 @@ impl AdminBackend for Backend {
         // Read the time before taking the snapshot, so that every action with an earlier audit timestamp is
         // in the backup.
         let (directory, time_ms) = (self.directory.clone(), clock::now().wall_ms);
-        let ticket = self.core.inquire(|answer| Command::Snapshot { answer }).await;
+        let ticket = self.core.ask_with_retry(|answer| Command::Snapshot { answer }).await;
         let ticket = ticket.map_err(|_| BackupError::Stopped)?;
         let (node, origin) = (self.ha().map(|ha| ha.own.node), self.origin.clone());
         // The copy runs to completion even if the client disconnects.
         let copied = tokio::task::spawn_blocking(move || {
-            let snapshot = Snapshot::of(ticket, &directory, time_ms)?;
+            let snapshot = Snapshot::from_ticket(ticket, &directory, time_ms)?;
             let copied = backup_target::refuse_foreign_target(&directory, &request, || Some(origin))
                 .and_then(|()| snapshot.copy_to(&to, incremental));
             match &copied {
@@ -201,11 +201,11 @@ impl AdminBackend for Backend {
     }
 
     async fn messages(&self, device: &str, query: MessageQuery) -> Result<Page<MessageReport>, Problem> {
-        messages::messages(&self.core, Holder::Device(messages::device_name(device)?), query).await
+        messages::messages(&self.core, MessageOwner::Device(messages::device_name(device)?), query).await
     }
 
     async fn message(&self, device: &str, id: &str) -> Result<MessageContent, Problem> {
-        messages::message(&self.core, Holder::Device(messages::device_name(device)?), id).await
+        messages::message(&self.core, MessageOwner::Device(messages::device_name(device)?), id).await
     }
 
     async fn trace_with_totals(&self, id: &str) -> Result<(TraceReport, BTreeMap<String, u64>), Problem> {
@@ -214,7 +214,7 @@ impl AdminBackend for Backend {
 
     async fn try_sources(&self) -> Result<Vec<SourceReport>, Problem> {
         let depths = |answer| Command::Outbox { command: OutboxCommand::Depths { answer } };
-        let depths = self.core.inquire(depths).await?;
+        let depths = self.core.ask_with_retry(depths).await?;
         let mut reports = self.sources.reports();
         for report in reports.iter_mut().filter(|report| report.kind == "outbox") {
             if let Some((_, depth)) = depths.iter().find(|(name, _)| *name == report.name) {
@@ -233,14 +233,14 @@ impl AdminBackend for Backend {
     }
 
     async fn try_route(&self, queue: &str, q_mgr: &str) -> Result<RouteReport, Problem> {
-        Ok(self.ways.explain(queue, q_mgr).await?)
+        Ok(self.routing.explain(queue, q_mgr).await?)
     }
 
     async fn try_trigger(&self, queue: &str) -> Result<TriggerReport, Problem> {
         trigger::explain(self, queue).await
     }
 
-    async fn try_mqsc(&self, request: &MqscRequest, who: Who) -> Result<MqscAnswer, Problem> {
+    async fn try_mqsc(&self, request: &MqscRequest, who: Actor) -> Result<MqscAnswer, Problem> {
         Ok(execute::run(&self.core.connection(), &self.reloader.certificates, request, who).await?)
     }
 
@@ -289,7 +289,7 @@ impl AdminBackend for Backend {
         self.try_trigger(queue).await.map_err(|problem| problem.detail)
     }
 
-    async fn mqsc(&self, request: &MqscRequest, who: Who) -> Result<MqscAnswer, String> {
+    async fn mqsc(&self, request: &MqscRequest, who: Actor) -> Result<MqscAnswer, String> {
         self.try_mqsc(request, who).await.map_err(|problem| problem.detail)
     }
 

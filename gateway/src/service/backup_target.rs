@@ -19,8 +19,8 @@ pub(crate) fn refuse_foreign_target(
 ) -> Result<(), StoreError> {
     if *incremental
         && last_backup::read(directory).is_none_or(|last| Path::new(&last.to) != to)
-        && let Some(theirs) = Identity::origin_of(to)
-        && own_origin().is_some_and(|ours| ours != theirs)
+        && let Some(target_origin) = Identity::read_origin(to)
+        && own_origin().is_some_and(|store_origin| store_origin != target_origin)
     {
         return Err(StoreError::Io {
             action: "make a backup in",

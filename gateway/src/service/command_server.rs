@@ -15,38 +15,38 @@ use std::time::Duration;
 use bytes::Bytes;
 use mq_wire::pcf::{CommandId, Header, Message};
 use mq_wire::{
-    ApplName, ApplType, Ccsid, Coding, CompCode, Described, Encoding, FormatName, Mqmd, MsgId, MsgType,
+    ApplName, ApplType, Ccsid, Coding, CompCode, DataDescription, Encoding, FormatName, Mqmd, MsgId, MsgType,
     Reader, Reason, ReportOptions, UserId,
 };
 use mqe_exits::{Direction, ExitMessage, Origin};
-use mqsc::pcf::Answers;
+use mqsc::pcf::Responses;
 use mqsc::{Command as MqscCommand, Outcome};
-use qmgr::{Holder, PutContext, Putter, QueueManager, Rights, UnitPut};
+use qmgr::{LockOwner, PutContext, Putter, QueueManager, Rights, UnitPut};
 use store::{BodyFile, Id};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::execute::{self, Steps};
-use crate::audit::Who;
+use super::execute::{self, DisplaySteps};
+use crate::audit::Actor;
 use crate::clock;
 use crate::core::{
-    BatchLimits, Bodies, Command, CoreHandle, Delivery, Exchange, HandOver, Lane, LockedBody, Stopped,
-    TakenKey, read,
+    BatchLimits, Bodies, Command, CoreHandle, Delivery, Exchange, Lane, LockedBody, MessageKey, Stopped,
+    Transfer, read,
 };
 
 /// The owner of the command server's message locks.
-const HOLDER: Holder = Holder(2);
+const LOCK_OWNER: LockOwner = LockOwner(2);
 /// The limits on one batch of commands.
 const LIMITS: BatchLimits = BatchLimits { messages_max: 16, bytes_max: 1 << 20 };
 /// The maximum size of a command. The largest commands are lists of names.
 const COMMAND_BYTES_MAX: usize = 4 << 20;
 /// The maximum number of responses that are put at once, so that applications are served in between.
-const ANSWERS_MAX: usize = 64;
+const RESPONSES_MAX: usize = 64;
 /// The delay before retrying an unreadable command queue, unless a notification arrives first.
 const RETRY: Duration = Duration::from_secs(5);
 /// How long to wait for space on a full reply-to queue, which the requester should be draining.
-const ROOM_WAIT_MAX: Duration = Duration::from_secs(10);
-const ROOM_LOOK: Duration = Duration::from_millis(20);
+const QUEUE_FULL_WAIT_MAX: Duration = Duration::from_secs(10);
+const QUEUE_FULL_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The encoding of responses. The applications that get them can request conversion.
 const CODING: Coding = Coding { ccsid: Ccsid::UTF_8, ..Coding::NATIVE };
 
@@ -73,12 +73,12 @@ impl CommandServer {
         while !self.stop.is_cancelled() {
             let core = tokio::select! {
                 () = self.stop.cancelled() => return,
-                core = self.core.newest() => core,
+                core = self.core.live_connection() => core,
             };
             let Ok(core) = core else { return };
             // If the core's generation has ended, its locks are gone too, so there is nothing to unlock.
             if self.serve(&core).await.is_ok() {
-                let _ = core.send(Lane::Complete, Command::Unlock { holder: HOLDER }).await;
+                let _ = core.send(Lane::Complete, Command::Unlock { holder: LOCK_OWNER }).await;
             }
         }
     }
@@ -86,11 +86,11 @@ impl CommandServer {
     /// Executes commands until the service stops. Stops only between commands.
     async fn serve(&self, core: &CoreHandle) -> Result<(), Stopped> {
         loop {
-            let next = |answer| Command::LockNext { queue: None, holder: HOLDER, limits: LIMITS, answer };
+            let next = |answer| Command::LockNext { queue: None, holder: LOCK_OWNER, limits: LIMITS, answer };
             let retry = match core.ask(Lane::Control, next).await? {
                 Ok(locked) if !locked.is_empty() => {
                     for locked in locked {
-                        self.one(core, locked).await?;
+                        self.handle_message(core, locked).await?;
                         if self.stop.is_cancelled() {
                             return Ok(());
                         }
@@ -112,8 +112,8 @@ impl CommandServer {
         }
     }
 
-    async fn one(&self, core: &CoreHandle, locked: LockedBody) -> Result<(), Stopped> {
-        let share = self.bodies.share(locked.length).await;
+    async fn handle_message(&self, core: &CoreHandle, locked: LockedBody) -> Result<(), Stopped> {
+        let permit = self.bodies.acquire(locked.length).await;
         let id = locked.body.id();
         let request = match read(locked.body).await {
             Ok(record) => Mqmd::decode(&mut Reader::new(&record.envelope, Coding::NATIVE))
@@ -135,31 +135,31 @@ impl CommandServer {
         if request.md.reply_to_q.is_blank() {
             return self.dead_letter(core, request, Reason::MISSING_REPLY_TO_Q).await;
         }
-        let replies = Replies { core, request: &request, stop: &self.stop };
-        match request.command() {
-            Ok((command, answers)) => self.done(&replies, command, answers).await,
-            Err(answers) => replies.last(answers).await,
+        let responder = Responder { core, request: &request, stop: &self.stop };
+        match request.parse_command() {
+            Ok((command, responses)) => self.execute(&responder, command, responses).await,
+            Err(responses) => responder.send_final(responses).await,
         }?;
-        drop(share);
+        drop(permit);
         Ok(())
     }
 
-    async fn done(
+    async fn execute(
         &self,
-        replies: &Replies<'_>,
+        responder: &Responder<'_>,
         command: MqscCommand,
-        mut answers: Answers,
+        mut responses: Responses,
     ) -> Result<(), Stopped> {
-        let core = replies.core;
-        let remark = execute::remark(core, &command);
-        let user = replies.request.md.user_identifier;
+        let core = responder.core;
+        let remark = execute::not_enforced_note(core, &command);
+        let user = responder.request.md.user_identifier;
         tracing::debug!(%user, %command, "command message received");
         let outcome = if let MqscCommand::Display(display) = command {
-            let mut steps = Steps::new(core, display, None).seen_by(user);
+            let mut steps = DisplaySteps::new(core, display, None).for_user(user);
             while let Some(objects) = steps.next().await? {
-                if !replies.some(answers.found(&objects)).await? {
+                if !responder.send_partial(responses.push_objects(&objects)).await? {
                     // The reply-to queue refuses responses, so abandon the DISPLAY.
-                    return replies.last(Vec::new()).await;
+                    return responder.send_final(Vec::new()).await;
                 }
             }
             steps.outcome()
@@ -169,14 +169,14 @@ impl CommandServer {
                 &self.certificates,
                 command,
                 Some(user),
-                Who::named("command-server", user),
+                Actor::named("command-server", user),
             )
             .await?
         };
         if !matches!(outcome, Outcome::Failed(_)) {
-            answers.remark(&remark);
+            responses.remark(&remark);
         }
-        replies.last(answers.end(&outcome)).await
+        responder.send_final(responses.finish(&outcome)).await
     }
 
     /// Moves a message that cannot be replied to onto the dead-letter queue. Discards it if that queue
@@ -187,11 +187,11 @@ impl CommandServer {
         let origin = Origin::new(&QueueManager::command_queue().to_string(), Direction::FromMq);
         let original = ExitMessage::new(origin, md, body);
         for delivery in [Delivery::DeadLetter(reason), Delivery::Discard(reason)] {
-            let key = TakenKey(id.as_u64());
-            let handed = HandOver { key, original: original.clone(), file: file.clone(), delivery };
-            let hand_over =
-                |answer| Command::HandOver { holder: HOLDER, deliveries: [handed].into(), answer };
-            if core.ask(Lane::Complete, hand_over).await?.left.is_empty() {
+            let key = MessageKey(id.as_u64());
+            let transfer = Transfer { key, original: original.clone(), file: file.clone(), delivery };
+            let transfer_command =
+                |answer| Command::Transfer { holder: LOCK_OWNER, deliveries: [transfer].into(), answer };
+            if core.ask(Lane::Complete, transfer_command).await?.remaining.is_empty() {
                 return Ok(());
             }
             tracing::warn!("the dead-letter queue refused the message; discarding it");
@@ -202,23 +202,23 @@ impl CommandServer {
 
 impl Request {
     /// Parses the command. On failure, returns the error responses to send.
-    fn command(&self) -> Result<(MqscCommand, Answers), Vec<Message>> {
-        let (of, data) = mq_wire::without_properties(Described::by(&self.md), &self.body);
+    fn parse_command(&self) -> Result<(MqscCommand, Responses), Vec<Message>> {
+        let (described, data) = mq_wire::without_properties(DataDescription::from_md(&self.md), &self.body);
         let refused = |reason| {
             let answer = |header| vec![Message { header, parameters: Vec::new() }];
             answer(Header::response(CommandId::NONE, CompCode::FAILED, reason))
         };
-        if of.format != FormatName::ADMIN {
+        if described.format != FormatName::ADMIN {
             return Err(refused(Reason::CCF_MD_FORMAT_ERROR));
         }
         if data.len() > COMMAND_BYTES_MAX {
             return Err(refused(Reason::CCF_MSG_LENGTH_ERROR));
         }
-        match Message::decode_command(Coding::of(of.encoding, of.ccsid), &data) {
+        match Message::decode_command(Coding::of(described.encoding, described.ccsid), &data) {
             Ok(message) => mqsc::pcf::read(&message),
             Err(error) => {
                 tracing::info!(user = %self.md.user_identifier, %error, "malformed command");
-                Err(mqsc::pcf::unreadable(&data, of.encoding.byte_order(), &error))
+                Err(mqsc::pcf::reject_malformed(&data, described.encoding.byte_order(), &error))
             }
         }
     }
@@ -250,17 +250,17 @@ impl Request {
 }
 
 /// Sends the responses to one request.
-struct Replies<'a> {
+struct Responder<'a> {
     core: &'a CoreHandle,
     request: &'a Request,
     stop: &'a CancellationToken,
 }
 
-impl Replies<'_> {
+impl Responder<'_> {
     /// Puts responses that are not the last ones. Returns whether the reply-to queue accepted them.
-    async fn some(&self, answers: Vec<Message>) -> Result<bool, Stopped> {
-        for answers in answers.chunks(ANSWERS_MAX) {
-            if !self.put(answers, false).await? {
+    async fn send_partial(&self, responses: Vec<Message>) -> Result<bool, Stopped> {
+        for responses in responses.chunks(RESPONSES_MAX) {
+            if !self.put(responses, false).await? {
                 return Ok(false);
             }
         }
@@ -268,28 +268,28 @@ impl Replies<'_> {
     }
 
     /// Puts the final responses, and deletes the command from its queue in the same unit.
-    async fn last(&self, mut answers: Vec<Message>) -> Result<(), Stopped> {
-        let last = answers.split_off(answers.len().saturating_sub(ANSWERS_MAX));
-        let last = if self.some(answers).await? { last } else { Vec::new() };
+    async fn send_final(&self, mut responses: Vec<Message>) -> Result<(), Stopped> {
+        let last = responses.split_off(responses.len().saturating_sub(RESPONSES_MAX));
+        let last = if self.send_partial(responses).await? { last } else { Vec::new() };
         self.put(&last, true).await.map(drop)
     }
 
     /// Puts responses, waiting for space if the reply-to queue is full. If the queue refuses them,
     /// dead-letters the first one, drops the rest and returns `false`.
-    async fn put(&self, answers: &[Message], is_last: bool) -> Result<bool, Stopped> {
+    async fn put(&self, responses: &[Message], is_last: bool) -> Result<bool, Stopped> {
         let (queue, q_mgr) = (self.request.md.reply_to_q, self.request.md.reply_to_q_mgr);
         let put = |answer: &Message| {
             let md = self.request.reply_md();
             (UnitPut { queue, q_mgr, md, body: answer.encode(CODING) }, None)
         };
-        let puts: Vec<_> = answers.iter().map(put).collect();
+        let puts: Vec<_> = responses.iter().map(put).collect();
         let taken = if is_last { vec![self.request.id] } else { Vec::new() };
-        let give_up = clock::now().instant + ROOM_WAIT_MAX;
+        let deadline = clock::now().instant + QUEUE_FULL_WAIT_MAX;
         loop {
             match self.exchange(taken.clone(), puts.clone(), false).await? {
                 Ok(_) => return Ok(true),
-                Err(Reason::Q_FULL) if clock::now().instant < give_up && !self.stop.is_cancelled() => {
-                    clock::until(Some(clock::now().instant + ROOM_LOOK)).await;
+                Err(Reason::Q_FULL) if clock::now().instant < deadline && !self.stop.is_cancelled() => {
+                    clock::until(Some(clock::now().instant + QUEUE_FULL_POLL_INTERVAL)).await;
                 }
                 Err(reason) => {
                     tracing::warn!(%reason, %queue, %q_mgr, "the reply-to queue refused a command response");
@@ -313,13 +313,13 @@ impl Replies<'_> {
     ) -> Result<Result<store::Position, Reason>, Stopped> {
         let putter = Putter {
             user: UserId::BLANK,
-            appl_name: ApplName::cut("command server"),
+            appl_name: ApplName::truncated("command server"),
             appl_type: ApplType::QMGR,
             rights: Rights::Admin,
             context: PutContext::SetIdentity,
         };
         let asked_by = Some(self.request.md.user_identifier);
-        let exchange = Box::new(Exchange { holder: HOLDER, taken, putter, asked_by, puts, dead_letters });
+        let exchange = Box::new(Exchange { holder: LOCK_OWNER, taken, putter, asked_by, puts, dead_letters });
         self.core.ask(Lane::Complete, |answer| Command::Exchange { exchange, answer }).await
     }
 }

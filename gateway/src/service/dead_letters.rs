@@ -11,8 +11,8 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::admin::{Api, Call, Nothing, audited, audited_read};
-use crate::dead_letters::{Browser, Settings, Table, dead_letter_queue, work};
+use crate::admin::{ApiBuilder, Nothing, RequestContext, audited, audited_read};
+use crate::dead_letters::{Browser, Settings, Table, dead_letter_queue, run_handler};
 use crate::report::{
     DeadLetter, DeadLetterContent, DeadLetterQuery, OperationReport, Page, Problem, ReDriveRequest,
 };
@@ -23,7 +23,7 @@ const REQUEST_BYTES_MAX: usize = 16 << 10;
 /// The maximum number of report lines that a re-drive returns, not counting the totals.
 const REPORT_LINES_MAX: usize = 200;
 
-pub(super) fn routes(api: &mut Api) {
+pub(super) fn routes(api: &mut ApiBuilder) {
     api.get("/dead-letters", "dead-letters", "List dead letters", list);
     api.get("/dead-letters/{id}", "dead-letter", "Get a dead letter and its content", show);
     api.post("/re-drive", "re-drive", "Put dead letters to their destinations", REQUEST_BYTES_MAX, re_drive);
@@ -42,34 +42,42 @@ struct OnQueue {
     queue: Option<String>,
 }
 
-async fn list(call: Call, _: Nothing, query: DeadLetterQuery) -> Result<Page<DeadLetter>, Problem> {
-    let mut browser = browse(&call, query.queue.as_deref()).await?;
+async fn list(
+    context: RequestContext,
+    _: Nothing,
+    query: DeadLetterQuery,
+) -> Result<Page<DeadLetter>, Problem> {
+    let mut browser = browse(&context, query.queue.as_deref()).await?;
     let limit = query.limit.unwrap_or(PAGE_LETTERS).clamp(1, PAGE_LETTERS_MAX);
-    let page = browser.page(query.after.unwrap_or(0), limit).await.map_err(refused)?;
-    browser.close().await.map_err(refused)?;
+    let page = browser.page(query.after.unwrap_or(0), limit).await.map_err(to_problem)?;
+    browser.close().await.map_err(to_problem)?;
     Ok(page)
 }
 
-async fn show(call: Call, OfLetter { id }: OfLetter, on: OnQueue) -> Result<DeadLetterContent, Problem> {
+async fn show(
+    context: RequestContext,
+    OfLetter { id }: OfLetter,
+    on: OnQueue,
+) -> Result<DeadLetterContent, Problem> {
     let read = async {
-        let mut browser = browse(&call, on.queue.as_deref()).await?;
-        let letter = browser.find(message_id(&id)?).await.map_err(refused)?;
-        browser.close().await.map_err(refused)?;
+        let mut browser = browse(&context, on.queue.as_deref()).await?;
+        let letter = browser.find(message_id(&id)?).await.map_err(to_problem)?;
+        browser.close().await.map_err(to_problem)?;
         letter.ok_or_else(|| Problem::not_found(format!("no dead letter has the MsgId {id}")))
     };
     let details = json!({ "dead_letter": id, "queue": on.queue });
-    audited_read(&call, details, read, |read| Some(&read.letter.message_id)).await
+    audited_read(&context, details, read, |read| Some(&read.letter.message_id)).await
 }
 
-async fn re_drive(call: Call, request: ReDriveRequest) -> Result<OperationReport, Problem> {
+async fn re_drive(context: RequestContext, request: ReDriveRequest) -> Result<OperationReport, Problem> {
     let table = Table::for_re_drive(&request.patterns)
         .map_err(|why| Problem::malformed(format!("invalid patterns: {why}")))?;
     let only = request.id.as_deref().map(message_id).transpose()?;
     let settings = Settings { table, dry_run: request.dry_run, is_re_drive: true, only, rate_max: None };
     let run = async {
-        let (connection, queue) = connect(&call, request.queue.as_deref()).await?;
+        let (connection, queue) = connect(&context, request.queue.as_deref()).await?;
         let mut report = Report::default();
-        if let Err(error) = work(connection, Some(queue), settings, &mut report).await {
+        if let Err(error) = run_handler(connection, Some(queue), settings, &mut report).await {
             // Dead letters are committed in batches, so a run that has started may already have moved some.
             let is_unknown =
                 !report.lines.is_empty() || error.downcast_ref().is_some_and(ClientError::is_broken);
@@ -78,28 +86,28 @@ async fn re_drive(call: Call, request: ReDriveRequest) -> Result<OperationReport
         }
         Ok(OperationReport { done: report.into_lines() })
     };
-    audited(&call, "re-drive", json!(request), run).await
+    audited(&context, "re-drive", json!(request), run).await
 }
 
-async fn browse(call: &Call, queue: Option<&str>) -> Result<Browser, Problem> {
-    let (connection, queue) = connect(call, queue).await?;
-    Browser::open(connection, queue).await.map_err(refused)
+async fn browse(context: &RequestContext, queue: Option<&str>) -> Result<Browser, Problem> {
+    let (connection, queue) = connect(context, queue).await?;
+    Browser::open(connection, queue).await.map_err(to_problem)
 }
 
 /// Connects to the embedded queue manager with every permission, and resolves the dead-letter queue.
-async fn connect(call: &Call, queue: Option<&str>) -> Result<(Connection, QName), Problem> {
+async fn connect(context: &RequestContext, queue: Option<&str>) -> Result<(Connection, QName), Problem> {
     let queue = queue.map(QName::new).transpose().map_err(|error| Problem::malformed(error.to_string()))?;
     let (client, server, peer) = socket_pair()
         .await
         .map_err(|error| Problem::unavailable(format!("cannot connect to the queue manager: {error}")))?;
-    call.backend.serve_mq(server, peer);
-    let channel = mq_wire::ChannelName(mq_wire::Chars::cut("SYSTEM.ADMIN.SVRCONN"));
+    context.backend.serve_mq(server, peer);
+    let channel = mq_wire::ChannelName(mq_wire::Chars::truncated("SYSTEM.ADMIN.SVRCONN"));
     let options =
-        ConnectOptions { appl_name: ApplName::cut("admin API"), ..ConnectOptions::new(channel, "", 0) };
-    let mut connection = Connection::over(client, &options).await.map_err(refused)?;
+        ConnectOptions { appl_name: ApplName::truncated("admin API"), ..ConnectOptions::new(channel, "", 0) };
+    let mut connection = Connection::from_transport(client, &options).await.map_err(to_problem)?;
     let queue = match queue {
         Some(queue) => Some(queue),
-        None => dead_letter_queue(&mut connection).await.map_err(refused)?,
+        None => dead_letter_queue(&mut connection).await.map_err(to_problem)?,
     };
     let none =
         || Problem::not_found("the queue manager has no dead-letter queue; set one with ALTER QMGR DEADQ");
@@ -126,11 +134,11 @@ fn message_id(text: &str) -> Result<MsgId, Problem> {
     id.map_err(|_| Problem::malformed("a MsgId must be 48 hexadecimal digits"))
 }
 
-fn refused(error: ClientError) -> Problem {
+fn to_problem(error: ClientError) -> Problem {
     if error.is_broken() {
         Problem::unavailable(error.to_string())
     } else {
-        Problem::of_lookup(error.to_string())
+        Problem::from_lookup_error(error.to_string())
     }
 }
 
@@ -175,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_report_keeps_its_totals() {
+    fn truncated_report_keeps_totals() {
         let mut report = Report::default();
         (0..1_000).for_each(|number| writeln!(report, "line {number}").unwrap());
         let lines = report.into_lines();

@@ -12,11 +12,11 @@ use crate::clock;
 use crate::core::{CoreHandle, Delivery};
 use crate::report::{RequestError, RouteReport};
 use crate::settings::Config;
-use crate::source::{Addressing, delivery};
+use crate::source::{Addressing, resolve_delivery};
 
 /// The context that is needed to explain a route.
 #[derive(Debug)]
-pub(super) struct Ways {
+pub(super) struct RouteContext {
     core: CoreHandle,
     chain: Arc<Chain>,
     names: Arc<[QMgrName]>,
@@ -25,10 +25,10 @@ pub(super) struct Ways {
     /// The gateway's transmission queue in the embedded queue manager.
     queue: QName,
     /// The patterns of additional transmission queues that the gateway drains.
-    further: Arc<[Pattern]>,
+    further_queues: Arc<[Pattern]>,
 }
 
-impl Ways {
+impl RouteContext {
     pub(super) fn new(config: &Config, core: CoreHandle, chain: Arc<Chain>) -> Self {
         Self {
             core,
@@ -36,13 +36,13 @@ impl Ways {
             names: config.gateway_names(),
             q_mgr: config.queue_manager.name,
             queue: config.transmission_queue(),
-            further: config.further(),
+            further_queues: config.further_queue_patterns(),
         }
     }
 
     /// Returns whether the gateway drains this transmission queue of the embedded queue manager.
     fn drains(&self, queue: QName) -> bool {
-        queue == self.queue || self.further.iter().any(|pattern| pattern.matches(Name::from(queue)))
+        queue == self.queue || self.further_queues.iter().any(|pattern| pattern.matches(Name::from(queue)))
     }
 
     /// Describes each routing step, and the message's final destination.
@@ -96,12 +96,12 @@ impl Ways {
         }
         let addressing =
             Addressing { q_mgr: self.q_mgr, names: Arc::clone(&self.names), refuses_segments: false };
-        let ends = match delivery(passed, &addressing, &message, 0) {
+        let ends = match resolve_delivery(passed, &addressing, &message, 0) {
             Delivery::Device { device, message } => {
                 let route = self.core.query(move |core| core.device_route(&device)).await?;
                 steps.push(format!("{route}."));
-                let whom = if device.is_class() { "each member of" } else { "device" };
-                format!("queue {} at {whom} {device}", message.queue)
+                let recipient = if device.is_class() { "each member of" } else { "device" };
+                format!("queue {} at {recipient} {device}", message.queue)
             }
             Delivery::Queue { message } => {
                 let queue = message.queue;

@@ -8,14 +8,14 @@ use mq_wire::UserId;
 use mqe_exits::channel::AllowPartners;
 use mqsc::{
     Alter, Attribute, Attributes, Command as MqscCommand, Define, Display, DisplayedObject, Effect, Keyword,
-    Kinds, Mistake, ObjectKind, Outcome, Pattern, Refusal, Show, Unmatchable,
+    Kinds, ObjectKind, Outcome, Pattern, Refusal, Show, SyntaxErrorKind, Unmatchable,
 };
 
 use qmgr::DisplayCursor;
 
 use super::move_messages::move_messages;
-use crate::audit::{Entry, Who};
-use crate::core::{Command, CoreHandle, Lane, MqscResult, Shown, Stopped};
+use crate::audit::{Actor, Entry};
+use crate::core::{Command, CoreHandle, DisplayPage, Lane, MqscResult, Stopped};
 use crate::net::Certificates;
 use crate::report::{MqscAnswer, MqscRequest, Page, Problem, RequestError};
 
@@ -33,26 +33,26 @@ pub(crate) async fn run(
     core: &CoreHandle,
     certificates: &Arc<Certificates>,
     request: &MqscRequest,
-    who: Who,
+    who: Actor,
 ) -> Result<MqscAnswer, RequestError> {
     let command = mqsc::read_command(&request.command).map_err(|errors| {
         let errors: Vec<_> = errors.iter().map(ToString::to_string).collect();
         errors.join("\n")
     })?;
-    if let Some(mistake) = wrong_exit_data(&command) {
-        let amq = mistake.amq().with_letter();
-        return Ok(MqscAnswer { text: format!("{amq}: {mistake}.\n"), failed: true, after: None });
+    if let Some(error) = validate_exit_data(&command) {
+        let amq = error.amq().with_letter();
+        return Ok(MqscAnswer { text: format!("{amq}: {error}.\n"), failed: true, after: None });
     }
     let after = request.after.as_deref().map(str::parse).transpose()?;
-    let (remark, mut text) = (remark(core, &command), String::new());
+    let (remark, mut text) = (not_enforced_note(core, &command), String::new());
     let outcome = if let MqscCommand::Display(display) = command {
-        let mut steps = Steps::new(core, display, after);
+        let mut steps = DisplaySteps::new(core, display, after);
         while let Some(objects) = steps.next().await? {
-            for some in objects.chunks(PRINTED_OBJECTS_MAX) {
+            for chunk in objects.chunks(PRINTED_OBJECTS_MAX) {
                 if !text.is_empty() {
-                    give_way().await;
+                    yield_thread_and_task().await;
                 }
-                text.extend(some.iter().map(mqsc::print_object));
+                text.extend(chunk.iter().map(mqsc::print_object));
             }
             if let Some(after) = steps.after().filter(|_| text.len() >= TEXT_BYTES) {
                 return Ok(MqscAnswer { text, failed: false, after: Some(after.to_string()) });
@@ -86,7 +86,7 @@ pub(crate) async fn run(
 
 /// Validates the `allow-partners` list when it is defined, so that an error does not first appear when a
 /// partner is refused.
-pub(super) fn wrong_exit_data(command: &MqscCommand) -> Option<Mistake> {
+pub(super) fn validate_exit_data(command: &MqscCommand) -> Option<SyntaxErrorKind> {
     let (MqscCommand::Define(Define { attributes, .. }) | MqscCommand::Alter(Alter { attributes, .. })) =
         command
     else {
@@ -98,7 +98,7 @@ pub(super) fn wrong_exit_data(command: &MqscCommand) -> Option<Mistake> {
     let why = "allow-partners needs qmgr=NAMES or from=ADDRESSES that can match, separated by |, as in 'qmgr=SHOP*|HQ from=10.1.*'";
     AllowPartners::from_data(data)
         .is_err()
-        .then(|| Mistake::Conflict { word: Attribute::SCYDATA.to_string(), why })
+        .then(|| SyntaxErrorKind::Conflict { word: Attribute::SCYDATA.to_string(), why })
 }
 
 /// Runs a DISPLAY, and returns a page of objects as attribute values by name.
@@ -114,7 +114,7 @@ pub(super) async fn display(
         Some((word, value)) => (word.to_owned(), value.trim().to_owned()),
         None => (item.clone(), String::new()),
     };
-    let (mut steps, mut items) = (Steps::new(core, display, after), Vec::new());
+    let (mut steps, mut items) = (DisplaySteps::new(core, display, after), Vec::new());
     while items.len() < PAGE_OBJECTS
         && let Some(objects) = steps.next().await?
     {
@@ -132,7 +132,7 @@ pub(crate) async fn execute(
     certificates: &Arc<Certificates>,
     command: MqscCommand,
     user: Option<UserId>,
-    who: Who,
+    who: Actor,
 ) -> Result<Outcome, Stopped> {
     let entry = Entry::new(who, "mqsc", serde_json::json!({ "command": command.to_string() }));
     let refreshes = command == MqscCommand::RefreshSecurity;
@@ -147,14 +147,14 @@ pub(crate) async fn execute(
         && !matches!(outcome, Outcome::Failed(_))
         && let Err(error) = certificates.reload().await
     {
-        let (name, why) = (mq_wire::QName(mq_wire::Chars::cut("SECURITY")).into(), error.to_string());
+        let (name, why) = (mq_wire::QName(mq_wire::Chars::truncated("SECURITY")).into(), error.to_string());
         outcome = Outcome::Failed(Refusal::State { name, message: mqsc::Amq::KEY_REPOSITORY_ERROR, why });
     }
     let why = || mqsc::print_outcome(&outcome).trim().to_owned();
     // The audit entry is not synced, because scripts have thousands of commands and each already waits for
     // the journal.
     match outcome {
-        Outcome::Failed(_) if user.is_some() => core.audit().access(&entry.refused(why())),
+        Outcome::Failed(_) if user.is_some() => core.audit().record_access(&entry.refused(why())),
         Outcome::Failed(_) => core.audit().record_unsynced(entry.refused(why())).await,
         _ => core.audit().record_unsynced(entry).await,
     }
@@ -173,8 +173,8 @@ pub(super) async fn apply(
         Some(user) => Command::MqscAs { user, command, answer },
         None => Command::Mqsc { command, answer },
     };
-    let MqscResult { outcome, needs } = core.ask(Lane::Control, ask).await?;
-    core.durable(needs).await.map_err(|_| Stopped)?;
+    let MqscResult { outcome, after_durable } = core.ask(Lane::Control, ask).await?;
+    core.durable(after_durable).await.map_err(|_| Stopped)?;
     match moves {
         Some((from, to)) if !matches!(outcome, Outcome::Failed(_)) => {
             move_messages(core, from, to, outcome).await
@@ -184,7 +184,7 @@ pub(super) async fn apply(
 }
 
 /// A DISPLAY that runs in steps, so that it neither blocks applications nor holds many objects in memory.
-pub(crate) struct Steps<'a> {
+pub(crate) struct DisplaySteps<'a> {
     core: &'a CoreHandle,
     display: Arc<Display>,
     /// The user whose authority limits the result, or `None` for an administrator.
@@ -194,14 +194,14 @@ pub(crate) struct Steps<'a> {
     found: bool,
 }
 
-impl<'a> Steps<'a> {
+impl<'a> DisplaySteps<'a> {
     /// Starts a DISPLAY at the beginning, or after the cursor `after`.
     pub(crate) fn new(core: &'a CoreHandle, display: Display, after: Option<DisplayCursor>) -> Self {
         Self { core, display: Arc::new(display), user: None, found: after.is_some(), next: Some(after) }
     }
 
     /// Limits the result to the objects that `user` may display.
-    pub(crate) fn seen_by(self, user: UserId) -> Self {
+    pub(crate) fn for_user(self, user: UserId) -> Self {
         Self { user: Some(user), ..self }
     }
 
@@ -215,18 +215,18 @@ impl<'a> Steps<'a> {
         if self.next.is_none() {
             return Ok(None);
         }
-        let (mut objects, mut needs) = (Vec::new(), None);
+        let (mut objects, mut after_durable) = (Vec::new(), None);
         while let Some(after) = self.next.take_if(|_| objects.len() < GATHERED_OBJECTS) {
             let (display, user) = (Arc::clone(&self.display), self.user);
-            let shown: Shown =
+            let shown: DisplayPage =
                 self.core.ask(Lane::Control, |answer| Command::Show { display, user, after, answer }).await?;
             objects.extend(shown.objects);
-            (self.next, needs) = (shown.after.map(Some), needs.max(shown.needs));
+            (self.next, after_durable) = (shown.after.map(Some), after_durable.max(shown.after_durable));
             if self.next.is_some() {
-                give_way().await;
+                yield_thread_and_task().await;
             }
         }
-        self.core.durable(needs).await.map_err(|_| Stopped)?;
+        self.core.durable(after_durable).await.map_err(|_| Stopped)?;
         self.found |= !objects.is_empty();
         Ok(Some(objects))
     }
@@ -243,7 +243,7 @@ impl<'a> Steps<'a> {
 /// Yields between the steps of a long DISPLAY. The thread yields as well as the task, because Linux often
 /// queues a woken thread on the CPU of the running one even if another CPU is idle. A put would then wait
 /// about a millisecond for the DISPLAY.
-async fn give_way() {
+async fn yield_thread_and_task() {
     std::thread::yield_now();
     tokio::task::yield_now().await;
 }
@@ -256,7 +256,7 @@ pub(crate) async fn definitions(
 ) -> Result<String, Stopped> {
     let mut text = String::new();
     for kind in kinds.iter() {
-        let mut steps = Steps::new(core, Display::of(Kinds::of(&[kind]), pattern, Show::All), None);
+        let mut steps = DisplaySteps::new(core, Display::of(Kinds::of(&[kind]), pattern, Show::All), None);
         while let Some(objects) = steps.next().await? {
             for object in objects {
                 let attributes: Attributes = object.attributes.into_iter().collect();
@@ -274,7 +274,7 @@ pub(crate) async fn definitions(
 }
 
 /// Returns a note about the parts of the command that are accepted but have no effect.
-pub(crate) fn remark(core: &CoreHandle, command: &MqscCommand) -> String {
+pub(crate) fn not_enforced_note(core: &CoreHandle, command: &MqscCommand) -> String {
     let why = |effect: Effect| match effect {
         Effect::Never => Some("this MQ feature is not supported"),
         Effect::Later => Some("this version ignores it"),

@@ -22,28 +22,28 @@ const CHANNELS_MAX: usize = 200;
 const LISTED_MAX: usize = 10;
 
 #[derive(Debug)]
-pub(super) struct Health {
+pub(super) struct HealthMonitor {
     sources: Arc<Sources>,
     certificates: Arc<Certificates>,
     /// Whether the local source is enabled.
     local: bool,
-    /// The main transmission queue that the local source drains. `further` matches its other queues.
+    /// The main transmission queue that the local source drains. `further_queues` matches its other queues.
     transmission_queue: String,
-    further: Arc<[Pattern]>,
+    further_queues: Arc<[Pattern]>,
     /// The queues that the gateway's names resolve to.
     gateway_queues: Vec<String>,
     /// Each counter's latest value, and when that value was first seen.
     counters: Mutex<BTreeMap<String, (u64, Instant)>>,
 }
 
-impl Health {
+impl HealthMonitor {
     pub(super) fn new(config: &Config, sources: Arc<Sources>, certificates: Arc<Certificates>) -> Self {
         Self {
             sources,
             certificates,
             local: config.gateway.local,
             transmission_queue: config.transmission_queue().to_string(),
-            further: config.further(),
+            further_queues: config.further_queue_patterns(),
             gateway_queues: config.gateway_names().iter().map(ToString::to_string).collect(),
             counters: Mutex::default(),
         }
@@ -60,7 +60,7 @@ impl Health {
         self.check_dead_letters(dead_letter_queue, status, &mut report, &mut problems);
         report.reports_dropped = dropped_reports.total;
         if let Some(last) =
-            dropped_reports.last.filter(|_| self.has_risen("reports", dropped_reports.since_start))
+            dropped_reports.last.filter(|_| self.recently_increased("reports", dropped_reports.since_start))
         {
             problems.push(format!(
                 "{} reports were dropped since the start because their reply-to queue and the dead-letter queue refused \
@@ -123,7 +123,7 @@ impl Health {
         }
         for control in self.sources.with_unlisted() {
             let (source, count) = (control.report(), control.remote_dead_letters());
-            if self.has_risen(&format!("{} {}", source.name, source.kind), count) {
+            if self.recently_increased(&format!("{} {}", source.name, source.kind), count) {
                 problems.push(format!(
                     "source {} ({}) recently put dead letters on the dead-letter queue of {}, {count} since the start: handle them \
                      there",
@@ -144,9 +144,9 @@ impl Health {
         let unread = status.queues.iter().filter(|queue| queue.depth > 0 && queue.open_input == 0);
         let mut listed = 0;
         for queue in unread.filter(|queue| queue.name != redrive) {
-            let name = Name::from(mq_wire::QName(mq_wire::Chars::cut(&queue.name)));
+            let name = Name::from(mq_wire::QName(mq_wire::Chars::truncated(&queue.name)));
             let is_source_queue = queue.name == self.transmission_queue
-                || self.further.iter().any(|further| further.matches(name));
+                || self.further_queues.iter().any(|further| further.matches(name));
             let remedy = match (is_source_queue, self.local) {
                 (true, false) => "set [gateway] local = true",
                 (false, _) if self.gateway_queues.contains(&queue.name) => {
@@ -176,7 +176,7 @@ impl Health {
 
     fn check_resources(&self, report: &mut HealthReport, problems: &mut Vec<String>) {
         (report.log_lines_dropped, report.log_lines_suppressed) = telemetry::lost_lines();
-        if self.has_risen("log", report.log_lines_dropped) {
+        if self.recently_increased("log", report.log_lines_dropped) {
             problems.push(format!(
                 "{} log lines were dropped because standard error is closed, full or not being read: check the log collector",
                 report.log_lines_dropped
@@ -185,7 +185,7 @@ impl Health {
         let usage = DESCRIPTORS.usage();
         (report.sockets, report.sockets_max) = (usage.used, usage.capacity);
         (report.connections_refused, report.connections_empty) = (usage.refused, net::empty_connections());
-        if self.has_risen("refused", usage.refused) {
+        if self.recently_increased("refused", usage.refused) {
             problems.push(format!(
                 "{} connections were refused because the limit of {} open files allows only {} sockets: raise it (ulimit -n, \
                  LimitNOFILE)",
@@ -205,7 +205,7 @@ impl Health {
 
     /// Returns a problem if messages were recently refused for lack of memory.
     pub(super) fn incoming_problem(&self, incoming: &crate::report::IncomingReport) -> Option<String> {
-        self.has_risen("incoming", incoming.refused).then(|| {
+        self.recently_increased("incoming", incoming.refused).then(|| {
             format!(
                 "{} incoming messages were refused because the memory for them was in use: raise [limits] \
                  incoming_bytes_max, or send fewer large messages at once",
@@ -243,7 +243,7 @@ impl Health {
     }
 
     /// Returns whether a counter was seen to increase within the last [`RECENT`].
-    fn has_risen(&self, counter: &str, value: u64) -> bool {
+    fn recently_increased(&self, counter: &str, value: u64) -> bool {
         let now = clock::now().instant;
         let mut counters = self.counters.lock().unwrap_or_else(PoisonError::into_inner);
         let seen = counters.entry(counter.to_owned()).or_insert((value, now));
@@ -259,15 +259,15 @@ mod tests {
     use mq_wire::QName;
 
     use super::*;
-    use crate::source::{SourceControl, State, Wanted};
+    use crate::source::{DesiredState, SourceControl, State};
 
     #[tokio::test(start_paused = true)]
-    async fn a_running_source_that_completes_no_step_is_a_problem_until_it_does() {
+    async fn stalled_source_is_reported_until_it_progresses() {
         let control =
-            SourceControl::new("hq", &QName::new("GATE1").unwrap(), SourceKind::Remote, Wanted::Run);
+            SourceControl::new("hq", &QName::new("GATE1").unwrap(), SourceKind::Remote, DesiredState::Run);
         let mut sources = Sources::default();
         sources.add(Arc::clone(&control));
-        let health = Health::new(&Config::default(), Arc::new(sources), Arc::default());
+        let health = HealthMonitor::new(&Config::default(), Arc::new(sources), Arc::default());
         let after = async |seconds| {
             tokio::time::advance(Duration::from_secs(seconds)).await;
             let mut status = StatusReport::default();
@@ -278,7 +278,7 @@ mod tests {
         control.set(State::Running, None, None);
         assert_eq!(after(25).await, "");
         assert!(after(10).await.starts_with("source hq (remote) has made no progress for 35 s"));
-        control.stepped(Duration::from_secs(300));
+        control.record_progress(Duration::from_secs(300));
         assert_eq!(after(320).await, "", "a long MQGET wait is no stall");
         assert!(after(20).await.contains("340 s"));
         control.set(State::Paused, None, None);
@@ -286,10 +286,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_counter_is_a_problem_for_five_minutes_after_it_rose() {
-        let health = Health::new(&Config::default(), Arc::default(), Arc::default());
-        assert!(!health.has_risen("log", 0) && health.has_risen("log", 3));
+    async fn counter_increase_is_reported_for_five_minutes() {
+        let health = HealthMonitor::new(&Config::default(), Arc::default(), Arc::default());
+        assert!(!health.recently_increased("log", 0) && health.recently_increased("log", 3));
         tokio::time::advance(RECENT).await;
-        assert!(!health.has_risen("log", 3) && health.has_risen("log", 4));
+        assert!(!health.recently_increased("log", 3) && health.recently_increased("log", 4));
     }
 }

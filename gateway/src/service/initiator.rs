@@ -33,9 +33,9 @@ impl Initiator {
             if is_shutdown(reason) {
                 return;
             }
-            let again_in = backoff.next();
-            tracing::warn!(queue = %self.queue, %reason, ?again_in, "the channel initiator cannot read its queue");
-            if self.stop.run_until_cancelled(tokio::time::sleep(again_in)).await.is_none() {
+            let delay = backoff.next();
+            tracing::warn!(queue = %self.queue, %reason, again_in = ?delay, "the channel initiator cannot read its queue");
+            if self.stop.run_until_cancelled(tokio::time::sleep(delay)).await.is_none() {
                 return;
             }
         }
@@ -60,7 +60,7 @@ impl Initiator {
 
     async fn start(&self, message: Mqtm) -> Result<(), Reason> {
         let queue = message.q_name;
-        let core = self.core.newest().await.map_err(|_| Reason::CONNECTION_BROKEN)?;
+        let core = self.core.live_connection().await.map_err(|_| Reason::CONNECTION_BROKEN)?;
         let ask = |answer| Command::StartTriggered { message: Box::new(message), answer };
         match core.ask(Lane::Control, ask).await.map_err(|_| Reason::CONNECTION_BROKEN)? {
             Ok(channel) => tracing::info!(%queue, %channel, "triggered"),

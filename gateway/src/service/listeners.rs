@@ -45,7 +45,7 @@ impl OpenListeners {
 }
 
 impl Service {
-    pub(super) fn list_listeners(&self, config: &Config, sockets: &Sockets) -> anyhow::Result<()> {
+    pub(super) fn register_listeners(&self, config: &Config, sockets: &Sockets) -> anyhow::Result<()> {
         let (listening, certificates) = (&self.backend.listening, &self.certificates);
         listening.add("mq", sockets.mq.local_addr()?, mq_tls(&self.mq));
         for (name, socket, acceptor) in [
@@ -93,13 +93,14 @@ impl Service {
         let bounds = admin_bounds(config);
         if let Some(listener) = listen_for_monitoring(config)? {
             listening.add("monitoring", listener.local_addr()?, ListenerTls::Off);
-            let serve = admin::serve_monitoring(listener, Arc::clone(&backend), bounds, self.last.clone());
+            let serve =
+                admin::serve_monitoring(listener, Arc::clone(&backend), bounds, self.admin_stop.clone());
             self.tasks.spawn("monitoring listener", serve);
         }
         let (operators, tls) = (Some(directory.clone()), self.certificates.admin.clone());
         let access = Access { token, operators, tls, socket: socket.ok(), console: config.admin.console };
         let serve =
-            admin::serve_with(listener, access, (backend, routes::routes), bounds, self.last.clone());
+            admin::serve_with(listener, access, (backend, routes::routes), bounds, self.admin_stop.clone());
         self.tasks.spawn("admin listener", serve);
         Ok(())
     }

@@ -6,7 +6,7 @@ use std::num::NonZeroU16;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use mq_wire::MsgId;
-use mqe::area::{Happened, MessageState, Sought, Traced};
+use mqe::area::{MessageState, TraceEntry, TraceEventKind, TraceKey};
 use mqe::fields::{Fields, Value as Field};
 use mqe::{DeviceId, DeviceMessage, DeviceName, Uid};
 use serde_json::{Map, Value, json};
@@ -14,7 +14,10 @@ use store::Id;
 use tokio::sync::oneshot;
 
 use crate::admin::Problem;
-use crate::core::{Command, CoreHandle, EntryWork, Found, Holder, Inspection, Lane, Listing, Stopped, read};
+use crate::core::{
+    Command, CoreHandle, InspectedMessage, Inspection, Lane, Listing, MessageOperation, MessageOwner,
+    Stopped, read,
+};
 use crate::report::{
     DeviceDiagnosis, DeviceQuery, DeviceReport, MessageContent, MessageQuery, MessageReport, Page,
     TraceEvent, TraceReport,
@@ -30,7 +33,7 @@ pub(super) async fn devices(core: &CoreHandle, query: DeviceQuery) -> Result<Pag
     let query = DeviceQuery { name: query.name.map(|pattern| pattern.replace(['-', ':'], "_")), ..query };
     let list = Box::new(Listing::new(query, clock::now().wall_ms).map_err(Problem::malformed)?);
     let ask = |answer| Command::Inspect(Inspection::Devices { list: list.clone(), answer });
-    Ok(core.inquire(ask).await?.page())
+    Ok(core.ask_with_retry(ask).await?.page())
 }
 
 pub(super) async fn device(core: &CoreHandle, name: &str) -> Result<DeviceDiagnosis, Problem> {
@@ -40,14 +43,16 @@ pub(super) async fn device(core: &CoreHandle, name: &str) -> Result<DeviceDiagno
 
 pub(super) async fn messages(
     core: &CoreHandle,
-    holder: Holder,
+    holder: MessageOwner,
     query: MessageQuery,
 ) -> Result<Page<MessageReport>, Problem> {
     let after = query.after.as_deref().map(str::parse::<Id>).transpose();
     let after = after.map_err(|error| Problem::malformed(format!("`after`: {error}")))?;
     let from = Id::from_u64(after.map_or(0, |id| id.as_u64().saturating_add(1)));
     let limit = query.limit.unwrap_or(PAGE_MESSAGES_MAX).clamp(1, PAGE_MESSAGES_MAX);
-    let found = entries(core, holder, |answer| EntryWork::List { from, count: limit + 1, answer }).await?;
+    let found =
+        inspect_entries(core, holder, |answer| MessageOperation::List { from, count: limit + 1, answer })
+            .await?;
     let (mut items, mut last, mut bytes) = (Vec::new(), None, 0);
     for (index, found) in found.into_iter().enumerate() {
         if index == limit || bytes >= PAGE_BYTES_MAX {
@@ -63,8 +68,13 @@ pub(super) async fn messages(
     Ok(Page { items, next: None })
 }
 
-pub(super) async fn message(core: &CoreHandle, holder: Holder, id: &str) -> Result<MessageContent, Problem> {
-    let mut found = entries(core, holder, |answer| EntryWork::One { name: id.to_owned(), answer }).await?;
+pub(super) async fn message(
+    core: &CoreHandle,
+    holder: MessageOwner,
+    id: &str,
+) -> Result<MessageContent, Problem> {
+    let mut found =
+        inspect_entries(core, holder, |answer| MessageOperation::One { name: id.to_owned(), answer }).await?;
     let (report, message) = describe(found.pop().ok_or(Stopped)?).await;
     let message = message.map_err(|why| format!("message {id} cannot be read: {why}"))?;
     let md = &message.descriptor;
@@ -92,7 +102,7 @@ pub(super) async fn remove(
     force: bool,
     dry_run: bool,
 ) -> Result<String, Problem> {
-    entries(core, Holder::Device(device_name(device)?), |answer| EntryWork::Remove {
+    inspect_entries(core, MessageOwner::Device(device_name(device)?), |answer| MessageOperation::Remove {
         name,
         force,
         dry_run,
@@ -105,28 +115,28 @@ pub(super) async fn trace(
     core: &CoreHandle,
     name: &str,
 ) -> Result<(TraceReport, BTreeMap<String, u64>), Problem> {
-    let sought = name.parse().ok().map(Sought::Id).or_else(|| Uid::from_text(name).map(Sought::Uid));
+    let key = name.parse().ok().map(TraceKey::Id).or_else(|| Uid::from_text(name).map(TraceKey::Uid));
     // JMS prefixes a MsgId with `ID:`.
-    let sought = sought.or_else(|| MsgId::from_hex(name.trim_start_matches("ID:")).map(Sought::MsgId));
+    let key = key.or_else(|| MsgId::from_hex(name.trim_start_matches("ID:")).map(TraceKey::MsgId));
     let device = DeviceId::new(name).ok().map(|id| id.name());
-    let search = core.query(move |core| core.begin_trace(sought, device)).await?.ok_or_else(|| {
+    let search = core.query(move |core| core.begin_trace(key, device)).await?.ok_or_else(|| {
         Problem::malformed(format!(
             "{name:?} is neither a known device nor a message: expected a device name, an id (such as 3-17), \
              a uid or a MsgId (48 hexadecimal digits)"
         ))
     })?;
-    let core = &core.newest().await?;
+    let core = &core.live_connection().await?;
     let search = inspect(core, |answer| Inspection::History { search, answer }).await;
     let search =
         search.map_err(|_| Problem::unavailable("the message history is busy: retry the request"))?;
-    let found = durably(core, |answer| Inspection::Trace { search, answer }).await?;
-    let held_for = match sought.filter(|_| found.events.is_empty()) {
-        Some(sought) => holder(core, sought).await?.map(|name| name.to_string()),
+    let found = inspect_durably(core, |answer| Inspection::Trace { search, answer }).await?;
+    let held_for = match key.filter(|_| found.events.is_empty()) {
+        Some(key) => find_device(core, key).await?.map(|name| name.to_string()),
         None => None,
     };
     let mut totals = BTreeMap::new();
-    for (happened, count) in found.totals {
-        *totals.entry(event_name(happened).0.to_owned()).or_default() += count;
+    for (kind, count) in found.totals {
+        *totals.entry(event_name(kind).0.to_owned()).or_default() += count;
     }
     let events = found.events.into_iter().map(event).collect();
     Ok((
@@ -141,19 +151,19 @@ pub(super) async fn trace(
 }
 
 /// Finds the device that holds a message. Searches memory first, and then the queue index.
-async fn holder(core: &CoreHandle, sought: Sought) -> Result<Option<DeviceName>, Stopped> {
+async fn find_device(core: &CoreHandle, key: TraceKey) -> Result<Option<DeviceName>, Stopped> {
     let mut after = None;
     while let Some((name, has_it)) =
-        inspect(core, |answer| Inspection::Holder { sought, after, answer }).await?
+        inspect(core, |answer| Inspection::MessageOwner { sought: key, after, answer }).await?
     {
         if has_it {
             return Ok(Some(name));
         }
         after = Some(name);
     }
-    let lookup = inspect(core, |answer| Inspection::SearchIndex { sought, answer }).await?;
+    let lookup = inspect(core, |answer| Inspection::SearchIndex { sought: key, answer }).await?;
     match system::blocking(|| lookup?.read()).await.ok().flatten() {
-        Some(candidates) => inspect(core, |answer| Inspection::IndexedHolder { candidates, answer }).await,
+        Some(candidates) => inspect(core, |answer| Inspection::IndexedOwner { candidates, answer }).await,
         None => Ok(None),
     }
 }
@@ -166,20 +176,20 @@ async fn inspect<T>(
 }
 
 /// Returns the name of an event, and its reason code.
-fn event_name(happened: Happened) -> (&'static str, Option<NonZeroU16>) {
-    match happened {
-        Happened::Stored => ("stored", None),
-        Happened::Parked => ("parked", None),
-        Happened::Withdrawn => ("withdrawn", None),
-        Happened::HandedOut => ("sent", None),
-        Happened::WaitsAgain => ("waits_again", None),
-        Happened::Ended(how, reason) => (how.name(), reason),
-        Happened::Discarded(reason) => ("discarded", reason),
+fn event_name(kind: TraceEventKind) -> (&'static str, Option<NonZeroU16>) {
+    match kind {
+        TraceEventKind::Stored => ("stored", None),
+        TraceEventKind::Parked => ("parked", None),
+        TraceEventKind::Withdrawn => ("withdrawn", None),
+        TraceEventKind::HandedOut => ("sent", None),
+        TraceEventKind::WaitsAgain => ("waits_again", None),
+        TraceEventKind::Ended(outcome, reason) => (outcome.name(), reason),
+        TraceEventKind::Discarded(reason) => ("discarded", reason),
     }
 }
 
-fn event(Traced { at_ms, id, device, happened }: Traced) -> TraceEvent {
-    let (event, reason) = event_name(happened);
+fn event(TraceEntry { at_ms, id, device, happened: kind }: TraceEntry) -> TraceEvent {
+    let (event, reason) = event_name(kind);
     let (id, device) = (id.map(|id| id.to_string()), device.map(|device| device.to_string()));
     TraceEvent { at_ms, event: event.to_owned(), id, device, reason: reason.map(u16::from) }
 }
@@ -190,20 +200,20 @@ pub(super) fn device_name(name: &str) -> Result<DeviceName, Problem> {
         .map_err(|error| Problem::malformed(format!("invalid device name {name:?}: {error}")))
 }
 
-async fn entries<T>(
+async fn inspect_entries<T>(
     core: &CoreHandle,
-    device: Holder,
-    work: impl FnOnce(oneshot::Sender<Result<T, Problem>>) -> EntryWork,
+    device: MessageOwner,
+    work: impl FnOnce(oneshot::Sender<Result<T, Problem>>) -> MessageOperation,
 ) -> Result<T, Problem> {
-    durably(core, |answer| Inspection::Entries { device, work: work(answer) }).await?
+    inspect_durably(core, |answer| Inspection::Entries { device, work: work(answer) }).await?
 }
 
 /// Runs an inspection, and returns its result once the state that it reflects is durable.
-async fn durably<T>(
+async fn inspect_durably<T>(
     core: &CoreHandle,
     inspection: impl FnOnce(oneshot::Sender<T>) -> Inspection,
 ) -> Result<T, Stopped> {
-    let core = core.newest().await?;
+    let core = core.live_connection().await?;
     let answer = inspect(&core, inspection).await?;
     let position = inspect(&core, |answer| Inspection::Position { answer }).await?;
     core.durable(Some(position)).await.map_err(|_| Stopped)?;
@@ -213,7 +223,9 @@ async fn durably<T>(
 /// Reads one message and builds its report. This bypasses the memory budget for bodies, so that an operator
 /// can inspect messages even when slow readers hold all of it. The admin listener has few connections, which
 /// bounds the memory used.
-async fn describe(Found { view, arrived_ms, body }: Found) -> (MessageReport, Result<DeviceMessage, String>) {
+async fn describe(
+    InspectedMessage { view, arrived_ms, body }: InspectedMessage,
+) -> (MessageReport, Result<DeviceMessage, String>) {
     let message = match read(body).await {
         Ok(record) => {
             DeviceMessage::from_envelope(&record.envelope, record.body).map_err(|error| error.to_string())

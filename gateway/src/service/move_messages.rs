@@ -3,12 +3,12 @@
 
 use mq_wire::{ApplName, ApplType, Coding, Mqmd, QMgrName, QName, Reader, Reason, UserId};
 use mqsc::{Name, Outcome, Refusal};
-use qmgr::{Holder, PutContext, Putter, Rights, UnitPut};
+use qmgr::{LockOwner, PutContext, Putter, Rights, UnitPut};
 
 use crate::core::{APPL_NAME, BatchLimits, Command, CoreHandle, Exchange, Lane, LockedBody, Stopped, read};
 
 /// The owner of the move's message locks.
-const HOLDER: Holder = Holder(3);
+const LOCK_OWNER: LockOwner = LockOwner(3);
 /// The limits on one unit of work.
 const LIMITS: BatchLimits = BatchLimits { messages_max: 256, bytes_max: 4 << 20 };
 
@@ -22,14 +22,14 @@ pub(super) async fn move_messages(
     let (queue, mut moved) = (Some(from.queue()), 0);
     let refused = |reason| Outcome::Failed(Refusal::Reason { name: to, reason });
     let outcome = loop {
-        let lock = |answer| Command::LockNext { queue, holder: HOLDER, limits: LIMITS, answer };
+        let lock = |answer| Command::LockNext { queue, holder: LOCK_OWNER, limits: LIMITS, answer };
         let locked = match core.ask(Lane::Control, lock).await? {
             Ok(locked) if locked.is_empty() => break done,
             Ok(locked) => locked,
             Err(reason) => break refused(reason),
         };
         let count = locked.len();
-        let exchange = match exchange(locked, to.queue()).await {
+        let exchange = match build_exchange(locked, to.queue()).await {
             Ok(exchange) => Box::new(exchange),
             Err(why) => {
                 tracing::error!(%from, why, "cannot move a message");
@@ -44,19 +44,19 @@ pub(super) async fn move_messages(
             Err(reason) => break refused(reason),
         }
     };
-    core.send(Lane::Complete, Command::Unlock { holder: HOLDER }).await?;
+    core.send(Lane::Complete, Command::Unlock { holder: LOCK_OWNER }).await?;
     tracing::info!(%from, %to, moved, "messages were moved");
     Ok(outcome)
 }
 
-async fn exchange(locked: Vec<LockedBody>, queue: QName) -> Result<Exchange, String> {
+async fn build_exchange(locked: Vec<LockedBody>, queue: QName) -> Result<Exchange, String> {
     let mut exchange = Exchange {
         asked_by: None,
-        holder: HOLDER,
+        holder: LOCK_OWNER,
         taken: Vec::with_capacity(locked.len()),
         putter: Putter {
             user: UserId::BLANK,
-            appl_name: ApplName::cut(APPL_NAME),
+            appl_name: ApplName::truncated(APPL_NAME),
             appl_type: ApplType::QMGR,
             rights: Rights::Admin,
             context: PutContext::SetAll,

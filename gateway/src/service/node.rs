@@ -18,36 +18,36 @@ use tokio_util::sync::CancellationToken;
 pub(super) use state::NodeState;
 use watcher::Watcher;
 
-use super::signals::{Asked, Signals};
-use super::sockets::KeptSockets;
-use super::{Ended, Invocation, Sockets, listeners, systemd};
+use super::signals::{SignalRequest, Signals};
+use super::sockets::PersistentSockets;
+use super::{ExitReason, Invocation, Sockets, listeners, systemd};
 use crate::admin::{self, Endpoints, Stage, StandbyAdmin};
 use crate::net::Certificates;
 use crate::settings::Config;
 use crate::{standby, system};
 
 /// A function that rejects a configuration with which the node could not serve.
-pub(crate) type Check = fn(&Config, &mqe_exits::Registry) -> anyhow::Result<()>;
+pub(crate) type ConfigCheck = fn(&Config, &mqe_exits::Registry) -> anyhow::Result<()>;
 
 /// The resources for one term as the active node.
 pub(super) struct Term {
     pub(super) active: Active,
     pub(super) state: Arc<NodeState>,
-    pub(super) sockets: Arc<KeptSockets>,
+    pub(super) sockets: Arc<PersistentSockets>,
 }
 
 impl Term {
     /// Waits until the lease has ended, or an operator requests a switchover.
-    pub(super) async fn over(&self) {
+    pub(super) async fn wait_for_end(&self) {
         let lease = self.active.lease();
-        while lease.end().is_none() && !lease.is_wanted_elsewhere() {
+        while lease.end().is_none() && !lease.is_handover_requested() {
             tokio::time::sleep(self.state.poll_period()).await;
         }
     }
 }
 
 /// Runs the node until a signal stops it, or an error occurs that needs an operator.
-pub(super) fn run(config: Config, invocation: Invocation, check: Check) -> anyhow::Result<()> {
+pub(super) fn run(config: Config, invocation: Invocation, check: ConfigCheck) -> anyhow::Result<()> {
     let runtime = super::runtime()?;
     let _context = runtime.enter();
     let mut signals = Signals::listen()?;
@@ -55,7 +55,7 @@ pub(super) fn run(config: Config, invocation: Invocation, check: Check) -> anyho
     let state = Arc::new(NodeState::new(config, invocation, check)?);
     let mut watcher = Watcher::new(Arc::clone(&state))?;
     state.check(&state.config())?;
-    let sockets = Arc::new(KeptSockets::bind(&state.config())?);
+    let sockets = Arc::new(PersistentSockets::bind(&state.config())?);
     let _chores = maintenance::start(Arc::clone(&state))?;
     let watched = Arc::clone(&state);
     runtime.spawn(systemd::feed_watchdog_unless(move || watched.is_serving()));
@@ -82,19 +82,21 @@ pub(super) fn run(config: Config, invocation: Invocation, check: Check) -> anyho
         }
         state.set_lease(None);
         match (ended, end) {
-            (Ok(Ended::Stopped), _) => break,
+            (Ok(ExitReason::Stopped), _) => break,
             (Err(error), None) => return Err(error),
-            (Ok(Ended::SteppedDown), None) => tracing::info!("handing over, as an operator has requested"),
+            (Ok(ExitReason::SteppedDown), None) => {
+                tracing::info!("handing over, as an operator has requested")
+            }
             (_, Some(end)) => {
                 tracing::error!("stepping down: {end}");
-                watcher.stepped_down(&end);
+                watcher.on_step_down(&end);
             }
         }
     }
     Ok(())
 }
 
-fn serve(term: &Term, signals: &mut Signals) -> anyhow::Result<Ended> {
+fn serve(term: &Term, signals: &mut Signals) -> anyhow::Result<ExitReason> {
     let (runtime, config) = (super::runtime()?, term.state.config());
     let invocation = term.state.invocation.clone();
     let ended = runtime.block_on(super::serve(Arc::clone(&config), invocation, signals, Some(term)));
@@ -107,7 +109,7 @@ fn serve(term: &Term, signals: &mut Signals) -> anyhow::Result<Ended> {
 async fn stand_by(
     mut watcher: Watcher,
     state: &Arc<NodeState>,
-    sockets: &KeptSockets,
+    sockets: &PersistentSockets,
     signals: &mut Signals,
 ) -> anyhow::Result<(Watcher, Option<Active>)> {
     let stop = CancellationToken::new();
@@ -130,8 +132,8 @@ async fn stand_by(
                 return Ok((watcher, taken?));
             }
             signal = signals.next() => match signal {
-                Asked::End => break,
-                Asked::Reload => {
+                SignalRequest::Stop => break,
+                SignalRequest::Reload => {
                     systemd::reloading();
                     state.reload();
                     systemd::ready();
@@ -145,7 +147,7 @@ async fn stand_by(
     let (watcher, taken) = following.await?;
     let directory = &state.config().store.directory;
     if let Ok(endpoints) = admin::read_endpoints(directory) {
-        super::say_stage(directory, Stage::Running, &Endpoints { stage: Stage::Ended, ..endpoints });
+        super::record_stage(directory, Stage::Running, &Endpoints { stage: Stage::Ended, ..endpoints });
     }
     if let Ok(Some(active)) = taken {
         // If the release fails, the lease expires anyway.

@@ -12,9 +12,9 @@ use store::{Journal, OpenOptions, Recovered, StoreError};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
-use super::dry_run::Ways;
-use super::{Parts, close, execute, start_chain, start_core};
-use crate::audit::Who;
+use super::dry_run::RouteContext;
+use super::{CoreParts, close, execute, start_chain, start_core};
+use crate::audit::Actor;
 use crate::core::{Command, Core, Lane, Stopped};
 use crate::report::{MqscAnswer, MqscRequest, RequestError, RouteReport};
 use crate::settings::Config;
@@ -24,7 +24,7 @@ use crate::settings::Config;
 pub(super) fn open_indexed(
     config: &Config,
     active: Option<Active>,
-) -> impl FnOnce(OpenOptions) -> Opened + Send + 'static {
+) -> impl FnOnce(OpenOptions) -> OpenResult + Send + 'static {
     let bytes_max = config.store.index_bytes_max;
     move |options| match active {
         Some(active) => active.open_within(options, OWNERS, bytes_max),
@@ -32,13 +32,13 @@ pub(super) fn open_indexed(
     }
 }
 
-type Opened = Result<(Journal, Recovered), StoreError>;
+type OpenResult = Result<(Journal, Recovered), StoreError>;
 
 /// A queue manager without listeners, which only the command that opened it can use.
 pub(crate) struct Offline {
     config: Arc<Config>,
     runtime: Runtime,
-    parts: Parts,
+    parts: CoreParts,
     task: JoinHandle<anyhow::Result<Core>>,
 }
 
@@ -51,13 +51,13 @@ impl Offline {
 
     /// Like `open`, but for a read-only command. No store file is modified, even if the store needs crash
     /// recovery.
-    pub(crate) fn open_unchanged(config: Config) -> anyhow::Result<Self> {
+    pub(crate) fn open_read_only(config: Config) -> anyhow::Result<Self> {
         Self::open_with(config, Journal::open_unchanged)
     }
 
     fn open_with(
         config: Config,
-        open: impl FnOnce(OpenOptions) -> Opened + Send + 'static,
+        open: impl FnOnce(OpenOptions) -> OpenResult + Send + 'static,
     ) -> anyhow::Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
         let config = Arc::new(config);
@@ -68,7 +68,7 @@ impl Offline {
 
     /// Executes an MQSC command. Blocks.
     pub(crate) fn mqsc(&self, request: &MqscRequest) -> Result<MqscAnswer, RequestError> {
-        self.runtime.block_on(execute::run(&self.parts.core, &Arc::default(), request, Who::this_process()))
+        self.runtime.block_on(execute::run(&self.parts.core, &Arc::default(), request, Actor::this_process()))
     }
 
     /// Exports the matching object definitions as MQSC commands. Blocks.
@@ -80,8 +80,8 @@ impl Offline {
     pub(crate) fn route(&self, registry: &Registry, queue: &str, q_mgr: &str) -> anyhow::Result<RouteReport> {
         self.runtime.block_on(async {
             let chain = Arc::new(start_chain(&self.config, registry).await?);
-            let ways = Ways::new(&self.config, self.parts.core.connection(), chain);
-            ways.explain(queue, q_mgr).await.map_err(anyhow::Error::msg)
+            let routing = RouteContext::new(&self.config, self.parts.core.connection(), chain);
+            routing.explain(queue, q_mgr).await.map_err(anyhow::Error::msg)
         })
     }
 

@@ -9,7 +9,7 @@ use super::backend::Backend;
 use crate::channels;
 use crate::core::{Command, Lane, OutboxCommand};
 use crate::report::{ClearedOutbox, Operation, OperationReport, RequestError, SourceAct};
-use crate::source::{SourceControl, SourceKind, Wanted};
+use crate::source::{DesiredState, SourceControl, SourceKind};
 
 /// Performs an operation. An error includes a suggested fix.
 pub(super) async fn operate(
@@ -18,7 +18,7 @@ pub(super) async fn operate(
 ) -> Result<OperationReport, RequestError> {
     match operation {
         Operation::Source { name, act, new_queue_manager, outbox } => {
-            source(backend, name.as_deref(), act, Recovery { new_queue_manager, outbox }, false).await
+            control_source(backend, name.as_deref(), act, Recovery { new_queue_manager, outbox }, false).await
         }
         Operation::RemoveMessage { device, id, force } => {
             let done = super::messages::remove(&backend.core, &device, id, force, false).await;
@@ -32,19 +32,19 @@ pub(super) async fn operate(
             Ok(OperationReport { done })
         }
         Operation::ReloadExits => {
-            let done = backend.reloader.exits().await.map_err(|error| format!("{error:#}"))?;
+            let done = backend.reloader.restart_exits().await.map_err(|error| format!("{error:#}"))?;
             Ok(OperationReport { done: vec![done] })
         }
         Operation::ResolveChannel { channel, commit, force, dry_run } => {
             let name = ChannelName::new(&channel).map_err(|error| format!("{channel:?}: {error}"))?;
-            let order = channels::Order { channel: name, commit, force, dry_run };
+            let order = channels::ResolveRequest { channel: name, commit, force, dry_run };
             channels::resolve(&backend.mq_server.channels, order).await.map(|done| OperationReport { done })
         }
         operation => {
-            let core = backend.core.newest().await?;
+            let core = backend.core.live_connection().await?;
             let operate = |answer| Command::Operate { operation, answer };
-            let (report, needs) = core.ask(Lane::Control, operate).await??;
-            core.durable(Some(needs)).await?;
+            let (report, after_durable) = core.ask(Lane::Control, operate).await??;
+            core.durable(Some(after_durable)).await?;
             Ok(report)
         }
     }
@@ -57,7 +57,14 @@ pub(super) async fn predict(
 ) -> Result<OperationReport, RequestError> {
     let done = match operation {
         Operation::Source { name, act, new_queue_manager, outbox } => {
-            return source(backend, name.as_deref(), act, Recovery { new_queue_manager, outbox }, true).await;
+            return control_source(
+                backend,
+                name.as_deref(),
+                act,
+                Recovery { new_queue_manager, outbox },
+                true,
+            )
+            .await;
         }
         Operation::Reload { remove, .. } => {
             return operate(backend, Operation::Reload { remove, dry_run: true }).await;
@@ -84,7 +91,7 @@ struct Recovery {
     outbox: Option<ClearedOutbox>,
 }
 
-async fn source(
+async fn control_source(
     backend: &Backend,
     name: Option<&str>,
     act: SourceAct,
@@ -120,19 +127,19 @@ async fn source(
         done = if dry_run {
             predict_recovery(backend, name, recovery).await?
         } else {
-            settle(backend, name, recovery).await?
+            apply_recovery(backend, name, recovery).await?
         };
     }
-    let (wanted, what) = match act {
-        SourceAct::Start | SourceAct::Resume => (Wanted::Run, "started"),
-        SourceAct::Stop => (Wanted::Stop, "stopped"),
-        SourceAct::Pause => (Wanted::Pause, "paused"),
+    let (desired, what) = match act {
+        SourceAct::Start | SourceAct::Resume => (DesiredState::Run, "started"),
+        SourceAct::Stop => (DesiredState::Stop, "stopped"),
+        SourceAct::Pause => (DesiredState::Pause, "paused"),
     };
     for control in controls {
         let verb = if dry_run { "would be" } else { "is" };
         let line = format!("source {} ({}) {verb} {what}", control.name(), control.kind().name());
         if !dry_run {
-            control.want(wanted);
+            control.request(desired);
             tracing::info!(what = line, "operator action");
         }
         done.push(line);
@@ -156,29 +163,29 @@ async fn predict_recovery(
 }
 
 /// Applies an operator's decisions about the last batches.
-async fn settle(
+async fn apply_recovery(
     backend: &Backend,
     name: &str,
     Recovery { new_queue_manager, outbox }: Recovery,
 ) -> Result<Vec<String>, RequestError> {
-    let core = backend.core.newest().await?;
+    let core = backend.core.live_connection().await?;
     let (mut done, source) = (Vec::new(), name.to_owned());
-    let mut needs = None;
+    let mut after_durable = None;
     if let Some(outbox) = outbox {
         let (drained, source) = (outbox == ClearedOutbox::Drained, source.clone());
         let cleared =
             |answer| Command::Outbox { command: OutboxCommand::Cleared { source, drained, answer } };
         let (puts, position) = core.ask(Lane::Control, cleared).await?;
-        needs = Some(position);
+        after_durable = Some(position);
         let what = if drained { "are treated as delivered" } else { "will be put again" };
         done.push(format!("{puts} puts in the outbox for {name} {what}"));
     }
     if new_queue_manager {
         let replaced = |answer| Command::Outbox { command: OutboxCommand::Replaced { source, answer } };
-        needs = Some(core.ask(Lane::Control, replaced).await?);
+        after_durable = Some(core.ask(Lane::Control, replaced).await?);
         done.push(format!("source {name} was reset and will accept the next queue manager it connects to"));
     }
-    core.durable(needs).await?;
+    core.durable(after_durable).await?;
     done.iter().for_each(|line| tracing::warn!(what = line, "operator action"));
     Ok(done)
 }

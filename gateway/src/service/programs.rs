@@ -18,15 +18,15 @@ use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
+use crate::command_line::split_command_line;
 use crate::core::ConnectionCount;
-use crate::command_line::words;
 
 /// How long a program has to exit before it is killed.
-const ENDS_WITHIN: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Starts and monitors the programs of SERVICE objects.
 pub(super) struct Programs {
-    pub(super) surroundings: Arc<Surroundings>,
+    pub(super) environment: Arc<ProgramEnvironment>,
     /// The number of running programs that stop with the queue manager. Shutdown waits for them.
     pub(super) count: Arc<ConnectionCount>,
     pub(super) tasks: crate::supervisor::Supervisor,
@@ -35,7 +35,7 @@ pub(super) struct Programs {
     /// Cancelled when the queue manager must stop immediately.
     pub(super) stop: CancellationToken,
     /// Receives the name of each SERVTYPE(SERVER) service whose program has exited.
-    pub(super) ended: mpsc::UnboundedSender<Name>,
+    pub(super) exited: mpsc::UnboundedSender<Name>,
 }
 
 impl Programs {
@@ -47,7 +47,7 @@ impl Programs {
         attributes: &Attributes,
     ) -> Result<Option<(u32, CancellationToken)>, String> {
         let start = (Attribute::STARTCMD, Attribute::STARTARG);
-        let command = self.surroundings.command(attributes, start, None)?;
+        let command = self.environment.command(attributes, start, None)?;
         let child = command.ok_or("STARTCMD is blank")?.spawn().map_err(|error| {
             let program = attributes.text(Attribute::STARTCMD).unwrap_or_default();
             format!(
@@ -57,30 +57,30 @@ impl Programs {
         })?;
         let process = child.id().unwrap_or_default();
         tracing::info!(service = %name, process, "service program started");
-        let asked = CancellationToken::new();
+        let stop_requested = CancellationToken::new();
         let is_server = attributes.is(Attribute::SERVTYPE, Keyword::SERVER);
         let program = Program {
             child,
             name,
             process,
             attributes: attributes.clone(),
-            surroundings: Arc::clone(&self.surroundings),
-            asked: asked.clone(),
+            environment: Arc::clone(&self.environment),
+            stop_requested: stop_requested.clone(),
             quiesce: self.quiesce.clone(),
             stop: self.stop.clone(),
         };
-        let ends_too = is_server && attributes.is(Attribute::CONTROL, Keyword::QMGR);
-        let counted = ends_too.then(|| self.count.enter());
-        let ended = self.ended.clone();
+        let stops_with_qmgr = is_server && attributes.is(Attribute::CONTROL, Keyword::QMGR);
+        let counted = stops_with_qmgr.then(|| self.count.enter());
+        let ended = self.exited.clone();
         self.tasks.spawn_job("watcher of a service program", async move {
-            program.watch(ends_too).await;
+            program.watch(stops_with_qmgr).await;
             drop(counted);
             if is_server {
                 // The receiver is gone if the gateway has shut down.
                 let _ = ended.send(name);
             }
         });
-        Ok(is_server.then_some((process, asked)))
+        Ok(is_server.then_some((process, stop_requested)))
     }
 }
 
@@ -90,22 +90,22 @@ struct Program {
     name: Name,
     process: u32,
     attributes: Attributes,
-    surroundings: Arc<Surroundings>,
+    environment: Arc<ProgramEnvironment>,
     /// Cancelled by STOP SERVICE.
-    asked: CancellationToken,
+    stop_requested: CancellationToken,
     quiesce: CancellationToken,
     stop: CancellationToken,
 }
 
 impl Program {
     /// Waits until the program exits, or until the queue manager stops and leaves it running.
-    async fn watch(mut self, ends_too: bool) {
+    async fn watch(mut self, stops_with_qmgr: bool) {
         let (name, process) = (self.name, self.process);
         let ended = tokio::select! {
             ended = self.child.wait() => ended,
-            () = self.asked.cancelled() => self.end().await,
-            () = self.quiesce.cancelled(), if ends_too => self.end().await,
-            () = self.stop.cancelled(), if !ends_too => {
+            () = self.stop_requested.cancelled() => self.terminate().await,
+            () = self.quiesce.cancelled(), if stops_with_qmgr => self.terminate().await,
+            () = self.stop.cancelled(), if !stops_with_qmgr => {
                 tracing::info!(service = %name, process, "service program left running; only CONTROL(QMGR) services stop with the queue \
                      manager");
                 return;
@@ -124,9 +124,9 @@ impl Program {
 
     /// Stops the program with STOPCMD, or with SIGTERM if there is none. Kills it if it does not exit in
     /// time.
-    async fn end(&mut self) -> io::Result<ExitStatus> {
+    async fn terminate(&mut self) -> io::Result<ExitStatus> {
         let stop = (Attribute::STOPCMD, Attribute::STOPARG);
-        let command = self.surroundings.command(&self.attributes, stop, Some(self.process));
+        let command = self.environment.command(&self.attributes, stop, Some(self.process));
         let started = command.and_then(|command| {
             command.map(|mut command| command.spawn().map_err(|error| error.to_string())).transpose()
         });
@@ -140,7 +140,7 @@ impl Program {
         }
         tokio::select! {
             ended = self.child.wait() => return ended,
-            () = tokio::time::sleep(ENDS_WITHIN) => {}
+            () = tokio::time::sleep(STOP_TIMEOUT) => {}
             () = self.stop.cancelled() => {}
         }
         tracing::warn!(service = %self.name, process = self.process, "service program did not stop on request; killing it");
@@ -159,7 +159,7 @@ impl Program {
 
 /// The values of the inserts, and the environment variables for programs.
 #[derive(Debug)]
-pub(super) struct Surroundings {
+pub(super) struct ProgramEnvironment {
     q_mgr: String,
     data: PathBuf,
     /// The path of the gateway's executable.
@@ -170,7 +170,7 @@ pub(super) struct Surroundings {
     is_tool: fn(&str) -> bool,
 }
 
-impl Surroundings {
+impl ProgramEnvironment {
     pub(super) fn new(
         q_mgr: &str,
         data: &Path,
@@ -196,16 +196,17 @@ impl Surroundings {
         process: Option<u32>,
     ) -> Result<Option<Command>, String> {
         let text = |attribute| attributes.text(attribute).unwrap_or_default().trim();
-        let file = self.filled(text(program), process);
+        let file = self.expand_inserts(text(program), process);
         if file.is_empty() {
             return Ok(None);
         }
         let mut command = self.program(&file);
-        let words = words(text(arguments).as_bytes()).map_err(|error| format!("{arguments}: {error}"))?;
-        command.args(words.iter().map(|word| self.filled(&word.to_string_lossy(), process)));
+        let words = split_command_line(text(arguments).as_bytes())
+            .map_err(|error| format!("{arguments}: {error}"))?;
+        command.args(words.iter().map(|word| self.expand_inserts(&word.to_string_lossy(), process)));
         command.env("MQSERVER", &self.server).env("MQE_DATA", &self.data);
         command.stdin(Stdio::null()).process_group(0);
-        let output = |attribute| match self.filled(text(attribute), process) {
+        let output = |attribute| match self.expand_inserts(text(attribute), process) {
             file if file.is_empty() => Ok(None),
             file => {
                 let opened = File::options().append(true).create(true).open(&file);
@@ -234,7 +235,7 @@ impl Surroundings {
         }
     }
 
-    fn filled(&self, text: &str, process: Option<u32>) -> String {
+    fn expand_inserts(&self, text: &str, process: Option<u32>) -> String {
         let installed = self.executable.parent().and_then(Path::parent).unwrap_or(Path::new("/"));
         let data = self.data.display().to_string();
         let mut text = text
@@ -255,8 +256,8 @@ mod tests {
 
     use super::*;
 
-    fn surroundings() -> Surroundings {
-        Surroundings {
+    fn environment() -> ProgramEnvironment {
+        ProgramEnvironment {
             q_mgr: "QM1".to_owned(),
             data: "/var/my data".into(),
             executable: "/opt/mqe/bin/mqe-gateway".into(),
@@ -266,13 +267,13 @@ mod tests {
     }
 
     #[test]
-    fn inserts_are_filled_in_and_never_fall_apart() {
+    fn expanded_inserts_stay_single_arguments() {
         let check = |program: &str, arguments: &str, expected: &[&str]| {
             let mut attributes = Attributes::new();
             attributes.set(Attribute::STOPCMD, Value::Text(program.to_owned()));
             attributes.set(Attribute::STOPARG, Value::Text(arguments.to_owned()));
             let stop = (Attribute::STOPCMD, Attribute::STOPARG);
-            let command = surroundings().command(&attributes, stop, Some(17)).unwrap().unwrap();
+            let command = environment().command(&attributes, stop, Some(17)).unwrap().unwrap();
             let command = command.as_std();
             let line: Vec<_> = std::iter::once(command.get_program()).chain(command.get_args()).collect();
             assert_eq!(line, expected);
@@ -297,17 +298,17 @@ mod tests {
     }
 
     #[test]
-    fn what_a_service_lacks() {
+    fn handles_blank_and_invalid_attributes() {
         let mut attributes = Attributes::new();
         let start = (Attribute::STARTCMD, Attribute::STARTARG);
-        assert!(surroundings().command(&attributes, start, None).unwrap().is_none());
+        assert!(environment().command(&attributes, start, None).unwrap().is_none());
         attributes.set(Attribute::STARTCMD, Value::Text("/bin/true".to_owned()));
         attributes.set(Attribute::STARTARG, Value::Text("> log".to_owned()));
-        let why = surroundings().command(&attributes, start, None).unwrap_err();
+        let why = environment().command(&attributes, start, None).unwrap_err();
         assert!(why.starts_with("STARTARG: '>' is a shell metacharacter"), "{why}");
         attributes.set(Attribute::STARTARG, Value::Text(String::new()));
         attributes.set(Attribute::STDOUT, Value::Text("/no/such/folder/out".to_owned()));
-        let why = surroundings().command(&attributes, start, None).unwrap_err();
+        let why = environment().command(&attributes, start, None).unwrap_err();
         assert!(why.starts_with("STDOUT \"/no/such/folder/out\": "), "{why}");
     }
 }

@@ -10,9 +10,9 @@ use mqe::area::{Classes, TokenDigest};
 use mqe_exits::{Chain, Registry};
 use tokio::sync::{Mutex, Notify};
 
-use super::state_factory::FromConfig;
 use super::start_chain;
-use crate::audit::{Entry, Who};
+use super::state_factory::ConfigStateFactory;
+use crate::audit::{Actor, Entry};
 use crate::core::{Command, CoreHandle, DeviceRights, Lane, Reconfiguration};
 use crate::device;
 use crate::net::Certificates;
@@ -37,7 +37,7 @@ pub(super) struct Reloader {
     pub(super) chain: Arc<Chain>,
     pub(super) certificates: Arc<Certificates>,
     /// The configuration in effect. It is locked for the duration of a reload.
-    pub(super) in_force: Mutex<FromConfig>,
+    pub(super) current: Mutex<ConfigStateFactory>,
     /// Wakes the device retirement task when the configuration has changed.
     pub(super) changed: Notify,
     /// The changes that the last reload could not apply.
@@ -45,7 +45,7 @@ pub(super) struct Reloader {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Extent {
+enum ReloadScope {
     DryRun,
     Changes,
     /// Applies the changes, and also restarts the exits even if they are unchanged and have no data.
@@ -60,16 +60,19 @@ impl Reloader {
         remove: Option<RemoveMode>,
         dry_run: bool,
     ) -> Result<Vec<String>, RequestError> {
-        let extent = if dry_run { Extent::DryRun } else { Extent::Changes };
-        self.follow(remove, extent).await.map_err(request_error)
+        let scope = if dry_run { ReloadScope::DryRun } else { ReloadScope::Changes };
+        self.apply(remove, scope).await.map_err(request_error)
     }
 
     /// Handles SIGHUP by reloading the configuration and restarting the exits.
-    pub(super) async fn hang_up(&self) {
-        let outcome =
-            self.follow(None, Extent::ChangesAndExits).await.map_err(request_error).map_err(Problem::from);
-        let entry = Entry::new(Who::named("signal", "SIGHUP"), "reload", serde_json::Value::Null);
-        self.core.audit().record_unsynced(entry.performed(&outcome)).await;
+    pub(super) async fn on_sighup(&self) {
+        let outcome = self
+            .apply(None, ReloadScope::ChangesAndExits)
+            .await
+            .map_err(request_error)
+            .map_err(Problem::from);
+        let entry = Entry::new(Actor::named("signal", "SIGHUP"), "reload", serde_json::Value::Null);
+        self.core.audit().record_unsynced(entry.with_outcome_and_result(&outcome)).await;
         match outcome {
             Ok(_) => tracing::info!("SIGHUP: the configuration was reloaded"),
             Err(error) if error.is_unavailable() => {
@@ -80,28 +83,28 @@ impl Reloader {
     }
 
     /// Restarts the exits from the configuration file, and ignores the rest of the file.
-    pub(super) async fn exits(&self) -> anyhow::Result<String> {
-        let mut in_force = self.in_force.lock().await;
-        let config = Config { exits: self.read()?.exits, ..Config::clone(&in_force.config) };
+    pub(super) async fn restart_exits(&self) -> anyhow::Result<String> {
+        let mut current = self.current.lock().await;
+        let config = Config { exits: self.load_config()?.exits, ..Config::clone(&current.config) };
         let chain = start_chain(&config, &self.invocation.registry).await?;
-        in_force.config = Arc::new(config);
-        let done = self.go_on_with(chain).await;
+        current.config = Arc::new(config);
+        let done = self.switch_chain(chain).await;
         tracing::info!("{done}");
         Ok(done)
     }
 
-    async fn follow(&self, remove: Option<RemoveMode>, extent: Extent) -> anyhow::Result<Vec<String>> {
-        let mut in_force = self.in_force.lock().await;
-        let dry_run = extent == Extent::DryRun;
+    async fn apply(&self, remove: Option<RemoveMode>, scope: ReloadScope) -> anyhow::Result<Vec<String>> {
+        let mut current = self.current.lock().await;
+        let dry_run = scope == ReloadScope::DryRun;
         // Reload the certificates first, so that an error elsewhere in the configuration cannot delay a
         // revocation.
         let certificates = match dry_run {
             true => self.certificates.check_reload().await.map(|()| Vec::new())?,
             false => self.certificates.reload().await?,
         };
-        let wanted = self.read()?;
-        let config = Arc::new(in_force.config.reloaded(&wanted));
-        let exposed = config.exposed().into_iter().find(|(section, _)| Config::is_for_devices(section));
+        let from_file = self.load_config()?;
+        let config = Arc::new(current.config.reloaded(&from_file));
+        let exposed = config.exposed().into_iter().find(|(section, _)| Config::is_device_listener(section));
         if let Some((section, address)) = exposed.filter(|_| !config.insecure) {
             anyhow::bail!(
                 "[{section}] at {address} would be reachable from other machines without a token; keep \
@@ -110,45 +113,45 @@ impl Reloader {
         }
         // These files are read for each connection. Check them now, so that an error does not first appear at
         // the next connection.
-        device::peers(&wanted)?;
-        Certificates::load(&wanted)?;
-        for source in &wanted.sources {
-            RemoteSettings::of(&wanted, source)
-                .with_context(|| format!("[[source]] {}", wanted.source_name(source)))?;
+        device::peers(&from_file)?;
+        Certificates::load(&from_file)?;
+        for source in &from_file.sources {
+            RemoteSettings::from_config(&from_file, source)
+                .with_context(|| format!("[[source]] {}", from_file.source_name(source)))?;
         }
-        let new = FromConfig {
+        let new = ConfigStateFactory {
             rules: device::fleet_rules(&config)?,
             config: Arc::clone(&config),
-            ..in_force.clone()
+            ..current.clone()
         };
-        let mut done = in_force.config.changes(&config);
-        if enrolment_keys(&in_force.rules.classes) != enrolment_keys(&new.rules.classes) {
+        let mut done = current.config.changes(&config);
+        if enrolment_keys(&current.rules.classes) != enrolment_keys(&new.rules.classes) {
             done.push("the enrolment keys have changed".to_owned());
         }
         let mut chain = None;
         // An exit's data may name a file, which is reread only when the exit restarts.
         let has_data = config.exits.iter().any(|exit| !exit.data.is_empty());
-        if extent == Extent::ChangesAndExits || config.exits != in_force.config.exits || has_data {
+        if scope == ReloadScope::ChangesAndExits || config.exits != current.config.exits || has_data {
             chain = Some(start_chain(&config, &self.invocation.registry).await?);
         }
-        let devices = self.reconfigure(&in_force.config, &new, remove, dry_run).await;
+        let devices = self.reconfigure(&current.config, &new, remove, dry_run).await;
         if let Some(unused) = chain.take_if(|_| dry_run || devices.is_err()) {
             unused.term().await;
         }
         done.extend(devices?);
         if let Some(chain) = chain {
-            done.push(self.go_on_with(chain).await);
+            done.push(self.switch_chain(chain).await);
         }
-        let later: Vec<_> =
-            config.changes(&wanted).iter().map(|line| format!("needs a restart: {line}")).collect();
+        let restart_notes: Vec<_> =
+            config.changes(&from_file).iter().map(|line| format!("needs a restart: {line}")).collect();
         if !dry_run {
-            *in_force = new;
+            *current = new;
             self.changed.notify_one();
-            self.needs_restart.send_replace(config.changes(&wanted));
+            self.needs_restart.send_replace(config.changes(&from_file));
             done.iter().for_each(|line| tracing::info!(what = line, "reload"));
-            later.iter().for_each(|line| tracing::warn!(what = line, "reload"));
+            restart_notes.iter().for_each(|line| tracing::warn!(what = line, "reload"));
         }
-        done.extend(certificates.into_iter().chain(later));
+        done.extend(certificates.into_iter().chain(restart_notes));
         if done.is_empty() {
             done.push("no change".to_owned());
         } else if dry_run {
@@ -158,9 +161,10 @@ impl Reloader {
     }
 
     /// Records the differences between the file and the configuration that a takeover has just applied.
-    pub(super) fn compare_with_file(&self, in_force: &Config) {
-        self.needs_restart
-            .send_replace(self.read().map(|wanted| in_force.changes(&wanted)).unwrap_or_default());
+    pub(super) fn compare_with_file(&self, current: &Config) {
+        self.needs_restart.send_replace(
+            self.load_config().map(|from_file| current.changes(&from_file)).unwrap_or_default(),
+        );
     }
 
     /// Returns the problem for `status` while a restart is pending. It omits the values, which may be
@@ -172,7 +176,7 @@ impl Reloader {
             .then(|| format!("changes to {} are not in force: restart the service", keys.join(", ")))
     }
 
-    fn read(&self) -> anyhow::Result<Config> {
+    fn load_config(&self) -> anyhow::Result<Config> {
         Ok(Config::load(self.invocation.file.as_deref(), &self.invocation.overrides)?)
     }
 
@@ -180,7 +184,7 @@ impl Reloader {
     async fn reconfigure(
         &self,
         old: &Config,
-        new: &FromConfig,
+        new: &ConfigStateFactory,
         remove: Option<RemoveMode>,
         dry_run: bool,
     ) -> Result<Vec<String>, RequestError> {
@@ -189,20 +193,21 @@ impl Reloader {
         };
         let new = Box::new(Reconfiguration {
             rules: new.rules.clone(),
-            rights: DeviceRights::of(&new.config),
-            machinery: Arc::new(new.clone()),
+            rights: DeviceRights::from_config(&new.config),
+            state_factory: Arc::new(new.clone()),
             listed: listed(&new.config),
             listed_before: listed(old),
             remove,
             dry_run,
         });
-        let core = self.core.newest().await?;
-        let (done, needs) = core.ask(Lane::Control, |answer| Command::Reconfigure { new, answer }).await?;
-        core.durable(Some(needs)).await?;
+        let core = self.core.live_connection().await?;
+        let (done, after_durable) =
+            core.ask(Lane::Control, |answer| Command::Reconfigure { new, answer }).await?;
+        core.durable(Some(after_durable)).await?;
         Ok(done?)
     }
 
-    async fn go_on_with(&self, chain: Chain) -> String {
+    async fn switch_chain(&self, chain: Chain) -> String {
         let exits: Vec<_> = chain.status().exits.into_iter().map(|exit| exit.name).collect();
         self.chain.reload(chain).await;
         format!("exits restarted: {}", exits.join(", "))

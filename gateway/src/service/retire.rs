@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::backend::Backend;
 use crate::admin::{AdminBackend, Problem};
-use crate::audit::{Entry, Who, act_and_details};
+use crate::audit::{Actor, Entry, action_and_details};
 use crate::clock;
 use crate::core::{Command, Lane, Uptime};
 use crate::report::{DeviceQuery, DeviceReport, Operation, RemoveMode};
@@ -21,7 +21,7 @@ const GRACE_SECONDS_MAX: u64 = 24 * 60 * 60;
 pub(super) async fn run(backend: Arc<Backend>) {
     let started_ms = clock::now().wall_ms;
     loop {
-        let config = Arc::clone(&backend.reloader.in_force.lock().await.config);
+        let config = Arc::clone(&backend.reloader.current.lock().await.config);
         let all = config.classes.iter().map(|class| &class.devices).chain([&config.devices]);
         let limits = all.map(|devices| u64::from(devices.retire_after_seconds));
         let shortest = limits.filter(|seconds| *seconds > 0).min();
@@ -42,7 +42,7 @@ async fn retire_unseen(
     shortest_s: u64,
     started_ms: u64,
 ) -> Result<(), Problem> {
-    let core = backend.core.newest().await?;
+    let core = backend.core.live_connection().await?;
     let uptime = core.ask(Lane::Control, |answer| Command::RecordUptime { started_ms, answer }).await?;
     let is_due = |device: &DeviceReport| is_due(device, backend, config, &uptime);
     let mut query = DeviceQuery { unseen_for_s: Some(shortest_s), ..DeviceQuery::default() };
@@ -86,8 +86,8 @@ fn is_due(device: &DeviceReport, backend: &Backend, config: &Config, uptime: &Up
 async fn retire(backend: &Backend, device: String) {
     let operation =
         Operation::RemoveDevice { device: device.clone(), mode: RemoveMode::Return, force: false };
-    let (act, details) = act_and_details(&operation);
-    let entry = Entry::new(Who::named("gateway", "retirement"), &act, details);
+    let (act, details) = action_and_details(&operation);
+    let entry = Entry::new(Actor::named("gateway", "retirement"), &act, details);
     match backend.audit().perform(entry, backend.try_operate(operation)).await {
         Ok(_) => tracing::info!(device, "retired a device that was not seen for retire_after_seconds"),
         Err(error) if error.is_unavailable() => {

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::backend::Backend;
-use super::{execute, dead_letters, operations, messages};
+use super::{dead_letters, execute, messages, operations};
 use crate::admin::{
-    AdminBackend, Api, Call, Nothing, OPERATION_BYTES_MAX, OfDevice, OfMessage, audited, audited_read,
+    AdminBackend, ApiBuilder, Nothing, OPERATION_BYTES_MAX, OfDevice, OfMessage, RequestContext, audited,
+    audited_read,
 };
 use crate::clock;
-use crate::core::{Core, Holder};
+use crate::core::{Core, MessageOwner};
 use crate::report::{
     DeviceIdentity, HealthReport, IndexReport, MessageContent, MessageQuery, MessageReport, MqscRequest,
     Operation, OperationReport, Page, Problem,
@@ -21,7 +22,7 @@ use crate::report::{
 /// The maximum size of a request without parameters.
 const EMPTY_BYTES_MAX: usize = 1_024;
 
-pub(crate) fn routes(api: &mut Api) {
+pub(crate) fn routes(api: &mut ApiBuilder) {
     api.get("/health", "health", "Get the measurements behind the problems in status", health);
     api.get("/store/index", "store-index", "Get what sled holds", index);
     api.get("/devices/{device}/identity", "device-identity", "Get a device's id and MQ address", identity);
@@ -38,8 +39,8 @@ pub(crate) fn routes(api: &mut Api) {
         "/display",
         "display",
         "Run an MQSC DISPLAY and get the objects as JSON",
-        |call, Nothing {}, request: MqscRequest| async move {
-            execute::display(&backend(&call)?.core, request).await
+        |context, Nothing {}, request: MqscRequest| async move {
+            execute::display(&backend(&context)?.core, request).await
         },
     );
     api.get(
@@ -58,49 +59,63 @@ pub(crate) fn routes(api: &mut Api) {
 }
 
 async fn parked_messages(
-    call: Call,
-    of: OfDevice,
+    context: RequestContext,
+    params: OfDevice,
     query: MessageQuery,
 ) -> Result<Page<MessageReport>, Problem> {
-    messages::messages(&backend(&call)?.core, Holder::Parked(messages::device_name(&of.device)?), query).await
+    messages::messages(
+        &backend(&context)?.core,
+        MessageOwner::Parked(messages::device_name(&params.device)?),
+        query,
+    )
+    .await
 }
 
-async fn parked_message(call: Call, of: OfMessage, _: Nothing) -> Result<MessageContent, Problem> {
-    let (backend, holder) = (backend(&call)?, Holder::Parked(messages::device_name(&of.device)?));
-    let details = json!({ "device": of.device, "id": of.id });
-    audited_read(&call, details, messages::message(&backend.core, holder, &of.id), |read| {
+async fn parked_message(
+    context: RequestContext,
+    params: OfMessage,
+    _: Nothing,
+) -> Result<MessageContent, Problem> {
+    let (backend, holder) =
+        (backend(&context)?, MessageOwner::Parked(messages::device_name(&params.device)?));
+    let details = json!({ "device": params.device, "id": params.id });
+    audited_read(&context, details, messages::message(&backend.core, holder, &params.id), |read| {
         read.message.message_id.as_ref()
     })
     .await
 }
 
-async fn predict(call: Call, operation: Operation) -> Result<OperationReport, Problem> {
-    Ok(operations::predict(&*backend(&call)?, operation).await?)
+async fn predict(context: RequestContext, operation: Operation) -> Result<OperationReport, Problem> {
+    Ok(operations::predict(&*backend(&context)?, operation).await?)
 }
 
-async fn health(call: Call, _: Nothing, _: Nothing) -> Result<HealthReport, Problem> {
-    Ok(backend(&call)?.try_status().await?.1)
+async fn health(context: RequestContext, _: Nothing, _: Nothing) -> Result<HealthReport, Problem> {
+    Ok(backend(&context)?.try_status().await?.1)
 }
 
-async fn index(call: Call, _: Nothing, _: Nothing) -> Result<IndexReport, Problem> {
-    Ok(backend(&call)?.core.query(Core::index_report).await?)
+async fn index(context: RequestContext, _: Nothing, _: Nothing) -> Result<IndexReport, Problem> {
+    Ok(backend(&context)?.core.query(Core::index_report).await?)
 }
 
-async fn identity(call: Call, OfDevice { device }: OfDevice, _: Nothing) -> Result<DeviceIdentity, Problem> {
-    backend(&call)?.core.query(move |core| core.identity(&device)).await?
+async fn identity(
+    context: RequestContext,
+    OfDevice { device }: OfDevice,
+    _: Nothing,
+) -> Result<DeviceIdentity, Problem> {
+    backend(&context)?.core.query(move |core| core.identity(&device)).await?
 }
 
-async fn accept_clock(call: Call, _: Nothing) -> Result<OperationReport, Problem> {
+async fn accept_clock(context: RequestContext, _: Nothing) -> Result<OperationReport, Problem> {
     let accept = async {
         let jump = clock::accept_jump()
             .ok_or("the system clock has not jumped: there is nothing to accept".to_owned())?;
         let done = format!("accepted the system clock jump of {:+} s", jump.by_ms / 1_000);
         Ok(OperationReport { done: vec![done] })
     };
-    audited(&call, "accept-clock", Value::Null, accept).await
+    audited(&context, "accept-clock", Value::Null, accept).await
 }
 
-fn backend(call: &Call) -> Result<Arc<Backend>, Problem> {
-    let backend: Arc<dyn Any + Send + Sync> = Arc::<dyn AdminBackend>::clone(&call.backend);
+fn backend(context: &RequestContext) -> Result<Arc<Backend>, Problem> {
+    let backend: Arc<dyn Any + Send + Sync> = Arc::<dyn AdminBackend>::clone(&context.backend);
     backend.downcast().map_err(|_| Problem::not_found("no service is attached to this listener"))
 }

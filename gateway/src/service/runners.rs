@@ -15,17 +15,17 @@ use tokio_util::sync::CancellationToken;
 use super::Service;
 use super::initiator::Initiator;
 use super::listeners::{OpenListeners, mq_tls};
-use super::programs::{Programs, Surroundings};
+use super::programs::{ProgramEnvironment, Programs};
 use crate::core::{Command, CoreHandle, Lane};
 use crate::mq::{self, MqServer};
 use crate::net;
 use crate::supervisor::Supervisor;
 
 /// The port of a listener with PORT(0).
-const PORT: u16 = 1414;
+const DEFAULT_PORT: u16 = 1414;
 
 /// The task that starts and stops objects at the queue manager's request.
-pub(crate) struct Runs {
+pub(crate) struct ObjectRunner {
     pub(crate) core: CoreHandle,
     pub(crate) requests: mpsc::UnboundedReceiver<RunRequest>,
     pub(crate) mq: Arc<MqServer>,
@@ -33,32 +33,32 @@ pub(crate) struct Runs {
     pub(crate) connections: Arc<Semaphore>,
     pub(crate) tasks: Supervisor,
     pub(crate) stop: CancellationToken,
-    pub(crate) running: BTreeMap<(ObjectKind, Name), Running>,
+    pub(crate) running: BTreeMap<(ObjectKind, Name), RunningObject>,
     pub(super) listening: Arc<OpenListeners>,
     /// Starts the programs of SERVICE objects.
     pub(super) programs: Programs,
     /// Receives the names of services whose programs have exited.
-    pub(crate) ended: mpsc::UnboundedReceiver<Name>,
+    pub(crate) exited: mpsc::UnboundedReceiver<Name>,
 }
 
 /// A running listener, service program or channel initiator.
-pub(crate) struct Running {
+pub(crate) struct RunningObject {
     process: u32,
     /// Stops the object when it is cancelled.
     stop: CancellationToken,
 }
 
 impl Service {
-    pub(super) fn runs(
+    pub(super) fn object_runner(
         &self,
         requests: mpsc::UnboundedReceiver<RunRequest>,
         connections: Arc<Semaphore>,
         data: &Path,
-    ) -> anyhow::Result<Runs> {
-        let (ended, ends) = mpsc::unbounded_channel();
+    ) -> anyhow::Result<ObjectRunner> {
+        let (exited_tx, exited_rx) = mpsc::unbounded_channel();
         let mq = self.backend.listeners.mq.parse().context("the MQ listener has no address")?;
         let programs = Programs {
-            surroundings: Arc::new(Surroundings::new(
+            environment: Arc::new(ProgramEnvironment::new(
                 &self.names.0,
                 data,
                 mq,
@@ -68,9 +68,9 @@ impl Service {
             tasks: self.tasks.clone(),
             quiesce: self.intake.clone(),
             stop: self.connections.clone(),
-            ended,
+            exited: exited_tx,
         };
-        Ok(Runs {
+        Ok(ObjectRunner {
             core: self.core.connection(),
             requests,
             mq: Arc::clone(&self.mq),
@@ -80,25 +80,25 @@ impl Service {
             running: BTreeMap::new(),
             listening: Arc::clone(&self.backend.listening),
             programs,
-            ended: ends,
+            exited: exited_rx,
         })
     }
 }
 
-impl Runs {
+impl ObjectRunner {
     /// Runs until the service stops.
     pub(crate) async fn run(mut self) {
         let stop = self.stop.clone();
         loop {
             let core = tokio::select! {
                 () = stop.cancelled() => return,
-                core = self.core.newest() => core,
+                core = self.core.live_connection() => core,
             };
             let Ok(core) = core else { return };
             // After a recovery, the queue manager does not know which objects are running, so report them
             // again.
             for (&(kind, name), running) in &self.running {
-                tell(&core, kind, name, Some(running.process)).await;
+                report_state(&core, kind, name, Some(running.process)).await;
             }
             loop {
                 tokio::select! {
@@ -106,33 +106,33 @@ impl Runs {
                     () = stop.cancelled() => return,
                     () = core.ended() => break,
                     request = self.requests.recv() => match request {
-                        Some(request) => self.request(&core, request).await,
+                        Some(request) => self.handle_request(&core, request).await,
                         None => return,
                     },
-                    Some(service) = self.ended.recv() => {
+                    Some(service) = self.exited.recv() => {
                         self.running.remove(&(ObjectKind::Service, service));
-                        tell(&core, ObjectKind::Service, service, None).await;
+                        report_state(&core, ObjectKind::Service, service, None).await;
                     }
                 }
             }
         }
     }
 
-    async fn request(&mut self, core: &CoreHandle, request: RunRequest) {
+    async fn handle_request(&mut self, core: &CoreHandle, request: RunRequest) {
         let RunRequest { kind, name, start } = request;
         let Some(attributes) = start else { return self.stop(core, kind, name).await };
         let started = match kind {
             ObjectKind::Listener => self.listen(name, &attributes).map(Some),
-            ObjectKind::LocalQueue => Ok(Some(self.initiate(name))),
+            ObjectKind::LocalQueue => Ok(Some(self.start_initiator(name))),
             _ => self.programs.start(name, &attributes),
         };
         let running = started.unwrap_or_else(|why| {
             tracing::error!(%kind, %name, why, "cannot start the object");
             None
         });
-        tell(core, kind, name, running.as_ref().map(|(process, _)| *process)).await;
+        report_state(core, kind, name, running.as_ref().map(|(process, _)| *process)).await;
         if let Some((process, stop)) = running {
-            self.running.insert((kind, name), Running { process, stop });
+            self.running.insert((kind, name), RunningObject { process, stop });
         }
     }
 
@@ -150,11 +150,11 @@ impl Runs {
             }
             tracing::info!(%kind, %name, "stopped");
         }
-        tell(core, kind, name, None).await;
+        report_state(core, kind, name, None).await;
     }
 
     /// Starts a channel initiator.
-    fn initiate(&self, name: Name) -> (u32, CancellationToken) {
+    fn start_initiator(&self, name: Name) -> (u32, CancellationToken) {
         let stop = self.stop.child_token();
         let (core, bodies) = (self.core.connection(), self.mq.bodies.clone());
         let initiator = Initiator { core, bodies, queue: name.queue(), stop: stop.clone() };
@@ -171,7 +171,7 @@ impl Runs {
         let mq = Arc::clone(&self.mq);
         let serve = move |accepted| mq::serve(Arc::clone(&mq), accepted);
         let (connections, tracker) = (Arc::clone(&self.connections), self.tasks.tracker.clone());
-        let listener = (net::Listener::Tcp(socket), net::Use::Mq);
+        let listener = (net::Listener::Tcp(socket), net::SocketKind::Mq);
         let accept = net::accept(listener, connections, tracker, running.clone(), serve);
         self.tasks.spawn_until(format!("listener {name}"), running.clone(), accept);
         self.listening.add(&format!("LISTENER({name})"), address, mq_tls(&self.mq));
@@ -181,9 +181,9 @@ impl Runs {
 }
 
 /// Reports the id of the process that runs an object, or `None` if the object has stopped.
-async fn tell(core: &CoreHandle, kind: ObjectKind, name: Name, process: Option<u32>) {
+async fn report_state(core: &CoreHandle, kind: ObjectKind, name: Name, process: Option<u32>) {
     // Ignore a core that has stopped. `run` reports the state to the next generation.
-    let _ = core.send(Lane::Control, Command::Runs { kind, name, process }).await;
+    let _ = core.send(Lane::Control, Command::RunStateChanged { kind, name, process }).await;
 }
 
 /// Parses IPADDR and PORT. The defaults are all local addresses and port 1414.
@@ -196,7 +196,7 @@ fn listener_address(attributes: &Attributes) -> Result<SocketAddr, String> {
             .map_err(|_| format!("IPADDR({text}) must be a local IP address such as 127.0.0.1"))?,
     };
     let port = match attributes.int(Attribute::PORT).unwrap_or_default() {
-        0 => PORT,
+        0 => DEFAULT_PORT,
         port => u16::try_from(port).map_err(|_| format!("PORT({port}) is not a valid port"))?,
     };
     Ok(SocketAddr::new(ip, port))
@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_of_listeners() {
+    fn parses_listener_addresses() {
         let check = |ip: &str, port: i32, expected: Result<&str, &str>| {
             let mut attributes = Attributes::new();
             attributes.set(Attribute::IPADDR, Value::Text(ip.to_owned()));

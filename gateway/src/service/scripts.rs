@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use mq_wire::QMgrName;
-use mqsc::{Command as MqscCommand, Located, Outcome, Refusal, Script, SyntaxError};
-use user_input::{Capped, Kind};
+use mqsc::{Command as MqscCommand, LocatedCommand, Outcome, Refusal, Script, SyntaxError};
+use user_input::{CappedErrors, Kind};
 
 use super::execute;
 use crate::core::{Command, CoreHandle, Lane};
@@ -21,17 +21,17 @@ const COMMANDS_MAX: u32 = 500_000;
 /// Applies the scripts. If any of them has a syntax error, none is applied. An object that already exists
 /// causes a warning; any other failure aborts startup unless `mqsc_continue` is set.
 pub(crate) async fn apply(core: &CoreHandle, config: &QueueManager) -> anyhow::Result<()> {
-    let (mut scripts, mut mistakes) = (Vec::new(), Capped::default());
+    let (mut scripts, mut syntax_errors) = (Vec::new(), CappedErrors::default());
     for file in &config.mqsc {
         let mut commands = Vec::new();
         read(file, config.name, |located| match &located.command {
             Ok(_) => commands.push(located),
-            Err(errors) => errors.iter().for_each(|error| mistakes.push(error)),
+            Err(errors) => errors.iter().for_each(|error| syntax_errors.push(error)),
         })?;
         scripts.push(Script { name: file.display().to_string().into(), commands });
     }
-    if mistakes.count() > 0 {
-        return Err(mistakes).context("no script was applied");
+    if syntax_errors.count() > 0 {
+        return Err(syntax_errors).context("no script was applied");
     }
     for script in scripts {
         run(core, script, config.mqsc_continue).await?;
@@ -44,7 +44,7 @@ pub(crate) async fn apply(core: &CoreHandle, config: &QueueManager) -> anyhow::R
 pub(crate) fn read(
     file: &Path,
     queue_manager: QMgrName,
-    mut each: impl FnMut(Located),
+    mut each: impl FnMut(LocatedCommand),
 ) -> anyhow::Result<()> {
     let name = file.display();
     let text =
@@ -64,7 +64,7 @@ pub(crate) fn read(
             located.number <= COMMANDS_MAX,
             "{name} has more than {COMMANDS_MAX} commands, the limit for a script"
         );
-        if let Some(mistake) = located.command.as_ref().ok().and_then(execute::wrong_exit_data) {
+        if let Some(mistake) = located.command.as_ref().ok().and_then(execute::validate_exit_data) {
             located.command = Err(vec![SyntaxError { file: script.clone(), place: located.place, mistake }]);
         }
         each(located);
@@ -79,25 +79,26 @@ pub(crate) fn starts_yaml(line: &str) -> Option<bool> {
     Some(word == "---" || (word.ends_with(':') && word.starts_with(char::is_alphabetic)))
 }
 
-async fn run(core: &CoreHandle, script: Script, go_on: bool) -> anyhow::Result<()> {
-    let (mut done, mut warned, mut needs) = (0, 0, None);
-    let ends = if go_on { |_: &Outcome| false } else { is_error };
+async fn run(core: &CoreHandle, script: Script, continue_on_error: bool) -> anyhow::Result<()> {
+    let (mut done, mut warned, mut after_durable) = (0, 0, None);
+    let is_fatal = if continue_on_error { |_: &Outcome| false } else { is_error };
     // `apply` has checked that every command in the script parses.
     let read =
         script.commands.into_iter().filter_map(|located| Some((located.place.line, located.command.ok()?)));
     let mut left = read.take_while(|(_, command)| *command != MqscCommand::End).peekable();
     while left.peek().is_some() {
         let (lines, outcomes) =
-            if let Some((line, command)) = left.next_if(|(_, command)| goes_alone(command)) {
+            if let Some((line, command)) = left.next_if(|(_, command)| must_run_alone(command)) {
                 (vec![line], vec![execute::apply(core, command, None).await?])
             } else {
-                let together = std::iter::from_fn(|| left.next_if(|(_, command)| !goes_alone(command)));
+                let together = std::iter::from_fn(|| left.next_if(|(_, command)| !must_run_alone(command)));
                 let (lines, commands) = together.take(STEP_COMMANDS_MAX).unzip();
-                let (outcomes, position) =
-                    core.ask(Lane::Control, |answer| Command::Script { commands, ends, answer }).await?;
+                let (outcomes, position) = core
+                    .ask(Lane::Control, |answer| Command::Script { commands, ends: is_fatal, answer })
+                    .await?;
                 // Wait for durability only once, at the end, so that a long script does not need one sync per
                 // command.
-                needs = Some(position);
+                after_durable = Some(position);
                 (lines, outcomes)
             };
         for (line, outcome) in lines.into_iter().zip(outcomes) {
@@ -107,7 +108,7 @@ async fn run(core: &CoreHandle, script: Script, go_on: bool) -> anyhow::Result<(
                 tracing::debug!(place = place(), "{}", mqsc::print_outcome(&outcome).trim_end());
                 continue;
             };
-            if ends(&outcome) {
+            if is_fatal(&outcome) {
                 anyhow::bail!(
                     "{}: {}: {refusal}; the commands before it were applied",
                     place(),
@@ -118,7 +119,7 @@ async fn run(core: &CoreHandle, script: Script, go_on: bool) -> anyhow::Result<(
             tracing::warn!(place = place(), "{}: {refusal}", refusal.amq());
         }
     }
-    if core.durable(needs).await.is_err() {
+    if core.durable(after_durable).await.is_err() {
         anyhow::bail!("{}: the journal failed", script.name);
     }
     tracing::info!(script = %script.name, done, warned, "script applied");
@@ -126,7 +127,7 @@ async fn run(core: &CoreHandle, script: Script, go_on: bool) -> anyhow::Result<(
 }
 
 /// Returns whether a command needs more than one step in the core, and so cannot be batched.
-fn goes_alone(command: &MqscCommand) -> bool {
+fn must_run_alone(command: &MqscCommand) -> bool {
     matches!(command, MqscCommand::Move { .. } | MqscCommand::PingChannel { .. })
 }
 

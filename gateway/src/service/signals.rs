@@ -20,17 +20,17 @@ impl Signals {
     }
 
     /// Waits for the next signal.
-    pub(super) async fn next(&mut self) -> Asked {
+    pub(super) async fn next(&mut self) -> SignalRequest {
         tokio::select! {
-            _ = self.terminate.recv() => Asked::End,
-            _ = self.interrupt.recv() => Asked::End,
-            _ = self.hangup.recv() => Asked::Reload,
+            _ = self.terminate.recv() => SignalRequest::Stop,
+            _ = self.interrupt.recv() => SignalRequest::Stop,
+            _ = self.hangup.recv() => SignalRequest::Reload,
         }
     }
 
     /// Waits for a stop signal, ignoring SIGHUP.
-    pub(super) async fn end(&mut self) {
-        while self.next().await == Asked::Reload {
+    pub(super) async fn wait_for_stop(&mut self) {
+        while self.next().await == SignalRequest::Reload {
             tracing::warn!("SIGHUP ignored: the configuration cannot be reloaded at this stage");
         }
     }
@@ -38,7 +38,7 @@ impl Signals {
 
 /// The action that a signal requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Asked {
-    End,
+pub(super) enum SignalRequest {
+    Stop,
     Reload,
 }

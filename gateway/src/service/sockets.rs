@@ -22,7 +22,7 @@ pub(crate) struct Sockets {
 
 /// Listening sockets that stay open across role changes, so that a node keeps its ports and refuses no
 /// connection during a change.
-pub(super) struct KeptSockets {
+pub(super) struct PersistentSockets {
     mq: std::net::TcpListener,
     devices: std::net::TcpListener,
     mqtt: Option<std::net::TcpListener>,
@@ -30,7 +30,7 @@ pub(super) struct KeptSockets {
     admin: std::net::TcpListener,
 }
 
-impl KeptSockets {
+impl PersistentSockets {
     pub(super) fn bind(config: &Config) -> anyhow::Result<Self> {
         let bind = |what, address| anyhow::Ok(net::listen(what, address)?.into_std()?);
         Ok(Self {
@@ -58,7 +58,7 @@ impl KeptSockets {
 
 impl Sockets {
     pub(super) fn listen(config: &Config) -> anyhow::Result<Self> {
-        KeptSockets::bind(config)?.duplicate()
+        PersistentSockets::bind(config)?.duplicate()
     }
 
     /// Formats the addresses of the optional listeners (MQTT and HTTP) for the `ready` line.

@@ -5,23 +5,23 @@ use std::sync::Arc;
 
 use mqe::DeviceName;
 use mqe_exits::{Chain, Rule};
-use qmgr::Holder;
+use qmgr::LockOwner;
 
-use super::Parts;
+use super::CoreParts;
 use crate::core::{BatchLimits, redrive_queue};
 use crate::net::Certificates;
 use crate::outbox::OutboxTask;
 use crate::remote::RemoteSettings;
 use crate::settings::{Config, LOCAL_SOURCE, Segments};
 use crate::source::{
-    Exits, Listener, LocalQueue, REDRIVE_SOURCE, RemoteQueue, SourceControl, SourceKind, Sources,
-    Undelivered, Wanted,
+    DesiredState, Exits, Listener, LocalQueue, REDRIVE_SOURCE, RemoteQueue, SourceControl, SourceKind,
+    Sources, UndeliveredHandler,
 };
 use crate::supervisor::Supervisor;
 
 /// The lock owners of the two local listeners.
-const LOCAL_HOLDER: Holder = Holder(1);
-const REDRIVE_HOLDER: Holder = Holder(4);
+const LOCAL_LOCK_OWNER: LockOwner = LockOwner(1);
+const REDRIVE_LOCK_OWNER: LockOwner = LockOwner(4);
 
 /// The source and outbox tasks, built but not yet started.
 #[derive(Default)]
@@ -36,7 +36,7 @@ impl SourceTasks {
     /// Returns the tasks and their controls.
     pub(super) fn new(
         config: &Config,
-        parts: &Parts,
+        parts: &CoreParts,
         chain: &Arc<Chain>,
         rule: &Arc<Rule>,
     ) -> anyhow::Result<(Self, Sources)> {
@@ -54,7 +54,7 @@ impl SourceTasks {
             bytes_max: usize::try_from(bytes_max).unwrap_or(usize::MAX),
         };
         let local = |name, queues: (_, _), holder, arrived: &Arc<_>| {
-            let control = SourceControl::new(name, &queues.0, SourceKind::Local, Wanted::Run);
+            let control = SourceControl::new(name, &queues.0, SourceKind::Local, DesiredState::Run);
             let (q_mgr, bodies) = (config.queue_manager.name, parts.bodies.clone());
             Listener {
                 core: core.connection(),
@@ -68,7 +68,7 @@ impl SourceTasks {
                 ),
                 control,
                 exits: exits(name == REDRIVE_SOURCE),
-                undelivered: Undelivered::new(Arc::clone(rule), gateway),
+                undelivered: UndeliveredHandler::new(Arc::clone(rule), gateway),
                 limits: limits(config.gateway.batch_messages_max, config.gateway.batch_bytes_max),
                 stop: stop.clone(),
             }
@@ -76,45 +76,45 @@ impl SourceTasks {
         if config.gateway.local {
             let listener = local(
                 LOCAL_SOURCE,
-                (config.transmission_queue(), config.further()),
-                LOCAL_HOLDER,
+                (config.transmission_queue(), config.further_queue_patterns()),
+                LOCAL_LOCK_OWNER,
                 &parts.arrived,
             );
             sources.add(Arc::clone(&listener.control));
             tasks.locals.push(listener);
         }
         for section in &config.sources {
-            let settings = Arc::new(RemoteSettings::of(config, section)?);
+            let settings = Arc::new(RemoteSettings::from_config(config, section)?);
             tasks.settings.push(Arc::clone(&settings));
-            let wanted = if section.start { Wanted::Run } else { Wanted::Stop };
-            if let (Some(bell), Some(queue)) = (parts.outboxes.get(&settings.name), settings.sync_queue) {
-                let control = SourceControl::new(&settings.name, &queue, SourceKind::Outbox, wanted);
+            let desired = if section.start { DesiredState::Run } else { DesiredState::Stop };
+            if let (Some(shared), Some(queue)) = (parts.outboxes.get(&settings.name), settings.sync_queue) {
+                let control = SourceControl::new(&settings.name, &queue, SourceKind::Outbox, desired);
                 sources.add(Arc::clone(&control));
                 let outbox = OutboxTask::new(
                     core.connection(),
                     Arc::clone(&settings),
                     store,
                     control,
-                    Arc::clone(bell),
+                    Arc::clone(shared),
                     (section.batch_messages_max as usize, section.batch_bytes_max),
                     stop.clone(),
                 );
                 tasks.outboxes.push((settings.name.clone(), outbox));
             }
-            let control = SourceControl::new(&settings.name, &settings.queue, SourceKind::Remote, wanted);
+            let control = SourceControl::new(&settings.name, &settings.queue, SourceKind::Remote, desired);
             sources.add(Arc::clone(&control));
             tasks.remotes.push(Listener {
                 core: core.connection(),
                 queue: RemoteQueue::new(settings, store, Arc::clone(&control)),
                 control,
                 exits: exits(false),
-                undelivered: Undelivered::new(Arc::clone(rule), gateway),
+                undelivered: UndeliveredHandler::new(Arc::clone(rule), gateway),
                 limits: limits(section.batch_messages_max, section.batch_bytes_max),
                 stop: stop.clone(),
             });
         }
         let redrive =
-            local(REDRIVE_SOURCE, (redrive_queue(), Arc::default()), REDRIVE_HOLDER, &parts.redriven);
+            local(REDRIVE_SOURCE, (redrive_queue(), Arc::default()), REDRIVE_LOCK_OWNER, &parts.redriven);
         sources.add(Arc::clone(&redrive.control));
         tasks.locals.push(redrive);
         Ok((tasks, sources))

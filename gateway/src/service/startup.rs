@@ -9,7 +9,7 @@ use serde_json::json;
 use store::tools::REPLAY_FILE;
 
 use super::messages;
-use crate::audit::{Entry, Who, replay};
+use crate::audit::{Actor, Entry, replay};
 use crate::core::{Command, Core, CoreHandle, Lane};
 use crate::system;
 
@@ -37,19 +37,20 @@ pub(super) fn replay_problem(directory: &Path) -> Option<String> {
 /// so that a later start does not revoke a token that was issued to another device in the meantime.
 async fn apply_replay(core: &CoreHandle, directory: &Path) -> anyhow::Result<()> {
     let Some(mut operations) = replay::pending(directory)? else { return Ok(()) };
-    let (mut needs, mut failed) = (None, BTreeSet::new());
+    let (mut after_durable, mut failed) = (None, BTreeSet::new());
     for operation in &operations {
-        let (act, details) = crate::audit::act_and_details(operation);
-        let entry = Entry::new(Who::named("data-directory", REPLAY_FILE), &act, details);
+        let (act, details) = crate::audit::action_and_details(operation);
+        let entry = Entry::new(Actor::named("data-directory", REPLAY_FILE), &act, details);
         let operate = |answer| Command::Operate { operation: operation.clone(), answer };
         match core.ask(Lane::Control, operate).await? {
             Ok((report, position)) => {
-                needs = Some(position);
+                after_durable = Some(position);
                 core.audit().record_unsynced(entry.with_result(json!(report))).await;
             }
             Err(why) => {
-                let device = replay::device_of(operation);
-                let status = messages::device(core, device).await.map_or_else(|problem| problem.status, |_| 200);
+                let device = replay::target_device(operation);
+                let status =
+                    messages::device(core, device).await.map_or_else(|problem| problem.status, |_| 200);
                 if !replay::was_unnecessary(operation, status) {
                     tracing::error!(act, device, why, "an operation of `store replay` was not applied");
                     failed.insert(device.to_owned());
@@ -57,8 +58,8 @@ async fn apply_replay(core: &CoreHandle, directory: &Path) -> anyhow::Result<()>
             }
         }
     }
-    core.durable(needs).await.ok().context("the journal failed")?;
-    operations.retain(|operation| failed.contains(replay::device_of(operation)));
+    core.durable(after_durable).await.ok().context("the journal failed")?;
+    operations.retain(|operation| failed.contains(replay::target_device(operation)));
     let directory = directory.to_owned();
     system::blocking(move || replay::replace(&directory, &operations)).await?
 }

@@ -9,14 +9,14 @@ use store::{Batch, Recovered};
 
 use super::Identity;
 use crate::clock::Moment;
-use crate::core::{Machinery, Machines};
+use crate::core::{StateFactory, StateMachines};
 use crate::device;
 use crate::settings::{Config, SourceSection};
 use crate::users::Users;
 
 /// Builds the queue manager, the device store and the outbox from the configuration.
 #[derive(Debug, Clone)]
-pub(super) struct FromConfig {
+pub(super) struct ConfigStateFactory {
     /// The device rules. They are read once, so that a journal recovery does not depend on the key files.
     pub(super) rules: FleetRules,
     pub(super) config: Arc<Config>,
@@ -24,8 +24,8 @@ pub(super) struct FromConfig {
     pub(super) users: Arc<Users>,
 }
 
-impl Machinery for FromConfig {
-    fn machines(&self, recovered: &Recovered, now: Moment, batch: &mut Batch) -> anyhow::Result<Machines> {
+impl StateFactory for ConfigStateFactory {
+    fn build(&self, recovered: &Recovered, now: Moment, batch: &mut Batch) -> anyhow::Result<StateMachines> {
         let config = &self.config;
         let identity = Identity::recover(recovered, config.queue_manager.name, now, batch)?;
         let queue_manager = qmgr::QueueManager::new(
@@ -45,7 +45,7 @@ impl Machinery for FromConfig {
             now.into(),
             batch,
         )?;
-        let area = device::area(config, self.rules.clone(), &identity, recovered, now, batch)?;
+        let area = device::build_area(config, self.rules.clone(), &identity, recovered, now, batch)?;
         let target = |source: &SourceSection| TargetSettings {
             name: config.source_name(source),
             messages_max: source.outbox_messages_max,
@@ -53,6 +53,6 @@ impl Machinery for FromConfig {
         };
         let targets: Vec<TargetSettings> = config.sources.iter().map(target).collect();
         let outbox = Outbox::new(&targets, recovered, batch)?;
-        Ok(Machines { queue_manager, area, outbox, identity })
+        Ok(StateMachines { queue_manager, area, outbox, identity })
     }
 }

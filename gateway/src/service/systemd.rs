@@ -25,8 +25,8 @@ pub(super) async fn feed_watchdog(core: CoreHandle) {
     let Some(limit) = sd_notify::watchdog_enabled() else { return std::future::pending().await };
     let period = limit / 4;
     loop {
-        let answer = tokio::time::timeout(period, core.query(|_| ())).await;
-        if matches!(answer, Ok(Ok(()))) || core.is_recovering() {
+        let response = tokio::time::timeout(period, core.query(|_| ())).await;
+        if matches!(response, Ok(Ok(()))) || core.is_recovering() {
             notify(&[NotifyState::Watchdog]);
         }
         tokio::time::sleep(period).await;

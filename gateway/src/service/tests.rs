@@ -20,48 +20,48 @@ use mq_wire::{
     Chars, GetOptions, Mqgmo, Mqmd, Mqod, Mqpmo, ObjectName, OpenOptions as Mqoo, Persistence, PutOptions,
     QMgrName, QName,
 };
-use store::Room;
+use store::DiskSpace;
 
 use super::*;
 use crate::admin::AdminBackend;
-use crate::core::tests::faulty::{Disk, Faulty};
+use crate::core::tests::faulty::{Disk, FaultyStore};
 use crate::report::StatusReport;
 
 /// A generous timeout for events that must happen.
-const LONG: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running service, without signal handling or the `ready` line.
-struct Running {
+struct TestService {
     service: Service,
     core_task: JoinHandle<anyhow::Result<Core>>,
     disk: Arc<Disk>,
     folder: tempfile::TempDir,
 }
 
-impl Running {
+impl TestService {
     async fn start() -> Self {
         Self::start_with(|_, _| {}).await
     }
 
     /// Starts a service with a modified configuration. `change` also receives the data directory.
     async fn start_with(change: impl FnOnce(&mut Config, &Path)) -> Self {
-        let (announcer, durable) = Announcer::new();
-        let (store, recovered, disk) = Faulty::new(Arc::clone(&announcer));
-        Self::start_on(store, recovered, disk, (announcer, durable), change).await
+        let (notifier, durable) = DurabilityNotifier::new();
+        let (store, recovered, disk) = FaultyStore::new(Arc::clone(&notifier));
+        Self::start_on(store, recovered, disk, (notifier, durable), change).await
     }
 
     /// Starts a service on the disk of an earlier one.
-    async fn start_again(disk: Arc<Disk>, change: impl FnOnce(&mut Config, &Path)) -> Self {
-        let (announcer, durable) = Announcer::new();
-        let (store, recovered) = Faulty::start(&disk, Arc::clone(&announcer));
-        Self::start_on(store, recovered, disk, (announcer, durable), change).await
+    async fn restart(disk: Arc<Disk>, change: impl FnOnce(&mut Config, &Path)) -> Self {
+        let (notifier, durable) = DurabilityNotifier::new();
+        let (store, recovered) = FaultyStore::start(&disk, Arc::clone(&notifier));
+        Self::start_on(store, recovered, disk, (notifier, durable), change).await
     }
 
     async fn start_on(
-        store: Faulty,
+        store: FaultyStore,
         recovered: Recovered,
         disk: Arc<Disk>,
-        (announcer, durable): (Arc<Announcer>, Durable),
+        (notifier, durable): (Arc<DurabilityNotifier>, Durable),
         change: impl FnOnce(&mut Config, &Path),
     ) -> Self {
         let folder = tempfile::tempdir().unwrap();
@@ -72,10 +72,17 @@ impl Running {
         change(&mut config, folder.path());
         let config = Arc::new(config);
         tokio::spawn(Arc::clone(&disk).run());
-        let (core, parts) =
-            core_on(&config, ExitNames::default(), Box::new(store), recovered, announcer, durable, None)
-                .await
-                .unwrap();
+        let (core, parts) = start_core_with_store(
+            &config,
+            ExitNames::default(),
+            Box::new(store),
+            recovered,
+            notifier,
+            durable,
+            None,
+        )
+        .await
+        .unwrap();
         let names = [config.gateway.name];
         let chain = Chain::start(&Registry::with_shipped(), config.chain(), names, None).await.unwrap();
         let registry = Arc::new(Registry::with_shipped());
@@ -97,7 +104,7 @@ impl Running {
         .unwrap();
         let core_task = tokio::spawn(core.serve());
         service.start(&config).await.unwrap();
-        service.serving(true);
+        service.set_serving(true);
         Self { service, core_task, disk, folder }
     }
 
@@ -110,8 +117,8 @@ impl Running {
         self.service.backend.status().await
     }
 
-    async fn end(self) {
-        self.service.end(Duration::ZERO).await;
+    async fn shut_down(self) {
+        self.service.shut_down(Duration::ZERO).await;
         // An injected failure that the test did not reach may hit a batch during shutdown, when there is no
         // recovery.
         if let Err(error) = close(self.core_task).await {
@@ -125,11 +132,11 @@ impl Running {
 
 /// Puts a persistent message, retrying with a different text until a put is acknowledged. Returns the
 /// acknowledged text.
-async fn put(running: &Running, queue: &str, q_mgr: &str, tried: &mut u32) -> String {
+async fn put(running: &TestService, queue: &str, q_mgr: &str, attempts: &mut u32) -> String {
     loop {
-        *tried += 1;
-        let text = format!("{queue} {tried}");
-        let (od, md, pmo) = put_for(queue, q_mgr, PutOptions::NO_SYNCPOINT);
+        *attempts += 1;
+        let text = format!("{queue} {attempts}");
+        let (od, md, pmo) = put_args(queue, q_mgr, PutOptions::NO_SYNCPOINT);
         let Ok(mut connection) = Connection::connect(&running.mq()).await else { continue };
         if connection.put1(od, md, pmo, Bytes::from(text.clone())).await.is_ok() {
             // The put is acknowledged, so a broken connection does not matter any more.
@@ -139,10 +146,10 @@ async fn put(running: &Running, queue: &str, q_mgr: &str, tried: &mut u32) -> St
     }
 }
 
-fn put_for(queue: &str, q_mgr: &str, options: PutOptions) -> (Mqod, Mqmd, Mqpmo) {
+fn put_args(queue: &str, q_mgr: &str, options: PutOptions) -> (Mqod, Mqmd, Mqpmo) {
     let od = Mqod {
-        object_name: ObjectName(Chars::cut(queue)),
-        object_q_mgr_name: QMgrName(Chars::cut(q_mgr)),
+        object_name: ObjectName(Chars::truncated(queue)),
+        object_q_mgr_name: QMgrName(Chars::truncated(q_mgr)),
         ..Mqod::default()
     };
     let md = Mqmd { persistence: Persistence::PERSISTENT, ..Mqmd::default() };
@@ -150,7 +157,7 @@ fn put_for(queue: &str, q_mgr: &str, options: PutOptions) -> (Mqod, Mqmd, Mqpmo)
 }
 
 /// Browses all messages on a queue. Restarts from the beginning if the connection is dropped.
-async fn browse_all(running: &Running, queue: &str) -> Vec<String> {
+async fn browse_all(running: &TestService, queue: &str) -> Vec<String> {
     loop {
         if let Ok(found) = try_browse(running, queue).await {
             return found;
@@ -158,9 +165,9 @@ async fn browse_all(running: &Running, queue: &str) -> Vec<String> {
     }
 }
 
-async fn try_browse(running: &Running, queue: &str) -> Result<Vec<String>, ClientError> {
+async fn try_browse(running: &TestService, queue: &str) -> Result<Vec<String>, ClientError> {
     let mut connection = Connection::connect(&running.mq()).await?;
-    let od = Mqod { object_name: ObjectName(Chars::cut(queue)), ..Mqod::default() };
+    let od = Mqod { object_name: ObjectName(Chars::truncated(queue)), ..Mqod::default() };
     let opened = connection.open(od, Mqoo::BROWSE).await?;
     let gmo = Mqgmo { options: GetOptions::BROWSE_NEXT, ..Mqgmo::default() };
     let mut found = Vec::new();
@@ -173,20 +180,20 @@ async fn try_browse(running: &Running, queue: &str) -> Result<Vec<String>, Clien
 
 /// Sends two messages to a device that replies to each. This covers put, transfer, delivery, confirmation and
 /// device puts. Returns the acknowledged texts, the received texts and the replies.
-async fn there_and_back(running: &Running, name: &str) -> (Vec<String>, Vec<String>, Vec<String>) {
-    let mut tried = 0;
+async fn round_trip(running: &TestService, name: &str) -> (Vec<String>, Vec<String>, Vec<String>) {
+    let mut attempts = 0;
     let mut acknowledged = Vec::new();
     for _ in 0..2 {
-        acknowledged.push(put(running, &format!("ORDERS%{name}"), "GATE1", &mut tried).await);
+        acknowledged.push(put(running, &format!("ORDERS%{name}"), "GATE1", &mut attempts).await);
     }
     let options = DeviceOptions {
         pause_first: Duration::from_millis(5),
         ..DeviceOptions::new(running.service.backend.listeners.devices.clone(), name.parse().unwrap())
     };
     let mut device = Device::open(options).await.unwrap();
-    let mut came = Vec::new();
-    while !acknowledged.iter().all(|text| came.contains(text)) {
-        let received = device.next(LONG).await.unwrap().expect("what was acknowledged comes");
+    let mut delivered = Vec::new();
+    while !acknowledged.iter().all(|text| delivered.contains(text)) {
+        let received = device.next(TIMEOUT).await.unwrap().expect("what was acknowledged comes");
         let text = String::from_utf8(received.message.payload.to_vec()).unwrap();
         let queue = QName::new("DEV.QUEUE.1").unwrap();
         let put = NewPut {
@@ -195,48 +202,48 @@ async fn there_and_back(running: &Running, name: &str) -> (Vec<String>, Vec<Stri
             message: sim::text_message(queue, format!("answer to {text}")),
         };
         device.answer(&[received.uid], vec![put]).await.unwrap();
-        came.push(text);
+        delivered.push(text);
     }
-    assert_eq!(device.flush(LONG).await.unwrap().open, 0);
-    assert!(device.settle(LONG).await.unwrap());
+    assert_eq!(device.flush(TIMEOUT).await.unwrap().open, 0);
+    assert!(device.settle(TIMEOUT).await.unwrap());
     // Puts that were not acknowledged may also be delivered, after or between the others.
     while let Some(received) = device.try_next() {
-        came.push(String::from_utf8(received.message.payload.to_vec()).unwrap());
+        delivered.push(String::from_utf8(received.message.payload.to_vec()).unwrap());
     }
-    device.close(LONG).await.unwrap();
-    let answers = browse_all(running, "DEV.QUEUE.1").await;
-    (acknowledged, came, answers)
+    device.close(TIMEOUT).await.unwrap();
+    let replies = browse_all(running, "DEV.QUEUE.1").await;
+    (acknowledged, delivered, replies)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_message_for_a_device_and_its_answer_exist_once_wherever_the_journal_fails() {
-    let running = Running::start().await;
+async fn round_trip_is_exactly_once_despite_failures() {
+    let running = TestService::start().await;
     let begun = running.disk.batches();
-    there_and_back(&running, "DEV1").await;
+    round_trip(&running, "DEV1").await;
     let total = running.disk.batches();
-    running.end().await;
+    running.shut_down().await;
     // Under load, more steps share a batch, so this is only a lower bound.
     assert!(total >= begun + 5, "{begun} {total}");
     let mut recovered = 0;
     for fail_at in begun + 1..=total {
-        let running = Running::start().await;
+        let running = TestService::start().await;
         running.disk.fail_at([fail_at]);
-        let (acknowledged, came, answers) = there_and_back(&running, "DEV1").await;
+        let (acknowledged, delivered, replies) = round_trip(&running, "DEV1").await;
         let mut count: BTreeMap<&str, u32> = BTreeMap::new();
-        came.iter().for_each(|text| *count.entry(text).or_default() += 1);
-        assert!(count.values().all(|count| *count == 1), "failure at {fail_at}: {came:?}");
+        delivered.iter().for_each(|text| *count.entry(text).or_default() += 1);
+        assert!(count.values().all(|count| *count == 1), "failure at {fail_at}: {delivered:?}");
         let mut expected: Vec<String> =
-            came.iter().take(answers.len()).map(|text| format!("answer to {text}")).collect();
+            delivered.iter().take(replies.len()).map(|text| format!("answer to {text}")).collect();
         expected.sort();
-        let mut found = answers.clone();
+        let mut found = replies.clone();
         found.sort();
         assert_eq!(found, expected, "failure at {fail_at}");
-        assert!(answers.len() >= acknowledged.len());
+        assert!(replies.len() >= acknowledged.len());
         let report = running.status().await;
         recovered += report.store.recoveries;
         assert!(report.store.recoveries <= 1);
         assert_eq!(report.area.in_doubt, 0, "failure at {fail_at}");
-        running.end().await;
+        running.shut_down().await;
     }
     // The number of batches depends on how writes are grouped, so the last failure points may not be reached.
     assert!(recovered >= (total - begun) * 2 / 3, "{recovered} of {}", total - begun);
@@ -244,9 +251,9 @@ async fn a_message_for_a_device_and_its_answer_exist_once_wherever_the_journal_f
 
 /// Has a device reject a message permanently, which sends it to the dead-letter queue. Returns the rejected
 /// texts and the dead letters.
-async fn refused(running: &Running) -> (Vec<String>, Vec<String>) {
-    let mut tried = 0;
-    let acknowledged = put(running, "ORDERS%DEV1", "GATE1", &mut tried).await;
+async fn reject_message(running: &TestService) -> (Vec<String>, Vec<String>) {
+    let mut attempts = 0;
+    let acknowledged = put(running, "ORDERS%DEV1", "GATE1", &mut attempts).await;
     let options = DeviceOptions {
         pause_first: Duration::from_millis(5),
         intake: sim::Intake::Ask,
@@ -255,7 +262,7 @@ async fn refused(running: &Running) -> (Vec<String>, Vec<String>) {
     let mut device = Device::open(options).await.unwrap();
     let mut refused = Vec::new();
     while !refused.contains(&acknowledged) {
-        let received = device.next(LONG).await.unwrap().expect("what was acknowledged comes");
+        let received = device.next(TIMEOUT).await.unwrap().expect("what was acknowledged comes");
         let text = String::from_utf8(received.message.payload.to_vec()).unwrap();
         match device.reject(received.uid, mq_wire::Reason::FORMAT_ERROR).await {
             Ok(()) => refused.push(text),
@@ -264,36 +271,36 @@ async fn refused(running: &Running) -> (Vec<String>, Vec<String>) {
             Err(error) => panic!("{error}"),
         }
     }
-    assert!(device.settle(LONG).await.unwrap());
-    device.close(LONG).await.unwrap();
+    assert!(device.settle(TIMEOUT).await.unwrap());
+    device.close(TIMEOUT).await.unwrap();
     let letters = browse_all(running, "DEV.DEAD.LETTER.QUEUE").await;
     (refused, letters)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refused_message_is_one_dead_letter_wherever_the_journal_fails() {
-    let running = Running::start().await;
+async fn rejection_dead_letters_once_despite_failures() {
+    let running = TestService::start().await;
     let begun = running.disk.batches();
-    refused(&running).await;
+    reject_message(&running).await;
     let total = running.disk.batches();
-    running.end().await;
+    running.shut_down().await;
     for fail_at in begun + 1..=total {
-        let running = Running::start().await;
+        let running = TestService::start().await;
         running.disk.fail_at([fail_at]);
-        let (refused, letters) = refused(&running).await;
+        let (refused, letters) = reject_message(&running).await;
         // A put that was not acknowledged may have been stored too.
         for text in &refused {
             let found = letters.iter().filter(|letter| letter.ends_with(text.as_str())).count();
             assert_eq!(found, 1, "{text}, failure at {fail_at}: {letters:?}");
         }
         assert!(letters.len() <= refused.len(), "failure at {fail_at}: {letters:?}");
-        running.end().await;
+        running.shut_down().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_fleet_with_answers_over_several_failures() {
-    let running = Running::start().await;
+async fn fleet_request_reply_survives_journal_failures() {
+    let running = TestService::start().await;
     running.disk.fail_at([20, 45, 46, 90]);
     let options = FleetOptions {
         devices: 10,
@@ -314,19 +321,19 @@ async fn a_fleet_with_answers_over_several_failures() {
     let status = running.status().await;
     assert!(status.store.recoveries >= 3, "{}", status.store.recoveries);
     assert_eq!((status.area.messages, status.area.in_doubt), (0, 0));
-    running.end().await;
+    running.shut_down().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_listener_waits_for_room_and_goes_on_by_itself() {
-    let running = Running::start().await;
+async fn source_resumes_when_disk_space_returns() {
+    let running = TestService::start().await;
     let waiting = async || running.service.backend.device("DEV1").await.ok().map(|found| found.device);
     // Put while there is free space, and commit to the transmission queue after the disk has filled.
     let mut connection = Connection::connect(&running.mq()).await.unwrap();
-    let (od, md, pmo) = put_for("ORDERS%DEV1", "GATE1", PutOptions::SYNCPOINT);
+    let (od, md, pmo) = put_args("ORDERS%DEV1", "GATE1", PutOptions::SYNCPOINT);
     connection.put1(od, md, pmo, Bytes::from_static(b"one")).await.unwrap();
-    running.disk.set_room(Room::Short);
-    until(async || running.service.core.connection().room() == Room::Short).await;
+    running.disk.set_disk_space(DiskSpace::Short);
+    until(async || running.service.core.connection().disk_space() == DiskSpace::Short).await;
     connection.commit().await.unwrap();
     until(async || running.status().await.sources[0].state == "RETRYING").await;
     let report = running.status().await;
@@ -334,18 +341,18 @@ async fn the_listener_waits_for_room_and_goes_on_by_itself() {
         report.problems.iter().any(|problem| problem.contains("RETRYING: the disk is full")),
         "{report:?}"
     );
-    running.disk.set_room(Room::Enough);
+    running.disk.set_disk_space(DiskSpace::Enough);
     until(async || waiting().await.is_some_and(|device| device.waiting == 1)).await;
     assert_eq!(running.status().await.sources[0].state, "RUNNING");
-    running.end().await;
+    running.shut_down().await;
 }
 
 /// Polls until the condition is true.
-async fn until(is_so: impl AsyncFn() -> bool) {
+async fn until(condition: impl AsyncFn() -> bool) {
     let ask = async {
-        while !is_so().await {
+        while !condition().await {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(LONG, ask).await.expect("it does not come about");
+    tokio::time::timeout(TIMEOUT, ask).await.expect("it does not come about");
 }

@@ -1,7 +1,7 @@
 //! The `explain-trigger` command: converts the queue manager's explanation into a report.
 
 use mq_wire::QName;
-use qmgr::{ConditionFound, TriggerRecord};
+use qmgr::{ConditionStatus, TriggerRecord};
 
 use super::backend::Backend;
 use crate::core::Command;
@@ -11,23 +11,24 @@ use crate::report::{Problem, TriggerConditionReport, TriggerPastReport, TriggerR
 pub(super) async fn explain(backend: &Backend, queue: &str) -> Result<TriggerReport, Problem> {
     let name = QName::new(queue).map_err(|error| format!("invalid queue name {queue:?}: {error}"))?;
     let ask = |answer| Command::ExplainTrigger { queue: name, answer };
-    let explained = backend.core.inquire(ask).await?;
-    let explained = explained.map_err(|reason| Problem::of_lookup(format!("queue {name}: {reason}")))?;
+    let explained = backend.core.ask_with_retry(ask).await?;
+    let explained =
+        explained.map_err(|reason| Problem::from_lookup_error(format!("queue {name}: {reason}")))?;
     Ok(TriggerReport {
         queue: explained.queue.to_string(),
         triggers: explained.unmet.is_none(),
         depth: explained.depth,
-        conditions: explained.conditions.into_iter().map(condition).collect(),
-        past: explained.past.iter().map(past).collect(),
+        conditions: explained.conditions.into_iter().map(condition_report).collect(),
+        past: explained.past.iter().map(history_report).collect(),
     })
 }
 
-fn condition(condition: ConditionFound) -> TriggerConditionReport {
-    let ConditionFound { condition, holds, found, advice } = condition;
+fn condition_report(condition: ConditionStatus) -> TriggerConditionReport {
+    let ConditionStatus { condition, holds, found, advice } = condition;
     TriggerConditionReport { number: condition as u8, condition: condition.to_string(), holds, found, advice }
 }
 
-fn past(record: &TriggerRecord) -> TriggerPastReport {
+fn history_report(record: &TriggerRecord) -> TriggerPastReport {
     let TriggerRecord { since_ms, last_ms, times, cause, outcome } = record;
     let (cause, outcome) = (cause.to_string(), outcome.to_string());
     TriggerPastReport { since_ms: *since_ms, last_ms: *last_ms, times: *times, cause, outcome }

@@ -62,21 +62,21 @@ impl Config {
             insecure: _,
         } = self;
         let mut lines = [
-            of_section(queue_manager, &new.queue_manager),
-            of_section(gateway, &new.gateway),
-            of_list(sources, &new.sources),
-            of_section(park, &new.park),
-            of_section(devices, &new.devices),
-            of_section(mqtt, &new.mqtt),
-            of_section(http, &new.http),
-            of_list(classes, &new.classes),
-            of_list(peers, &new.peers),
-            of_section(tls, &new.tls),
-            of_section(store, &new.store),
-            of_section(ha, &new.ha),
-            of_section(admin, &new.admin),
-            of_section(log, &new.log),
-            of_section(limits, &new.limits),
+            diff_section(queue_manager, &new.queue_manager),
+            diff_section(gateway, &new.gateway),
+            diff_tables(sources, &new.sources),
+            diff_section(park, &new.park),
+            diff_section(devices, &new.devices),
+            diff_section(mqtt, &new.mqtt),
+            diff_section(http, &new.http),
+            diff_tables(classes, &new.classes),
+            diff_tables(peers, &new.peers),
+            diff_section(tls, &new.tls),
+            diff_section(store, &new.store),
+            diff_section(ha, &new.ha),
+            diff_section(admin, &new.admin),
+            diff_section(log, &new.log),
+            diff_section(limits, &new.limits),
         ]
         .concat();
         if *exits != new.exits {
@@ -89,34 +89,35 @@ impl Config {
 }
 
 /// Returns each key of a section with its value.
-pub(crate) fn settings_of<S: Section>(section: &S) -> Vec<(&'static str, String)> {
+pub(crate) fn section_values<S: Section>(section: &S) -> Vec<(&'static str, String)> {
     S::KEYS.iter().map(|key| (*key, section.shown(key))).collect()
 }
 
-fn of_section<S: Section>(old: &S, new: &S) -> Vec<String> {
-    of_keys(&format!("[{}]", S::NAME), old, new)
+fn diff_section<S: Section>(old: &S, new: &S) -> Vec<String> {
+    diff_keys(&format!("[{}]", S::NAME), old, new)
 }
 
-fn of_list<S: Section>(old: &[S], new: &[S]) -> Vec<String> {
+fn diff_tables<S: Section>(old: &[S], new: &[S]) -> Vec<String> {
     let name = |table: &S| table.shown("name");
     let [before, after] = [old, new].map(|tables| Vec::from_iter(tables.iter().map(name)).join(", "));
     let title = format!("[[{}]]", S::NAME);
-    let mut lines = Vec::from_iter(line(&title, format!("[{before}]"), format!("[{after}]")));
+    let mut lines = Vec::from_iter(diff_line(&title, format!("[{before}]"), format!("[{after}]")));
     // Match each old table at most once, because unnamed sources all have the same name.
-    let mut left: Vec<&S> = old.iter().collect();
+    let mut unmatched: Vec<&S> = old.iter().collect();
     for table in new {
-        let known = left.iter().position(|known| name(known) == name(table)).map(|at| left.remove(at));
-        lines.extend(of_keys(&format!("{title} {}", name(table)), known.unwrap_or(&S::default()), table));
+        let known =
+            unmatched.iter().position(|known| name(known) == name(table)).map(|at| unmatched.remove(at));
+        lines.extend(diff_keys(&format!("{title} {}", name(table)), known.unwrap_or(&S::default()), table));
     }
     lines
 }
 
-fn of_keys<S: Section>(title: &str, old: &S, new: &S) -> Vec<String> {
+fn diff_keys<S: Section>(title: &str, old: &S, new: &S) -> Vec<String> {
     // Skip the name of a table in an array, because it is already in the title.
     S::KEYS
         .iter()
         .filter(|key| !(title.starts_with("[[") && **key == "name"))
-        .filter_map(|key| match line(&format!("{title} {key}"), old.shown(key), new.shown(key)) {
+        .filter_map(|key| match diff_line(&format!("{title} {key}"), old.shown(key), new.shown(key)) {
             // Do not show a rule's data, because it may be secret, like an exit's.
             Some(_) if key.ends_with("_data") => Some(format!("{title} {key}: changed")),
             line => line,
@@ -124,22 +125,22 @@ fn of_keys<S: Section>(title: &str, old: &S, new: &S) -> Vec<String> {
         .collect()
 }
 
-fn line(what: &str, old: String, new: String) -> Option<String> {
-    let cut = |text: String| match text.floor_char_boundary(SHOWN_BYTES_MAX) {
+fn diff_line(what: &str, old: String, new: String) -> Option<String> {
+    let truncate = |text: String| match text.floor_char_boundary(SHOWN_BYTES_MAX) {
         end if end < text.len() => format!("{}...", &text[..end]),
         _ => text,
     };
-    (old != new).then(|| format!("{what}: {} -> {}", cut(old), cut(new)))
+    (old != new).then(|| format!("{what}: {} -> {}", truncate(old), truncate(new)))
 }
 
 /// Formats a setting's value for display. Different values must produce different text.
-pub(super) trait Shown {
+pub(super) trait DisplaySetting {
     fn shown(&self) -> String;
 }
 
 macro_rules! shown_as_displayed {
     ($($ty:ty)+) => { $(
-        impl Shown for $ty {
+        impl DisplaySetting for $ty {
             fn shown(&self) -> String {
                 self.to_string()
             }
@@ -153,43 +154,43 @@ shown_as_displayed! {
     Replication Servers
 }
 
-impl Shown for String {
+impl DisplaySetting for String {
     fn shown(&self) -> String {
         format!("{self:?}")
     }
 }
 
-impl Shown for PathBuf {
+impl DisplaySetting for PathBuf {
     fn shown(&self) -> String {
         self.display().to_string()
     }
 }
 
-impl Shown for QueuePattern {
+impl DisplaySetting for QueuePattern {
     fn shown(&self) -> String {
         self.0.to_string()
     }
 }
 
-impl Shown for Addresses {
+impl DisplaySetting for Addresses {
     fn shown(&self) -> String {
         self.0.shown()
     }
 }
 
-impl Shown for Destinations {
+impl DisplaySetting for Destinations {
     fn shown(&self) -> String {
         self.q_mgr.as_ref().map_or_else(|| self.queue.clone(), |q_mgr| format!("{}@{q_mgr}", self.queue))
     }
 }
 
-impl<T: Shown> Shown for Option<T> {
+impl<T: DisplaySetting> DisplaySetting for Option<T> {
     fn shown(&self) -> String {
         self.as_ref().map_or_else(|| "(none)".to_owned(), T::shown)
     }
 }
 
-impl<T: Shown> Shown for Vec<T> {
+impl<T: DisplaySetting> DisplaySetting for Vec<T> {
     fn shown(&self) -> String {
         format!("[{}]", Vec::from_iter(self.iter().map(T::shown)).join(", "))
     }
@@ -207,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn each_change_is_made_now_or_needs_a_restart() {
+    fn changes_apply_on_reload_or_restart() {
         check("", super::super::ANNOTATED, &[], &[]);
         check(
             "",

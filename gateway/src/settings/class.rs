@@ -7,7 +7,7 @@ use mqe::DeviceName;
 use toml::Spanned;
 use toml::de::DeValue;
 
-use super::section::read_over;
+use super::section::read_with_defaults;
 use super::sections::MESSAGE_BYTES_MIN;
 use super::setting::read_text;
 use super::{Config, Devices, Onboarding, Problem, Section, Setting, Source};
@@ -90,13 +90,13 @@ impl FromStr for Destinations {
             let fits = !part.is_empty()
                 && part.replace('*', "").len() <= 48
                 && part.bytes().all(|byte| byte == b'*' || mq_wire::is_name_byte(byte));
-            let wrong = || {
+            let invalid = || {
                 format!(
                     "invalid destination {text:?}: expected QUEUE or QUEUE@QMGR, using up to 48 of A-Z a-z 0-9 . / _ \
                      % and the wildcard *"
                 )
             };
-            fits.then(|| part.to_owned()).ok_or_else(wrong)
+            fits.then(|| part.to_owned()).ok_or_else(invalid)
         };
         match text.split_once('@') {
             Some((queue, q_mgr)) => Ok(Self { queue: part(queue)?, q_mgr: Some(part(q_mgr)?) }),
@@ -115,7 +115,7 @@ impl Setting for mq_wire::UserId {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
         let text = String::read(value)?;
         let fits = (1..=12).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic());
-        fits.then(|| Self::cut(&text))
+        fits.then(|| Self::truncated(&text))
             .ok_or_else(|| format!("invalid user {text:?}: expected 1 to 12 visible ASCII characters"))
     }
 }
@@ -138,9 +138,9 @@ impl Config {
         for table in tables {
             let DeValue::Table(keys) = table.get_ref() else { return source.problem(table.span(), FORM) };
             let devices = Devices { total_messages_max: 0, total_bytes_max: 0, ..self.devices.clone() };
-            let class = read_over(DeviceClass { name: String::new(), devices }, keys, source);
+            let class = read_with_defaults(DeviceClass { name: String::new(), devices }, keys, source);
             let (name, pattern) = (&class.name, class.devices.pattern.to_string());
-            let has = |wanted: &str| keys.keys().any(|key| key.get_ref() == wanted);
+            let has = |required: &str| keys.keys().any(|key| key.get_ref() == required);
             if !has("name") || !has("pattern") {
                 source.problem(
                     table.span(),
@@ -165,7 +165,7 @@ impl Config {
         }
     }
 
-    pub(super) fn contradictions_of_devices(&self, problems: &mut Vec<Problem>) {
+    pub(super) fn check_device_conflicts(&self, problems: &mut Vec<Problem>) {
         let classes = self.classes.iter();
         let totals = classes.map(|class| {
             (format!("[[class]] {} total_bytes_max", class.name), class.devices.total_bytes_max)
@@ -176,7 +176,7 @@ impl Config {
         ];
         for (key, bytes) in totals.chain(others.map(|(key, bytes)| (key.to_owned(), bytes))) {
             if (1..MESSAGE_BYTES_MIN).contains(&bytes) {
-                problems.push(Problem::of_values(format!(
+                problems.push(Problem::without_location(format!(
                     "{key}: {bytes} bytes is too small for any message and its descriptor; use 0, or at \
                      least {MESSAGE_BYTES_MIN}"
                 )));
@@ -187,7 +187,7 @@ impl Config {
             && !self.has_enrolment_key()
             && !takes_certificates
         {
-            problems.push(Problem::of_values(
+            problems.push(Problem::without_location(
                 "[devices] onboarding = \"registered\" requires an enrolment_key_file in [devices] or in \
                  a class"
                     .to_owned(),

@@ -71,7 +71,7 @@ impl Config {
         format!("mqe_{}", name.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_"))
     }
 
-    pub(super) fn contradictions_of_ha(&self, problems: &mut Vec<Problem>) {
+    pub(super) fn check_ha_conflicts(&self, problems: &mut Vec<Problem>) {
         let ha = &self.ha;
         let is_identifier = |name: &str| {
             let is_allowed = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_');
@@ -99,7 +99,7 @@ impl Config {
             ),
         ];
         let failed = checks.into_iter().filter(|(is_wrong, _)| *is_wrong);
-        problems.extend(failed.map(|(_, message)| Problem::of_values(format!("[ha]: {message}"))));
+        problems.extend(failed.map(|(_, message)| Problem::without_location(format!("[ha]: {message}"))));
     }
 }
 
@@ -109,12 +109,12 @@ mod tests {
 
     fn problems(keys: &str) -> String {
         let (config, mut problems) = Config::parse("f.toml".as_ref(), &format!("[ha]\n{keys}"));
-        config.contradictions_of_ha(&mut problems);
+        config.check_ha_conflicts(&mut problems);
         problems.iter().map(ToString::to_string).collect()
     }
 
     #[test]
-    fn settings_that_cannot_work_are_refused_without_showing_a_password() {
+    fn rejects_invalid_settings_without_showing_password() {
         let on = "postgres = 'host=db user=gate sslmode=disable'\n";
         assert_eq!(problems(on), "");
         for (keys, expected) in [
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_schema_follows_the_name_of_the_gateway() {
+    fn default_schema_follows_gateway_name() {
         let config = Config::parse("f.toml".as_ref(), "[gateway]\nname = 'EU.GATE1'").0;
         assert_eq!(config.ha_schema(), "mqe_eu_gate1");
     }

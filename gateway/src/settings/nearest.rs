@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn near_names_are_found_and_far_ones_are_not() {
+    fn suggests_only_close_names() {
         let known = ["heartbeat_seconds", "pattern", "listen", "name"];
         let check = |unknown: &str, expected: Option<&str>| {
             assert_eq!(nearest(unknown, known), expected, "{unknown}");

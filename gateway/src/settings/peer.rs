@@ -46,7 +46,7 @@ impl Config {
         for table in tables {
             let DeValue::Table(keys) = table.get_ref() else { return source.problem(table.span(), FORM) };
             let peer: PeerSection = read_section(keys, source);
-            let wrong_address =
+            let invalid_address =
                 peer.addresses().chain(peer.redirect().split(',')).find(|text| !is_address(text));
             if peer.name.is_blank() || peer.address.is_empty() || peer.secret_file.as_os_str().is_empty() {
                 source.problem(table.span(), "a [[peer]] needs a name, an address and a secret_file");
@@ -57,11 +57,11 @@ impl Config {
             } else if peer.redirect().len() > u8::MAX.into() {
                 let message = "the address for devices is longer than 255 bytes";
                 source.problem(table.span(), format!("[[peer]] {}: {message}", peer.name));
-            } else if let Some(wrong) = wrong_address {
+            } else if let Some(invalid) = invalid_address {
                 source.problem(
                     table.span(),
                     format!(
-                        "[[peer]] {}: {wrong:?} is not host:port, as in \"gate2.example.com:7414\"",
+                        "[[peer]] {}: {invalid:?} is not host:port, as in \"gate2.example.com:7414\"",
                         peer.name
                     ),
                 );
@@ -73,13 +73,13 @@ impl Config {
         }
     }
 
-    pub(super) fn contradictions_of_peers(&self, problems: &mut Vec<Problem>) {
+    pub(super) fn check_peer_conflicts(&self, problems: &mut Vec<Problem>) {
         let name = self.gateway.name;
         if self.peers.iter().any(|peer| peer.name == name) {
             let message = format!(
                 "[[peer]] {name} has the same name as this gateway; each gateway needs a unique name"
             );
-            problems.push(Problem::of_values(message));
+            problems.push(Problem::without_location(message));
         }
     }
 }

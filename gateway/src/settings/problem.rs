@@ -29,7 +29,7 @@ pub struct Location {
 
 impl Problem {
     /// Creates a problem without a file location.
-    pub fn of_values(message: impl Into<String>) -> Self {
+    pub fn without_location(message: impl Into<String>) -> Self {
         Self { place: None, message: message.into() }
     }
 }
@@ -100,7 +100,7 @@ impl<'a> Source<'a> {
     pub(super) fn finish(mut self) -> Vec<Problem> {
         self.problems.sort_by_key(|problem| problem.place.as_ref().map(|place| (place.line, place.column)));
         if self.omitted > 0 {
-            self.problems.push(Problem::of_values(format!(
+            self.problems.push(Problem::without_location(format!(
                 "{}: and {} more",
                 self.file.display(),
                 self.omitted

@@ -60,7 +60,7 @@ impl Config {
     }
 
     /// Returns `true` if `section` configures a device listener.
-    pub(crate) fn is_for_devices(section: &str) -> bool {
+    pub(crate) fn is_device_listener(section: &str) -> bool {
         [Devices::NAME, Mqtt::NAME, Http::NAME].contains(&section)
     }
 }
@@ -106,11 +106,11 @@ impl Route {
             return false;
         }
         let mut levels = topic.split('/');
-        for wanted in self.filter.split('/') {
-            match (wanted, levels.next()) {
+        for filter_level in self.filter.split('/') {
+            match (filter_level, levels.next()) {
                 ("#", _) => return true,
                 ("+", Some(_)) => {}
-                (_, Some(level)) if level == wanted.replace("{id}", id) => {}
+                (_, Some(level)) if level == filter_level.replace("{id}", id) => {}
                 _ => return false,
             }
         }
@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn routes_match_as_topic_filters_do() {
+    fn routes_match_like_mqtt_topic_filters() {
         for (filter, topic, expected) in [
             ("a/+/c", "a/b/c", true),
             ("a/+/c", "a//c", true),

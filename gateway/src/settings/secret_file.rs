@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_valid_secret_is_kept_while_the_file_is_missing() {
+    fn missing_file_keeps_last_valid_secret() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("secret");
         std::fs::write(&path, "first").unwrap();

@@ -27,11 +27,15 @@ pub trait Section: Default {
 
 /// Reads a section. Each invalid key is reported to `source` and keeps its default.
 pub(super) fn read_section<S: Section>(table: &DeTable<'_>, source: &mut Source<'_>) -> S {
-    read_over(S::default(), table, source)
+    read_with_defaults(S::default(), table, source)
 }
 
 /// Like [`read_section`], but takes the defaults from `section`.
-pub(super) fn read_over<S: Section>(mut section: S, table: &DeTable<'_>, source: &mut Source<'_>) -> S {
+pub(super) fn read_with_defaults<S: Section>(
+    mut section: S,
+    table: &DeTable<'_>,
+    source: &mut Source<'_>,
+) -> S {
     for (key, value) in table {
         let name: &str = key.get_ref();
         if !S::KEYS.contains(&name) {
@@ -41,8 +45,8 @@ pub(super) fn read_over<S: Section>(mut section: S, table: &DeTable<'_>, source:
         match section.set(name, value.get_ref()) {
             Ok(()) => section.rebase(name, source.folder()),
             Err(message) => {
-                let hint =
-                    spelling(name, value.get_ref(), &message).map(|spelling| format!("; write {spelling}"));
+                let hint = suggest_spelling(name, value.get_ref(), &message)
+                    .map(|spelling| format!("; write {spelling}"));
                 source.problem(
                     value.span(),
                     format!("[{}] {name}: {message}{}", S::NAME, hint.unwrap_or_default()),
@@ -55,7 +59,7 @@ pub(super) fn read_over<S: Section>(mut section: S, table: &DeTable<'_>, source:
 
 /// Suggests how to write a value that has the wrong type, if its intent is clear. The expected type is taken
 /// from the text of `error`.
-fn spelling(key: &str, value: &DeValue<'_>, error: &str) -> Option<String> {
+fn suggest_spelling(key: &str, value: &DeValue<'_>, error: &str) -> Option<String> {
     let text = match value {
         DeValue::String(text) => text.to_string(),
         DeValue::Integer(number) => number.to_string(),
@@ -132,7 +136,7 @@ macro_rules! section {
 
             fn shown(&self, key: &str) -> String {
                 match key {
-                    $(stringify!($key) => $crate::settings::changes::Shown::shown(&self.$key),)+
+                    $(stringify!($key) => $crate::settings::changes::DisplaySetting::shown(&self.$key),)+
                     _ => String::new(),
                 }
             }

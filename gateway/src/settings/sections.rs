@@ -23,7 +23,7 @@ pub(super) const fn loopback(port: u16) -> SocketAddr {
 }
 
 fn name(text: &str) -> QMgrName {
-    QMgrName(mq_wire::Chars::cut(text))
+    QMgrName(mq_wire::Chars::truncated(text))
 }
 
 section! {
@@ -152,7 +152,7 @@ section! {
         /// response and are not logged. Valid credentials are always accepted.
         failed_logins_per_minute_max: u32 = 10, in 1..=10_000;
         /// User under which devices put messages in the embedded queue manager.
-        user: UserId = UserId::cut(qmgr::DEVICES);
+        user: UserId = UserId::truncated(qmgr::DEVICES);
         /// Destinations that devices can put to; * matches any characters.
         may_put: Vec<Destinations> = vec![Destinations::any()];
         /// Reply-to queues that devices can specify besides their own, in the same form as may_put.

@@ -48,7 +48,7 @@ section! {
         transmission_queue: Option<QName> = None;
         /// Remote queue for the sync messages that record the last committed batch. If empty, recovery
         /// searches for messages by id, and device puts cannot be forwarded.
-        sync_queue: Option<QName> = Some(QName(mq_wire::Chars::cut("MQE.SYNCQ")));
+        sync_queue: Option<QName> = Some(QName(mq_wire::Chars::truncated("MQE.SYNCQ")));
         /// Remote dead-letter queue. If empty, the queue manager's DEADQ is used.
         dead_letter_queue: Option<QName> = None;
         /// Maximum number of messages moved in one unit of work.

@@ -9,15 +9,15 @@ const EXIT_KEYS: &[&str] =
     &["kind", "name", "data", "time_limit_ms", "start_limit_ms", "message_bytes_max", "on_failure"];
 
 #[test]
-fn the_annotated_file_is_the_default() {
+fn annotated_template_equals_defaults() {
     let (config, problems) = Config::parse(Path::new("mqe-gateway.toml"), ANNOTATED);
     assert_eq!(problems, []);
     assert_eq!(config, Config::default());
-    assert_eq!(config.contradictions(), []);
+    assert_eq!(config.conflicts(), []);
 }
 
 /// Returns the annotated template with its commented-out example tables enabled.
-fn with_a_source() -> String {
+fn uncommented_template() -> String {
     let line = |line: &str| {
         let shown = line.strip_prefix('#').filter(|rest| !rest.is_empty() && !rest.starts_with(' '));
         format!("{}\n", shown.unwrap_or(line))
@@ -26,7 +26,7 @@ fn with_a_source() -> String {
 }
 
 #[test]
-fn mistakes_in_a_peer() {
+fn rejects_invalid_peers() {
     let peer = |address| format!("[[peer]]\nname = 'G'\naddress = '{address}'\nsecret_file = 's'\n");
     check("[[peer]]\nname = 'G'", "f.toml:1:1: a [[peer]] needs a name, an address and a secret_file");
     check(
@@ -45,8 +45,8 @@ fn mistakes_in_a_peer() {
 }
 
 #[test]
-fn the_annotated_source_is_the_default_one() {
-    let (config, problems) = Config::parse(Path::new("mqe-gateway.toml"), &with_a_source());
+fn annotated_source_equals_defaults() {
+    let (config, problems) = Config::parse(Path::new("mqe-gateway.toml"), &uncommented_template());
     assert_eq!(problems, []);
     let [source] = &config.sources[..] else { panic!("{:?}", config.sources) };
     let connect = source.connect.clone();
@@ -54,8 +54,8 @@ fn the_annotated_source_is_the_default_one() {
 }
 
 #[test]
-fn the_annotated_file_has_the_keys_of_the_code() {
-    let table: toml::Table = with_a_source().parse().unwrap();
+fn annotated_template_lists_every_key() {
+    let table: toml::Table = uncommented_template().parse().unwrap();
     let mut in_file = BTreeSet::new();
     for (section, value) in &table {
         let value = value.as_array().map_or(value, |array| &array[0]);
@@ -81,9 +81,9 @@ fn the_annotated_file_has_the_keys_of_the_code() {
 }
 
 #[test]
-fn every_key_has_a_sentence() {
+fn every_template_key_has_a_comment() {
     let mut commented = false;
-    for line in with_a_source().lines() {
+    for line in uncommented_template().lines() {
         if line.contains(" = ") && !line.starts_with('#') {
             assert!(commented, "no sentence above {line}");
         }
@@ -99,7 +99,7 @@ fn check(text: &str, expected: &str) {
 }
 
 #[test]
-fn mistakes_and_what_is_said_about_them() {
+fn reports_unknown_keys_and_sections() {
     check("", "");
     check(
         "[devices]\npattren = 'A*'",
@@ -119,7 +119,7 @@ fn mistakes_and_what_is_said_about_them() {
 }
 
 #[test]
-fn values_that_do_not_fit() {
+fn reports_invalid_values() {
     check(
         "[queue_manager]\nname = 'QM 1'",
         "f.toml:2:8: [queue_manager] name: \"QM 1\" has the character ' ', but names may contain only A-Z a-z 0-9 . / _ %",
@@ -166,7 +166,7 @@ fn values_that_do_not_fit() {
 }
 
 #[test]
-fn exits() {
+fn parses_exit_tables() {
     check("exit = []", "");
     check("exit = 1", "f.toml:1:8: `exit` must be an array of tables; start each exit with [[exit]]");
     check("[[exit]]\nkind = 'a'\nkund = 1", "f.toml:3:1: [[exit]] unknown key `kund`, did you mean `kind`?");
@@ -180,7 +180,7 @@ fn exits() {
 }
 
 #[test]
-fn all_mistakes_are_reported_in_the_order_of_the_file() {
+fn problems_are_reported_in_file_order() {
     check(
         "[store]\nsegment_bytes = 1\nsise = 2\n[log]\nformat = 'xml'\n",
         "f.toml:2:17: [store] segment_bytes: 1 is out of range: must be from 1048576 to 1073741824\n\
@@ -190,7 +190,7 @@ fn all_mistakes_are_reported_in_the_order_of_the_file() {
 }
 
 #[test]
-fn broken_syntax_has_a_place() {
+fn syntax_error_has_location() {
     let (_, problems) = Config::parse(Path::new("f.toml"), "[log]\nformat = \n");
     assert!(problems[0].to_string().starts_with("f.toml:2:"), "{}", problems[0]);
     let (_, problems) = Config::parse(Path::new("f.toml"), "[log]\nlevel = 'info'\nlevel = 'info'\n");
@@ -198,7 +198,7 @@ fn broken_syntax_has_a_place() {
 }
 
 #[test]
-fn columns_are_characters() {
+fn columns_count_characters_not_bytes() {
     check(
         "[log] # ä\nformat = 1",
         "f.toml:2:10: [log] format: expected \"text\" or \"json\", found the number 1",
@@ -212,7 +212,7 @@ fn columns_are_characters() {
 }
 
 #[test]
-fn paths_start_from_the_folder_of_the_file() {
+fn paths_are_relative_to_config_file() {
     let text = "[store]\ndirectory = 'd'\n[queue_manager]\nmqsc = ['a.mqsc', '/b.mqsc']";
     let (config, _) = Config::parse(Path::new("etc/mqe.toml"), text);
     assert_eq!(config.store.directory, Path::new("etc/d"));
@@ -220,7 +220,7 @@ fn paths_start_from_the_folder_of_the_file() {
 }
 
 #[test]
-fn flags_go_before_the_file() {
+fn flags_override_config_file() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("c.toml");
     std::fs::write(
@@ -248,32 +248,32 @@ fn flags_go_before_the_file() {
 }
 
 #[test]
-fn names_of_further_transmission_queues() {
+fn parses_further_transmission_queue_patterns() {
     let read = |names: &str| {
         let text = format!("[gateway]\nfurther_transmission_queues = {names}");
         Config::parse(Path::new("x"), &text)
     };
     let (config, problems) = read(r#"["DEV*", "WEST"]"#);
     assert_eq!(problems, []);
-    let shown: Vec<String> = config.further().iter().map(ToString::to_string).collect();
+    let shown: Vec<String> = config.further_queue_patterns().iter().map(ToString::to_string).collect();
     assert_eq!(shown, ["DEV*", "WEST"]);
-    for (names, wrong) in [
+    for (names, expected_error) in [
         (r#"["*"]"#, "specify a name prefix"),
         (r#"["D V*"]"#, "\"D V\""),
         (r#"["DEV**"]"#, "\"DEV*\""),
         (r#""DEV*""#, "expected a list"),
     ] {
         let (_, problems) = read(names);
-        assert!(Problems(problems).to_string().contains(wrong), "{names}");
+        assert!(Problems(problems).to_string().contains(expected_error), "{names}");
     }
 }
 
 #[test]
-fn contradictions() {
+fn reports_conflicting_settings() {
     let problems = |text: &str| {
         let (config, problems) = Config::parse(Path::new("x"), text);
         assert_eq!(problems, []);
-        Problems(config.contradictions()).to_string()
+        Problems(config.conflicts()).to_string()
     };
     assert_eq!(
         problems("[admin]\nlisten = '127.0.0.1:1414'"),
@@ -288,14 +288,14 @@ fn contradictions() {
 }
 
 #[test]
-fn a_file_that_is_not_there_is_named() {
+fn missing_file_error_names_path() {
     let message =
         Config::load(Some(Path::new("/nowhere/f.toml")), &Overrides::default()).unwrap_err().to_string();
     assert!(message.starts_with("cannot read the configuration /nowhere/f.toml: "), "{message}");
 }
 
 #[test]
-fn what_other_machines_can_reach() {
+fn non_loopback_listener_is_exposed() {
     let (config, _) =
         Config::parse(Path::new("x"), "devices.listen = '0.0.0.0:7414'\nadmin.listen = '[::1]:9414'");
     assert_eq!(config.exposed(), [("devices", "0.0.0.0:7414".parse().unwrap())]);
@@ -303,7 +303,7 @@ fn what_other_machines_can_reach() {
 }
 
 #[test]
-fn the_separator_reaches_the_exit_that_needs_it() {
+fn separator_is_passed_to_rewrite_exit() {
     let data = |text: &str| {
         let (config, _) = Config::parse(Path::new("x"), text);
         config.chain().into_iter().map(|exit| exit.data).collect::<Vec<_>>()
@@ -320,14 +320,14 @@ fn the_separator_reaches_the_exit_that_needs_it() {
 }
 
 #[test]
-fn a_class_has_what_devices_says_but_for_its_own_keys_and_the_totals() {
+fn class_inherits_device_settings_except_totals() {
     let text = "[[class]]\nname = 'a'\npattern = 'A*'\nmessages_max = 5\n[devices]\nbytes_max = 700\ntotal_bytes_max = 9";
     let (config, problems) = Config::parse(Path::new("f.toml"), text);
     let Devices { messages_max, bytes_max, total_bytes_max, .. } = config.classes[0].devices;
     assert_eq!((problems, messages_max, bytes_max, total_bytes_max), (vec![], 5, 700, 0));
-    let told = ANNOTATED.split("\n\n").find(|part| part.contains("#[[class]]")).unwrap();
+    let class_docs = ANNOTATED.split("\n\n").find(|part| part.contains("#[[class]]")).unwrap();
     for key in &DeviceClass::KEYS[1..] {
-        assert!(Devices::KEYS.contains(key) && told.contains(key), "{key}");
+        assert!(Devices::KEYS.contains(key) && class_docs.contains(key), "{key}");
     }
     for (second, expected) in [
         ("name = 'b'", "needs a name and a pattern"),
@@ -343,7 +343,7 @@ fn a_class_has_what_devices_says_but_for_its_own_keys_and_the_totals() {
 }
 
 #[test]
-fn tls_keys_that_would_have_no_effect_are_refused() {
+fn rejects_ineffective_tls_settings() {
     for (text, expected) in [
         ("[devices]\ntls = true", "[devices] tls = true needs cert_file"),
         ("[admin]\ncert_file = 'c'", "[admin] names certificates, but lacks tls = true"),
@@ -353,13 +353,13 @@ fn tls_keys_that_would_have_no_effect_are_refused() {
         ),
         ("[queue_manager]\nrequire_tls = true", "[queue_manager] require_tls needs"),
     ] {
-        let problems = Config::parse(Path::new("f.toml"), text).0.contradictions();
+        let problems = Config::parse(Path::new("f.toml"), text).0.conflicts();
         assert!(problems.len() == 1 && problems[0].message.starts_with(expected), "{problems:?}");
     }
 }
 
 #[test]
-fn a_listener_overrides_the_shared_certificates() {
+fn listener_overrides_shared_certificates() {
     let text = "[tls]\ncert_file = 'c'\nkey_file = 'k'\nclient_ca_file = 'ca'\n\
                 [devices]\ntls = true\ncert_file = 'own.p12'\n[admin]\ntls = true";
     let config = Config::parse(Path::new("f.toml"), text).0;

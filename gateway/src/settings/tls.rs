@@ -54,7 +54,7 @@ impl Tls {
 }
 
 /// The TLS settings in a listener's section.
-struct Overrides<'a> {
+struct ListenerTlsSettings<'a> {
     tls: bool,
     cert: &'a Option<PathBuf>,
     key: &'a Option<PathBuf>,
@@ -64,7 +64,8 @@ struct Overrides<'a> {
 impl Config {
     /// Returns the TLS files for the listener configured in `section`, or `None` if it does not use TLS.
     pub(crate) fn listener_files(&self, section: &str) -> Option<Files> {
-        let (_, own) = self.overrides().into_iter().find(|(name, own)| *name == section && own.tls)?;
+        let (_, own) =
+            self.listener_tls_settings().into_iter().find(|(name, own)| *name == section && own.tls)?;
         let mut files = self.tls.shared();
         if own.cert.is_some() {
             (files.cert, files.key) = (own.cert.clone(), own.key.clone());
@@ -80,11 +81,11 @@ impl Config {
         self.listener_files(section).is_some_and(|files| files.ca.is_some())
     }
 
-    fn overrides(&self) -> [(&'static str, Overrides<'_>); 5] {
+    fn listener_tls_settings(&self) -> [(&'static str, ListenerTlsSettings<'_>); 5] {
         macro_rules! of {
             ($section:ident) => {{
                 let own = &self.$section;
-                Overrides {
+                ListenerTlsSettings {
                     tls: own.tls,
                     cert: &own.cert_file,
                     key: &own.key_file,
@@ -101,15 +102,15 @@ impl Config {
         ]
     }
 
-    pub(super) fn contradictions_of_tls(&self, problems: &mut Vec<Problem>) {
-        let mut check = |is_wrong: bool, section: &str, message: &str| {
-            problems.extend(is_wrong.then(|| Problem::of_values(format!("[{section}] {message}"))));
+    pub(super) fn check_tls_conflicts(&self, problems: &mut Vec<Problem>) {
+        let mut check = |is_invalid: bool, section: &str, message: &str| {
+            problems.extend(is_invalid.then(|| Problem::without_location(format!("[{section}] {message}"))));
         };
         let has_cert = self.tls.cert_file.is_some();
         check(self.tls.key_file.is_some() && !has_cert, Tls::NAME, "key_file needs cert_file");
         let lacks_cert = self.tls.outgoing_key_file.is_some() && self.tls.outgoing_cert_file.is_none();
         check(lacks_cert, Tls::NAME, "outgoing_key_file needs outgoing_cert_file");
-        for (section, Overrides { tls, cert, key, client_ca }) in self.overrides() {
+        for (section, ListenerTlsSettings { tls, cert, key, client_ca }) in self.listener_tls_settings() {
             let missing =
                 "tls = true needs cert_file, here or in [tls]; `mqe-gateway gen-certs` makes one for trials";
             check(tls && cert.is_none() && !has_cert, section, missing);
@@ -122,9 +123,9 @@ impl Config {
         }
         for (section, ..) in self.device_listeners() {
             let key = if section == Devices::NAME { "" } else { "[devices] " };
-            let needs =
+            let requirement =
                 format!("{key}require_certificate needs tls = true, and client_ca_file here or in [tls]");
-            check(self.devices.require_certificate && !self.has_client_ca(section), section, &needs);
+            check(self.devices.require_certificate && !self.has_client_ca(section), section, &requirement);
         }
         let QueueManager { tls, require_tls, .. } = self.queue_manager;
         check(require_tls && !tls, QueueManager::NAME, "require_tls needs tls = true");

@@ -244,25 +244,25 @@ impl Setting for Separator {
 /// A device name, or a prefix followed by `*`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DevicePattern {
-    start: String,
-    open_end: bool,
+    prefix: String,
+    has_wildcard: bool,
 }
 
 impl DevicePattern {
     /// Returns `true` if `name` matches the pattern.
     pub fn matches(&self, name: &str) -> bool {
-        if self.open_end { name.starts_with(&self.start) } else { name == self.start }
+        if self.has_wildcard { name.starts_with(&self.prefix) } else { name == self.prefix }
     }
 
     /// Creates a pattern that matches names with the given prefix, such as the default `DEV*`.
-    pub(super) fn starting_with(start: &str) -> Self {
-        Self { start: start.to_owned(), open_end: true }
+    pub(super) fn starting_with(prefix: &str) -> Self {
+        Self { prefix: prefix.to_owned(), has_wildcard: true }
     }
 }
 
 impl fmt::Display for DevicePattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", self.start, if self.open_end { "*" } else { "" })
+        write!(f, "{}{}", self.prefix, if self.has_wildcard { "*" } else { "" })
     }
 }
 
@@ -271,11 +271,11 @@ impl FromStr for DevicePattern {
     fn from_str(text: &str) -> Result<Self, String> {
         // Map `-` and `:` to `_`, because patterns match the MQ names that device ids are mapped to.
         let text = &text.replace(['-', ':'], "_");
-        let (start, open_end) = text.strip_suffix('*').map_or((&**text, false), |start| (start, true));
-        if !open_end || !start.is_empty() {
-            mq_wire::QMgrName::new(start).map_err(|error| format!("{error}; a trailing * is allowed"))?;
+        let (prefix, has_wildcard) = text.strip_suffix('*').map_or((&**text, false), |prefix| (prefix, true));
+        if !has_wildcard || !prefix.is_empty() {
+            mq_wire::QMgrName::new(prefix).map_err(|error| format!("{error}; a trailing * is allowed"))?;
         }
-        Ok(Self { start: start.to_owned(), open_end })
+        Ok(Self { prefix: prefix.to_owned(), has_wildcard })
     }
 }
 
@@ -379,7 +379,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_in_all_their_forms() {
+    fn parses_address_lists() {
         let texts = |text: &str| {
             let Addresses(addresses) = text.parse().unwrap();
             addresses.iter().map(ToString::to_string).collect::<Vec<_>>()
@@ -394,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns() {
+    fn device_patterns_match_name_or_prefix() {
         let check = |pattern: &str, name: &str, expected: bool| {
             let pattern: DevicePattern = pattern.parse().unwrap();
             assert_eq!(pattern.matches(name), expected, "{pattern} {name}");

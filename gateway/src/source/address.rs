@@ -7,7 +7,7 @@ use mqe::{DeviceMessage, DeviceName};
 use mqe_exits::ExitMessage;
 
 use crate::clock;
-use crate::core::{DeadLetter, Delivery, dead_letter, split};
+use crate::core::{DeadLetter, Delivery, dead_letter, split_xqh};
 
 /// The settings needed to resolve a message's destination.
 #[derive(Debug, Clone)]
@@ -22,7 +22,7 @@ pub(crate) struct Addressing {
 
 /// Resolves the destination of a message that has run through the exits, from the queue and device now in its
 /// MQXQH.
-pub(crate) fn delivery(
+pub(crate) fn resolve_delivery(
     message: ExitMessage,
     addressing: &Addressing,
     original: &ExitMessage,
@@ -30,7 +30,7 @@ pub(crate) fn delivery(
 ) -> Delivery {
     let undeliverable = |reason, why: &str| Delivery::Undeliverable { reason, why: why.to_owned() };
     let outer_expiry = message.descriptor().expiry;
-    let Some((mut xqh, payload)) = split(message) else {
+    let Some((mut xqh, payload)) = split_xqh(message) else {
         return undeliverable(Reason::XQH_ERROR, "the transmission queue header is missing or malformed");
     };
     let flags = MessageFlags::SEGMENT | MessageFlags::LAST_SEGMENT | MessageFlags::MSG_IN_GROUP;
@@ -48,8 +48,8 @@ pub(crate) fn delivery(
         // instead.
         message.expiry_ms = Some(expiry_ms).filter(|at| *at > 0);
     }
-    let (via_queue, via_qmgr) = addressed_to(original);
-    let message = Box::new(message.with_via(via_queue, via_qmgr).with_properties_apart());
+    let (via_queue, via_qmgr) = original_destination(original);
+    let message = Box::new(message.with_via(via_queue, via_qmgr).with_extracted_properties());
     if addressing.names.contains(&xqh.remote_q_mgr_name) {
         return Delivery::Queue { message };
     }
@@ -77,7 +77,7 @@ fn changed_expiry(original: &ExitMessage, inner: i32, outer: i32) -> Option<i32>
 }
 
 /// Returns the queue and queue manager that the application originally addressed.
-pub(crate) fn addressed_to(original: &ExitMessage) -> (QName, QMgrName) {
+pub(crate) fn original_destination(original: &ExitMessage) -> (QName, QMgrName) {
     // Only the names are decoded, because this runs for every message.
     let names = || {
         let mut reader = Reader::new(original.bytes().get(..Mqxqh::LENGTH)?, original.coding());
@@ -85,12 +85,12 @@ pub(crate) fn addressed_to(original: &ExitMessage) -> (QName, QMgrName) {
         reader.field::<i32>("MQXQH", "Version").ok()?;
         Some((reader.field("MQXQH", "RemoteQName").ok()?, reader.field("MQXQH", "RemoteQMgrName").ok()?))
     };
-    names().unwrap_or_else(|| (QName(Chars::cut(original.origin().source())), QMgrName::BLANK))
+    names().unwrap_or_else(|| (QName(Chars::truncated(original.origin().source())), QMgrName::BLANK))
 }
 
 /// Converts a message that matches no device into one that can be parked. It keeps the original destination,
 /// for a later retry or dead letter.
-pub(crate) fn parked_whole(original: &ExitMessage, q_mgr: QMgrName) -> DeviceMessage {
+pub(crate) fn to_parkable(original: &ExitMessage, q_mgr: QMgrName) -> DeviceMessage {
     let DeadLetter { queue, q_mgr: dead_q_mgr, md, body, .. } = dead_letter(original, None, Reason::NONE);
     DeviceMessage::from_mq(queue, q_mgr, &md, body, clock::now().wall_ms).with_via(queue, dead_q_mgr)
 }
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_exit_can_change_the_expiry() {
+    fn exit_can_change_expiry() {
         const DEADLINE_MS: u64 = 5;
         type Exit = fn(&mut ExitMessage);
         let name = QMgrName::new("QM1").unwrap();
@@ -116,7 +116,7 @@ mod tests {
         let expiry_ms = |exit: Exit| {
             let mut message = original.clone();
             exit(&mut message);
-            match delivery(message, &addressing, &original, DEADLINE_MS) {
+            match resolve_delivery(message, &addressing, &original, DEADLINE_MS) {
                 Delivery::Device { message, .. } => message.expiry_ms,
                 other => panic!("{other:?}"),
             }

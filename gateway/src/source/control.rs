@@ -14,7 +14,7 @@ use crate::report::SourceReport;
 
 /// The state that an operator has requested for a source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Wanted {
+pub(crate) enum DesiredState {
     /// Move messages.
     Run,
     /// Move no messages, but keep the connection unless a call is waiting on it.
@@ -76,15 +76,15 @@ impl State {
 #[derive(Debug)]
 pub(crate) struct SourceControl {
     kind: SourceKind,
-    wanted: watch::Sender<Wanted>,
+    desired: watch::Sender<DesiredState>,
     report: Mutex<SourceReport>,
     /// The time of the task's last step, and how long its next step is allowed to wait for work.
-    step: Mutex<(Instant, Duration)>,
+    last_step: Mutex<(Instant, Duration)>,
     remote_dead_letters: AtomicU64,
 }
 
 impl SourceControl {
-    pub(crate) fn new(name: &str, queue: &QName, kind: SourceKind, wanted: Wanted) -> Arc<Self> {
+    pub(crate) fn new(name: &str, queue: &QName, kind: SourceKind, desired: DesiredState) -> Arc<Self> {
         let report = SourceReport {
             name: name.to_owned(),
             kind: kind.name().to_owned(),
@@ -95,23 +95,23 @@ impl SourceControl {
         };
         Arc::new(Self {
             kind,
-            wanted: watch::channel(wanted).0,
+            desired: watch::channel(desired).0,
             report: Mutex::new(report),
-            step: Mutex::new((clock::now().instant, Duration::ZERO)),
+            last_step: Mutex::new((clock::now().instant, Duration::ZERO)),
             remote_dead_letters: AtomicU64::new(0),
         })
     }
 
     /// Records that the task is alive, and that its next step may wait this long for work. An idle task calls
     /// it periodically.
-    pub(crate) fn stepped(&self, wait: Duration) {
-        *self.step.lock().unwrap_or_else(PoisonError::into_inner) = (clock::now().instant, wait);
+    pub(crate) fn record_progress(&self, wait: Duration) {
+        *self.last_step.lock().unwrap_or_else(PoisonError::into_inner) = (clock::now().instant, wait);
     }
 
     /// Returns the time since the task's last step, if the task has stalled. A retrying, paused or stopped
     /// task never counts as stalled, because its reason is reported instead.
     pub(crate) fn stalled_for(&self) -> Option<Duration> {
-        let (at, wait) = *self.step.lock().unwrap_or_else(PoisonError::into_inner);
+        let (at, wait) = *self.last_step.lock().unwrap_or_else(PoisonError::into_inner);
         let idle = clock::now().instant.saturating_duration_since(at);
         let working = [State::Starting, State::Running, State::Stopping].map(State::name);
         let is_working = self.edit(|report| working.contains(&report.state.as_str()));
@@ -119,7 +119,7 @@ impl SourceControl {
     }
 
     /// Counts a committed batch.
-    pub(crate) fn count(&self, done: &crate::core::HandedOver) {
+    pub(crate) fn count(&self, done: &crate::core::TransferResult) {
         if self.kind() == SourceKind::Remote {
             self.add_remote_dead_letters(done.dead_lettered);
         }
@@ -164,13 +164,13 @@ impl SourceControl {
 
     /// Subscribes to the desired state. Setting the same state again also notifies, which restarts a source
     /// that stopped on an error.
-    pub(crate) fn watch(&self) -> watch::Receiver<Wanted> {
-        self.wanted.subscribe()
+    pub(crate) fn watch(&self) -> watch::Receiver<DesiredState> {
+        self.desired.subscribe()
     }
 
     /// Sets the desired state.
-    pub(crate) fn want(&self, wanted: Wanted) {
-        self.wanted.send_replace(wanted);
+    pub(crate) fn request(&self, desired: DesiredState) {
+        self.desired.send_replace(desired);
     }
 
     pub(crate) fn report(&self) -> SourceReport {
@@ -179,7 +179,7 @@ impl SourceControl {
 
     /// Sets the actual state, its reason and the time of the next retry. Changes are logged.
     pub(crate) fn set(&self, state: State, reason: Option<String>, next_try: Option<Instant>) {
-        self.stepped(Duration::ZERO);
+        self.record_progress(Duration::ZERO);
         let now = clock::now();
         self.edit(|report| {
             if report.state != state.name() || report.reason != reason {
@@ -212,24 +212,24 @@ impl SourceControl {
 }
 
 /// Waits until `until`, or until the desired state is set. Returns `false` if the service is stopping.
-pub(crate) async fn rest(
+pub(crate) async fn wait_to_resume(
     until: Option<Instant>,
-    wanted: &mut watch::Receiver<Wanted>,
+    desired: &mut watch::Receiver<DesiredState>,
     stop: &CancellationToken,
 ) -> bool {
     tokio::select! {
         biased;
         () = stop.cancelled() => false,
         // This cannot fail, because the control lives as long as its source.
-        _ = wanted.changed() => true,
+        _ = desired.changed() => true,
         () = clock::until(until) => true,
     }
 }
 
 /// Waits until an operator requests a stop or a pause. A repeated start does not interrupt a running source.
-pub(crate) async fn something_else(wanted: &mut watch::Receiver<Wanted>) {
+pub(crate) async fn stop_or_pause_requested(desired: &mut watch::Receiver<DesiredState>) {
     // This cannot fail, because the control lives as long as its source.
-    let _ = wanted.wait_for(|wanted| *wanted != Wanted::Run).await;
+    let _ = desired.wait_for(|desired| *desired != DesiredState::Run).await;
 }
 
 /// The controls of all sources, and of their outboxes.
@@ -264,9 +264,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_report_says_what_was_set() {
+    fn report_reflects_state() {
         let control =
-            SourceControl::new("local", &QName::new("GATE1").unwrap(), SourceKind::Local, Wanted::Run);
+            SourceControl::new("local", &QName::new("GATE1").unwrap(), SourceKind::Local, DesiredState::Run);
         let at = clock::now().instant + Duration::from_secs(5);
         control.set(State::Retrying, Some("no room".to_owned()), Some(at));
         let report = control.report();
@@ -278,17 +278,17 @@ mod tests {
     }
 
     #[test]
-    fn a_source_and_its_outbox_have_one_name() {
+    fn source_and_outbox_share_name() {
         let mut sources = Sources::default();
         let queue = QName::new("GATE1").unwrap();
         for (name, kind) in
             [("local", SourceKind::Local), ("hq", SourceKind::Remote), ("hq", SourceKind::Outbox)]
         {
-            sources.add(SourceControl::new(name, &queue, kind, Wanted::Run));
+            sources.add(SourceControl::new(name, &queue, kind, DesiredState::Run));
         }
-        sources.named(Some("hq")).for_each(|control| control.want(Wanted::Stop));
-        let wanted: Vec<Wanted> = sources.all().map(|control| *control.watch().borrow()).collect();
-        assert_eq!(wanted, [Wanted::Run, Wanted::Stop, Wanted::Stop]);
+        sources.named(Some("hq")).for_each(|control| control.request(DesiredState::Stop));
+        let desired: Vec<DesiredState> = sources.all().map(|control| *control.watch().borrow()).collect();
+        assert_eq!(desired, [DesiredState::Run, DesiredState::Stop, DesiredState::Stop]);
         assert_eq!(sources.named(None).count(), 3);
     }
 }

@@ -7,8 +7,10 @@ use mq_wire::QMgrName;
 use mqe_exits::{Chain, Verdict};
 
 use super::address::{self, Addressing};
-use super::listener::{Pause, Taken};
-use crate::core::{Command, CoreHandle, Delivery, HandOver, Lane, OutboxCommand, has_same_end, write_long};
+use super::listener::{Interruption, SourceMessage};
+use crate::core::{
+    Command, CoreHandle, Delivery, Lane, OutboxCommand, Transfer, has_same_tail, write_body_file,
+};
 use crate::report::ExitReport;
 
 /// The exit chain of a source, with its addressing settings.
@@ -26,24 +28,29 @@ pub(crate) struct Exits {
 /// The destinations of a chunk's messages, up to the first that could not be processed.
 #[derive(Debug, Default)]
 pub(super) struct Addressed {
-    pub(super) deliveries: Vec<HandOver>,
+    pub(super) deliveries: Vec<Transfer>,
     /// The reason why the remaining messages were not processed.
-    pub(super) pause: Option<Pause>,
+    pub(super) interruption: Option<Interruption>,
 }
 
 impl Exits {
     /// Runs the exits on the messages, and resolves the destination of each.
-    pub(super) async fn run(&self, core: &CoreHandle, q_mgr: QMgrName, taken: Vec<Taken>) -> Addressed {
+    pub(super) async fn run(
+        &self,
+        core: &CoreHandle,
+        q_mgr: QMgrName,
+        taken: Vec<SourceMessage>,
+    ) -> Addressed {
         let addressing =
             Addressing { q_mgr, names: Arc::clone(&self.names), refuses_segments: self.refuses_segments };
         let mut addressed = Addressed::default();
         let mut outboxes = Vec::new();
         for taken in taken.iter().filter(|_| self.redrives) {
-            let (_, q_mgr) = address::addressed_to(&taken.message);
+            let (_, q_mgr) = address::original_destination(&taken.message);
             let ask = |answer| Command::Outbox { command: OutboxCommand::RedriveSource { q_mgr, answer } };
             match core.ask(Lane::Control, ask).await {
                 Ok(source) => outboxes.push(source),
-                Err(stopped) => return Addressed { pause: Some(stopped.into()), ..addressed },
+                Err(stopped) => return Addressed { interruption: Some(stopped.into()), ..addressed },
             }
         }
         outboxes.resize(taken.len(), None);
@@ -51,22 +58,24 @@ impl Exits {
         let inbound = taken.iter().zip(&outboxes).filter(|(_, outbox)| outbox.is_none());
         let mut verdicts =
             self.chain.run(inbound.map(|(taken, _)| taken.message.clone()).collect()).await.into_iter();
-        for (Taken { key, message: original, file, expiry_ms }, outbox) in taken.into_iter().zip(outboxes) {
+        for (SourceMessage { key, message: original, file, expiry_ms }, outbox) in
+            taken.into_iter().zip(outboxes)
+        {
             let mut delivery = match outbox.ok_or_else(|| verdicts.next()) {
                 Ok(source) => {
-                    let mut message = Box::new(address::parked_whole(&original, q_mgr));
+                    let mut message = Box::new(address::to_parkable(&original, q_mgr));
                     message.expiry_ms = Some(expiry_ms).filter(|at| *at > 0);
                     Delivery::Outbox { source, message }
                 }
                 Err(None) => break,
                 Err(Some(Verdict::Pass(message))) => {
-                    address::delivery(message, &addressing, &original, expiry_ms)
+                    address::resolve_delivery(message, &addressing, &original, expiry_ms)
                 }
                 Err(Some(Verdict::Undelivered { reason, why, .. })) => {
                     Delivery::Undeliverable { reason, why }
                 }
                 Err(Some(Verdict::CloseChannel { why } | Verdict::Stopped { why })) => {
-                    addressed.pause = Some(Pause::Stop(why));
+                    addressed.interruption = Some(Interruption::Stop(why));
                     break;
                 }
             };
@@ -75,20 +84,21 @@ impl Exits {
             | Delivery::Outbox { message, .. } = &mut delivery
             {
                 let same =
-                    file.as_ref().filter(|file| has_same_end(&message.payload, original.bytes(), file));
+                    file.as_ref().filter(|file| has_same_tail(&message.payload, original.bytes(), file));
                 message.file = match same {
                     Some(file) => Some(file.clone()),
-                    None => match write_long(core, &message.payload).await {
+                    None => match write_body_file(core, &message.payload).await {
                         Ok(file) => file,
                         Err(error) => {
                             let why = format!("large message: {error}");
-                            addressed.pause = Some(Pause::Retry { why, after: super::RETRY_AFTER });
+                            addressed.interruption =
+                                Some(Interruption::Retry { why, after: super::RETRY_AFTER });
                             break;
                         }
                     },
                 };
             }
-            addressed.deliveries.push(HandOver { key, original, file, delivery });
+            addressed.deliveries.push(Transfer { key, original, file, delivery });
         }
         addressed
     }

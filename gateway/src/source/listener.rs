@@ -20,19 +20,19 @@ use std::time::Duration;
 
 use mq_wire::QMgrName;
 use mqe_exits::ExitMessage;
-use store::{BodyFile, Position, Room};
+use store::{BodyFile, DiskSpace, Position};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::control::{SourceControl, State, Wanted, rest, something_else};
+use super::control::{DesiredState, SourceControl, State, stop_or_pause_requested, wait_to_resume};
 use super::exits::{Addressed, Exits};
-use super::undelivered::Undelivered;
+use super::undelivered::UndeliveredHandler;
 use crate::clock;
-use crate::core::{BatchLimits, CoreHandle, HandOver, HandedOver, Stopped, TakenKey};
+use crate::core::{BatchLimits, CoreHandle, MessageKey, Stopped, Transfer, TransferResult};
 
 impl BatchLimits {
     /// Subtracts these messages from the limits, which leaves the allowance for the rest of the batch.
-    fn take_off(&mut self, taken: &[Taken]) {
+    fn subtract(&mut self, taken: &[SourceMessage]) {
         self.messages_max = self.messages_max.saturating_sub(taken.len());
         let bytes: usize = taken.iter().map(|taken| taken.message.bytes().len()).sum();
         self.bytes_max = self.bytes_max.saturating_sub(bytes);
@@ -45,22 +45,22 @@ impl BatchLimits {
 
 /// The reason why a source stops moving batches.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Pause {
+pub(crate) enum Interruption {
     /// The core's generation has ended, so the source starts again with the next one.
     Recovery,
     /// The service is shutting down.
-    End,
+    Shutdown,
     /// An operator has requested a stop or a pause.
-    Wanted,
+    Operator,
     /// The disk is full.
-    NoRoom,
+    DiskFull,
     /// A temporary error occurred. Retry after the delay.
     Retry { why: String, after: Duration },
     /// An error occurred that needs an operator.
     Stop(String),
 }
 
-impl From<Stopped> for Pause {
+impl From<Stopped> for Interruption {
     /// Closed lanes mean that the generation has ended, or the service is stopping.
     fn from(_: Stopped) -> Self {
         Self::Recovery
@@ -69,8 +69,8 @@ impl From<Stopped> for Pause {
 
 /// A message that a source has retrieved from its transmission queue.
 #[derive(Debug)]
-pub(crate) struct Taken {
-    pub(crate) key: TakenKey,
+pub(crate) struct SourceMessage {
+    pub(crate) key: MessageKey,
     /// The descriptor, and the data, which begins with the MQXQH.
     pub(crate) message: ExitMessage,
     /// The body file that holds the tail of the data, if any.
@@ -81,11 +81,11 @@ pub(crate) struct Taken {
 
 /// Selects which chunk of a batch to fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Piece {
+pub(crate) enum Chunk {
     /// The first chunk. Waits for a message, and loses nothing if the wait is cancelled.
     First,
     /// The first chunk, without waiting.
-    FirstNow,
+    FirstNoWait,
     /// A further chunk, without waiting.
     Next,
 }
@@ -93,23 +93,23 @@ pub(crate) enum Piece {
 /// A transmission queue that the listener drains.
 pub(crate) trait TransmissionQueue: Send {
     /// Connects and resolves the last batch, unless the queue is already open. Called before any message is
-    /// fetched, and again after each [`Pause`].
-    fn open(&mut self, core: &Arc<CoreHandle>) -> impl Future<Output = Result<(), Pause>> + Send;
+    /// fetched, and again after each [`Interruption`].
+    fn open(&mut self, core: &Arc<CoreHandle>) -> impl Future<Output = Result<(), Interruption>> + Send;
 
     /// Fetches a chunk of the batch. An empty result means that no more messages are available.
     fn take(
         &mut self,
-        piece: Piece,
+        chunk: Chunk,
         limits: BatchLimits,
-    ) -> impl Future<Output = Result<Vec<Taken>, Pause>> + Send;
+    ) -> impl Future<Output = Result<Vec<SourceMessage>, Interruption>> + Send;
 
     /// Transfers the fetched messages in one transaction. A local queue moves those ahead of the first
     /// refusal, and a remote one moves none if any is refused. The caller replaces the refused deliveries and
     /// calls this again with the remaining messages.
-    fn hand_over(
+    fn transfer(
         &mut self,
-        deliveries: VecDeque<HandOver>,
-    ) -> impl Future<Output = Result<HandedOver, Pause>> + Send;
+        deliveries: VecDeque<Transfer>,
+    ) -> impl Future<Output = Result<TransferResult, Interruption>> + Send;
 
     /// Returns the name of the queue manager.
     fn q_mgr(&self) -> QMgrName;
@@ -119,7 +119,7 @@ pub(crate) trait TransmissionQueue: Send {
 
     /// Releases the messages that were fetched but not transferred. They are fetched again later, in their
     /// original order.
-    fn give_back(&mut self) -> impl Future<Output = ()> + Send;
+    fn release(&mut self) -> impl Future<Output = ()> + Send;
 
     /// Closes the queue. An open unit of work is backed out, never committed.
     fn close(&mut self) -> impl Future<Output = ()> + Send;
@@ -131,58 +131,58 @@ pub(crate) struct Listener<Q> {
     pub(crate) queue: Q,
     pub(crate) control: Arc<SourceControl>,
     pub(crate) exits: Exits,
-    pub(crate) undelivered: Undelivered,
+    pub(crate) undelivered: UndeliveredHandler,
     pub(crate) limits: BatchLimits,
     pub(crate) stop: CancellationToken,
 }
 
 /// The reason that `status` shows while the disk is full.
-const NO_ROOM: &str =
+const DISK_FULL: &str =
     "the disk is full; messages for devices stay on the transmission queue until space is freed";
 
 impl<Q: TransmissionQueue> Listener<Q> {
     /// Runs until the service stops.
     pub(crate) async fn run(mut self) {
-        let mut wanted = self.control.watch();
-        let mut uncounted = Uncounted::default();
+        let mut desired = self.control.watch();
+        let mut pending_counts = PendingCounts::default();
         loop {
-            let now_wanted = *wanted.borrow_and_update();
-            let pause = match now_wanted {
-                Wanted::Run => self.run_once(&mut wanted, &mut uncounted).await,
-                Wanted::Pause => {
-                    self.queue.give_back().await;
+            let current = *desired.borrow_and_update();
+            let interruption = match current {
+                DesiredState::Run => self.run_once(&mut desired, &mut pending_counts).await,
+                DesiredState::Pause => {
+                    self.queue.release().await;
                     self.control.set_by_operator(State::Paused);
-                    Pause::Stop(String::new())
+                    Interruption::Stop(String::new())
                 }
-                Wanted::Stop => {
+                DesiredState::Stop => {
                     self.control.set(State::Stopping, None, None);
                     self.queue.close().await;
                     self.control.set_by_operator(State::Stopped);
-                    Pause::Stop(String::new())
+                    Interruption::Stop(String::new())
                 }
             };
-            let until = match pause {
-                Pause::End => break,
-                Pause::Recovery => {
+            let until = match interruption {
+                Interruption::Shutdown => break,
+                Interruption::Recovery => {
                     // The locks and the unsynced transfers were lost with the generation.
-                    uncounted = Uncounted::default();
+                    pending_counts = PendingCounts::default();
                     continue;
                 }
-                Pause::Wanted | Pause::NoRoom => continue,
-                Pause::Retry { why, after } => {
+                Interruption::Operator | Interruption::DiskFull => continue,
+                Interruption::Retry { why, after } => {
                     let at = clock::now().instant + after;
                     self.control.set(State::Retrying, Some(why), Some(at));
                     Some(at)
                 }
-                Pause::Stop(why) => {
-                    if now_wanted == Wanted::Run {
+                Interruption::Stop(why) => {
+                    if current == DesiredState::Run {
                         self.queue.close().await;
                         self.control.set(State::Stopped, Some(why), None);
                     }
                     None
                 }
             };
-            if !rest(until, &mut wanted, &self.stop).await {
+            if !wait_to_resume(until, &mut desired, &self.stop).await {
                 break;
             }
         }
@@ -190,131 +190,135 @@ impl<Q: TransmissionQueue> Listener<Q> {
     }
 
     /// Moves batches within one generation of the core, until an error or an operator interrupts.
-    async fn run_once(&mut self, wanted: &mut watch::Receiver<Wanted>, uncounted: &mut Uncounted) -> Pause {
+    async fn run_once(
+        &mut self,
+        desired: &mut watch::Receiver<DesiredState>,
+        pending_counts: &mut PendingCounts,
+    ) -> Interruption {
         let core = tokio::select! {
             biased;
-            () = self.stop.cancelled() => return Pause::End,
-            newest = self.core.newest() => newest,
+            () = self.stop.cancelled() => return Interruption::Shutdown,
+            newest = self.core.live_connection() => newest,
         };
         // The core has stopped, so the service is shutting down.
-        let Ok(core) = core else { return Pause::End };
+        let Ok(core) = core else { return Interruption::Shutdown };
         let core = Arc::new(core);
         let stop = self.stop.clone();
-        let pause = tokio::select! {
+        let interruption = tokio::select! {
             biased;
-            () = stop.cancelled() => return Pause::End,
-            () = core.ended() => Pause::Recovery,
-            pause = self.batches(&core, wanted, uncounted) => pause,
+            () = stop.cancelled() => return Interruption::Shutdown,
+            () = core.ended() => Interruption::Recovery,
+            interruption = self.move_batches(&core, desired, pending_counts) => interruption,
         };
-        uncounted.settle(&core, &self.control);
-        match &pause {
-            Pause::NoRoom => {
-                self.queue.give_back().await;
-                self.control.set(State::Retrying, Some(NO_ROOM.to_owned()), None);
+        pending_counts.count_durable(&core, &self.control);
+        match &interruption {
+            Interruption::DiskFull => {
+                self.queue.release().await;
+                self.control.set(State::Retrying, Some(DISK_FULL.to_owned()), None);
                 tokio::select! {
-                    () = self.stop.cancelled() => return Pause::End,
-                    _ = wanted.changed() => {}
+                    () = self.stop.cancelled() => return Interruption::Shutdown,
+                    _ = desired.changed() => {}
                     // The next batch checks why the wait ended.
-                    _ = core.enough_room() => {}
+                    _ = core.wait_for_disk_space() => {}
                 }
             }
-            Pause::Recovery => {}
-            _ => self.queue.give_back().await,
+            Interruption::Recovery => {}
+            _ => self.queue.release().await,
         }
-        pause
+        interruption
     }
 
-    async fn batches(
+    async fn move_batches(
         &mut self,
         core: &Arc<CoreHandle>,
-        wanted: &mut watch::Receiver<Wanted>,
-        uncounted: &mut Uncounted,
-    ) -> Pause {
+        desired: &mut watch::Receiver<DesiredState>,
+        pending_counts: &mut PendingCounts,
+    ) -> Interruption {
         // A lower limit for the next batch, so that it ends before a message that must be retried later.
         let mut next_max = None;
         loop {
-            uncounted.settle(core, &self.control);
-            if core.room() == Room::Short {
-                return Pause::NoRoom;
+            pending_counts.count_durable(core, &self.control);
+            if core.disk_space() == DiskSpace::Short {
+                return Interruption::DiskFull;
             }
-            if *wanted.borrow() != Wanted::Run {
-                return Pause::Wanted;
+            if *desired.borrow() != DesiredState::Run {
+                return Interruption::Operator;
             }
             // An unresponsive queue manager must not block an operator's request. Closing the socket discards
             // any partial work.
             let opened = tokio::select! {
                 biased;
-                () = something_else(wanted) => return Pause::Wanted,
+                () = stop_or_pause_requested(desired) => return Interruption::Operator,
                 opened = self.queue.open(core) => opened,
             };
-            if let Err(pause) = opened {
-                return pause;
+            if let Err(interruption) = opened {
+                return interruption;
             }
             if !self.undelivered.is_waiting() {
                 self.control.set(State::Running, None, None);
             }
             let mut limits = self.limits;
             limits.messages_max = next_max.take().unwrap_or(limits.messages_max);
-            let first = match self.first_piece(limits, core, wanted, uncounted).await {
+            let first = match self.first_chunk(limits, core, desired, pending_counts).await {
                 Ok(first) => first,
-                Err(pause) => return pause,
+                Err(interruption) => return interruption,
             };
-            let (batch, mut pause) = match self.addressed(core, first, limits).await {
+            let (batch, mut interruption) = match self.fetch_and_address(core, first, limits).await {
                 Ok(addressed) => addressed,
-                Err(pause) => return pause,
+                Err(interruption) => return interruption,
             };
-            if pause.is_some() && self.queue.is_all_or_nothing() && !batch.is_empty() {
+            if interruption.is_some() && self.queue.is_all_or_nothing() && !batch.is_empty() {
                 // Commit the messages ahead of the failed one as a smaller batch.
-                self.queue.give_back().await;
+                self.queue.release().await;
                 next_max = Some(batch.len());
                 continue;
             }
             if !batch.is_empty() {
-                match self.move_batch(batch.into(), uncounted).await {
-                    Ok(Moved::All) => {}
-                    Ok(Moved::After { first, later }) => {
+                match self.move_batch(batch.into(), pending_counts).await {
+                    Ok(BatchOutcome::Complete) => {}
+                    Ok(BatchOutcome::Blocked { first, later }) => {
                         if first > 0 {
-                            self.queue.give_back().await;
+                            self.queue.release().await;
                             next_max = Some(first);
                             continue;
                         }
-                        pause = Some(later);
+                        interruption = Some(later);
                     }
-                    Err(pause) => return pause,
+                    Err(interruption) => return interruption,
                 }
             }
-            if let Some(pause) = pause {
-                return pause;
+            if let Some(interruption) = interruption {
+                return interruption;
             }
         }
     }
 
     /// Waits for the first chunk of a batch, and counts earlier batches as they become durable.
-    async fn first_piece(
+    async fn first_chunk(
         &mut self,
         limits: BatchLimits,
         core: &CoreHandle,
-        wanted: &mut watch::Receiver<Wanted>,
-        uncounted: &mut Uncounted,
-    ) -> Result<Vec<Taken>, Pause> {
+        desired: &mut watch::Receiver<DesiredState>,
+        pending_counts: &mut PendingCounts,
+    ) -> Result<Vec<SourceMessage>, Interruption> {
         if self.undelivered.is_waiting() {
-            let piece = self.queue.take(Piece::FirstNow, limits).await?;
-            if !piece.is_empty() {
-                return Ok(piece);
+            let chunk = self.queue.take(Chunk::FirstNoWait, limits).await?;
+            if !chunk.is_empty() {
+                return Ok(chunk);
             }
             // The blocked message was removed from the queue, or its batch turned out to be committed.
-            self.undelivered.moved_on();
+            self.undelivered.reset();
             self.control.set(State::Running, None, None);
         }
-        let mut take = std::pin::pin!(self.queue.take(Piece::First, limits));
+        let mut take = std::pin::pin!(self.queue.take(Chunk::First, limits));
         loop {
             tokio::select! {
                 biased;
-                () = something_else(wanted) => return Err(Pause::Wanted),
-                piece = &mut take => return piece,
+                () = stop_or_pause_requested(desired) => return Err(Interruption::Operator),
+                chunk = &mut take => return chunk,
                 // An error needs no handling here, because it ends the generation.
-                Ok(()) = core.durable(uncounted.last()), if uncounted.last().is_some() => {
-                    uncounted.settle(core, &self.control);
+                Ok(()) = core.durable(pending_counts.last_position()), if pending_counts.last_position().is_some() => {
+                    pending_counts.count_durable(core, &self.control);
                 }
             }
         }
@@ -322,43 +326,43 @@ impl<Q: TransmissionQueue> Listener<Q> {
 
     /// Fetches the rest of a batch, each chunk while the exits process the previous one. Returns the messages
     /// to transfer, and the reason why any others were left.
-    async fn addressed(
+    async fn fetch_and_address(
         &mut self,
         core: &CoreHandle,
-        first: Vec<Taken>,
+        first: Vec<SourceMessage>,
         limits: BatchLimits,
-    ) -> Result<(Vec<HandOver>, Option<Pause>), Pause> {
-        let (mut piece, mut left, mut batch) = (first, limits, Vec::new());
-        left.take_off(&piece);
-        while !piece.is_empty() {
+    ) -> Result<(Vec<Transfer>, Option<Interruption>), Interruption> {
+        let (mut chunk, mut remaining, mut batch) = (first, limits, Vec::new());
+        remaining.subtract(&chunk);
+        while !chunk.is_empty() {
             let q_mgr = self.queue.q_mgr();
             let (queue, exits) = (&mut self.queue, &self.exits);
-            let seen = AtomicBool::new(false);
-            let see = async {
-                let addressed = exits.run(core, q_mgr, piece).await;
-                seen.store(true, Ordering::Relaxed);
+            let exits_done = AtomicBool::new(false);
+            let run_exits = async {
+                let addressed = exits.run(core, q_mgr, chunk).await;
+                exits_done.store(true, Ordering::Relaxed);
                 addressed
             };
             // Keep fetching while the exits run, because waiting for them after each chunk would leave the
             // queue manager idle.
             let next = async {
                 let mut next = Vec::new();
-                while !left.is_reached() && (next.is_empty() || !seen.load(Ordering::Relaxed)) {
-                    let more = queue.take(Piece::Next, left).await?;
+                while !remaining.is_reached() && (next.is_empty() || !exits_done.load(Ordering::Relaxed)) {
+                    let more = queue.take(Chunk::Next, remaining).await?;
                     if more.is_empty() {
-                        left.messages_max = 0;
+                        remaining.messages_max = 0;
                     }
-                    left.take_off(&more);
+                    remaining.subtract(&more);
                     next.extend(more);
                 }
-                Ok::<_, Pause>(next)
+                Ok::<_, Interruption>(next)
             };
-            let (Addressed { deliveries, pause }, next) = tokio::join!(see, next);
+            let (Addressed { deliveries, interruption }, next) = tokio::join!(run_exits, next);
             batch.extend(deliveries);
-            if pause.is_some() {
-                return Ok((batch, pause));
+            if interruption.is_some() {
+                return Ok((batch, interruption));
             }
-            piece = next?;
+            chunk = next?;
         }
         Ok((batch, None))
     }
@@ -366,25 +370,27 @@ impl<Q: TransmissionQueue> Listener<Q> {
     /// Transfers a batch, and applies the undelivered rule to refused messages.
     async fn move_batch(
         &mut self,
-        mut batch: VecDeque<HandOver>,
-        uncounted: &mut Uncounted,
-    ) -> Result<Moved, Pause> {
-        self.undelivered.begin();
+        mut batch: VecDeque<Transfer>,
+        pending_counts: &mut PendingCounts,
+    ) -> Result<BatchOutcome, Interruption> {
+        self.undelivered.begin_batch();
         loop {
-            let HandedOver { refused, left, .. } = uncounted.add(self.queue.hand_over(batch).await?);
+            let TransferResult { refused, remaining: left, .. } =
+                pending_counts.add(self.queue.transfer(batch).await?);
             if refused.is_empty() {
-                self.undelivered.moved_on();
-                return Ok(Moved::All);
+                self.undelivered.reset();
+                return Ok(BatchOutcome::Complete);
             }
             batch = left;
-            let mut remaining = batch.iter_mut().enumerate();
+            let mut candidates = batch.iter_mut().enumerate();
             for refused in &refused {
-                let Some((at, handed)) = remaining.find(|(_, handed)| handed.key == refused.key) else {
+                let Some((at, transfer)) = candidates.find(|(_, transfer)| transfer.key == refused.key)
+                else {
                     break;
                 };
-                match self.undelivered.decide(self.queue.q_mgr(), handed, refused).await {
-                    Ok(delivery) => handed.delivery = delivery,
-                    Err(later) => return Ok(Moved::After { first: at, later }),
+                match self.undelivered.decide(self.queue.q_mgr(), transfer, refused).await {
+                    Ok(delivery) => transfer.delivery = delivery,
+                    Err(later) => return Ok(BatchOutcome::Blocked { first: at, later }),
                 }
             }
         }
@@ -392,46 +398,52 @@ impl<Q: TransmissionQueue> Listener<Q> {
 }
 
 /// The outcome of transferring a batch.
-enum Moved {
-    All,
+enum BatchOutcome {
+    Complete,
     /// The first `first` messages can be moved as a smaller batch, and then `later` applies.
-    After {
+    Blocked {
         first: usize,
-        later: Pause,
+        later: Interruption,
     },
 }
 
 /// The counts of transferred batches that are not durable yet. `status` omits them, because a journal failure
 /// would transfer those messages again.
 #[derive(Default)]
-struct Uncounted {
-    batches: VecDeque<HandedOver>,
+struct PendingCounts {
+    batches: VecDeque<TransferResult>,
 }
 
-impl Uncounted {
+impl PendingCounts {
     /// Stores the counts of a result, and returns the result.
-    fn add(&mut self, mut handed_over: HandedOver) -> HandedOver {
-        let left = std::mem::take(&mut handed_over.left);
-        let refused = std::mem::take(&mut handed_over.refused);
-        let HandedOver { moved, parked, dead_lettered, discarded, needs, .. } = handed_over;
+    fn add(&mut self, mut result: TransferResult) -> TransferResult {
+        let remaining = std::mem::take(&mut result.remaining);
+        let refused = std::mem::take(&mut result.refused);
+        let TransferResult { moved, parked, dead_lettered, discarded, after_durable, .. } = result;
         if moved + parked + dead_lettered + discarded > 0 {
-            let counts =
-                HandedOver { moved, parked, dead_lettered, discarded, needs, ..HandedOver::default() };
+            let counts = TransferResult {
+                moved,
+                parked,
+                dead_lettered,
+                discarded,
+                after_durable,
+                ..TransferResult::default()
+            };
             // If the store recovered while the source was paused, the older positions never become durable.
-            self.batches.retain(|batch| batch.needs.start == needs.start);
+            self.batches.retain(|batch| batch.after_durable.start == after_durable.start);
             self.batches.push_back(counts);
         }
-        HandedOver { left, refused, ..handed_over }
+        TransferResult { remaining, refused, ..result }
     }
 
     /// Adds the counts of the durable batches to the source's report.
-    fn settle(&mut self, core: &CoreHandle, control: &SourceControl) {
-        while let Some(done) = self.batches.pop_front_if(|batch| core.is_durable(batch.needs)) {
+    fn count_durable(&mut self, core: &CoreHandle, control: &SourceControl) {
+        while let Some(done) = self.batches.pop_front_if(|batch| core.is_durable(batch.after_durable)) {
             control.count(&done);
         }
     }
 
-    fn last(&self) -> Option<Position> {
-        self.batches.back().map(|batch| batch.needs)
+    fn last_position(&self) -> Option<Position> {
+        self.batches.back().map(|batch| batch.after_durable)
     }
 }

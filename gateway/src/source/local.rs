@@ -8,14 +8,15 @@ use std::time::Duration;
 use mq_wire::{Coding, Mqmd, QMgrName, QName, Reader, Reason};
 use mqe_exits::{Direction, ExitMessage, Origin};
 use mqsc::Pattern;
-use qmgr::Holder;
+use qmgr::LockOwner;
 use store::BodyFile;
 use tokio::sync::Notify;
 
-use super::listener::{Pause, Piece, Taken, TransmissionQueue};
+use super::listener::{Chunk, Interruption, SourceMessage, TransmissionQueue};
 use super::{RETRY_AFTER, SourceControl};
 use crate::core::{
-    BatchLimits, Bodies, Command, CoreHandle, HandOver, HandedOver, Lane, LockedBody, Share, TakenKey,
+    BatchLimits, Bodies, Command, CoreHandle, Lane, LockedBody, MemoryPermit, MessageKey, Transfer,
+    TransferResult,
 };
 
 /// The interval at which an idle source polls its queue, which shows that it is alive.
@@ -28,58 +29,58 @@ pub(crate) struct LocalQueue {
     queue: QName,
     further: Arc<[Pattern]>,
     origin: Origin,
-    holder: Holder,
+    holder: LockOwner,
     bodies: Bodies,
     /// Notified when a message arrives on the queue.
     arrived: Arc<Notify>,
     control: Arc<SourceControl>,
     core: Option<Arc<CoreHandle>>,
     /// The memory permit for the current batch.
-    share: Option<Share>,
+    permit: Option<MemoryPermit>,
 }
 
 impl LocalQueue {
     pub(crate) fn new(
         q_mgr: QMgrName,
         (queue, further): (QName, Arc<[Pattern]>),
-        holder: Holder,
+        holder: LockOwner,
         bodies: Bodies,
         arrived: Arc<Notify>,
         control: Arc<SourceControl>,
     ) -> Self {
         let origin = Origin::new(&queue.to_string(), Direction::FromMq);
-        Self { q_mgr, queue, further, origin, holder, bodies, arrived, control, core: None, share: None }
+        Self { q_mgr, queue, further, origin, holder, bodies, arrived, control, core: None, permit: None }
     }
 
-    fn core(&self) -> Result<&Arc<CoreHandle>, Pause> {
-        self.core.as_ref().ok_or(Pause::Recovery)
+    fn core(&self) -> Result<&Arc<CoreHandle>, Interruption> {
+        self.core.as_ref().ok_or(Interruption::Recovery)
     }
 
-    async fn lock(&self, limits: BatchLimits) -> Result<Vec<LockedBody>, Pause> {
+    async fn lock(&self, limits: BatchLimits) -> Result<Vec<LockedBody>, Interruption> {
         let (queue, holder, further) = (self.queue, self.holder, Arc::clone(&self.further));
         let lock = |answer| Command::Lock { queue, further, holder, limits, answer };
         let locked = self.core()?.ask(Lane::Intake, lock).await?;
-        self.control.stepped(POLL_EVERY);
+        self.control.record_progress(POLL_EVERY);
         if queue == crate::core::redrive_queue() && matches!(locked, Err(Reason::UNKNOWN_OBJECT_NAME)) {
             // The re-drive queue is defined with its first message.
             return Ok(Vec::new());
         }
-        locked.map_err(|reason| Pause::Retry {
+        locked.map_err(|reason| Interruption::Retry {
             why: format!("cannot read the transmission queue {queue}: {}", super::explain(reason)),
             after: RETRY_AFTER,
         })
     }
 
-    async fn read(&mut self, locked: Vec<LockedBody>) -> Result<Vec<Taken>, Pause> {
+    async fn read(&mut self, locked: Vec<LockedBody>) -> Result<Vec<SourceMessage>, Interruption> {
         let core = Arc::clone(self.core()?);
         // One permit covers the whole batch, until it is transferred.
-        self.share = self.bodies.share(locked.iter().map(|locked| locked.length).sum()).await;
+        self.permit = self.bodies.acquire(locked.iter().map(|locked| locked.length).sum()).await;
         let mut taken = Vec::with_capacity(locked.len());
         for locked in locked {
             let (id, expiry_ms) = (locked.body.id(), locked.expiry_ms);
-            match message(self.origin.clone(), locked).await {
+            match read_message(self.origin.clone(), locked).await {
                 Ok((message, file)) => {
-                    taken.push(Taken { key: TakenKey(id.as_u64()), message, file, expiry_ms });
+                    taken.push(SourceMessage { key: MessageKey(id.as_u64()), message, file, expiry_ms });
                 }
                 // The unreadable message stays locked, so that it does not block the others.
                 Err(why) => {
@@ -93,17 +94,17 @@ impl LocalQueue {
 }
 
 impl TransmissionQueue for LocalQueue {
-    async fn open(&mut self, core: &Arc<CoreHandle>) -> Result<(), Pause> {
+    async fn open(&mut self, core: &Arc<CoreHandle>) -> Result<(), Interruption> {
         if !self.core.as_ref().is_some_and(|own| Arc::ptr_eq(own, core)) {
             // This is a new generation, so the old locks are gone.
-            self.share = None;
+            self.permit = None;
             self.core = Some(Arc::clone(core));
         }
         Ok(())
     }
 
-    async fn take(&mut self, piece: Piece, limits: BatchLimits) -> Result<Vec<Taken>, Pause> {
-        if piece == Piece::Next {
+    async fn take(&mut self, chunk: Chunk, limits: BatchLimits) -> Result<Vec<SourceMessage>, Interruption> {
+        if chunk == Chunk::Next {
             // The first lock command already fetched a whole batch.
             return Ok(Vec::new());
         }
@@ -111,7 +112,7 @@ impl TransmissionQueue for LocalQueue {
             let arrived = Arc::clone(&self.arrived);
             let locked = self.lock(limits).await?;
             if locked.is_empty() {
-                if piece == Piece::FirstNow {
+                if chunk == Chunk::FirstNoWait {
                     return Ok(Vec::new());
                 }
                 let _ = tokio::time::timeout(POLL_EVERY, arrived.notified()).await;
@@ -124,14 +125,14 @@ impl TransmissionQueue for LocalQueue {
         }
     }
 
-    async fn hand_over(&mut self, deliveries: VecDeque<HandOver>) -> Result<HandedOver, Pause> {
+    async fn transfer(&mut self, deliveries: VecDeque<Transfer>) -> Result<TransferResult, Interruption> {
         let holder = self.holder;
-        let hand_over = |answer| Command::HandOver { holder, deliveries, answer };
-        let handed_over = self.core()?.ask(Lane::Complete, hand_over).await?;
-        if handed_over.left.is_empty() {
-            self.share = None;
+        let transfer = |answer| Command::Transfer { holder, deliveries, answer };
+        let result = self.core()?.ask(Lane::Complete, transfer).await?;
+        if result.remaining.is_empty() {
+            self.permit = None;
         }
-        Ok(handed_over)
+        Ok(result)
     }
 
     fn q_mgr(&self) -> QMgrName {
@@ -142,8 +143,8 @@ impl TransmissionQueue for LocalQueue {
         false
     }
 
-    async fn give_back(&mut self) {
-        self.share = None;
+    async fn release(&mut self) {
+        self.permit = None;
         if let Some(core) = &self.core {
             // Unlock everything, because a cancelled lock request may have locked unknown messages. If the
             // generation has ended, so have its locks.
@@ -152,20 +153,20 @@ impl TransmissionQueue for LocalQueue {
     }
 
     async fn close(&mut self) {
-        self.give_back().await;
+        self.release().await;
         self.core = None;
     }
 }
 
 /// Reads a locked message for the exits. Also returns the body file that holds its tail, if any.
-async fn message(origin: Origin, locked: LockedBody) -> Result<(ExitMessage, Option<BodyFile>), String> {
+async fn read_message(origin: Origin, locked: LockedBody) -> Result<(ExitMessage, Option<BodyFile>), String> {
     let expiry_ms = locked.expiry_ms;
     let record = crate::core::read(locked.body).await.map_err(|error| error.to_string())?;
     let mut descriptor = Mqmd::decode(&mut Reader::new(&record.envelope, Coding::NATIVE))
         .map_err(|error| format!("invalid message descriptor: {error}"))?;
     // Use the remaining expiry, as MQGET would.
     if expiry_ms != 0 {
-        descriptor.expiry = crate::clock::expiry_left(expiry_ms);
+        descriptor.expiry = crate::clock::remaining_expiry(expiry_ms);
     }
     Ok((ExitMessage::new(origin, descriptor, record.body), record.file))
 }

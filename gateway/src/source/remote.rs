@@ -20,27 +20,27 @@ use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mq_client::{ClientError, Got};
+use mq_client::{ClientError, GetResult};
 use mq_wire::{GetOptions, MatchOptions, Mqgmo, Mqmd, MsgId, OpenOptions, QMgrName, Reason};
 use mqe_exits::{Direction, ExitMessage, Origin};
 use qmgr::ReportMessage;
 
 use self::gets::GetSizes;
 use super::control::{SourceControl, State};
-use super::listener::{Pause, Piece, Taken, TransmissionQueue};
+use super::listener::{Chunk, Interruption, SourceMessage, TransmissionQueue};
 use crate::clock;
 use crate::core::BatchLimits;
 use crate::core::{
-    Command, CoreHandle, Delivery, HandOver, HandedOver, Lane, Refused, RemoteBatch, TakenKey,
+    Command, CoreHandle, Delivery, Lane, MessageKey, Refused, RemoteBatch, Transfer, TransferResult,
 };
 use crate::remote::{
-    Backoff, Failed, Letters, Link, Refusal, RemoteSettings, SyncQueue, UnitLimit, is_temporary,
+    Backoff, DeadLetterWriter, Link, LinkError, Refusal, RemoteSettings, SyncQueue, UnitLimit, is_temporary,
     supports_properties,
 };
 
 /// The maximum number of messages fetched before the exits run. Each chunk wakes the exit threads, which
 /// costs as much as getting a few messages.
-const PIECE_MESSAGES_MAX: usize = 32;
+const CHUNK_MESSAGES_MAX: usize = 32;
 
 /// A transmission queue of a remote queue manager.
 #[derive(Debug)]
@@ -56,23 +56,23 @@ pub(crate) struct RemoteQueue {
     /// Whether the last chunk ended at an empty queue, so that the batch is complete.
     drained: bool,
     core: Option<Arc<CoreHandle>>,
-    open: Option<Open>,
+    open: Option<OpenConnection>,
     keys: u64,
     /// The number and counts of a batch whose MQCMIT has no known outcome.
-    in_doubt: Option<(u64, HandedOver)>,
+    in_doubt: Option<(u64, TransferResult)>,
 }
 
 /// The state of an open connection.
 #[derive(Debug)]
-struct Open {
+struct OpenConnection {
     link: Link,
     queue: i32,
     sync: Option<SyncQueue>,
-    letters: Letters,
+    letters: DeadLetterWriter,
     /// The messages in the open unit of work.
-    taken: Vec<(TakenKey, MsgId)>,
+    taken: Vec<(MessageKey, MsgId)>,
     /// The messages whose dead letters or reports were already put in the unit of work.
-    done: HashSet<TakenKey>,
+    done: HashSet<MessageKey>,
 }
 
 impl RemoteQueue {
@@ -96,23 +96,23 @@ impl RemoteQueue {
     }
 
     /// Drops the connection after a failure, and returns a retry with back-off.
-    fn lost(&mut self, failed: Failed) -> Pause {
+    fn disconnect_and_retry(&mut self, failed: LinkError) -> Interruption {
         if let Some(open) = self.open.take() {
             self.unit_limit.failed(&self.settings.name, &failed, open.taken.len());
         }
-        Pause::Retry { why: failed.why().to_owned(), after: self.backoff.next() }
+        Interruption::Retry { why: failed.why().to_owned(), after: self.backoff.next() }
     }
 
-    fn core(&self) -> Result<&Arc<CoreHandle>, Pause> {
-        self.core.as_ref().ok_or(Pause::Recovery)
+    fn core(&self) -> Result<&Arc<CoreHandle>, Interruption> {
+        self.core.as_ref().ok_or(Interruption::Recovery)
     }
 
     /// Issues one MQGET. Returns `None` if no message can be added to the batch now.
-    async fn get(&mut self, wait: Option<Duration>) -> Result<Option<Taken>, Pause> {
+    async fn get(&mut self, wait: Option<Duration>) -> Result<Option<SourceMessage>, Interruption> {
         let Some(open) = &mut self.open else {
-            return Err(Pause::Retry { why: LOST.to_owned(), after: Duration::ZERO });
+            return Err(Interruption::Retry { why: CONNECTION_LOST.to_owned(), after: Duration::ZERO });
         };
-        self.control.stepped(wait.unwrap_or_default());
+        self.control.record_progress(wait.unwrap_or_default());
         if open.taken.len() >= self.unit_limit.apply(usize::MAX) {
             return Ok(None);
         }
@@ -130,9 +130,9 @@ impl RemoteQueue {
                     "cannot get the next message on {queue}, which blocks the queue: {error} \
                      ({address}), or remove the message from the queue"
                 );
-                return Err(self.lost(Failed::Gone(why)));
+                return Err(self.disconnect_and_retry(LinkError::Disconnected(why)));
             }
-            Err(error) => return Err(self.lost(error.into())),
+            Err(error) => return Err(self.disconnect_and_retry(error.into())),
         };
         let Some(got) = got else {
             // A successful get resets the back-off, as a commit does. Connecting is not enough, because calls
@@ -143,52 +143,56 @@ impl RemoteQueue {
         Ok(Some(self.accept(got)))
     }
 
-    /// Sends `count` gets at once and appends their messages to `piece`.
-    async fn get_pipelined(&mut self, count: usize, piece: &mut Vec<Taken>) -> Result<Pipelined, Pause> {
+    /// Sends `count` gets at once and appends their messages to `chunk`.
+    async fn get_pipelined(
+        &mut self,
+        count: usize,
+        chunk: &mut Vec<SourceMessage>,
+    ) -> Result<PipelineResult, Interruption> {
         let Some(open) = &mut self.open else {
-            return Err(Pause::Retry { why: LOST.to_owned(), after: Duration::ZERO });
+            return Err(Interruption::Retry { why: CONNECTION_LOST.to_owned(), after: Duration::ZERO });
         };
-        self.control.stepped(Duration::ZERO);
+        self.control.record_progress(Duration::ZERO);
         let (md, gmo) = get_options(&open.link, None);
         let buffer_bytes = self.sizes.buffer_bytes();
         let outcomes = open.link.connection.get_pipelined(open.queue, md, gmo, buffer_bytes, count).await;
-        let (mut end, mut empty) = (Pipelined::Full, 0);
+        let (mut end, mut empty) = (PipelineResult::Full, 0);
         for outcome in outcomes.unwrap_or_else(|error| vec![Err(error)]) {
             match outcome {
-                Ok(Some(got)) => piece.push(self.accept(got)),
-                Ok(None) => (end, empty) = (Pipelined::Drained, empty + 1),
+                Ok(Some(got)) => chunk.push(self.accept(got)),
+                Ok(None) => (end, empty) = (PipelineResult::Drained, empty + 1),
                 // The message stays at the front of the queue, so later gets cannot overtake it.
-                Err(ClientError::TooLongForBuffer { .. }) => end = Pipelined::Blocked,
-                Err(error) if is_too_long(&error) => end = Pipelined::Blocked,
+                Err(ClientError::TooLongForBuffer { .. }) => end = PipelineResult::Blocked,
+                Err(error) if is_too_long(&error) => end = PipelineResult::Blocked,
                 Err(error) => {
                     tracing::warn!(source = self.settings.name, %error, "a pipelined get failed: using single gets");
                     self.sizes.fall_back();
-                    return Err(self.lost(error.into()));
+                    return Err(self.disconnect_and_retry(error.into()));
                 }
             }
         }
-        self.sizes.pipelined(count, count - empty);
+        self.sizes.record_pipeline(count, count - empty);
         Ok(end)
     }
 
     /// Adds a message to the open unit of work.
-    fn accept(&mut self, got: Got) -> Taken {
-        let key = TakenKey(self.keys);
+    fn accept(&mut self, got: GetResult) -> SourceMessage {
+        let key = MessageKey(self.keys);
         self.keys += 1;
-        self.sizes.saw(got.total_length);
+        self.sizes.record_length(got.total_length);
         self.open.iter_mut().for_each(|open| open.taken.push((key, got.md.msg_id)));
         // The queue manager returns the expiry that remains at the time of the get.
         let expiry_ms = u64::try_from(got.md.expiry)
             .ok()
             .map_or(0, |tenths| clock::now().wall_ms.saturating_add(tenths.saturating_mul(100)));
         let message = ExitMessage::new(self.origin.clone(), got.md, got.data);
-        Taken { key, message, file: None, expiry_ms }
+        SourceMessage { key, message, file: None, expiry_ms }
     }
 }
 
 /// The result of a pipeline of gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Pipelined {
+enum PipelineResult {
     /// Every get returned a message.
     Full,
     /// The queue ran empty.
@@ -221,10 +225,10 @@ fn is_too_long(error: &ClientError) -> bool {
     !error.is_broken() && too_long.contains(&error.reason())
 }
 
-const LOST: &str = "connection lost";
+const CONNECTION_LOST: &str = "connection lost";
 
 impl TransmissionQueue for RemoteQueue {
-    async fn open(&mut self, core: &Arc<CoreHandle>) -> Result<(), Pause> {
+    async fn open(&mut self, core: &Arc<CoreHandle>) -> Result<(), Interruption> {
         let same = self.core.as_ref().is_some_and(|own| Arc::ptr_eq(own, core));
         if same && self.open.as_ref().is_some_and(|open| open.link.connection.is_usable()) {
             return Ok(());
@@ -235,106 +239,110 @@ impl TransmissionQueue for RemoteQueue {
         self.control.set(State::Starting, None, None);
         let mut link = match Link::connect(&self.settings, false).await {
             Ok(link) => link,
-            Err(why) => return Err(Pause::Retry { why, after: self.backoff.next() }),
+            Err(why) => return Err(Interruption::Retry { why, after: self.backoff.next() }),
         };
         self.control.edit(|report| {
             report.queue_manager = link.q_mgr.to_string();
             report.address.clone_from(&link.address);
         });
-        core.source_connected(&self.settings.name, link.q_mgr, &link.q_mgr_id).await?.map_err(Pause::Stop)?;
+        core.source_connected(&self.settings.name, link.q_mgr, &link.q_mgr_id)
+            .await?
+            .map_err(Interruption::Stop)?;
         let options = OpenOptions::INPUT_EXCLUSIVE | OpenOptions::BROWSE;
         let queue = match link.open(self.settings.queue, options).await {
             Ok(queue) => queue,
             // The queue is held by an old connection that the queue manager has not closed yet, or by another
             // gateway.
-            Err(Failed::Refused(Reason::OBJECT_IN_USE, why)) => {
+            Err(LinkError::Refused(Reason::OBJECT_IN_USE, why)) => {
                 let why = format!(
                     "the transmission queue is in use, by another gateway or an older connection: {why}; on the queue manager, \
                      DISPLAY QSTATUS({}) TYPE(HANDLE) shows the holder, and STOP CONN ends a stale connection",
                     self.settings.queue
                 );
-                return Err(Pause::Retry { why, after: self.backoff.next() });
+                return Err(Interruption::Retry { why, after: self.backoff.next() });
             }
-            Err(failed) => return Err(self.lost(failed)),
+            Err(failed) => return Err(self.disconnect_and_retry(failed)),
         };
         let sync = self.recover(core, &mut link, queue).await?;
-        let letters = Letters::new(self.settings.dead_letter_queue.or(link.dead_letter_queue));
+        let letters = DeadLetterWriter::new(self.settings.dead_letter_queue.or(link.dead_letter_queue));
         let (taken, done) = <(Vec<_>, HashSet<_>)>::default();
-        self.open = Some(Open { link, queue, sync, letters, taken, done });
+        self.open = Some(OpenConnection { link, queue, sync, letters, taken, done });
         Ok(())
     }
 
-    async fn take(&mut self, which: Piece, limits: BatchLimits) -> Result<Vec<Taken>, Pause> {
-        let mut piece: Vec<Taken> = Vec::new();
-        if std::mem::take(&mut self.drained) && which == Piece::Next {
-            return Ok(piece);
+    async fn take(&mut self, which: Chunk, limits: BatchLimits) -> Result<Vec<SourceMessage>, Interruption> {
+        let mut chunk: Vec<SourceMessage> = Vec::new();
+        if std::mem::take(&mut self.drained) && which == Chunk::Next {
+            return Ok(chunk);
         }
-        let (mut bytes, mut last) = (0, Pipelined::Full);
-        while piece.len() < PIECE_MESSAGES_MAX.min(limits.messages_max) && bytes < limits.bytes_max {
-            let before = piece.len();
-            let waits = (which == Piece::First && piece.is_empty()).then_some(self.settings.wait);
+        let (mut bytes, mut last) = (0, PipelineResult::Full);
+        while chunk.len() < CHUNK_MESSAGES_MAX.min(limits.messages_max) && bytes < limits.bytes_max {
+            let before = chunk.len();
+            let waits = (which == Chunk::First && chunk.is_empty()).then_some(self.settings.wait);
             let in_unit = self.open.as_ref().map_or(0, |open| open.taken.len());
-            let room =
+            let messages_left =
                 self.unit_limit.apply(usize::MAX).saturating_sub(in_unit).min(limits.messages_max - before);
-            let window = self.sizes.window(waits.is_some(), room, limits.bytes_max - bytes);
-            let found_nothing = if window > 1 && last != Pipelined::Blocked {
-                last = self.get_pipelined(window, &mut piece).await?;
-                last == Pipelined::Drained
+            let window = self.sizes.window(waits.is_some(), messages_left, limits.bytes_max - bytes);
+            let found_nothing = if window > 1 && last != PipelineResult::Blocked {
+                last = self.get_pipelined(window, &mut chunk).await?;
+                last == PipelineResult::Drained
             } else {
-                last = Pipelined::Full;
-                piece.extend(self.get(waits).await?);
-                piece.len() == before
+                last = PipelineResult::Full;
+                chunk.extend(self.get(waits).await?);
+                chunk.len() == before
             };
-            bytes += piece[before..].iter().map(|taken| taken.message.bytes().len()).sum::<usize>();
-            if found_nothing && (which != Piece::First || !piece.is_empty()) {
+            bytes += chunk[before..].iter().map(|taken| taken.message.bytes().len()).sum::<usize>();
+            if found_nothing && (which != Chunk::First || !chunk.is_empty()) {
                 self.drained = true;
                 break;
             }
         }
-        Ok(piece)
+        Ok(chunk)
     }
 
-    async fn hand_over(&mut self, deliveries: VecDeque<HandOver>) -> Result<HandedOver, Pause> {
+    async fn transfer(&mut self, deliveries: VecDeque<Transfer>) -> Result<TransferResult, Interruption> {
         // Put the remote dead letters first, because the queue manager may refuse them.
-        match self.letters(&deliveries).await {
+        match self.put_dead_letters(&deliveries).await {
             Ok(refused) if refused.is_empty() => {}
-            Ok(refused) => return Ok(HandedOver { refused, left: deliveries, ..HandedOver::default() }),
-            Err(failed) => return Err(self.lost(failed)),
+            Ok(refused) => {
+                return Ok(TransferResult { refused, remaining: deliveries, ..TransferResult::default() });
+            }
+            Err(failed) => return Err(self.disconnect_and_retry(failed)),
         }
         let Some(open) = &self.open else {
-            return Err(Pause::Retry { why: LOST.to_owned(), after: Duration::ZERO });
+            return Err(Interruption::Retry { why: CONNECTION_LOST.to_owned(), after: Duration::ZERO });
         };
         let core = Arc::clone(self.core()?);
         let source = self.settings.name.clone();
         let msg_ids = open.taken.iter().map(|(_, id)| *id).collect();
         let batch = Box::new(RemoteBatch { source, deliveries, msg_ids });
         let prepared = core.ask(Lane::Complete, |answer| Command::RemotePrepare { batch, answer }).await?;
-        if !prepared.handed_over.refused.is_empty() {
-            return Ok(prepared.handed_over);
+        if !prepared.result.refused.is_empty() {
+            return Ok(prepared.result);
         }
         // Write the batch and replace the sync message concurrently. MQCMIT waits for both.
         let number = prepared.number;
         let (durable, replaced) = tokio::join!(
-            core.durable(Some(prepared.handed_over.needs)),
+            core.durable(Some(prepared.result.after_durable)),
             self.finish_unit(number, prepared.reports)
         );
         if durable.is_err() {
-            return Err(Pause::Recovery);
+            return Err(Interruption::Recovery);
         }
         match replaced {
             Ok(true) => {}
             // The sync message was removed, so only recovery can determine the state.
             Ok(false) => {
                 let why = "the sync message is missing; its queue may have been cleared".to_owned();
-                return Err(self.lost(Failed::Gone(why)));
+                return Err(self.disconnect_and_retry(LinkError::Disconnected(why)));
             }
-            Err(failed) => return Err(self.lost(failed)),
+            Err(failed) => return Err(self.disconnect_and_retry(failed)),
         }
         let Some(open) = &mut self.open else {
-            return Err(Pause::Retry { why: LOST.to_owned(), after: Duration::ZERO });
+            return Err(Interruption::Retry { why: CONNECTION_LOST.to_owned(), after: Duration::ZERO });
         };
         open.letters.count_dropped(&core).await?;
-        match open.link.connection.commit().await.map_err(Failed::from) {
+        match open.link.connection.commit().await.map_err(LinkError::from) {
             Ok(()) => {
                 open.sync.iter_mut().for_each(SyncQueue::committed);
                 open.taken.clear();
@@ -344,22 +352,22 @@ impl TransmissionQueue for RemoteQueue {
                 self.sizes.committed();
                 self.decide(&core, number, true).await?;
                 self.control.edit(|report| report.batch = number);
-                Ok(prepared.handed_over)
+                Ok(prepared.result)
             }
             // The queue manager reports a back-out, so the messages will be fetched again.
-            Err(failed @ Failed::Unit(Reason::BACKED_OUT, _)) => {
+            Err(failed @ LinkError::Unit(Reason::BACKED_OUT, _)) => {
                 self.unit_limit.failed(&self.settings.name, &failed, open.taken.len());
                 open.sync.iter_mut().for_each(SyncQueue::backed_out);
                 open.taken.clear();
                 open.done.clear();
                 self.decide(&core, number, false).await?;
                 let why = format!("the unit of work was not committed: {}", failed.why());
-                Err(Pause::Retry { why, after: self.backoff.next() })
+                Err(Interruption::Retry { why, after: self.backoff.next() })
             }
             // No other reason proves a back-out, so recovery must check the sync message.
             Err(failed) => {
-                self.in_doubt = Some((number, prepared.handed_over));
-                Err(self.lost(failed))
+                self.in_doubt = Some((number, prepared.result));
+                Err(self.disconnect_and_retry(failed))
             }
         }
     }
@@ -373,7 +381,7 @@ impl TransmissionQueue for RemoteQueue {
         true
     }
 
-    async fn give_back(&mut self) {
+    async fn release(&mut self) {
         let Some(open) = &mut self.open else { return };
         if !open.link.connection.is_usable() {
             // A call was cancelled. Closing the socket backs out the unit of work, and ends any waiting get.
@@ -394,8 +402,8 @@ impl TransmissionQueue for RemoteQueue {
 
     async fn close(&mut self) {
         // Back out first, because MQDISC would commit.
-        self.give_back().await;
-        if let Some(Open { link, .. }) = self.open.take()
+        self.release().await;
+        if let Some(OpenConnection { link, .. }) = self.open.take()
             && link.connection.is_usable()
             && let Err(error) = link.connection.disconnect().await
         {
@@ -407,10 +415,12 @@ impl TransmissionQueue for RemoteQueue {
 impl RemoteQueue {
     /// Makes the last calls before MQCMIT: puts the arrival reports and replaces the sync message. Returns
     /// `false` if the sync message was missing.
-    async fn finish_unit(&mut self, number: u64, arrivals: Vec<ReportMessage>) -> Result<bool, Failed> {
-        let Some(open) = &mut self.open else { return Err(Failed::Gone(LOST.to_owned())) };
+    async fn finish_unit(&mut self, number: u64, arrivals: Vec<ReportMessage>) -> Result<bool, LinkError> {
+        let Some(open) = &mut self.open else {
+            return Err(LinkError::Disconnected(CONNECTION_LOST.to_owned()));
+        };
         for report in arrivals {
-            open.letters.report(&mut open.link, report).await?;
+            open.letters.put_report(&mut open.link, report).await?;
         }
         match &mut open.sync {
             Some(sync) => sync.replace(&mut open.link, number, &[]).await,
@@ -418,7 +428,7 @@ impl RemoteQueue {
         }
     }
 
-    async fn decide(&mut self, core: &CoreHandle, number: u64, committed: bool) -> Result<(), Pause> {
+    async fn decide(&mut self, core: &CoreHandle, number: u64, committed: bool) -> Result<(), Interruption> {
         let source = self.settings.name.clone();
         let decide = |answer| Command::RemoteDecide { source, number, committed, answer };
         core.ask(Lane::Complete, decide).await?;
@@ -431,26 +441,28 @@ impl RemoteQueue {
 
     /// Puts the batch's dead letters and exception reports in the unit of work. Returns the messages for
     /// which the queue manager refused them.
-    async fn letters(&mut self, deliveries: &VecDeque<HandOver>) -> Result<Vec<Refused>, Failed> {
-        let Some(open) = &mut self.open else { return Err(Failed::Gone(LOST.to_owned())) };
+    async fn put_dead_letters(&mut self, deliveries: &VecDeque<Transfer>) -> Result<Vec<Refused>, LinkError> {
+        let Some(open) = &mut self.open else {
+            return Err(LinkError::Disconnected(CONNECTION_LOST.to_owned()));
+        };
         let mut refused = Vec::new();
-        for handed in deliveries {
-            let (reason, discard) = match &handed.delivery {
+        for transfer in deliveries {
+            let (reason, discard) = match &transfer.delivery {
                 Delivery::DeadLetter(reason) => (*reason, false),
                 Delivery::Discard(reason) => (*reason, true),
                 _ => continue,
             };
-            if open.done.contains(&handed.key) {
+            if open.done.contains(&transfer.key) {
                 continue;
             }
-            let dead = crate::core::dead_letter(&handed.original, None, reason);
+            let dead = crate::core::dead_letter(&transfer.original, None, reason);
             match open.letters.put(&mut open.link, &dead, discard).await? {
                 None => {
-                    open.done.insert(handed.key);
+                    open.done.insert(transfer.key);
                 }
                 Some(Refusal { reason, why, by }) => {
                     refused.push(Refused {
-                        key: handed.key,
+                        key: transfer.key,
                         reason,
                         why,
                         temporary: is_temporary(reason),

@@ -60,9 +60,9 @@ impl Standby {
     }
 
     /// Sends a request, and returns the whole response.
-    async fn ask(&self, address: SocketAddr, request: &[u8]) -> Vec<u8> {
+    async fn request(&self, address: SocketAddr, request: &[u8]) -> Vec<u8> {
         async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, request: &[u8]) -> Vec<u8> {
-            let mut answer = Vec::new();
+            let mut response = Vec::new();
             // Send small pieces, which the standby has to reassemble. It may close the connection before the
             // last one.
             for piece in request.chunks(7) {
@@ -70,8 +70,8 @@ impl Standby {
                 let _ = stream.flush().await;
                 tokio::task::yield_now().await;
             }
-            let _ = stream.read_to_end(&mut answer).await;
-            answer
+            let _ = stream.read_to_end(&mut response).await;
+            response
         }
         let socket = TcpStream::connect(address).await.unwrap();
         socket.set_nodelay(true).unwrap();
@@ -95,7 +95,7 @@ async fn mq_clients_get_2543() {
 }
 
 #[tokio::test]
-async fn channel_partners_get_the_standby_status() {
+async fn channel_partners_get_standby_status() {
     let terms = MessageTerms {
         channel: "ONE.TWO".parse().unwrap(),
         qmgr_name: "ONE".parse().unwrap(),
@@ -113,7 +113,7 @@ async fn channel_partners_get_the_standby_status() {
         let now = clock::now().instant;
         let mut caller = Caller::new(terms.clone(), true, now, LIMIT);
         let proposal = std::iter::from_fn(|| caller.poll_output()).collect::<Vec<_>>().concat();
-        let refused = caller.handle_bytes(now, &standby.ask(standby.mq, &proposal).await);
+        let refused = caller.handle_bytes(now, &standby.request(standby.mq, &proposal).await);
         assert!(
             matches!(refused, Err(MessageError::Refused { code: StatusCode::STANDBY_Q_MGR, .. })),
             "{refused:?}"
@@ -122,12 +122,12 @@ async fn channel_partners_get_the_standby_status() {
 }
 
 #[tokio::test]
-async fn devices_are_told_to_come_later() {
+async fn devices_get_retry_later_error() {
     for standby in Standby::plain_and_secure() {
         let mut splitter = Splitter::new(1024);
-        splitter.extend(&standby.ask(standby.devices, &Frame::Pong.to_bytes(RequestId(1))).await);
-        let (_, answer) = Frame::decode(&splitter.next_frame().unwrap().unwrap()).unwrap();
-        assert_eq!(answer, Decoded::Frame(Frame::error(ErrorCode(10), 1_000, REASON)));
+        splitter.extend(&standby.request(standby.devices, &Frame::Pong.to_bytes(RequestId(1))).await);
+        let (_, response) = Frame::decode(&splitter.next_frame().unwrap().unwrap()).unwrap();
+        assert_eq!(response, Decoded::Frame(Frame::error(ErrorCode(10), 1_000, REASON)));
     }
 }
 
@@ -135,11 +135,11 @@ async fn devices_are_told_to_come_later() {
 async fn mqtt_clients_get_server_unavailable() {
     for standby in Standby::plain_and_secure() {
         assert_eq!(
-            standby.ask(standby.mqtt, b"\x10\x0d\0\x04MQTT\x04\x02\0\0\0\x01D").await,
+            standby.request(standby.mqtt, b"\x10\x0d\0\x04MQTT\x04\x02\0\0\0\x01D").await,
             [0x20, 2, 0, 3]
         );
-        let answer = standby.ask(standby.mqtt, b"\x10\x0e\0\x04MQTT\x05\x02\0\0\0\0\x01D").await;
-        assert_eq!((answer[0], answer[3]), (0x20, 0x88));
+        let response = standby.request(standby.mqtt, b"\x10\x0e\0\x04MQTT\x05\x02\0\0\0\0\x01D").await;
+        assert_eq!((response[0], response[3]), (0x20, 0x88));
     }
 }
 
@@ -151,35 +151,36 @@ async fn http_requests_and_upgrades_get_503() {
             "GET /mqtt HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n",
             "HEAD / HTTP/1.0\r\n\r\n",
         ] {
-            let answer = String::from_utf8(standby.ask(standby.http, request.as_bytes()).await).unwrap();
+            let response =
+                String::from_utf8(standby.request(standby.http, request.as_bytes()).await).unwrap();
             assert!(
-                answer.starts_with("HTTP/1.1 503 ") && answer.contains("\r\nRetry-After: 1\r\n"),
-                "{answer}"
+                response.starts_with("HTTP/1.1 503 ") && response.contains("\r\nRetry-After: 1\r\n"),
+                "{response}"
             );
-            assert_eq!(answer.contains(REASON), !request.starts_with("HEAD"));
+            assert_eq!(response.contains(REASON), !request.starts_with("HEAD"));
         }
     }
 }
 
 #[tokio::test]
-async fn silent_and_endless_callers_are_closed() {
+async fn idle_and_oversized_clients_are_closed() {
     let standby = Standby::start("[limits]\nhandshake_seconds_max = 1\n", None);
-    let silent = |address| standby.ask(address, b"");
-    let answers =
+    let silent = |address| standby.request(address, b"");
+    let responses =
         tokio::join!(silent(standby.mq), silent(standby.devices), silent(standby.mqtt), silent(standby.http));
-    assert_eq!(answers, Default::default());
+    assert_eq!(responses, Default::default());
 
     let standby = Standby::start("", None);
     let endless = [&[b'x'; 3 * GREETING_BYTES_MAX][..], b"\r\n\r\n"].concat();
-    assert_eq!(standby.ask(standby.http, &endless).await, b"");
+    assert_eq!(standby.request(standby.http, &endless).await, b"");
 }
 
 #[tokio::test]
-async fn a_stop_closes_connections_and_listeners() {
+async fn stop_closes_connections_and_listeners() {
     let standby = Standby::start("", None);
     let mut idle = TcpStream::connect(standby.devices).await.unwrap();
     // Connections are accepted in order, so the idle one has a task now.
-    assert!(!standby.ask(standby.devices, b"?").await.is_empty());
+    assert!(!standby.request(standby.devices, b"?").await.is_empty());
     standby.stop.cancel();
     standby.task.await.unwrap().unwrap();
     assert_eq!(idle.read(&mut [0]).await.unwrap(), 0);

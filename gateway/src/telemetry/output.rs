@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_for_a_closed_pipe_are_counted() {
+    fn writes_to_closed_pipe_are_counted() {
         let (reader, pipe) = io::pipe().unwrap();
         drop(reader);
         let output = Output::new(pipe);
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_does_not_read_blocks_nobody() {
+    fn stalled_reader_does_not_block_writers() {
         let (reader, pipe) = io::pipe().unwrap();
         let output = Output::new(pipe);
         let mut writer = output.writer();

@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_repeated_line_is_written_a_few_times_and_then_counted() {
+    fn repeated_lines_are_suppressed_and_counted() {
         let (mut reader, writer) = std::io::pipe().unwrap();
         let limit = RateLimit::default();
         let log = tracing_subscriber::fmt().with_ansi(false).with_writer(Mutex::new(writer)).finish();

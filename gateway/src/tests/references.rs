@@ -18,7 +18,7 @@ fn check(file: &str, text: &str) {
     assert!(is_current, "gateway/{file} is out of date: run this test with MQE_UPDATE=1");
 }
 
-fn cell(text: &str) -> String {
+fn escape_cell(text: &str) -> String {
     text.trim().replace('|', "\\|").replace('<', "&lt;").replace('*', "\\*")
 }
 
@@ -37,7 +37,7 @@ fn admin_api_reference_is_current() {
     for (path, methods) in openapi(routes::routes)["paths"].as_object().unwrap() {
         for (method, operation) in methods.as_object().unwrap() {
             let token = if operation["security"].is_null() { "required" } else { "" };
-            let summary = cell(operation["summary"].as_str().unwrap());
+            let summary = escape_cell(operation["summary"].as_str().unwrap());
             writeln!(page, "| `{} {path}` | {token} | {summary} |", method.to_uppercase()).unwrap();
         }
     }
@@ -78,14 +78,15 @@ fn configuration_reference_is_current() {
             (Some(text), _) => write!(comment, "{text} ").unwrap(),
             (None, "") => writeln!(page, "{}", std::mem::take(&mut comment).trim_end()).unwrap(),
             (None, section) if section.starts_with('[') => {
-                let about = cell(&std::mem::take(&mut comment));
+                let about = escape_cell(&std::mem::take(&mut comment));
                 let value = if line.starts_with('#') { "Default or example" } else { "Default" };
                 writeln!(page, "\n## `{section}`\n\n{about}\n\n| Key | {value} | Meaning |\n|---|---|---|")
                     .unwrap();
             }
             (None, setting) => {
                 let (key, value) = setting.split_once(" = ").unwrap();
-                writeln!(page, "| `{key}` | `{value}` | {} |", cell(&std::mem::take(&mut comment))).unwrap();
+                writeln!(page, "| `{key}` | `{value}` | {} |", escape_cell(&std::mem::take(&mut comment)))
+                    .unwrap();
             }
         }
     }

@@ -40,7 +40,7 @@ use tracing_subscriber::fmt::time::FormatTime;
 pub(crate) use context::random;
 pub(crate) use net::{Listener, Stream, connect};
 
-use context::{Guard, Sent};
+use context::{Guard, SentBytes};
 use feature::Coverage;
 use history::Event;
 use model::{Counters, Violation};
@@ -56,12 +56,12 @@ const SEED_DEADLINE: Duration = Duration::from_secs(300);
 const EXPLAINED_MAX: usize = 3;
 
 /// Returns the simulated time since the Unix epoch, if this thread is in a simulation.
-pub(crate) fn since_1970() -> Option<Duration> {
+pub(crate) fn since_epoch() -> Option<Duration> {
     turmoil::since_epoch()
 }
 
 /// Runs one seed. Returns the run, and everything that was sent in it.
-fn simulate(seed: u64) -> (Arc<Run>, Vec<Sent>) {
+fn simulate(seed: u64) -> (Arc<Run>, Vec<SentBytes>) {
     // The services sync a few small files at each start, which is slow on a real disk.
     let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
     let guard = Guard::begin(seed);
@@ -149,7 +149,7 @@ fn start_log() -> DefaultGuard {
 }
 
 #[test]
-fn no_seed_violates_the_model() {
+fn all_seeds_satisfy_model() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect(name));
     let is_full = std::env::var("MQE_TESTS").is_ok_and(|tests| tests == "full");
     let first = number("MQE_SEED");
@@ -194,7 +194,7 @@ fn no_seed_violates_the_model() {
 }
 
 #[test]
-fn a_seed_determines_the_run() {
+fn same_seed_gives_identical_run() {
     for seed in 1..=4 {
         let [first, second] = [simulate(seed).1, simulate(seed).1];
         assert!(first.len() > 500);

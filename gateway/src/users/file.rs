@@ -14,7 +14,7 @@ pub(crate) use store::tools::USERS_FILE;
 
 use super::hash;
 
-const HEAD: &str =
+const FILE_HEADER: &str =
     "# Queue manager users, managed by `mqe-gateway users`. Changes apply to new connections.\n\n";
 
 /// The users, keyed by name.
@@ -34,12 +34,12 @@ pub(crate) struct User {
 impl User {
     /// Creates a user, hashing the password.
     pub(crate) fn new(password: &[u8], groups: BTreeSet<String>) -> anyhow::Result<Self> {
-        Ok(Self { password: hash::of(password)?, groups })
+        Ok(Self { password: hash::hash_password(password)?, groups })
     }
 
     /// Replaces the password hash.
     pub(crate) fn set_password(&mut self, password: &[u8]) -> anyhow::Result<()> {
-        self.password = hash::of(password)?;
+        self.password = hash::hash_password(password)?;
         Ok(())
     }
 }
@@ -90,7 +90,7 @@ pub(crate) fn change(
     rewrite(directory, USERS_FILE, || {
         let mut users = read(directory)?;
         change(&mut users)?;
-        Ok((format!("{HEAD}{}", toml::to_string(&users)?), ()))
+        Ok((format!("{FILE_HEADER}{}", toml::to_string(&users)?), ()))
     })
 }
 
@@ -107,28 +107,28 @@ pub(crate) fn rewrite<T>(
         .mode(0o700)
         .create(directory)
         .with_context(|| format!("cannot create {}", directory.display()))?;
-    let unfinished = directory.join(format!("{name}.new"));
-    let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&unfinished);
-    let mut file = file.with_context(|| format!("cannot write {}", unfinished.display()))?;
+    let temp_path = directory.join(format!("{name}.new"));
+    let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&temp_path);
+    let mut file = file.with_context(|| format!("cannot write {}", temp_path.display()))?;
     // A concurrent writer waits for this lock, and then finds that the file it opened has been renamed into
     // place.
     file.lock()?;
-    if !is_still_there(&file, &unfinished) {
+    if !is_same_file(&file, &temp_path) {
         anyhow::bail!("{name} was changed concurrently; try again");
     }
     let (text, result) = make()?;
     file.set_len(0)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
-    fs::rename(&unfinished, directory.join(name))?;
+    fs::rename(&temp_path, directory.join(name))?;
     File::open(directory)?.sync_all()?;
     Ok(result)
 }
 
-fn is_still_there(file: &File, path: &Path) -> bool {
+fn is_same_file(file: &File, path: &Path) -> bool {
     use std::os::unix::fs::MetadataExt;
-    let there = fs::metadata(path).map(|there| there.ino());
-    there.is_ok_and(|there| file.metadata().is_ok_and(|open| open.ino() == there))
+    let at_path = fs::metadata(path).map(|at_path| at_path.ino());
+    at_path.is_ok_and(|at_path| file.metadata().is_ok_and(|open| open.ino() == at_path))
 }
 
 #[cfg(test)]
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_is_for_its_owner_and_errors_show_no_hash() {
+    fn file_is_private_and_errors_hide_hashes() {
         let folder = tempfile::tempdir().unwrap();
         let add = |name: &str, password: &str| {
             change(folder.path(), |users| {

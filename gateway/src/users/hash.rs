@@ -11,11 +11,11 @@ pub(super) const MEMORY_KIB_MAX: u32 = 64 * 1024;
 const PASSES_MAX: u32 = 10;
 
 /// A well-formed hash that matches no password.
-pub(super) const NOBODY: &str =
+pub(super) const DUMMY_HASH: &str =
     "$argon2id$v=19$m=19456,t=2,p=1$AAAAAAAAAAAAAAAAAAAAAA$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 
 /// Hashes a password with a random salt.
-pub(super) fn of(password: &[u8]) -> anyhow::Result<String> {
+pub(super) fn hash_password(password: &[u8]) -> anyhow::Result<String> {
     let mut salt = [0; 16];
     crate::system::random(&mut salt)?;
     let hash = Argon2::default().hash_password_with_salt(password, &salt);
@@ -23,7 +23,7 @@ pub(super) fn of(password: &[u8]) -> anyhow::Result<String> {
 }
 
 /// Returns whether `password` matches `hash`. Takes tens of milliseconds.
-pub(super) fn is_right(hash: &str, password: &[u8]) -> bool {
+pub(super) fn verify(hash: &str, password: &[u8]) -> bool {
     PasswordHash::new(hash).is_ok_and(|hash| Argon2::default().verify_password(password, &hash).is_ok())
 }
 
@@ -43,10 +43,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hashes_and_their_bounds() {
-        let hash = of(b"secret").unwrap();
-        assert!(is_right(&hash, b"secret") && !is_right(&hash, b"Secret") && !is_right(NOBODY, b""));
-        for good in [hash.as_str(), NOBODY] {
+    fn verifies_passwords_and_limits_hash_cost() {
+        let hash = hash_password(b"secret").unwrap();
+        assert!(verify(&hash, b"secret") && !verify(&hash, b"Secret") && !verify(DUMMY_HASH, b""));
+        for good in [hash.as_str(), DUMMY_HASH] {
             check(good).unwrap();
         }
         for bad in ["secret", &hash.replace("m=19456", "m=4000000"), &hash.replace("t=2", "t=1000")] {

@@ -5,13 +5,13 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::running::Running;
+use crate::running::ServiceProcess;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_mqe-gateway");
 
 /// The service process and its listen addresses.
 struct Service {
-    _running: Running,
+    _running: ServiceProcess,
     data: PathBuf,
     mq: String,
     admin: String,
@@ -20,12 +20,12 @@ struct Service {
 impl Service {
     #[expect(clippy::unwrap_used, reason = "without the service there is nothing to test")]
     fn start(data: &Path) -> Self {
-        let (running, word) =
-            Running::start(&mut Command::new(PROGRAM), &["--data".as_ref(), data.as_os_str()]);
-        let mq = word("mq");
+        let (running, ready_field) =
+            ServiceProcess::start(&mut Command::new(PROGRAM), &["--data".as_ref(), data.as_os_str()]);
+        let mq = ready_field("mq");
         let (host, port) = mq.rsplit_once(':').unwrap();
         let mq = format!("DEV.APP.SVRCONN/TCP/{host}({port})");
-        Self { _running: running, data: data.to_path_buf(), mq, admin: word("admin") }
+        Self { _running: running, data: data.to_path_buf(), mq, admin: ready_field("admin") }
     }
 
     #[expect(clippy::unwrap_used, reason = "without the tool there is nothing to test")]
@@ -56,15 +56,15 @@ impl Service {
         );
         let mut stream = TcpStream::connect(&self.admin).unwrap();
         stream.write_all(request.as_bytes()).unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        let (head, text) = answer.split_once("\r\n\r\n").unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        let (head, text) = response.split_once("\r\n\r\n").unwrap();
         (head.split(' ').nth(1).unwrap().parse().unwrap(), text.to_owned())
     }
 }
 
 #[test]
-fn a_backup_of_a_running_service_is_restored_to_what_was_acknowledged_before_it() {
+fn online_backup_restores_acknowledged_messages() {
     let folder = tempfile::tempdir().unwrap();
     let (data, backup, restored) =
         (folder.path().join("data"), folder.path().join("backup"), folder.path().join("restored"));

@@ -22,7 +22,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn all_mistakes_are_named_with_their_places() {
+fn reports_all_errors_with_locations() {
     let folder = tempfile::tempdir().unwrap();
     let config = "[queue_manager]\nmqsc = [\"broken.mqsc\", \"missing.mqsc\"]\n\n[devices]\npattren = \"DEV*\"\n\
                   heartbeat_seconds = 0\n\n[[exit]]\nkind = \"destination-rewrit\"\n";
@@ -51,7 +51,7 @@ fn all_mistakes_are_named_with_their_places() {
 }
 
 #[test]
-fn problems_as_json() {
+fn reports_problems_as_json() {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("mqe-gateway.toml"), "[log]\nformat = 1\n").unwrap();
     let output = program(folder.path(), &["check", "--json"]);
@@ -63,7 +63,7 @@ fn problems_as_json() {
 }
 
 #[test]
-fn what_init_writes_is_right_and_never_overwritten() {
+fn init_writes_valid_files_without_overwriting() {
     let folder = tempfile::tempdir().unwrap();
     let output = program(folder.path(), &["init", "new"]);
     assert_eq!((output.status.code(), text(&output.stderr)), (Some(0), String::new()));
@@ -89,7 +89,7 @@ fn what_init_writes_is_right_and_never_overwritten() {
 }
 
 #[test]
-fn wrong_usage_is_2_and_a_refusal_is_1() {
+fn exit_status_distinguishes_usage_errors() {
     let folder = tempfile::tempdir().unwrap();
     let check = |args: &[&str], status: i32, part: &str| {
         let output = program(folder.path(), args);

@@ -10,18 +10,18 @@ use device_sim::device::{Device, DeviceOptions};
 use mq_client::{ConnectOptions, Connection};
 use mq_wire::{Chars, Mqmd, Mqod, Mqpmo, ObjectName, Persistence, PutOptions, QMgrName};
 
-use crate::running::Running;
+use crate::running::ServiceProcess;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_mqe-gateway");
 /// A generous timeout.
-const LONG: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const DEVICES: u64 = 300;
 /// Enough for only a few devices.
 const INDEX_BYTES_MAX: u64 = 2_000;
 
 /// The service process and its listen addresses.
 struct Service {
-    _running: Running,
+    _running: ServiceProcess,
     mq: ConnectOptions,
     devices: String,
 }
@@ -30,21 +30,22 @@ impl Service {
     #[expect(clippy::unwrap_used, reason = "without the service there is nothing to test")]
     fn start(folder: &Path) -> Self {
         let mut command = Command::new(PROGRAM);
-        let (running, word) = Running::start(command.current_dir(folder).env("RUST_LOG", "warn"), &[]);
-        let mq = word("mq");
+        let (running, ready_field) =
+            ServiceProcess::start(command.current_dir(folder).env("RUST_LOG", "warn"), &[]);
+        let mq = ready_field("mq");
         let (host, port) = mq.rsplit_once(':').unwrap();
         let mq = ConnectOptions::parse(&format!("DEV.APP.SVRCONN/TCP/{host}({port})")).unwrap();
-        Self { _running: running, mq, devices: word("devices") }
+        Self { _running: running, mq, devices: ready_field("devices") }
     }
 
     /// Puts one message for each device, with the round number as its body.
     #[expect(clippy::unwrap_used, reason = "without the messages there is nothing to test")]
-    async fn tell_all(&self, round: u64) {
+    async fn put_for_all_devices(&self, round: u64) {
         let mut connection = Connection::connect(&self.mq).await.unwrap();
         for device in 0..DEVICES {
             let od = Mqod {
-                object_name: ObjectName(Chars::cut(&format!("ORDERS%{}", name(device)))),
-                object_q_mgr_name: QMgrName(Chars::cut("GATE1")),
+                object_name: ObjectName(Chars::truncated(&format!("ORDERS%{}", name(device)))),
+                object_q_mgr_name: QMgrName(Chars::truncated("GATE1")),
                 ..Mqod::default()
             };
             let md = Mqmd { persistence: Persistence::PERSISTENT, ..Mqmd::default() };
@@ -57,36 +58,40 @@ impl Service {
 
     /// Receives and confirms all of a device's messages, and returns their round numbers.
     #[expect(clippy::unwrap_used, reason = "without the messages there is nothing to test")]
-    async fn take_all(&self, device: u64) -> Vec<u64> {
+    async fn receive_all(&self, device: u64) -> Vec<u64> {
         let options = DeviceOptions::new(self.devices.clone(), name(device).parse().unwrap());
         let mut device = Device::open(options).await.unwrap();
         let mut taken = Vec::new();
         while let Some(received) =
-            device.next(if taken.len() < 4 { LONG } else { Duration::ZERO }).await.unwrap()
+            device.next(if taken.len() < 4 { TIMEOUT } else { Duration::ZERO }).await.unwrap()
         {
             taken.push(std::str::from_utf8(&received.message.payload).unwrap().parse().unwrap());
             device.used(&[received.uid]).await.unwrap();
         }
-        assert!(device.close(LONG).await.unwrap());
+        assert!(device.close(TIMEOUT).await.unwrap());
         taken
     }
 
     /// Polls `status` until the device store's statistics satisfy the predicate.
     #[expect(clippy::unwrap_used, reason = "without the figures there is nothing to test")]
-    async fn until(&self, folder: &Path, wanted: impl Fn(&dyn Fn(&str) -> u64) -> bool) -> serde_json::Value {
+    async fn wait_for_stats(
+        &self,
+        folder: &Path,
+        condition: impl Fn(&dyn Fn(&str) -> u64) -> bool,
+    ) -> serde_json::Value {
         let mut report = serde_json::Value::Null;
         let until = async {
             loop {
                 let output = status(folder).await;
                 assert!(output.status.success(), "{output:?}");
                 report = serde_json::from_slice(&output.stdout).unwrap();
-                if wanted(&|name| report["area"][name].as_u64().unwrap()) {
+                if condition(&|name| report["area"][name].as_u64().unwrap()) {
                     return;
                 }
             }
         };
-        let came = tokio::time::timeout(LONG, until).await;
-        assert!(came.is_ok(), "it does not come to that: {}", report["area"]);
+        let result = tokio::time::timeout(TIMEOUT, until).await;
+        assert!(result.is_ok(), "it does not come to that: {}", report["area"]);
         report
     }
 }
@@ -108,37 +113,37 @@ async fn status(folder: &Path) -> Output {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn devices_that_left_memory_get_everything_over_a_kill() {
+async fn offloaded_queues_survive_kill() {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
     let config = format!("[store]\nindex_bytes_max = {INDEX_BYTES_MAX}\n");
     std::fs::write(folder.join("mqe-gateway.toml"), config).unwrap();
     let service = Service::start(folder);
-    let away = |messages: u64| {
-        move |figure: &dyn Fn(&str) -> u64| {
-            figure("messages") == messages
-                && figure("index_bytes") <= INDEX_BYTES_MAX
-                && figure("evicted_devices") > DEVICES - 20
+    let offloaded = |messages: u64| {
+        move |stat: &dyn Fn(&str) -> u64| {
+            stat("messages") == messages
+                && stat("index_bytes") <= INDEX_BYTES_MAX
+                && stat("evicted_devices") > DEVICES - 20
         }
     };
-    service.tell_all(0).await;
-    service.tell_all(1).await;
-    service.until(folder, away(2 * DEVICES)).await;
+    service.put_for_all_devices(0).await;
+    service.put_for_all_devices(1).await;
+    service.wait_for_stats(folder, offloaded(2 * DEVICES)).await;
     // Append to the offloaded queues, which must not load them.
-    service.tell_all(2).await;
-    let report = service.until(folder, away(3 * DEVICES)).await;
+    service.put_for_all_devices(2).await;
+    let report = service.wait_for_stats(folder, offloaded(3 * DEVICES)).await;
     assert_eq!(report["area"]["loads"], 0);
     assert_eq!(report["problems"], serde_json::json!([]));
     drop(service);
 
     let service = Service::start(folder);
-    service.until(folder, away(3 * DEVICES)).await;
-    service.tell_all(3).await;
-    service.until(folder, away(4 * DEVICES)).await;
+    service.wait_for_stats(folder, offloaded(3 * DEVICES)).await;
+    service.put_for_all_devices(3).await;
+    service.wait_for_stats(folder, offloaded(4 * DEVICES)).await;
     for device in 0..DEVICES {
-        assert_eq!(service.take_all(device).await, [0, 1, 2, 3], "{}", name(device));
+        assert_eq!(service.receive_all(device).await, [0, 1, 2, 3], "{}", name(device));
     }
-    let report = service.until(folder, |figure| figure("messages") == 0).await;
+    let report = service.wait_for_stats(folder, |stat| stat("messages") == 0).await;
     assert_eq!((&report["area"]["evicted_devices"], &report["area"]["rebuilds"]), (&0.into(), &0.into()));
     assert!(report["area"]["loads"].as_u64().is_some_and(|loads| loads > DEVICES - 20));
 }

@@ -8,15 +8,15 @@ use device_sim::device::{Device, DeviceOptions, NewPut};
 use mq_wire::{QMgrName, QName};
 use mqe::DeviceMessage;
 
-use crate::running::Running;
+use crate::running::ServiceProcess;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_mqe-gateway");
 /// A generous timeout.
-const LONG: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The service process and its listen addresses.
 struct Service {
-    _running: Running,
+    _running: ServiceProcess,
     mq: String,
     devices: String,
 }
@@ -24,11 +24,11 @@ struct Service {
 impl Service {
     #[expect(clippy::unwrap_used, reason = "without the service there is nothing to test")]
     fn start(folder: &Path) -> Self {
-        let (running, word) = Running::start(Command::new(PROGRAM).current_dir(folder), &[]);
-        let mq = word("mq");
+        let (running, ready_field) = ServiceProcess::start(Command::new(PROGRAM).current_dir(folder), &[]);
+        let mq = ready_field("mq");
         let (host, port) = mq.rsplit_once(':').unwrap();
         let mq = format!("DEV.APP.SVRCONN/TCP/{host}({port})");
-        Self { _running: running, mq, devices: word("devices") }
+        Self { _running: running, mq, devices: ready_field("devices") }
     }
 
     #[expect(clippy::unwrap_used, reason = "without the tool there is nothing to test")]
@@ -48,7 +48,7 @@ impl Service {
 
     /// Returns one of the store's statistics.
     #[expect(clippy::unwrap_used, reason = "without the figure there is nothing to test")]
-    async fn figure(&self, folder: &Path, name: &str) -> u64 {
+    async fn store_stat(&self, folder: &Path, name: &str) -> u64 {
         let output = self.tool(folder, &["status", "--json"]).await;
         let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
         report["store"][name].as_u64().unwrap()
@@ -64,7 +64,7 @@ impl Service {
                 }
             }
         };
-        assert!(tokio::time::timeout(LONG, waiting).await.is_ok(), "it does not come to the device");
+        assert!(tokio::time::timeout(TIMEOUT, waiting).await.is_ok(), "it does not come to the device");
     }
 }
 
@@ -73,7 +73,7 @@ fn bytes(length: usize) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_long_message_lies_in_one_file_on_its_way_to_a_device_and_back() {
+async fn large_message_uses_one_body_file() {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
     let service = Service::start(folder);
@@ -82,9 +82,9 @@ async fn a_long_message_lies_in_one_file_on_its_way_to_a_device_and_back() {
     let put = ["amqsput", "ORDERS%DEV1", "GATE1", "--persistent", "--file", "down"];
     service.tool(folder, &put).await;
     service.until_waiting(folder, "DEV1").await;
-    assert_eq!(service.figure(folder, "body_files").await, 1, "the device's record names the same file");
-    assert_eq!(service.figure(folder, "body_bytes").await, 3_000_000);
-    assert!(service.figure(folder, "written_bytes").await < 500_000, "no record repeats it");
+    assert_eq!(service.store_stat(folder, "body_files").await, 1, "the device's record names the same file");
+    assert_eq!(service.store_stat(folder, "body_bytes").await, 3_000_000);
+    assert!(service.store_stat(folder, "written_bytes").await < 500_000, "no record repeats it");
 
     // This queue does not exist, so the message becomes a dead letter, which adds a header but keeps the same
     // body file.
@@ -94,7 +94,7 @@ async fn a_long_message_lies_in_one_file_on_its_way_to_a_device_and_back() {
     let service = Service::start(folder);
     let options = DeviceOptions::new(service.devices.clone(), "DEV1".parse().unwrap());
     let mut device = Device::open(options).await.unwrap();
-    let received = device.next(LONG).await.unwrap().expect("it comes");
+    let received = device.next(TIMEOUT).await.unwrap().expect("it comes");
     assert!(received.message.payload == down, "{} bytes", received.message.payload.len());
 
     let up = bytes(2_000_000);
@@ -102,10 +102,10 @@ async fn a_long_message_lies_in_one_file_on_its_way_to_a_device_and_back() {
     let message = DeviceMessage::new(queue, up.clone().into());
     let put = NewPut { queue, queue_manager: QMgrName::BLANK, message };
     device.answer(&[received.uid], vec![put]).await.unwrap();
-    assert_eq!(device.flush(LONG).await.unwrap().open, 0);
-    assert!(device.close(LONG).await.unwrap());
-    assert!(service.figure(folder, "body_files").await >= 2);
-    assert!(service.figure(folder, "written_bytes").await < 500_000);
+    assert_eq!(device.flush(TIMEOUT).await.unwrap().open, 0);
+    assert!(device.close(TIMEOUT).await.unwrap());
+    assert!(service.store_stat(folder, "body_files").await >= 2);
+    assert!(service.store_stat(folder, "written_bytes").await < 500_000);
 
     let output = service.tool(folder, &["amqsget", "DEV.QUEUE.1", "--wait", "0"]).await;
     assert!(output.stdout[..2_000_000] == up[..], "{} bytes", output.stdout.len());

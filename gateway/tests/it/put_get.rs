@@ -5,21 +5,21 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use crate::running::Running;
+use crate::running::ServiceProcess;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_mqe-gateway");
 
 /// The service process and its listen address.
 struct Service {
-    _running: Running,
+    _running: ServiceProcess,
     mq: String,
 }
 
 impl Service {
     #[expect(clippy::unwrap_used, reason = "without the service there is nothing to test")]
     fn start(folder: &Path) -> Self {
-        let (running, word) = Running::start(Command::new(PROGRAM).current_dir(folder), &[]);
-        let mq = word("mq");
+        let (running, ready_field) = ServiceProcess::start(Command::new(PROGRAM).current_dir(folder), &[]);
+        let mq = ready_field("mq");
         let (host, port) = mq.rsplit_once(':').unwrap();
         Self { _running: running, mq: format!("DEV.APP.SVRCONN/TCP/{host}({port})") }
     }
@@ -44,7 +44,7 @@ impl Service {
     }
 
     /// Runs a tool that must succeed, and returns its output.
-    fn print(&self, folder: &Path, args: &[&str], input: &str) -> String {
+    fn run_ok(&self, folder: &Path, args: &[&str], input: &str) -> String {
         let output = self.tool(folder, args, input);
         let errors = String::from_utf8_lossy(&output.stderr);
         assert_eq!((output.status.code(), errors.as_ref()), (Some(0), ""), "{args:?}");
@@ -53,25 +53,25 @@ impl Service {
 }
 
 #[test]
-fn what_is_put_comes_out_again() {
+fn put_and_get_round_trip() {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
     let service = Service::start(folder);
-    let put = service.print(folder, &["amqsput", "DEV.QUEUE.1"], "one\n\nthree\r\nfour");
+    let put = service.run_ok(folder, &["amqsput", "DEV.QUEUE.1"], "one\n\nthree\r\nfour");
     assert_eq!(put, "put 4 messages to DEV.QUEUE.1\n");
-    let first = service.print(folder, &["amqsget", "DEV.QUEUE.1", "--wait", "0", "--count", "1"], "");
+    let first = service.run_ok(folder, &["amqsget", "DEV.QUEUE.1", "--wait", "0", "--count", "1"], "");
     assert_eq!(first, "one\n");
-    let rest = service.print(folder, &["amqsget", "DEV.QUEUE.1", "--wait", "0"], "");
+    let rest = service.run_ok(folder, &["amqsget", "DEV.QUEUE.1", "--wait", "0"], "");
     assert_eq!(rest, "\nthree\nfour\n");
-    assert_eq!(service.print(folder, &["amqsget", "DEV.QUEUE.1", "--wait", "0"], ""), "");
+    assert_eq!(service.run_ok(folder, &["amqsget", "DEV.QUEUE.1", "--wait", "0"], ""), "");
 
     std::fs::write(folder.join("data"), b"\xff\x00").unwrap();
     let args =
         ["amqsput", "DEV.QUEUE.2", "--file", "data", "--count", "2", "--reply-to", "DEV.QUEUE.3", "--json"];
     let ids: Vec<serde_json::Value> =
-        service.print(folder, &args, "").lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+        service.run_ok(folder, &args, "").lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let got: Vec<serde_json::Value> = service
-        .print(folder, &["amqsget", "DEV.QUEUE.2", "--wait", "0", "--json"], "")
+        .run_ok(folder, &["amqsget", "DEV.QUEUE.2", "--wait", "0", "--json"], "")
         .lines()
         .map(|line| serde_json::from_str(line).unwrap())
         .collect();
@@ -84,26 +84,26 @@ fn what_is_put_comes_out_again() {
 }
 
 #[test]
-fn persistent_messages_survive_a_kill() {
+fn persistent_messages_survive_kill() {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
     let service = Service::start(folder);
     let lines: String = (0..50).map(|n| format!("message {n}\n")).collect();
-    service.print(folder, &["amqsput", "DEV.QUEUE.1", "--persistent"], &lines);
+    service.run_ok(folder, &["amqsput", "DEV.QUEUE.1", "--persistent"], &lines);
     drop(service);
     let service = Service::start(folder);
-    assert_eq!(service.print(folder, &["amqsget", "DEV.QUEUE.1", "--wait", "0"], ""), lines);
+    assert_eq!(service.run_ok(folder, &["amqsget", "DEV.QUEUE.1", "--wait", "0"], ""), lines);
     drop(service);
     let service = Service::start(folder);
-    assert_eq!(service.print(folder, &["amqsget", "DEV.QUEUE.1", "--wait", "0"], ""), "");
+    assert_eq!(service.run_ok(folder, &["amqsget", "DEV.QUEUE.1", "--wait", "0"], ""), "");
 }
 
 #[test]
-fn a_message_for_a_device_is_seen_in_status() {
+fn device_message_appears_in_status() {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
     let service = Service::start(folder);
-    let put = service.print(folder, &["amqsput", "ORDERS%DEV00042", "GATE1", "--persistent"], "hello\n");
+    let put = service.run_ok(folder, &["amqsput", "ORDERS%DEV00042", "GATE1", "--persistent"], "hello\n");
     assert_eq!(put, "put 1 message to ORDERS%DEV00042 at GATE1\n");
     // The gateway transfers the message asynchronously, so poll for it. The number of attempts serves as the
     // deadline.
@@ -112,12 +112,12 @@ fn a_message_for_a_device_is_seen_in_status() {
         let report: Option<serde_json::Value> = serde_json::from_slice(&output.stdout).ok();
         report.is_some_and(|report| report["waiting"] == 1)
     });
-    assert!(seen, "{}", service.print(folder, &["status"], ""));
-    assert!(service.print(folder, &["status"], "").contains("no problems found"));
+    assert!(seen, "{}", service.run_ok(folder, &["status"], ""));
+    assert!(service.run_ok(folder, &["status"], "").contains("no problems found"));
 }
 
 #[test]
-fn refusals_are_named() {
+fn errors_include_reason() {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
     let service = Service::start(folder);

@@ -87,7 +87,7 @@ impl Drop for Service {
 }
 
 #[test]
-fn a_journal_that_cannot_grow_is_recovered_in_the_process() {
+fn recovers_in_process_from_failed_write() {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
     let mut service = Service::start(folder);

@@ -11,17 +11,20 @@ use std::time::Duration;
 const READY_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// A running service, which is killed on drop.
-pub(crate) struct Running(Child);
+pub(crate) struct ServiceProcess(Child);
 
-impl Running {
+impl ServiceProcess {
     /// Starts `command` with `run`, ephemeral ports and any extra arguments. Also returns a function that
     /// looks up a field of the `ready` line by name.
     #[expect(clippy::unwrap_used, reason = "without the service there is nothing to test")]
-    pub(crate) fn start(command: &mut Command, more: &[&OsStr]) -> (Self, impl Fn(&str) -> String + use<>) {
+    pub(crate) fn start(
+        command: &mut Command,
+        extra_args: &[&OsStr],
+    ) -> (Self, impl Fn(&str) -> String + use<>) {
         let any = "127.0.0.1:0";
         let mut child = command
             .args(["run", "--listen-mq", any, "--listen-devices", any, "--listen-admin", any])
-            .args(more)
+            .args(extra_args)
             .env_remove("MQE_DATA")
             .stdout(Stdio::piped())
             .spawn()
@@ -46,7 +49,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for ServiceProcess {
     fn drop(&mut self) {
         // The process may have exited already.
         let _ = self.0.kill();

@@ -15,7 +15,7 @@ use mq_wire::{
     StatBody, Writer, encode_segment,
 };
 
-use crate::running::Running;
+use crate::running::ServiceProcess;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_mqe-gateway");
 /// The timeout for expected events. It is generous because a debug build on a busy host is slow.
@@ -23,7 +23,7 @@ const TIME_MAX: Duration = Duration::from_secs(60);
 
 /// The service process and its listen address.
 struct Service {
-    _running: Running,
+    _running: ServiceProcess,
     mq: String,
 }
 
@@ -31,8 +31,8 @@ impl Service {
     #[expect(clippy::unwrap_used, reason = "without the service there is nothing to test")]
     fn start(folder: &Path, config: &str) -> Self {
         std::fs::write(folder.join("mqe-gateway.toml"), config).unwrap();
-        let (running, word) = Running::start(Command::new(PROGRAM).current_dir(folder), &[]);
-        Self { _running: running, mq: word("mq") }
+        let (running, ready_field) = ServiceProcess::start(Command::new(PROGRAM).current_dir(folder), &[]);
+        Self { _running: running, mq: ready_field("mq") }
     }
 }
 
@@ -66,18 +66,18 @@ impl Socket {
         assert_eq!((answer.fap_level, answer.conv_per_socket), (14, 10));
         socket.send(SegmentKind::Tshm, 1, SegmentType::INITIAL_DATA, &Body::InitialData(answer));
         socket.receive();
-        socket.conn(1);
+        socket.mqconn(1);
         socket
     }
 
-    fn conn(&mut self, conversation: u32) {
+    fn mqconn(&mut self, conversation: u32) {
         let call = Call::Connect(Box::<ConnectBody>::default());
-        let (api, _) = self.round(conversation, SegmentType::MQCONN, 0, call);
+        let (api, _) = self.round_trip(conversation, SegmentType::MQCONN, 0, call);
         assert_eq!(api.reason, Reason::NONE);
     }
 
     /// Starts and connects another conversation.
-    fn start(&mut self, conversation: u32) {
+    fn start_conversation(&mut self, conversation: u32) {
         let action = SocketAction {
             conversation_id: conversation,
             action: SocketActionType::START,
@@ -86,7 +86,7 @@ impl Socket {
         self.send(SegmentKind::Tshc, 0, SegmentType::SOCKET_ACTION, &Body::SocketAction(action));
         let (header, _) = self.receive();
         assert_eq!((header.kind, header.conversation_id), (SegmentKind::Tshm, conversation));
-        self.conn(conversation);
+        self.mqconn(conversation);
     }
 
     fn send(&mut self, kind: SegmentKind, conversation_id: u32, segment_type: SegmentType, body: &Body) {
@@ -119,14 +119,14 @@ impl Socket {
     }
 
     /// Reads the next response, which must belong to this conversation.
-    fn answer(&mut self, conversation: u32) -> (ApiHeader, Call) {
+    fn response(&mut self, conversation: u32) -> (ApiHeader, Call) {
         let (header, body) = self.receive();
         assert_eq!(header.conversation_id, conversation, "{body:?}");
         let Body::Call(api, call) = body else { panic!("{body:?}") };
         (api, call)
     }
 
-    fn round(
+    fn round_trip(
         &mut self,
         conversation: u32,
         segment_type: SegmentType,
@@ -134,14 +134,14 @@ impl Socket {
         call: Call,
     ) -> (ApiHeader, Call) {
         self.call(conversation, segment_type, handle, call);
-        self.answer(conversation)
+        self.response(conversation)
     }
 
     fn open(&mut self, conversation: u32, queue: &str) -> i32 {
         let od = Mqod { object_name: queue.parse().unwrap(), ..Mqod::default() };
         let options = OpenOptions::OUTPUT | OpenOptions::INPUT_SHARED | OpenOptions::INQUIRE;
         let body = OpenBody { od, options, ..OpenBody::default() };
-        let (api, _) = self.round(conversation, SegmentType::MQOPEN, 0, Call::Open(Box::new(body)));
+        let (api, _) = self.round_trip(conversation, SegmentType::MQOPEN, 0, Call::Open(Box::new(body)));
         assert_eq!(api.reason, Reason::NONE);
         api.object_handle
     }
@@ -149,7 +149,7 @@ impl Socket {
     fn depth(&mut self, conversation: u32, handle: i32) -> i32 {
         let selectors = vec![Selector::IA_CURRENT_Q_DEPTH];
         let body = InquireBody { int_attr_count: 1, char_attr_length: 0, selectors };
-        let (_, call) = self.round(conversation, SegmentType::MQINQ, handle, Call::Inquire(body));
+        let (_, call) = self.round_trip(conversation, SegmentType::MQINQ, handle, Call::Inquire(body));
         let Call::Attributes(attributes) = call else { panic!("{call:?}") };
         attributes.int_attrs[0]
     }
@@ -166,19 +166,19 @@ fn get(options: GetOptions, wait_interval: i32) -> Call {
 }
 
 #[test]
-fn a_waiting_get_is_answered_by_a_put_of_another_conversation() {
+fn put_wakes_get_in_another_conversation() {
     let folder = tempfile::tempdir().unwrap();
     let service = Service::start(folder.path(), "");
     let mut socket = Socket::connect(&service);
     let waits = socket.open(1, "DEV.QUEUE.1");
     for conversation in [3, 5] {
-        socket.start(conversation);
+        socket.start_conversation(conversation);
     }
     socket.call(1, SegmentType::MQGET, waits, get(GetOptions::WAIT, -1));
     let out = socket.open(3, "DEV.QUEUE.1");
     assert_eq!(socket.depth(3, out), 0, "it is served while the other one waits");
     socket.call(5, SegmentType::MQCMIT, 0, Call::Empty);
-    assert_eq!(socket.answer(5).0.reason, Reason::NONE);
+    assert_eq!(socket.response(5).0.reason, Reason::NONE);
     socket.call(3, SegmentType::MQPUT, out, put(PutOptions::NO_SYNCPOINT, b"hello"));
     let mut answered = [socket.receive(), socket.receive()];
     answered.sort_by_key(|(header, _)| header.conversation_id);
@@ -190,18 +190,18 @@ fn a_waiting_get_is_answered_by_a_put_of_another_conversation() {
 }
 
 #[test]
-fn what_a_conversation_leaves_open_is_backed_out_and_its_handles_are_its_own() {
+fn conversations_have_separate_units_and_handles() {
     let folder = tempfile::tempdir().unwrap();
     let service = Service::start(folder.path(), "");
     let mut socket = Socket::connect(&service);
     let watcher = socket.open(1, "DEV.QUEUE.1");
-    socket.start(3);
+    socket.start_conversation(3);
     let out = socket.open(3, "DEV.QUEUE.1");
-    let (api, _) = socket.round(3, SegmentType::MQPUT, out, put(PutOptions::SYNCPOINT, b"one"));
+    let (api, _) = socket.round_trip(3, SegmentType::MQPUT, out, put(PutOptions::SYNCPOINT, b"one"));
     assert_eq!(api.reason, Reason::NONE);
     assert_eq!(socket.depth(1, watcher), 1, "it is there, though nobody can get it");
     // Another conversation's handle is invalid.
-    let (api, _) = socket.round(1, SegmentType::MQPUT, out + 1, put(PutOptions::SYNCPOINT, b"two"));
+    let (api, _) = socket.round_trip(1, SegmentType::MQPUT, out + 1, put(PutOptions::SYNCPOINT, b"two"));
     assert_eq!(api.reason, Reason::HOBJ_ERROR);
     let end = SocketAction { conversation_id: 3, action: SocketActionType::END, ..SocketAction::default() };
     socket.send(SegmentKind::Tshc, 0, SegmentType::SOCKET_ACTION, &Body::SocketAction(end));
@@ -209,11 +209,11 @@ fn what_a_conversation_leaves_open_is_backed_out_and_its_handles_are_its_own() {
     assert_eq!(socket.depth(1, watcher), 0);
 
     // Losing the socket ends all its conversations.
-    socket.start(3);
+    socket.start_conversation(3);
     for conversation in [1, 3] {
         let handle = socket.open(conversation, "DEV.QUEUE.1");
         let (api, _) =
-            socket.round(conversation, SegmentType::MQPUT, handle, put(PutOptions::SYNCPOINT, b"lost"));
+            socket.round_trip(conversation, SegmentType::MQPUT, handle, put(PutOptions::SYNCPOINT, b"lost"));
         assert_eq!(api.reason, Reason::NONE);
     }
     drop(socket);
@@ -226,7 +226,7 @@ fn what_a_conversation_leaves_open_is_backed_out_and_its_handles_are_its_own() {
 }
 
 #[test]
-fn puts_without_answers_are_there_when_the_next_call_is_answered() {
+fn async_puts_complete_before_next_call() {
     let folder = tempfile::tempdir().unwrap();
     let service = Service::start(folder.path(), "");
     let mut socket = Socket::connect(&service);
@@ -238,13 +238,13 @@ fn puts_without_answers_are_there_when_the_next_call_is_answered() {
     socket.call(1, SegmentType::MQPUT, 77, put(PutOptions::ASYNC_RESPONSE, b"x"));
     assert_eq!(socket.depth(1, queue), 500);
     let stat = Call::Stat(Box::new(StatBody { stat_type: 0, sts: Mqsts::default() }));
-    let (_, Call::Stat(body)) = socket.round(1, SegmentType::MQSTAT, 0, stat) else { panic!() };
+    let (_, Call::Stat(body)) = socket.round_trip(1, SegmentType::MQSTAT, 0, stat) else { panic!() };
     let sts = body.sts;
     assert_eq!((sts.put_success_count, sts.put_failure_count, sts.reason), (500, 1, Reason::HOBJ_ERROR));
 }
 
 #[test]
-fn a_client_that_stops_reading_is_cut_off_and_nobody_waits_for_it() {
+fn stalled_client_is_disconnected_without_blocking_others() {
     let folder = tempfile::tempdir().unwrap();
     let config = "[limits]\nwrite_stall_seconds_max = 1\n";
     let service = Service::start(folder.path(), config);
@@ -252,19 +252,19 @@ fn a_client_that_stops_reading_is_cut_off_and_nobody_waits_for_it() {
     let mut other = Socket::connect(&service);
     let handle = other.open(1, "DEV.QUEUE.2");
     // Keep requesting heartbeats without reading the responses.
-    let asks = SegmentHeader {
+    let heartbeat_request = SegmentHeader {
         control_flags_1: ControlFlags1::CONFIRM_REQUEST,
         ..SegmentHeader::new(SegmentKind::Tshc, SegmentType::HEARTBEAT)
     };
     let mut beats = BytesMut::new();
     for _ in 0..2000 {
-        encode_segment(&asks, &[], &mut beats);
+        encode_segment(&heartbeat_request, &[], &mut beats);
     }
     stuck.stream.set_write_timeout(Some(Duration::from_millis(500))).unwrap();
-    let mut cut = false;
+    let mut disconnected = false;
     let begun = Instant::now();
-    while !cut && begun.elapsed() < TIME_MAX {
-        cut = match stuck.stream.write_all(&beats) {
+    while !disconnected && begun.elapsed() < TIME_MAX {
+        disconnected = match stuck.stream.write_all(&beats) {
             Ok(()) => false,
             // The client's send buffer is full too, so keep trying until the service disconnects it.
             Err(error) => {
@@ -273,11 +273,11 @@ fn a_client_that_stops_reading_is_cut_off_and_nobody_waits_for_it() {
         };
         assert_eq!(other.depth(1, handle), 0, "others are served meanwhile");
     }
-    assert!(cut, "a client that takes nothing is still connected");
+    assert!(disconnected, "a client that takes nothing is still connected");
 }
 
 #[test]
-fn a_call_of_no_conversation_ends_the_socket() {
+fn unknown_conversation_closes_socket() {
     let folder = tempfile::tempdir().unwrap();
     let service = Service::start(folder.path(), "");
     let mut socket = Socket::connect(&service);

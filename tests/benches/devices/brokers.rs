@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, BytesMut};
 use integration_tests::process::{self, Process};
 use integration_tests::service::free_address;
-use integration_tests::swarm::{self, PIPELINE, name};
+use integration_tests::swarm::{self, PIPELINE, device_name};
 use integration_tests::wait;
 use mq_client::Transport;
 use tempfile::TempDir;
@@ -97,10 +97,10 @@ pub(crate) struct Broker {
 impl Broker {
     /// Creates the device's subscription or consumer, so that the broker stores messages for it.
     pub(crate) async fn register(self, device: usize) {
-        let name = name(device);
+        let name = device_name(device);
         match self.kind {
             Kind::Mosquitto => {
-                self.subscribe(&name, &format!("devices/{name}/in/#")).await.mqtt_leave().await;
+                self.subscribe(&name, &format!("devices/{name}/in/#")).await.mqtt_disconnect().await;
             }
             Kind::Nats => {
                 let mut client = self.connect(&name).await;
@@ -122,7 +122,7 @@ impl Broker {
         let (sender, body) = (format!("sender{}", devices[0]), vec![b'x'; bytes]);
         let mut client = self.connect(&sender).await;
         for unit in devices.chunks(PIPELINE) {
-            for (id, name) in (1_u16..).zip(unit.iter().copied().map(name)) {
+            for (id, name) in (1_u16..).zip(unit.iter().copied().map(device_name)) {
                 match self.kind {
                     Kind::Mosquitto => client.mqtt_send(
                         PUBLISH_QOS_1,
@@ -142,7 +142,7 @@ impl Broker {
 
     /// Publishes `messages` messages as a device at QoS 1, with up to `window` of them unacknowledged.
     pub(crate) async fn publish(self, device: usize, (messages, window): (u16, u16), bytes: usize) {
-        let (name, body) = (name(device), vec![b'x'; bytes]);
+        let (name, body) = (device_name(device), vec![b'x'; bytes]);
         let (mut client, topic) =
             (self.connect(&name).await, string(&format!("devices/{name}/out/DEV.QUEUE.1")));
         for id in 1..=messages + window {
@@ -153,16 +153,16 @@ impl Broker {
                 client.mqtt_send(PUBLISH_QOS_1, &[&topic, &id.to_be_bytes(), &body]);
             }
         }
-        client.mqtt_leave().await;
+        client.mqtt_disconnect().await;
     }
 
     /// Creates an offline subscriber for the devices' messages, so that the broker must store them as a queue
     /// would. Discards the previous subscriber and its messages.
-    pub(crate) async fn collect(self) {
-        let mut client = Client::on(swarm::connect(self.address, None).await);
+    pub(crate) async fn reset_collector(self) {
+        let mut client = Client::new(swarm::connect(self.address, None).await);
         client.mqtt_log_in("collector", true).await;
-        client.mqtt_leave().await;
-        self.subscribe("collector", "devices/+/out/#").await.mqtt_leave().await;
+        client.mqtt_disconnect().await;
+        self.subscribe("collector", "devices/+/out/#").await.mqtt_disconnect().await;
     }
 
     /// Connects an MQTT client and subscribes at QoS 1.
@@ -181,7 +181,7 @@ impl Broker {
 
     /// Like `drain`, but on an existing connection.
     pub(crate) async fn drain_over(self, stream: Box<dyn Transport>, device: usize, messages: usize) {
-        let name = name(device);
+        let name = device_name(device);
         let mut client = self.log_in(stream, &name).await;
         match self.kind {
             Kind::Mosquitto => {
@@ -190,7 +190,7 @@ impl Broker {
                     let topic = usize::from(packet.get_u16());
                     client.mqtt_send(PUBACK, &[&packet[topic..topic + 2]]);
                 }
-                client.mqtt_leave().await;
+                client.mqtt_disconnect().await;
             }
             Kind::Nats => {
                 client.nats_send(
@@ -212,7 +212,7 @@ impl Broker {
     }
 
     async fn log_in(self, stream: Box<dyn Transport>, name: &str) -> Client {
-        let mut client = Client::on(stream);
+        let mut client = Client::new(stream);
         match self.kind {
             Kind::Mosquitto => client.mqtt_log_in(name, false).await,
             Kind::Nats => client.output = format!("CONNECT {{\"verbose\":false}}\r\nSUB {name} 1\r\n").into(),
@@ -229,7 +229,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    fn on(stream: Box<dyn Transport>) -> Self {
+    fn new(stream: Box<dyn Transport>) -> Self {
         Self { stream, input: BytesMut::new(), output: Vec::new() }
     }
 
@@ -269,7 +269,7 @@ impl Client {
         self.input.split_to(length)
     }
 
-    async fn mqtt_leave(mut self) {
+    async fn mqtt_disconnect(mut self) {
         self.mqtt_send(DISCONNECT, &[]);
         while self.exchange().await {}
     }

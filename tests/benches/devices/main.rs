@@ -7,9 +7,9 @@
 //!   `install` allows it to fetch their Debian packages.
 //! - `mqtt`: one MQTT client against both the gateway and mosquitto, and the memory per connected MQTT
 //!   device.
-//! - `idle`: the memory per connected device.
+//! - `measure_idle_memory`: the memory per connected device.
 //! - `storm`: all devices at once compared with 50 at a time, and how fairly they are served.
-//! - `curve`: the cost of a message with 1,000 to 1,000,000 registered devices.
+//! - `measure_scaling`: the cost of a message with 1,000 to 1,000,000 registered devices.
 //! - `tls`: mutual TLS compared with plain connections and with mosquitto, a handshake storm, and memory.
 //! - `fleet_stress`, only if named: a stress test with all faults and five kills of the gateway. Writes a report
 //!   and a chart.
@@ -31,7 +31,7 @@ use brokers::Kind;
 use integration_tests::rounds::{Rounds, budget};
 use integration_tests::seed::Seed;
 use integration_tests::service::Service;
-use integration_tests::swarm::{self, Lean, PIPELINE, SENDERS};
+use integration_tests::swarm::{self, LeanDevice, PIPELINE, SENDERS};
 use integration_tests::{fleet_stress, wait};
 
 const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
@@ -39,71 +39,71 @@ const PARTS: [&str; 8] = ["brokers", "mqtt", "mixed", "idle", "storm", "curve", 
 /// The number of messages per device in a round.
 const MESSAGES: usize = 10;
 const BYTES: usize = 1024;
-const AT_A_TIME: usize = 50;
+const CONCURRENCY: usize = 50;
 const WINDOW: u32 = 64;
 const ROUNDS: usize = 5;
 
 fn main() {
     let has = |word: &str| std::env::args().any(|arg| arg == word);
-    let is_wanted = |part: &str| has(part) || !PARTS.into_iter().any(has);
+    let is_selected = |part: &str| has(part) || !PARTS.into_iter().any(has);
     let part = if has("short") { 10 } else { 1 };
     swarm::runtime().block_on(async {
-        if is_wanted("brokers") {
-            beside_brokers(2_000 / part, has("install")).await;
+        if is_selected("brokers") {
+            compare_with_brokers(2_000 / part, has("install")).await;
         }
-        if is_wanted("mqtt") {
+        if is_selected("mqtt") {
             mqtt::run(part, has("install")).await;
         }
-        if is_wanted("idle") {
-            idle(10_000 / part).await;
+        if is_selected("idle") {
+            measure_idle_memory(10_000 / part).await;
         }
-        if is_wanted("storm") {
-            storm(10_000 / part).await;
+        if is_selected("storm") {
+            measure_storm(10_000 / part).await;
         }
-        if is_wanted("curve") {
-            curve(1_000 / part).await;
+        if is_selected("curve") {
+            measure_scaling(1_000 / part).await;
         }
-        if is_wanted("tls") {
+        if is_selected("tls") {
             tls::run(2_000 / part, has("install")).await;
         }
     });
     for (name, protocol) in [("ordeal", "native"), ("mixed", "mixed")] {
         if has(name) {
-            ordeal((protocol, 10_000 / part as u64));
+            run_stress_test((protocol, 10_000 / part as u64));
         }
     }
 }
 
 /// Starts a service and connects each device once. Returns the service, its process id and the devices.
-async fn fleet(numbers: &[usize]) -> (Service, u32, Vec<Lean>) {
+async fn start_fleet(numbers: &[usize]) -> (Service, u32, Vec<LeanDevice>) {
     let mut service = Service::start(GATEWAY);
-    let devices = swarm::drain(Lean::many(&service, numbers, WINDOW), AT_A_TIME, 0).await;
+    let devices = swarm::drain(LeanDevice::many(&service, numbers, WINDOW), CONCURRENCY, 0).await;
     let id = service.process().id();
     (service, id, devices)
 }
 
-async fn beside_brokers(count: usize, install: bool) {
+async fn compare_with_brokers(count: usize, install: bool) {
     let (numbers, all) = (Vec::from_iter(0..count), count * MESSAGES);
     println!(
         "{all} messages of {BYTES} bytes for {count} offline devices ({SENDERS} senders, {PIPELINE} under way each), \
-         then drained {AT_A_TIME} devices at a time"
+         then drained {CONCURRENCY} devices at a time"
     );
-    let (service, id, mut devices) = fleet(&numbers).await;
+    let (service, id, mut devices) = start_fleet(&numbers).await;
     let mut others = Vec::new();
     for kind in [Kind::Mosquitto, Kind::Nats] {
         let Some((broker, running)) = kind.start(install, "").await else {
             println!("  {} is not installed: give the word `install`, as root", kind.name());
             continue;
         };
-        swarm::each(0..count, AT_A_TIME, move |device| broker.register(device)).await;
+        swarm::map_concurrent(0..count, CONCURRENCY, move |device| broker.register(device)).await;
         others.push((broker, running, <[Rounds; 2]>::default()));
     }
     let syncs = || service.status()["store"]["syncs"].as_f64().unwrap();
-    let (mut ours, syncs_before) = (<[Rounds; 2]>::default(), syncs());
+    let (mut gateway_rounds, syncs_before) = (<[Rounds; 2]>::default(), syncs());
     let rounds = 2 * ROUNDS - 1;
     for round in 1..=rounds {
-        ours[0].time(id, swarm::feed(&service, &numbers, MESSAGES, BYTES)).await;
-        devices = ours[1].time(id, swarm::drain(devices, AT_A_TIME, MESSAGES)).await;
+        gateway_rounds[0].time(id, swarm::feed(&service, &numbers, MESSAGES, BYTES)).await;
+        devices = gateway_rounds[1].time(id, swarm::drain(devices, CONCURRENCY, MESSAGES)).await;
         for (broker, (process, _), [ingest, drain]) in &mut others {
             let broker = *broker;
             // Run NATS only in the last round. Its drain takes ten times as long as everything else, and its
@@ -111,29 +111,35 @@ async fn beside_brokers(count: usize, install: bool) {
             if broker.kind == Kind::Nats && round < rounds {
                 continue;
             }
-            let senders = (0..SENDERS).map(|sender| swarm::share(&numbers, sender, MESSAGES));
+            let senders = (0..SENDERS).map(|sender| swarm::sender_destinations(&numbers, sender, MESSAGES));
             ingest
-                .time(process.id(), swarm::each(senders, SENDERS, move |share| broker.feed(share, BYTES)))
+                .time(
+                    process.id(),
+                    swarm::map_concurrent(senders, SENDERS, move |share| broker.feed(share, BYTES)),
+                )
                 .await;
             drain
                 .time(
                     process.id(),
-                    swarm::each(0..count, AT_A_TIME, move |device| broker.drain(device, MESSAGES)),
+                    swarm::map_concurrent(0..count, CONCURRENCY, move |device| {
+                        broker.drain(device, MESSAGES)
+                    }),
                 )
                 .await;
         }
     }
     for (step, what) in ["ingest", "drain"].into_iter().enumerate() {
-        println!("{}", ours[step].row(&format!("{what}, gateway"), all));
-        for (broker, _, theirs) in &others {
-            let ratio = theirs[step].each(all)[0] / ours[step].each(all)[0];
+        println!("{}", gateway_rounds[step].row(&format!("{what}, gateway"), all));
+        for (broker, _, broker_rounds) in &others {
+            let ratio =
+                broker_rounds[step].micros_per_op(all)[0] / gateway_rounds[step].micros_per_op(all)[0];
             let remark = match (broker.kind == Kind::Nats, what) {
                 (true, "ingest") => budget(ratio >= 1.0, "1 x") + "; one round",
                 (true, _) => "one round".to_owned(),
                 (false, "ingest") => budget(ratio >= 1.5, "1.5 x"),
                 (false, _) => budget(ratio >= 1.3, "1.3 x"),
             };
-            let row = theirs[step].row(&format!("{what}, {}", broker.kind.name()), all);
+            let row = broker_rounds[step].row(&format!("{what}, {}", broker.kind.name()), all);
             println!("{row}; the gateway is {ratio:.2} x as fast; {remark}");
         }
     }
@@ -141,51 +147,51 @@ async fn beside_brokers(count: usize, install: bool) {
     println!("  only the gateway syncs before it acknowledges: {each:.3} syncs a message");
 }
 
-async fn idle(count: usize) {
+async fn measure_idle_memory(count: usize) {
     println!("{count} devices connect at once, take a message each, and wait for more");
     let numbers = Vec::from_iter(0..count);
-    let (mut service, _, devices) = fleet(&numbers).await;
-    let [calm, peak] = idle_memory(&mut service, &numbers, devices).await;
+    let (mut service, _, devices) = start_fleet(&numbers).await;
+    let [idle, peak] = idle_memory(&mut service, &numbers, devices).await;
     println!(
-        "  {calm:.1} KiB of resident memory each ({peak:.1} at the peak); {}",
-        budget(calm <= 16.0, "16 KiB")
+        "  {idle:.1} KiB of resident memory each ({peak:.1} at the peak); {}",
+        budget(idle <= 16.0, "16 KiB")
     );
 }
 
 /// Returns the memory per connected device in KiB, when idle and at the peak.
-async fn idle_memory(service: &mut Service, numbers: &[usize], devices: Vec<Lean>) -> [f64; 2] {
+async fn idle_memory(service: &mut Service, numbers: &[usize], devices: Vec<LeanDevice>) -> [f64; 2] {
     let count = numbers.len();
     swarm::feed(service, numbers, 1, BYTES).await;
     // Restart, because the old process has freed memory that connections could reuse without being measured.
     service.stop().succeeded();
     service.restart();
     let before = service.resident_kib() as f64;
-    let _connected = swarm::stay(devices, 1).await;
+    let _connected = swarm::receive_and_wait(devices, 1).await;
     // The allocator returns the memory freed after the connection storm within ten seconds.
     wait::pause(Duration::from_secs(12));
     assert_eq!(service.status()["device_connections"], count);
     [service.resident_kib(), service.process().peak_kib()].map(|kib| (kib as f64 - before) / count as f64)
 }
 
-async fn storm(count: usize) {
+async fn measure_storm(count: usize) {
     println!("{count} devices connect and drain {MESSAGES} messages of {BYTES} bytes each");
     let (numbers, all) = (Vec::from_iter(0..count), count * MESSAGES);
-    let (service, id, mut devices) = fleet(&numbers).await;
+    let (service, id, mut devices) = start_fleet(&numbers).await;
     let [mut paced, mut storm] = <[Rounds; 2]>::default();
     for _ in 0..3 {
-        for (rounds, at_a_time) in [(&mut paced, AT_A_TIME), (&mut storm, count)] {
+        for (rounds, concurrency) in [(&mut paced, CONCURRENCY), (&mut storm, count)] {
             swarm::feed(&service, &numbers, MESSAGES, BYTES).await;
-            devices = rounds.time(id, swarm::drain(devices, at_a_time, MESSAGES)).await;
+            devices = rounds.time(id, swarm::drain(devices, concurrency, MESSAGES)).await;
         }
     }
-    let ratio = storm.each(all)[0] / paced.each(all)[0];
-    println!("{}", paced.row(&format!("{AT_A_TIME} at a time"), all));
+    let ratio = storm.micros_per_op(all)[0] / paced.micros_per_op(all)[0];
+    println!("{}", paced.row(&format!("{CONCURRENCY} at a time"), all));
     println!("{}; {ratio:.2} x the time; {}", storm.row("all at once", all), budget(ratio <= 1.5, "1.5 x"));
 
     // A backlog of one window would be delivered by the first response.
     let backlog = 2 * MESSAGES;
     swarm::feed(&service, &numbers, backlog, BYTES).await;
-    let least = swarm::race(Lean::many(&service, &numbers, 2), backlog).await;
+    let least = swarm::measure_fairness(LeanDevice::many(&service, &numbers, 2), backlog).await;
     let ratio = backlog as f64 / least as f64;
     println!(
         "  all connected, windows of 2: when the first had its {backlog} KiB the last had {least}: {ratio:.2} x; {}",
@@ -193,27 +199,28 @@ async fn storm(count: usize) {
     );
 }
 
-async fn curve(active: usize) {
+async fn measure_scaling(active: usize) {
     println!(
         "from put to confirm: {MESSAGES} messages for each of {active} devices, picked anew from all in each round"
     );
-    let mut fleets = [1, 10, 100, 1_000].map(|times| (times, registered(active * times), Rounds::default()));
+    let mut fleets =
+        [1, 10, 100, 1_000].map(|times| (times, service_with_devices(active * times), Rounds::default()));
     for round in 0..2 * ROUNDS - 1 {
         for (times, service, rounds) in &mut fleets {
             let numbers: Vec<usize> =
-                (0..active).map(|place| place * *times + (place + round) * 7 % *times).collect();
-            let (id, devices) = (service.process().id(), Lean::many(service, &numbers, WINDOW));
+                (0..active).map(|index| index * *times + (index + round) * 7 % *times).collect();
+            let (id, devices) = (service.process().id(), LeanDevice::many(service, &numbers, WINDOW));
             let both = async {
                 swarm::feed(service, &numbers, MESSAGES, BYTES).await;
-                swarm::drain(devices, AT_A_TIME, MESSAGES).await;
+                swarm::drain(devices, CONCURRENCY, MESSAGES).await;
             };
             rounds.time(id, both).await;
         }
     }
     let all = active * MESSAGES;
-    let (first, mut worst) = (fleets[0].2.each(all), 1.0_f64);
+    let (first, mut worst) = (fleets[0].2.micros_per_op(all), 1.0_f64);
     for (times, service, rounds) in &mut fleets {
-        let [time, cpu] = [0, 1].map(|kind| rounds.each(all)[kind] / first[kind]);
+        let [time, cpu] = [0, 1].map(|kind| rounds.micros_per_op(all)[kind] / first[kind]);
         worst = worst.max(time).max(cpu);
         let row = rounds.row(&format!("{} registered", active * *times), all);
         let (mib, bar) =
@@ -224,8 +231,8 @@ async fn curve(active: usize) {
 }
 
 /// Starts a service with `count` registered devices.
-fn registered(count: usize) -> Service {
-    let names: Vec<String> = (0..count).map(swarm::name).collect();
+fn service_with_devices(count: usize) -> Service {
+    let names: Vec<String> = (0..count).map(swarm::device_name).collect();
     let mut service = Service::prepare(GATEWAY).with_config(&format!("[devices]\nlisted = {names:?}\n"));
     service.restart();
     service.stop().succeeded();
@@ -242,13 +249,18 @@ fn registered(count: usize) -> Service {
     service
 }
 
-fn ordeal(devices: (&str, u64)) {
+fn run_stress_test(devices: (&str, u64)) {
     let (seed, results) = (Seed::new("ordeal"), Path::new(env!("CARGO_TARGET_TMPDIR")));
-    let run =
-        fleet_stress::run(GATEWAY, env!("CARGO_BIN_EXE_device-sim-under-test"), devices, seed.number, results);
-    let lives: Vec<u64> = run.service_kib.iter().map(|kib| kib / 1024).collect();
+    let run = fleet_stress::run(
+        GATEWAY,
+        env!("CARGO_BIN_EXE_device-sim-under-test"),
+        devices,
+        seed.number,
+        results,
+    );
+    let peaks_mib: Vec<u64> = run.service_kib.iter().map(|kib| kib / 1024).collect();
     println!(
-        "{}the service was killed {} times; its most resident memory in each life, MiB: {lives:?}",
+        "{}the service was killed {} times; its most resident memory in each life, MiB: {peaks_mib:?}",
         run.table,
         fleet_stress::KILLS
     );

@@ -8,7 +8,7 @@ use integration_tests::swarm::{self, SENDERS};
 use integration_tests::wait;
 
 use crate::brokers::{Broker, Kind};
-use crate::{AT_A_TIME, BYTES, GATEWAY, MESSAGES, ROUNDS, Rounds, budget};
+use crate::{BYTES, CONCURRENCY, GATEWAY, MESSAGES, ROUNDS, Rounds, budget};
 
 /// The number of messages that each publisher sends in a round, and its window. The window is the default of
 /// mosquitto's client.
@@ -16,8 +16,8 @@ const PUBLISHED: (u16, u16) = (100, 20);
 
 /// Runs the MQTT benchmarks, with the device counts divided by `part`.
 pub(crate) async fn run(part: usize, install: bool) {
-    beside_mosquitto(2_000 / part, 200 / part, install).await;
-    idle(10_000 / part).await;
+    compare_with_mosquitto(2_000 / part, 200 / part, install).await;
+    measure_idle_memory(10_000 / part).await;
 }
 
 fn gateway() -> (Service, Broker) {
@@ -27,10 +27,10 @@ fn gateway() -> (Service, Broker) {
     (service, Broker { kind: Kind::Mosquitto, address })
 }
 
-async fn beside_mosquitto(offline: usize, publishers: usize, install: bool) {
+async fn compare_with_mosquitto(offline: usize, publishers: usize, install: bool) {
     let (published, window) = PUBLISHED;
     println!(
-        "MQTT at QoS 1, {BYTES} bytes: {offline} offline devices drain {MESSAGES} messages each, {AT_A_TIME} at a time; \
+        "MQTT at QoS 1, {BYTES} bytes: {offline} offline devices drain {MESSAGES} messages each, {CONCURRENCY} at a time; \
          {publishers} devices publish {published} each, {window} under way"
     );
     let Some((mosquitto, (process, _folder))) = Kind::Mosquitto.start(install, "").await else {
@@ -43,7 +43,7 @@ async fn beside_mosquitto(offline: usize, publishers: usize, install: bool) {
     let numbers = Vec::from_iter(0..offline);
     for (broker, ..) in &sides {
         let broker = *broker;
-        swarm::each(0..offline, AT_A_TIME, move |device| broker.register(device)).await;
+        swarm::map_concurrent(0..offline, CONCURRENCY, move |device| broker.register(device)).await;
     }
     for _ in 0..2 * ROUNDS - 1 {
         for (broker, process, [drain, publish]) in &mut sides {
@@ -52,17 +52,20 @@ async fn beside_mosquitto(offline: usize, publishers: usize, install: bool) {
                 service.mqsc("CLEAR QLOCAL(DEV.QUEUE.1)");
                 swarm::feed(&service, &numbers, MESSAGES, BYTES).await;
             } else {
-                broker.collect().await;
-                let senders = (0..SENDERS).map(|sender| swarm::share(&numbers, sender, MESSAGES));
-                swarm::each(senders, SENDERS, move |share| broker.feed(share, BYTES)).await;
+                broker.reset_collector().await;
+                let senders =
+                    (0..SENDERS).map(|sender| swarm::sender_destinations(&numbers, sender, MESSAGES));
+                swarm::map_concurrent(senders, SENDERS, move |share| broker.feed(share, BYTES)).await;
             }
             drain
                 .time(
                     *process,
-                    swarm::each(0..offline, AT_A_TIME, move |device| broker.drain(device, MESSAGES)),
+                    swarm::map_concurrent(0..offline, CONCURRENCY, move |device| {
+                        broker.drain(device, MESSAGES)
+                    }),
                 )
                 .await;
-            let all = swarm::each(0..publishers, publishers, move |device| {
+            let all = swarm::map_concurrent(0..publishers, publishers, move |device| {
                 broker.publish(device, PUBLISHED, BYTES)
             });
             publish.time(*process, all).await;
@@ -71,23 +74,23 @@ async fn beside_mosquitto(offline: usize, publishers: usize, install: bool) {
     let counts = [offline * MESSAGES, publishers * usize::from(published)];
     assert_eq!(service.depth("DEV.QUEUE.1"), counts[1] as u64);
     for (step, (what, all)) in ["drain", "publish"].into_iter().zip(counts).enumerate() {
-        let [ours, theirs] = sides.each_ref().map(|(.., rounds)| &rounds[step]);
-        let ratio = theirs.each(all)[0] / ours.each(all)[0];
-        println!("{}", ours.row(&format!("{what}, gateway"), all));
-        let row = theirs.row(&format!("{what}, mosquitto"), all);
+        let [gateway_rounds, mosquitto_rounds] = sides.each_ref().map(|(.., rounds)| &rounds[step]);
+        let ratio = mosquitto_rounds.micros_per_op(all)[0] / gateway_rounds.micros_per_op(all)[0];
+        println!("{}", gateway_rounds.row(&format!("{what}, gateway"), all));
+        let row = mosquitto_rounds.row(&format!("{what}, mosquitto"), all);
         println!("{row}; the gateway is {ratio:.2} x as fast; {}", budget(ratio >= 1.0, "1 x"));
     }
 }
 
-async fn idle(count: usize) {
+async fn measure_idle_memory(count: usize) {
     println!("{count} MQTT devices connect, subscribe and wait");
     let (mut service, gateway) = gateway();
     let before = service.resident_kib() as f64;
     let subscribe = move |device| async move {
-        let name = swarm::name(device);
+        let name = swarm::device_name(device);
         gateway.subscribe(&name, &format!("devices/{name}/in/#")).await
     };
-    let _connected = swarm::each(0..count, 10 * AT_A_TIME, subscribe).await;
+    let _connected = swarm::map_concurrent(0..count, 10 * CONCURRENCY, subscribe).await;
     // The allocator returns the memory freed after the connection storm within ten seconds.
     wait::pause(Duration::from_secs(12));
     assert_eq!(service.status()["device_connections"], count);

@@ -5,11 +5,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use integration_tests::service::{Service, free_address};
-use integration_tests::swarm::{self, Lean, SENDERS, Secure};
+use integration_tests::swarm::{self, ClientTls, LeanDevice, SENDERS};
 use integration_tests::tls::Pki;
 
 use crate::brokers::Kind;
-use crate::{AT_A_TIME, BYTES, GATEWAY, MESSAGES, ROUNDS, Rounds, WINDOW, budget, fleet, idle_memory};
+use crate::{
+    BYTES, CONCURRENCY, GATEWAY, MESSAGES, ROUNDS, Rounds, WINDOW, budget, idle_memory, start_fleet,
+};
 
 /// The pause between two timed confirms.
 const PROBE_PAUSE: Duration = Duration::from_millis(1);
@@ -17,54 +19,58 @@ const PROBE_BACKLOG: usize = 5_000;
 
 pub(crate) async fn run(count: usize, install: bool) {
     println!(
-        "{count} devices with mutual TLS 1.3 and ECDSA P-256, {MESSAGES} messages of {BYTES} bytes each, {AT_A_TIME} at a time"
+        "{count} devices with mutual TLS 1.3 and ECDSA P-256, {MESSAGES} messages of {BYTES} bytes each, {CONCURRENCY} at a time"
     );
     let (pki, numbers) = (Pki::default(), Vec::from_iter(0..count));
-    let secure = |number| Secure { connector: pki.connector(&swarm::name(number)), resumes: false };
-    let identities: Arc<[Secure]> = (0..=count).map(secure).collect();
-    let config = format!("{}[devices]\ntls = true\nrequire_certificate = true\n", pki.section());
+    let secure = |number| ClientTls { connector: pki.connector(&swarm::device_name(number)), resumes: false };
+    let identities: Arc<[ClientTls]> = (0..=count).map(secure).collect();
+    let config = format!("{}[devices]\ntls = true\nrequire_certificate = true\n", pki.config_section());
     let mut service = Service::prepare(GATEWAY).with_config(&config);
     service.restart();
-    let mut devices = Lean::many(&service, &numbers, WINDOW);
+    let mut devices = LeanDevice::many(&service, &numbers, WINDOW);
     devices.iter_mut().zip(&*identities).for_each(|(device, tls)| device.tls = Some(tls.clone()));
 
-    let devices = established(&mut service, &numbers, devices).await;
-    let devices = handshakes(&mut service, &numbers, devices, (&pki, &identities), install).await;
-    let mut probe = Lean::many(&service, &[count], 1).remove(0);
+    let devices = measure_established(&mut service, &numbers, devices).await;
+    let devices = measure_handshakes(&mut service, &numbers, devices, (&pki, &identities), install).await;
+    let mut probe = LeanDevice::many(&service, &[count], 1).remove(0);
     probe.tls = Some(identities[count].clone());
-    let devices = storm(&service, (count, probe), devices).await;
-    let [calm, peak] = idle_memory(&mut service, &numbers, devices).await;
-    println!("  an idle TLS device: {calm:.1} KiB of resident memory ({peak:.1} at the peak)");
+    let devices = measure_handshake_storm(&service, (count, probe), devices).await;
+    let [idle, peak] = idle_memory(&mut service, &numbers, devices).await;
+    println!("  an idle TLS device: {idle:.1} KiB of resident memory ({peak:.1} at the peak)");
 }
 
-async fn established(service: &mut Service, numbers: &[usize], devices: Vec<Lean>) -> Vec<Lean> {
-    let (plain, plain_id, plain_devices) = fleet(numbers).await;
+async fn measure_established(
+    service: &mut Service,
+    numbers: &[usize],
+    devices: Vec<LeanDevice>,
+) -> Vec<LeanDevice> {
+    let (plain, plain_id, plain_devices) = start_fleet(numbers).await;
     let id = service.process().id();
     let mut sides = [(&plain, plain_id, plain_devices), (&*service, id, devices)];
     let mut rounds = <[Rounds; 2]>::default();
     for (_, _, devices) in &mut sides {
-        *devices = swarm::take(std::mem::take(devices), AT_A_TIME, 0).await;
+        *devices = swarm::receive(std::mem::take(devices), CONCURRENCY, 0).await;
     }
     for _ in 0..ROUNDS {
         for ((service, id, devices), rounds) in sides.iter_mut().zip(&mut rounds) {
             swarm::feed(service, numbers, MESSAGES, BYTES).await;
-            *devices = rounds.time(*id, swarm::take(std::mem::take(devices), AT_A_TIME, MESSAGES)).await;
+            *devices = rounds.time(*id, swarm::receive(std::mem::take(devices), CONCURRENCY, MESSAGES)).await;
         }
     }
     let all = numbers.len() * MESSAGES;
-    let ratio = rounds[0].each(all)[0] / rounds[1].each(all)[0];
+    let ratio = rounds[0].micros_per_op(all)[0] / rounds[1].micros_per_op(all)[0];
     println!("{}", rounds[0].row("connected, plain", all));
     println!("{}; {ratio:.2} x; {}", rounds[1].row("connected, TLS", all), budget(ratio >= 0.8, "0.8 x"));
-    swarm::drain(std::mem::take(&mut sides[1].2), AT_A_TIME, 0).await
+    swarm::drain(std::mem::take(&mut sides[1].2), CONCURRENCY, 0).await
 }
 
-async fn handshakes(
+async fn measure_handshakes(
     service: &mut Service,
     numbers: &[usize],
-    mut devices: Vec<Lean>,
-    (pki, identities): (&Pki, &Arc<[Secure]>),
+    mut devices: Vec<LeanDevice>,
+    (pki, identities): (&Pki, &Arc<[ClientTls]>),
     install: bool,
-) -> Vec<Lean> {
+) -> Vec<LeanDevice> {
     let (address, folder, id) = (free_address(), pki.folder().display(), service.process().id());
     let listener = format!(
         "listener {} 127.0.0.1\ncafile {folder}/ca.pem\ncertfile {folder}/server.pem\nkeyfile {folder}/server.key\n\
@@ -73,30 +79,32 @@ async fn handshakes(
     );
     let mosquitto = Kind::Mosquitto.start(install, &listener).await;
     if let Some((broker, _)) = mosquitto {
-        swarm::each(numbers.to_vec(), AT_A_TIME, move |device| broker.register(device)).await;
+        swarm::map_concurrent(numbers.to_vec(), CONCURRENCY, move |device| broker.register(device)).await;
     }
-    let [mut full, mut resumed, mut theirs] = <[Rounds; 3]>::default();
-    let set_resumes = |devices: &mut [Lean], resumes| {
+    let [mut full, mut resumed, mut mosquitto_rounds] = <[Rounds; 3]>::default();
+    let set_resumes = |devices: &mut [LeanDevice], resumes| {
         devices.iter_mut().filter_map(|device| device.tls.as_mut()).for_each(|tls| tls.resumes = resumes);
     };
     // Connect once, so that each device receives its first session ticket.
     set_resumes(&mut devices, true);
-    devices = swarm::drain(devices, AT_A_TIME, 0).await;
+    devices = swarm::drain(devices, CONCURRENCY, 0).await;
     for _ in 0..3 {
         for (rounds, resumes) in [(&mut resumed, true), (&mut full, false)] {
             set_resumes(&mut devices, resumes);
             swarm::feed(service, numbers, MESSAGES, BYTES).await;
-            devices = rounds.time(id, swarm::drain(devices, AT_A_TIME, MESSAGES)).await;
+            devices = rounds.time(id, swarm::drain(devices, CONCURRENCY, MESSAGES)).await;
         }
         let Some((broker, (process, _))) = &mosquitto else { continue };
         let (broker, identities) = (*broker, Arc::clone(identities));
-        let senders = (0..SENDERS).map(|sender| swarm::share(numbers, sender, MESSAGES));
-        swarm::each(senders, SENDERS, move |share| broker.feed(share, BYTES)).await;
+        let senders = (0..SENDERS).map(|sender| swarm::sender_destinations(numbers, sender, MESSAGES));
+        swarm::map_concurrent(senders, SENDERS, move |share| broker.feed(share, BYTES)).await;
         let drain = move |device: usize| {
             let tls = identities[device].clone();
             async move { broker.drain_over(swarm::connect(address, Some(&tls)).await, device, MESSAGES).await }
         };
-        theirs.time(process.id(), swarm::each(numbers.to_vec(), AT_A_TIME, drain)).await;
+        mosquitto_rounds
+            .time(process.id(), swarm::map_concurrent(numbers.to_vec(), CONCURRENCY, drain))
+            .await;
     }
     let all = numbers.len() * MESSAGES;
     let count = service.metric("mqe_tls_handshakes_resumed_total");
@@ -106,16 +114,20 @@ async fn handshakes(
         println!("  mosquitto is not installed: give the word `install`, as root");
         return devices;
     }
-    let ratio = theirs.each(all)[0] / full.each(all)[0];
-    let row = theirs.row("the same, mosquitto", all);
+    let ratio = mosquitto_rounds.micros_per_op(all)[0] / full.micros_per_op(all)[0];
+    let row = mosquitto_rounds.row("the same, mosquitto", all);
     println!("{row}; the gateway is {ratio:.2} x as fast; {}", budget(ratio >= 1.0, "1 x"));
     devices
 }
 
 /// Times the confirms of one connected device, first alone and then while all other devices run full
 /// handshakes at once.
-async fn storm(service: &Service, (number, mut probe): (usize, Lean), mut devices: Vec<Lean>) -> Vec<Lean> {
-    let (count, mut quiet, mut stormy) = (devices.len(), Vec::new(), Vec::new());
+async fn measure_handshake_storm(
+    service: &Service,
+    (number, mut probe): (usize, LeanDevice),
+    mut devices: Vec<LeanDevice>,
+) -> Vec<LeanDevice> {
+    let (count, mut quiet, mut in_storm) = (devices.len(), Vec::new(), Vec::new());
     let mut confirm = async |times: &mut Vec<Duration>| {
         times.push(probe.time_confirm().await);
         tokio::time::sleep(PROBE_PAUSE).await;
@@ -127,25 +139,25 @@ async fn storm(service: &Service, (number, mut probe): (usize, Lean), mut device
             confirm(&mut quiet).await;
         }
         let begun = Instant::now();
-        let crowd = std::thread::spawn(move || {
+        let storm_thread = std::thread::spawn(move || {
             // Lower the priority, because production devices do not compete for the gateway's CPUs.
             rustix::process::nice(19).unwrap();
             swarm::runtime().block_on(swarm::drain(devices, count, 0))
         });
-        for _ in (PROBE_BACKLOG / 10..PROBE_BACKLOG).take_while(|_| !crowd.is_finished()) {
-            confirm(&mut stormy).await;
+        for _ in (PROBE_BACKLOG / 10..PROBE_BACKLOG).take_while(|_| !storm_thread.is_finished()) {
+            confirm(&mut in_storm).await;
         }
-        devices = crowd.join().unwrap();
+        devices = storm_thread.join().unwrap();
         lasted += begun.elapsed() / 3;
     }
-    let samples = stormy.len();
-    let [quiet, stormy] = [quiet, stormy].map(|mut times| {
+    let samples = in_storm.len();
+    let [quiet, in_storm] = [quiet, in_storm].map(|mut times| {
         times.sort_unstable();
         times[times.len() * 99 / 100]
     });
-    let ratio = stormy.div_duration_f64(quiet);
+    let ratio = in_storm.div_duration_f64(quiet);
     println!(
-        "  p99 of a confirm: {quiet:.2?} quiet, {stormy:.2?} during {count} concurrent handshakes ({lasted:.2?} each time, \
+        "  p99 of a confirm: {quiet:.2?} quiet, {in_storm:.2?} during {count} concurrent handshakes ({lasted:.2?} each time, \
          {samples} confirms); {ratio:.2} x; {}",
         budget(ratio <= 3.0, "3 x")
     );

@@ -13,15 +13,15 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use device_sim::device::{Device, DeviceOptions, NewPut, text_message};
-use integration_tests::delay::delayed;
+use integration_tests::delay::start_delay_proxy;
 use integration_tests::mq::{Mq, persistent};
 use integration_tests::service::Service;
 use integration_tests::{remote, wait};
 use mq_wire::{PutOptions, QMgrName};
 use tokio::runtime::Runtime;
 
-use crate::{APPLICATIONS, Applications, BODY_BYTES, DEVICES, GATEWAY, TIME};
-use crate::{confirmed, first, fleet, put_all, stream};
+use crate::{APPLICATIONS, Applications, BODY_BYTES, DEVICES, GATEWAY, TIMEOUT};
+use crate::{confirmed, measure_round, put_all, start_devices, warm_up};
 
 const TURNS: usize = 7;
 /// The number of messages per application in a round.
@@ -31,7 +31,7 @@ const SLOW_TURNS: usize = 3;
 /// The number of messages per round over the slow link, for this build and for the baseline. Each round takes
 /// about two seconds.
 const SLOW_MESSAGES: [usize; 2] = [1_000, 100];
-const PUT_EVERY: Duration = Duration::from_millis(1);
+const PUT_INTERVAL: Duration = Duration::from_millis(1);
 const PACED_MESSAGES: usize = 3_000;
 const PACED_TURNS: usize = 3;
 
@@ -68,12 +68,12 @@ fn compare<S>(what: &str, turns: usize, sides: &mut [S], mut rate: impl FnMut(&m
 fn put_to_confirm(runtime: &Runtime, programs: &[String]) {
     let side = |program: &String| {
         // The applications may run ahead of the transfer to the devices.
-        let mut service = Service::prepare(program).with(&["--mqsc", "deep.mqsc"]);
+        let mut service = Service::prepare(program).with_args(&["--mqsc", "deep.mqsc"]);
         std::fs::write(service.folder().join("deep.mqsc"), "ALTER QLOCAL(GATE1) MAXDEPTH(999999999)\n")
             .unwrap();
         service.restart();
-        let counts = fleet(runtime, &service);
-        first(&Applications::at(&service), &counts);
+        let counts = start_devices(runtime, &service);
+        warm_up(&Applications::new(&service), &counts);
         (service, counts)
     };
     let mut sides: Vec<_> = programs.iter().map(side).collect();
@@ -82,14 +82,14 @@ fn put_to_confirm(runtime: &Runtime, programs: &[String]) {
     {
         compare(&format!("MQPUT to device confirm, {kind} puts"), TURNS, &mut sides, |(service, counts)| {
             let put_options = PutOptions::SYNCPOINT | response;
-            stream(&Applications { put_options, ..Applications::at(service) }, counts, TURN_MESSAGES)
+            measure_round(&Applications { put_options, ..Applications::new(service) }, counts, TURN_MESSAGES)
                 .per_second()
         });
     }
 }
 
 /// Runs `sources VERB hq`, and waits until the source and the outbox are in `state`.
-fn steer(program: &str, gateway: &Service, verb: &str, state: &str) {
+fn control_source(program: &str, gateway: &Service, verb: &str, state: &str) {
     let output = Command::new(program).args(["sources", verb, "hq", "--data"]).arg(gateway.data()).output();
     assert!(output.unwrap().status.success());
     ["remote", "outbox"].into_iter().for_each(|kind| gateway.wait_until_source(kind, state));
@@ -103,28 +103,29 @@ fn slow_link(runtime: &Runtime, programs: &[String]) {
         hq.restart();
         // The baseline may not support this configuration key.
         let source = if program == GATEWAY { "pipelined_gets = true" } else { "" };
-        let mut gateway = remote::gateway_at(program, delayed(hq.mq(), ROUND_TRIP).unwrap(), source, "");
+        let mut gateway =
+            remote::gateway_at(program, start_delay_proxy(hq.mq(), ROUND_TRIP).unwrap(), source, "");
         gateway.restart();
         gateway.wait_until_source("outbox", "RUNNING");
-        let counts = fleet(runtime, &gateway);
+        let counts = start_devices(runtime, &gateway);
         (program.clone(), hq, gateway, counts, messages)
     };
     let mut sides: Vec<_> = programs.iter().zip(SLOW_MESSAGES).map(side).collect();
     compare("source at 20 ms", SLOW_TURNS, &mut sides, |(program, hq, gateway, counts, messages)| {
-        steer(program, gateway, "stop", "STOPPED");
+        control_source(program, gateway, "stop", "STOPPED");
         let all = confirmed(counts) + *messages;
-        put_all(&Applications::at(hq), *messages / APPLICATIONS);
-        steer(program, gateway, "start", "RUNNING");
+        put_all(&Applications::new(hq), *messages / APPLICATIONS);
+        control_source(program, gateway, "start", "RUNNING");
         let begun = Instant::now();
-        wait::until("all confirms", TIME, || (confirmed(counts) == all).then_some(()));
+        wait::until("all confirms", TIMEOUT, || (confirmed(counts) == all).then_some(()));
         *messages as f64 / begun.elapsed().as_secs_f64()
     });
     compare("outbox at 20 ms", SLOW_TURNS, &mut sides, |(program, hq, gateway, _, messages)| {
-        steer(program, gateway, "stop", "STOPPED");
+        control_source(program, gateway, "stop", "STOPPED");
         runtime.block_on(push(gateway, *messages));
-        steer(program, gateway, "start", "RUNNING");
+        control_source(program, gateway, "start", "RUNNING");
         let begun = Instant::now();
-        wait::until("an empty outbox", TIME, || (gateway.source("outbox")["waiting"] == 0).then_some(()));
+        wait::until("an empty outbox", TIMEOUT, || (gateway.source("outbox")["waiting"] == 0).then_some(()));
         let rate = *messages as f64 / begun.elapsed().as_secs_f64();
         assert_eq!(hq.depth("DEV.QUEUE.1"), *messages as u64);
         hq.mqsc("CLEAR QLOCAL(DEV.QUEUE.1)");
@@ -143,7 +144,7 @@ async fn push(gateway: &Service, messages: usize) {
         message: text_message(queue, vec![b'x'; BODY_BYTES]),
     };
     device.answer(&[], (0..messages).map(put).collect()).await.unwrap();
-    device.flush(TIME).await.unwrap();
+    device.flush(TIMEOUT).await.unwrap();
     device.close(Duration::ZERO).await.unwrap();
 }
 
@@ -166,8 +167,8 @@ fn latency(runtime: &Runtime, programs: &[String]) {
         for (service, arrivals, times) in &mut sides {
             // Round 0 is a warm-up.
             let messages = if turn == 0 { PACED_MESSAGES / 10 } else { PACED_MESSAGES };
-            put_paced(&Applications::at(service), epoch, messages);
-            let arrived = (0..messages).map(|_| arrivals.recv_timeout(TIME).unwrap());
+            put_paced(&Applications::new(service), epoch, messages);
+            let arrived = (0..messages).map(|_| arrivals.recv_timeout(TIMEOUT).unwrap());
             times.extend(arrived.filter(|_| turn > 0));
         }
     }
@@ -187,7 +188,7 @@ fn put_paced(applications: &Applications, epoch: Instant, messages: usize) {
                 let handles: Vec<i32> =
                     (0..DEVICES).map(|device| applications.open(&mut app, device)).collect();
                 for number in (application..messages).step_by(APPLICATIONS) {
-                    let due = start + PUT_EVERY * number as u32;
+                    let due = start + PUT_INTERVAL * number as u32;
                     let mut body = (due.as_nanos() as u64).to_be_bytes().to_vec();
                     body.resize(BODY_BYTES, b'x');
                     wait::pause(due.saturating_sub(epoch.elapsed()));
@@ -201,7 +202,7 @@ fn put_paced(applications: &Applications, epoch: Instant, messages: usize) {
 
 async fn time_arrivals(options: DeviceOptions, epoch: Instant, times: mpsc::Sender<Duration>) {
     let mut device = Device::open(options).await.unwrap();
-    while let Ok(Some(received)) = device.next(TIME).await {
+    while let Ok(Some(received)) = device.next(TIMEOUT).await {
         let due = Duration::from_nanos(u64::from_be_bytes(*received.message.payload.first_chunk().unwrap()));
         times.send(epoch.elapsed() - due).unwrap();
         device.used(&[received.uid]).await.unwrap();

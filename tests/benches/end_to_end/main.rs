@@ -25,7 +25,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use device_sim::device::{Counts, Device, DeviceOptions};
-use integration_tests::delay::delayed;
+use integration_tests::delay::start_delay_proxy;
 use integration_tests::mq::{Mq, persistent};
 use integration_tests::ping::{Ping, Sizes, echo};
 use integration_tests::service::Service;
@@ -41,13 +41,13 @@ const ROUNDS: usize = 5;
 /// The number of messages per application in a round.
 const MESSAGES: usize = 2_500;
 /// The divisor for all message counts in the short form.
-const SHORT: usize = 5;
-const UNIT: usize = 50;
+const SHORT_DIVISOR: usize = 5;
+const UNIT_MESSAGES: usize = 50;
 const BODY_BYTES: usize = 256;
 /// The number of messages per latency round. Each is put after the previous one is confirmed.
-const SINGLE: usize = 50;
+const LATENCY_SAMPLES: usize = 50;
 const PING_BYTES: usize = 64;
-const PING: Sizes = Sizes { question: PING_BYTES, answer: PING_BYTES };
+const PING: Sizes = Sizes { request: PING_BYTES, response: PING_BYTES };
 const PING_SLICE: Duration = Duration::from_millis(250);
 /// Each added round-trip time between the gateway and the queue manager, with its number of messages per
 /// application in a round.
@@ -58,23 +58,23 @@ const LATENCIES: [(Duration, usize); 3] =
 const TURNS: usize = 9;
 const TURN_MESSAGES: usize = 1_500;
 /// Five cheap exits, typical of a fleet, with their data.
-const FIVE: [(&str, &str); 5] = [
+const EXITS: [(&str, &str); 5] = [
     ("destination-rewrite", ""),
     ("access-list", "allow_devices=DEV* deny_queues=ADMIN*|SYSTEM*"),
     ("size-limit", "max=4096"),
     ("header-stamp", "identity=\"VIA GATE1\""),
     ("rate-limit", "per_second=1000000"),
 ];
-const TIME: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The total count and time of several rounds.
 #[derive(Debug, Default)]
-struct Figures {
+struct Totals {
     count: usize,
     time: Duration,
 }
 
-impl Figures {
+impl Totals {
     fn add(&mut self, count: usize, time: Duration) {
         self.count += count;
         self.time += time;
@@ -93,12 +93,12 @@ impl Figures {
 type Destination = fn(usize) -> (String, String);
 
 /// Addresses a device through the destination rewrite, which needs one definition for all devices.
-fn rewritten(device: usize) -> (String, String) {
+fn rewritten_destination(device: usize) -> (String, String) {
     (format!("ORDERS%DEV{device:05}"), "GATE1".to_owned())
 }
 
 /// Addresses a device through its own remote queue definition.
-fn defined(device: usize) -> (String, String) {
+fn defined_destination(device: usize) -> (String, String) {
     ("ORDERS".to_owned(), format!("DEV{device:05}"))
 }
 
@@ -110,9 +110,9 @@ struct Applications {
 }
 
 impl Applications {
-    fn at(service: &Service) -> Self {
+    fn new(service: &Service) -> Self {
         let options = service.connect_options("DEV.APP.SVRCONN");
-        Self { options, destination: rewritten, put_options: PutOptions::SYNCPOINT }
+        Self { options, destination: rewritten_destination, put_options: PutOptions::SYNCPOINT }
     }
 
     fn open(&self, app: &mut Mq, device: usize) -> i32 {
@@ -122,26 +122,26 @@ impl Applications {
 }
 
 fn main() {
-    let part = if std::env::args().any(|arg| arg == "short") { SHORT } else { 1 };
+    let part = if std::env::args().any(|arg| arg == "short") { SHORT_DIVISOR } else { 1 };
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     if baseline::run_selected(&runtime) {
         return;
     }
     let mut service = Service::start(GATEWAY);
-    let counts = fleet(&runtime, &service);
+    let counts = start_devices(&runtime, &service);
     let confirmed = || confirmed(&counts);
-    let mut single = Figures::default();
-    let applications = Applications::at(&service);
+    let mut single = Totals::default();
+    let applications = Applications::new(&service);
     let mut ping = Ping::connect(echo(PING), PING);
-    first(&applications, &counts);
+    warm_up(&applications, &counts);
 
     let (syncs, threads) = (syncs(&service), thread_millis(service.process().id()));
-    let (mut ping_pong, stream) = streams(&mut ping, &applications, &counts, MESSAGES / part);
+    let (mut ping_pong, stream) = measure_rounds(&mut ping, &applications, &counts, MESSAGES / part);
     let stream_syncs = self::syncs(&service) - syncs;
     let stream_threads = thread_millis(service.process().id());
     for _ in 0..ROUNDS {
-        ping_pong.add(ping.rounds(PING_SLICE), PING_SLICE);
-        single.add(SINGLE, one_by_one(&applications, confirmed));
+        ping_pong.add(ping.round_trips_for(PING_SLICE), PING_SLICE);
+        single.add(LATENCY_SAMPLES, measure_latency(&applications, confirmed));
     }
 
     println!(
@@ -150,7 +150,7 @@ fn main() {
         ping_pong.micros()
     );
     println!(
-        "put to confirm, {BODY_BYTES} bytes, persistent, units of {UNIT}, {APPLICATIONS} applications, {DEVICES} devices: \
+        "put to confirm, {BODY_BYTES} bytes, persistent, units of {UNIT_MESSAGES}, {APPLICATIONS} applications, {DEVICES} devices: \
          {:.0} messages/s, {:.1} us each, {:.2} ping-pongs each ({:.3} messages each ping-pong), {:.4} syncs each",
         stream.per_second(),
         stream.micros(),
@@ -170,34 +170,37 @@ fn main() {
         println!("  {name:<16} {used:>6} ms {:>7.2} us a message", used as f64 * 1e3 / stream.count as f64);
     }
     service.stop();
-    none_and_five(&runtime, TURN_MESSAGES / part);
+    compare_exits(&runtime, TURN_MESSAGES / part);
     for (latency, messages) in LATENCIES {
-        from_another(&runtime, &mut ping, (latency, messages / part), &stream);
+        measure_remote_source(&runtime, &mut ping, (latency, messages / part), &stream);
     }
 }
 
 /// Compares five exits with none. With exits, one definition serves all devices through the rewrite. Without
 /// them, each device has its own definition. The variants alternate, so that other load on the host affects
 /// both.
-fn none_and_five(runtime: &Runtime, messages: usize) {
-    let five = FIVE.map(|(kind, data)| format!("[[exit]]\nkind = \"{kind}\"\ndata = '{data}'\n")).concat();
+fn compare_exits(runtime: &Runtime, messages: usize) {
+    let five = EXITS.map(|(kind, data)| format!("[[exit]]\nkind = \"{kind}\"\ndata = '{data}'\n")).concat();
     let define = |device| format!("DEFINE QREMOTE(DEV{device:05}) RQMNAME(DEV{device:05}) XMITQ(GATE1)\n");
     let definitions: String = (0..DEVICES).map(define).collect();
-    let mut sides = [("exit = []", defined as Destination, definitions), (&five, rewritten, String::new())]
-        .map(|(config, destination, definitions)| {
-            let service = Service::prepare(GATEWAY).with_config(config);
-            let script = service.folder().join("devices.mqsc");
-            std::fs::write(&script, definitions).unwrap();
-            let mut service = service.with(&["--mqsc", &script.display().to_string()]);
-            service.restart();
-            let counts = fleet(runtime, &service);
-            let applications = Applications { destination, ..Applications::at(&service) };
-            first(&applications, &counts);
-            (service, applications, counts, Vec::new())
-        });
+    let mut sides = [
+        ("exit = []", defined_destination as Destination, definitions),
+        (&five, rewritten_destination, String::new()),
+    ]
+    .map(|(config, destination, definitions)| {
+        let service = Service::prepare(GATEWAY).with_config(config);
+        let script = service.folder().join("devices.mqsc");
+        std::fs::write(&script, definitions).unwrap();
+        let mut service = service.with_args(&["--mqsc", &script.display().to_string()]);
+        service.restart();
+        let counts = start_devices(runtime, &service);
+        let applications = Applications { destination, ..Applications::new(&service) };
+        warm_up(&applications, &counts);
+        (service, applications, counts, Vec::new())
+    });
     for _ in 0..TURNS {
         for (_, applications, counts, micros) in &mut sides {
-            micros.push(stream(applications, counts, messages).micros());
+            micros.push(measure_round(applications, counts, messages).micros());
         }
     }
     let [none, five] = sides.map(|(mut service, .., mut micros)| {
@@ -212,16 +215,21 @@ fn none_and_five(runtime: &Runtime, messages: usize) {
 }
 
 /// Measures put to confirm with the applications on another queue manager, in batches of 50.
-fn from_another(runtime: &Runtime, ping: &mut Ping, (latency, messages): (Duration, usize), local: &Figures) {
+fn measure_remote_source(
+    runtime: &Runtime,
+    ping: &mut Ping,
+    (latency, messages): (Duration, usize),
+    local: &Totals,
+) {
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
-    let address = if latency.is_zero() { hq.mq() } else { delayed(hq.mq(), latency).unwrap() };
+    let address = if latency.is_zero() { hq.mq() } else { start_delay_proxy(hq.mq(), latency).unwrap() };
     let mut gateway = remote::gateway_at(GATEWAY, address, "batch_messages_max = 50", "");
     gateway.restart();
-    let counts = fleet(runtime, &gateway);
-    let applications = Applications::at(&hq);
-    first(&applications, &counts);
-    let (ping_pong, stream) = streams(ping, &applications, &counts, messages);
+    let counts = start_devices(runtime, &gateway);
+    let applications = Applications::new(&hq);
+    warm_up(&applications, &counts);
+    let (ping_pong, stream) = measure_rounds(ping, &applications, &counts, messages);
     println!(
         "put to confirm from another queue manager, round trips to it {} ms longer: {:.0} messages/s, {:.1} us each, \
          {:.2} ping-pongs each ({:.3} messages each ping-pong), {:.2} of the local rate",
@@ -237,14 +245,14 @@ fn from_another(runtime: &Runtime, ping: &mut Ping, (latency, messages): (Durati
 }
 
 /// Starts devices that receive all their messages, and returns their shared counters.
-fn fleet(runtime: &Runtime, service: &Service) -> Arc<Counts> {
+fn start_devices(runtime: &Runtime, service: &Service) -> Arc<Counts> {
     let counts = Arc::new(Counts::default());
     for index in 0..DEVICES {
         let options = DeviceOptions {
             counts: Arc::clone(&counts),
             ..DeviceOptions::new(service.devices().to_string(), format!("DEV{index:05}").parse().unwrap())
         };
-        runtime.spawn(play(options));
+        runtime.spawn(run_device(options));
     }
     counts
 }
@@ -254,42 +262,44 @@ fn confirmed(counts: &Counts) -> usize {
 }
 
 /// Sends a first batch, so that everything that is created on first use exists before the measurement.
-fn first(applications: &Applications, counts: &Counts) {
-    put_all(applications, UNIT);
-    wait::until("the first messages", TIME, || (confirmed(counts) == APPLICATIONS * UNIT).then_some(()));
+fn warm_up(applications: &Applications, counts: &Counts) {
+    put_all(applications, UNIT_MESSAGES);
+    wait::until("the first messages", TIMEOUT, || {
+        (confirmed(counts) == APPLICATIONS * UNIT_MESSAGES).then_some(())
+    });
 }
 
 /// Runs rounds of `messages` messages per application, each preceded by a period of TCP round trips. Returns
 /// the totals for the round trips and for the messages.
-fn streams(
+fn measure_rounds(
     ping: &mut Ping,
     applications: &Applications,
     counts: &Counts,
     messages: usize,
-) -> (Figures, Figures) {
-    let (mut ping_pong, mut all) = <(Figures, Figures)>::default();
+) -> (Totals, Totals) {
+    let (mut ping_pong, mut all) = <(Totals, Totals)>::default();
     for _ in 0..ROUNDS {
-        ping_pong.add(ping.rounds(PING_SLICE), PING_SLICE);
-        let round = stream(applications, counts, messages);
+        ping_pong.add(ping.round_trips_for(PING_SLICE), PING_SLICE);
+        let round = measure_round(applications, counts, messages);
         all.add(round.count, round.time);
     }
     (ping_pong, all)
 }
 
 /// Times `messages` messages per application, from put to confirm.
-fn stream(applications: &Applications, counts: &Counts, messages: usize) -> Figures {
+fn measure_round(applications: &Applications, counts: &Counts, messages: usize) -> Totals {
     let (before, begun) = (confirmed(counts), Instant::now());
     put_all(applications, messages);
     let count = APPLICATIONS * messages;
-    wait::until("all confirms", TIME, || (confirmed(counts) == before + count).then_some(()));
-    Figures { count, time: begun.elapsed() }
+    wait::until("all confirms", TIMEOUT, || (confirmed(counts) == before + count).then_some(()));
+    Totals { count, time: begun.elapsed() }
 }
 
 /// Runs a device that receives and confirms messages forever.
-async fn play(options: DeviceOptions) {
+async fn run_device(options: DeviceOptions) {
     let mut device = Device::open(options).await.unwrap();
     loop {
-        let Some(first) = device.next(TIME).await.unwrap() else { continue };
+        let Some(first) = device.next(TIMEOUT).await.unwrap() else { continue };
         let more = std::iter::from_fn(|| device.try_next());
         let uids: Vec<_> = std::iter::once(first).chain(more).map(|message| message.uid).collect();
         device.used(&uids).await.unwrap();
@@ -307,7 +317,7 @@ fn put_all(applications: &Applications, messages: usize) {
                 for number in 0..messages {
                     let handle = handles[number % DEVICES];
                     app.put(handle, persistent(), applications.put_options, vec![b'x'; BODY_BYTES]).unwrap();
-                    if (number + 1) % UNIT == 0 || number + 1 == messages {
+                    if (number + 1) % UNIT_MESSAGES == 0 || number + 1 == messages {
                         app.commit().unwrap();
                     }
                 }
@@ -318,16 +328,16 @@ fn put_all(applications: &Applications, messages: usize) {
 }
 
 /// Puts one message at a time, waiting for each confirm, and returns the total time.
-fn one_by_one(applications: &Applications, confirmed: impl Fn() -> usize) -> Duration {
+fn measure_latency(applications: &Applications, confirmed: impl Fn() -> usize) -> Duration {
     let mut app = Mq::connect(&applications.options).unwrap();
     let handle = applications.open(&mut app, 0);
     let before = confirmed();
     let begun = Instant::now();
-    for number in 0..SINGLE {
+    for number in 0..LATENCY_SAMPLES {
         app.put(handle, persistent(), PutOptions::NO_SYNCPOINT, vec![b'x'; BODY_BYTES]).unwrap();
         // Spin, because a sleep would be longer than the time being measured.
         while confirmed() <= before + number {
-            assert!(begun.elapsed() < TIME, "a message is not confirmed");
+            assert!(begun.elapsed() < TIMEOUT, "a message is not confirmed");
             thread::yield_now();
         }
     }

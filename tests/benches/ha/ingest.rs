@@ -12,15 +12,15 @@ use integration_tests::service::Service;
 use integration_tests::swarm::{self, PIPELINE, SENDERS};
 use tokio_postgres::{Client, NoTls, Statement};
 
-use crate::{BYTES, GATEWAY, SCHEMA, number, rabbitmq};
+use crate::{BYTES, GATEWAY, SCHEMA, query_number, rabbitmq};
 
 const ROUNDS: usize = 5;
 const DEVICES: usize = 1_024;
 
 /// Bare PostgreSQL connections that append rows with a prepared statement, one commit per row.
-struct Bare(Vec<Arc<(Client, Statement)>>);
+struct BareClients(Vec<Arc<(Client, Statement)>>);
 
-impl Bare {
+impl BareClients {
     async fn connect(cluster: &Cluster) -> Self {
         let table = "CREATE TABLE floor (id bigserial PRIMARY KEY, bytes bytea NOT NULL);
                      ALTER TABLE floor ALTER bytes SET STORAGE EXTERNAL;";
@@ -40,7 +40,7 @@ impl Bare {
 
     /// Appends `rows` rows of `bytes` bytes on each of `connections` connections.
     async fn append(&self, connections: usize, rows: usize, bytes: usize) {
-        swarm::each(self.0[..connections].to_vec(), connections, move |connection| async move {
+        swarm::map_concurrent(self.0[..connections].to_vec(), connections, move |connection| async move {
             let ((client, insert), row) = (&*connection, vec![b'x'; bytes]);
             for _ in 0..rows {
                 client.execute(insert, &[&row]).await.unwrap();
@@ -58,20 +58,20 @@ pub(crate) async fn run(part: usize) {
         "{all} messages of {BYTES} bytes for {DEVICES} offline devices ({SENDERS} senders, {PIPELINE} a commit); a primary and \
          two replicas, of which one must confirm; medians of {ROUNDS} rounds"
     );
-    let (mut local, bare) = (Service::start(GATEWAY), Bare::connect(&cluster).await);
+    let (mut local, bare) = (Service::start(GATEWAY), BareClients::connect(&cluster).await);
     let (local_id, mirrored_id) = (local.process().id(), nodes[0].process().id());
     let mirrored = &nodes[0];
     let counts = || {
-        let steps = number(&cluster, &format!("SELECT seq FROM {SCHEMA}.head"));
+        let steps = query_number(&cluster, &format!("SELECT seq FROM {SCHEMA}.head"));
         [steps, mirrored.metric("mqe_store_written_bytes_total")].map(|count| count as usize)
     };
     // Let the replicas catch up, so that one variant's replay does not slow down the next.
     let settle = || (1..=2).for_each(|replica| cluster.wait_until_replayed(replica));
-    let [mut ours, mut embedded, mut payloads, mut journal] = <[Rounds; 4]>::default();
+    let [mut mirrored_rounds, mut embedded, mut payloads, mut journal] = <[Rounds; 4]>::default();
     let (mut steps, mut bytes) = (0, 0);
     for _ in 0..ROUNDS {
         let before = counts();
-        ours.time(mirrored_id, swarm::feed(mirrored, &numbers, each, BYTES)).await;
+        mirrored_rounds.time(mirrored_id, swarm::feed(mirrored, &numbers, each, BYTES)).await;
         let after = counts();
         (steps, bytes) = (after[0] - before[0], after[1] - before[1]);
         settle();
@@ -82,15 +82,19 @@ pub(crate) async fn run(part: usize) {
         settle();
         embedded.time(local_id, swarm::feed(&local, &numbers, each, BYTES)).await;
     }
-    let rate = |rounds: &Rounds| 1e6 / rounds.each(all)[0];
-    println!("{}", ours.row("mirrored gateway", all));
+    let rate = |rounds: &Rounds| 1e6 / rounds.micros_per_op(all)[0];
+    println!("{}", mirrored_rounds.row("mirrored gateway", all));
     println!("    it wrote {} bytes a message, in steps of {} KiB", bytes / all, bytes / steps / 1024);
-    println!("{}; mirrored is {:.2} of it", embedded.row("local store", all), rate(&ours) / rate(&embedded));
+    println!(
+        "{}; mirrored is {:.2} of it",
+        embedded.row("local store", all),
+        rate(&mirrored_rounds) / rate(&embedded)
+    );
     for (floor, what) in [
         (&journal, "the gateway's bytes in its steps, on one connection"),
         (&payloads, "only the payloads, a connection for each sender"),
     ] {
-        let ratio = rate(&ours) / rate(floor);
+        let ratio = rate(&mirrored_rounds) / rate(floor);
         let verdict = budget(ratio >= 0.7, "0.7");
         println!(
             "  bare client, {what}: {:.0} messages/s; mirrored is {ratio:.2} of it; {verdict}",
@@ -98,11 +102,11 @@ pub(crate) async fn run(part: usize) {
         );
     }
     drop((nodes, local, bare, cluster));
-    if let Some((theirs, share)) = rabbitmq::confirmed_rate((20 / part).max(6)) {
+    if let Some((rabbitmq_rate, share)) = rabbitmq::confirmed_rate((20 / part).max(6)) {
         println!(
-            "  RabbitMQ quorum queue on three nodes: {theirs:.0} messages/s, with PerfTest using {share:.2} of a core; \
+            "  RabbitMQ quorum queue on three nodes: {rabbitmq_rate:.0} messages/s, with PerfTest using {share:.2} of a core; \
              mirrored is {:.2} of it",
-            rate(&ours) / theirs
+            rate(&mirrored_rounds) / rabbitmq_rate
         );
     }
 }

@@ -6,7 +6,7 @@
 //!   a RabbitMQ quorum queue.
 //! - `takeover`: the time from a kill until the standby is ready, with 1 million waiting messages, compared
 //!   with ordinary restarts.
-//! - `size`, only if named: the size of the schema under a steady load for 20 minutes.
+//! - `measure_schema_size`, only if named: the size of the schema under a steady load for 20 minutes.
 //!
 //! `short` uses a twentieth of the messages and of the time. The data is under `TMPDIR`, which must be on a
 //! disk and needs about 12 GB.
@@ -22,7 +22,7 @@ use integration_tests::ha::{Node, Nodes, Role};
 use integration_tests::postgres::Cluster;
 use integration_tests::rounds::{budget, median};
 use integration_tests::service::Service;
-use integration_tests::swarm::{self, Lean};
+use integration_tests::swarm::{self, LeanDevice};
 use integration_tests::wait;
 
 const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
@@ -35,17 +35,17 @@ const MIB: f64 = (1 << 20) as f64;
 
 fn main() {
     let has = |word: &str| std::env::args().any(|arg| arg == word);
-    let is_wanted = |part: &str| has(part) || !PARTS.into_iter().any(has);
+    let is_selected = |part: &str| has(part) || !PARTS.into_iter().any(has);
     let part = if has("short") { 20 } else { 1 };
     swarm::runtime().block_on(async {
-        if is_wanted("ingest") {
+        if is_selected("ingest") {
             ingest::run(part).await;
         }
-        if is_wanted("takeover") {
-            takeover(100_000 / part).await;
+        if is_selected("takeover") {
+            measure_takeover(100_000 / part).await;
         }
         if has("size") {
-            size(Duration::from_secs(30) / part as u32).await;
+            measure_schema_size(Duration::from_secs(30) / part as u32).await;
         }
     });
 }
@@ -61,7 +61,7 @@ fn start(replicas: usize, nodes: usize) -> Option<(Cluster, Nodes)> {
     Some((cluster, nodes))
 }
 
-fn number(cluster: &Cluster, query: &str) -> f64 {
+fn query_number(cluster: &Cluster, query: &str) -> f64 {
     cluster.sql(0, query).parse().unwrap()
 }
 
@@ -70,27 +70,27 @@ fn number(cluster: &Cluster, query: &str) -> f64 {
 fn schema_bytes(cluster: &Cluster) -> [f64; 2] {
     let tables = format!("pg_class WHERE relnamespace = '{SCHEMA}'::regnamespace AND relkind = 'r'");
     [format!("pg_total_relation_size(oid)) FROM {tables}"), format!("length) FROM {SCHEMA}.file")]
-        .map(|sum| number(cluster, &format!("SELECT sum({sum}")))
+        .map(|sum| query_number(cluster, &format!("SELECT sum({sum}")))
 }
 
-fn seconds(work: impl FnOnce()) -> f64 {
+fn time_seconds(work: impl FnOnce()) -> f64 {
     let begun = Instant::now();
     work();
     begun.elapsed().as_secs_f64()
 }
 
-async fn takeover(devices: usize) {
-    const EACH: usize = 10;
+async fn measure_takeover(devices: usize) {
+    const MESSAGES_PER_DEVICE: usize = 10;
     const BODY_BYTES: usize = 256;
-    const TIMES: usize = 3;
+    const ROUNDS: usize = 3;
     let Some((cluster, mut nodes)) = start(1, 2) else { return };
     let numbers = Vec::from_iter(0..devices);
     println!(
-        "{} messages of {BODY_BYTES} bytes wait for {devices} devices; medians of {TIMES}",
-        devices * EACH
+        "{} messages of {BODY_BYTES} bytes wait for {devices} devices; medians of {ROUNDS}",
+        devices * MESSAGES_PER_DEVICE
     );
     let fill = async |service: &Service| {
-        for _ in 0..EACH {
+        for _ in 0..MESSAGES_PER_DEVICE {
             swarm::feed(service, &numbers, 1, BODY_BYTES).await;
         }
     };
@@ -98,20 +98,20 @@ async fn takeover(devices: usize) {
     // are present.
     let work = async |service: &Service, turn: usize| {
         let some = &numbers[turn * devices / 100..][..devices / 100];
-        swarm::drain(Lean::many(service, some, 64), 50, EACH).await;
-        swarm::feed(service, some, EACH, BODY_BYTES).await;
+        swarm::drain(LeanDevice::many(service, some, 64), 50, MESSAGES_PER_DEVICE).await;
+        swarm::feed(service, some, MESSAGES_PER_DEVICE, BODY_BYTES).await;
     };
 
     let mut local = Service::start(GATEWAY);
     fill(&local).await;
     let [mut after_kill, mut after_stop, mut takeovers] = <[Vec<f64>; 3]>::default();
-    for turn in 0..TIMES {
+    for turn in 0..ROUNDS {
         work(&local, 2 * turn).await;
         local.kill();
-        after_kill.push(seconds(|| local.restart()));
+        after_kill.push(time_seconds(|| local.restart()));
         work(&local, 2 * turn + 1).await;
         local.stop().succeeded();
-        after_stop.push(seconds(|| local.restart()));
+        after_stop.push(time_seconds(|| local.restart()));
     }
     drop(local);
     let [after_kill, after_stop] = [after_kill, after_stop].map(median);
@@ -122,17 +122,17 @@ async fn takeover(devices: usize) {
     fill(&nodes[0]).await;
     let [schema, live] = schema_bytes(&cluster).map(|bytes| bytes / MIB);
     println!("  the schema has {schema:.0} MiB for {live:.0} MiB of files");
-    for turn in 0..TIMES {
+    for turn in 0..ROUNDS {
         let (active, standby) = (turn % 2, 1 - turn % 2);
         work(&nodes[active], turn).await;
-        takeovers.push(seconds(|| {
+        takeovers.push(time_seconds(|| {
             nodes[active].kill();
             nodes[standby].wait_until(Role::Active);
         }));
         nodes[active].start();
         nodes[active].wait_until(Role::Standby);
     }
-    work(&nodes[TIMES % 2], TIMES).await;
+    work(&nodes[ROUNDS % 2], ROUNDS).await;
     let (takeover, lease) = (median(takeovers.clone()), LEASE.as_secs_f64());
     println!(
         "  from the kill until the standby is ready: {takeover:.2} s, of {takeovers:.2?}; the lease is {lease} s"
@@ -146,20 +146,20 @@ async fn takeover(devices: usize) {
     }
 }
 
-async fn size(interval: Duration) {
+async fn measure_schema_size(interval: Duration) {
     const SAMPLES: usize = 40;
     const DEVICES: usize = 50;
-    const EACH: usize = 10;
+    const MESSAGES_PER_DEVICE: usize = 10;
     let Some((cluster, nodes)) = start(0, 1) else { return };
     let (gateway, numbers) = (&nodes[0], Vec::from_iter(0..DEVICES));
-    println!("each second, {} messages of {BYTES} bytes are put and drained", DEVICES * EACH);
+    println!("each second, {} messages of {BYTES} bytes are put and drained", DEVICES * MESSAGES_PER_DEVICE);
     println!("  seconds  written MiB  schema MiB  files MiB  live MiB");
-    let (mut devices, mut sizes) = (Lean::many(gateway, &numbers, 64), Vec::new());
+    let (mut devices, mut sizes) = (LeanDevice::many(gateway, &numbers, 64), Vec::new());
     let (begun, mut next) = (Instant::now(), Instant::now());
     for sample in 1..=SAMPLES as u32 {
         while begun.elapsed() < interval * sample {
-            swarm::feed(gateway, &numbers, EACH, BYTES).await;
-            devices = swarm::take(devices, DEVICES, EACH).await;
+            swarm::feed(gateway, &numbers, MESSAGES_PER_DEVICE, BYTES).await;
+            devices = swarm::receive(devices, DEVICES, MESSAGES_PER_DEVICE).await;
             next += Duration::from_secs(1);
             wait::pause(next.saturating_duration_since(Instant::now()));
         }

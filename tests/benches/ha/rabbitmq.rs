@@ -15,7 +15,7 @@ use integration_tests::{jms, wait};
 use crate::BYTES;
 
 const SERVER: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Publishes persistent messages to a quorum queue for `seconds` seconds. Returns the confirms per second and
 /// the number of cores that the client used, both for the second half of that time.
@@ -42,7 +42,7 @@ pub(crate) fn confirmed_rate(seconds: usize) -> Option<(f64, f64)> {
     command.args(arguments.split(' '));
     let mut client = Process::start("perf-test", command, client_folder.path());
     let id = client.id();
-    let mut rates = std::iter::repeat_with(|| client.line(PATIENCE).unwrap())
+    let mut rates = std::iter::repeat_with(|| client.line(TIMEOUT).unwrap())
         .filter_map(|line| line.split_once("confirmed: ")?.1.split(' ').next()?.parse::<f64>().ok());
     rates.by_ref().take(seconds / 2).for_each(drop);
     let (begun, used) = (Instant::now(), processor_time(id));
@@ -81,7 +81,7 @@ fn start_node(folder: &Path, node: usize, names_port: &str) -> (Process, u16) {
         // This makes the script exec the server, so that a kill reaches it.
         .env("RUNNING_UNDER_SYSTEMD", "true");
     let mut process = Process::start(&name, command, folder);
-    wait::until(&format!("RabbitMQ {name}"), PATIENCE, || {
+    wait::until(&format!("RabbitMQ {name}"), TIMEOUT, || {
         assert!(process.is_running(), "{name} has ended: {}", process.log());
         wait::pause(Duration::from_millis(100));
         let log = std::fs::read_to_string(file("logs").join(format!("{name}@localhost.log"))).ok()?;

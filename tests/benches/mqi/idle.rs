@@ -22,9 +22,9 @@ pub(crate) fn run(connections: usize) {
     };
     // Warm up, so that allocations on first use are not measured.
     let some = connect(20);
-    let (memory, threads) = (service.resident_kib(), threads_of(&mut service));
+    let (memory, threads) = (service.resident_kib(), thread_count(&mut service));
     let many = connect(connections);
-    let (memory_after, threads_after) = (service.resident_kib(), threads_of(&mut service));
+    let (memory_after, threads_after) = (service.resident_kib(), thread_count(&mut service));
     println!(
         "{connections} connections with an open queue: {:.1} KiB each, {} threads more",
         (memory_after.saturating_sub(memory)) as f64 / connections as f64,
@@ -33,6 +33,6 @@ pub(crate) fn run(connections: usize) {
     drop((some, many));
 }
 
-fn threads_of(service: &mut Service) -> usize {
+fn thread_count(service: &mut Service) -> usize {
     std::fs::read_dir(format!("/proc/{}/task", service.process().id())).unwrap().count()
 }

@@ -9,48 +9,51 @@ use mq_wire::{CorrelId, GetOptions, MatchOptions, Mqgmo, Mqmd, MsgId, OpenOption
 
 use crate::{median, service};
 
-const SHORT: usize = 1_000;
+const SHORT_DEPTH: usize = 1_000;
 const CONNECTIONS: usize = 8;
-const UNIT: usize = 500;
-const SLICES: usize = 9;
+const UNIT_MESSAGES: usize = 500;
+const SAMPLES: usize = 9;
 /// The number of calls in one sample.
 const CALLS: usize = 100;
 /// The distance on the short queue between the messages that are retrieved by id.
-const SPREAD: usize = SHORT / CALLS;
+const SPREAD: usize = SHORT_DEPTH / CALLS;
 
 pub(crate) fn run(messages: usize) {
     let service = service(
         "DEFINE QLOCAL(SHORT) MAXDEPTH(999999999)\nDEFINE QLOCAL(LONG) MAXDEPTH(999999999)\nALTER QMGR MAXUMSGS(999999)",
     );
-    fill(&service, "SHORT", SHORT);
+    fill(&service, "SHORT", SHORT_DEPTH);
     let begun = Instant::now();
     fill(&service, "LONG", messages);
     println!("{messages} messages put in {:.0} s", begun.elapsed().as_secs_f64());
     let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
-    let (short, long) = (Queue::open(&mut app, "SHORT", SHORT), Queue::open(&mut app, "LONG", messages));
+    let (short, long) =
+        (Queue::open(&mut app, "SHORT", SHORT_DEPTH), Queue::open(&mut app, "LONG", messages));
     println!("{:<28} {:>12} {:>12} {:>7}", "", "1,000 us", format!("{messages} us"), "ratio");
     let parts: [(&str, Call); 5] = [
         ("put by priority", Queue::put),
         ("get of the first", |queue, app, _| queue.get(app, Mqmd::default(), MatchOptions::empty())),
-        ("get by MsgId", |queue, app, number| queue.get(app, queue.spread(number), MatchOptions::MSG_ID)),
+        ("get by MsgId", |queue, app, number| {
+            queue.get(app, queue.existing_message(number), MatchOptions::MSG_ID)
+        }),
         ("get by CorrelId", |queue, app, number| {
-            queue.get(app, queue.spread(number), MatchOptions::CORREL_ID)
+            queue.get(app, queue.existing_message(number), MatchOptions::CORREL_ID)
         }),
         ("browse of the next", |queue, app, _| queue.browse(app)),
     ];
     for (name, call) in parts {
-        let mut figures = [Vec::new(), Vec::new()];
+        let mut samples = [Vec::new(), Vec::new()];
         // Discard the first sample, which pays for structures created on first use, such as an index by id.
-        for slice in 0..=SLICES {
-            for (figures, queue) in figures.iter_mut().zip([&short, &long]) {
+        for slice in 0..=SAMPLES {
+            for (samples, queue) in samples.iter_mut().zip([&short, &long]) {
                 let times: Vec<f64> =
                     (0..CALLS).map(|number| call(queue, &mut app, number).as_secs_f64() * 1e6).collect();
                 if slice > 0 {
-                    figures.push(times.iter().sum::<f64>() / CALLS as f64);
+                    samples.push(times.iter().sum::<f64>() / CALLS as f64);
                 }
             }
         }
-        let [short, long] = figures.map(median);
+        let [short, long] = samples.map(median);
         println!("{name:<28} {short:>12.1} {long:>12.1} {:>7.2}", long / short);
     }
     app.disconnect().unwrap();
@@ -71,8 +74,8 @@ impl Queue {
     }
 
     /// Returns the descriptor of an existing message. Successive numbers are spread over the whole queue.
-    fn spread(&self, number: usize) -> Mqmd {
-        message(number % CALLS * SPREAD * (self.messages / SHORT))
+    fn existing_message(&self, number: usize) -> Mqmd {
+        message(number % CALLS * SPREAD * (self.messages / SHORT_DEPTH))
     }
 
     fn put(&self, app: &mut Mq, number: usize) -> Duration {
@@ -90,7 +93,7 @@ impl Queue {
         let options = GetOptions::NO_SYNCPOINT;
         let gmo = Mqgmo { version: 2, options, match_options, ..Mqgmo::default() };
         let begun = Instant::now();
-        let got = app.get_by(self.handle, md, gmo).unwrap();
+        let got = app.get_matching(self.handle, md, gmo).unwrap();
         let time = begun.elapsed();
         self.put_message(app, got.unwrap().md);
         time
@@ -99,7 +102,7 @@ impl Queue {
     fn browse(&self, app: &mut Mq) -> Duration {
         let gmo = Mqgmo { options: GetOptions::BROWSE_NEXT, ..Mqgmo::default() };
         let begun = Instant::now();
-        app.get_by(self.handle, Mqmd::default(), gmo).unwrap().unwrap();
+        app.get_matching(self.handle, Mqmd::default(), gmo).unwrap().unwrap();
         begun.elapsed()
     }
 }
@@ -127,7 +130,7 @@ fn fill(service: &Service, queue: &str, messages: usize) {
                 let handle = app.open(queue, "", OpenOptions::OUTPUT).unwrap();
                 for (count, number) in (first..messages).step_by(CONNECTIONS).enumerate() {
                     app.put(handle, message(number), PutOptions::SYNCPOINT, vec![b'x'; 64]).unwrap();
-                    if (count + 1) % UNIT == 0 {
+                    if (count + 1) % UNIT_MESSAGES == 0 {
                         app.commit().unwrap();
                     }
                 }

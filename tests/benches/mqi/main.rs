@@ -26,29 +26,29 @@ use std::time::Duration;
 use integration_tests::service::Service;
 
 /// The duration of one sample.
-const SLICE: Duration = Duration::from_millis(300);
+const SAMPLE_TIME: Duration = Duration::from_millis(300);
 
 fn main() {
     let args: Vec<String> = std::env::args().skip(1).filter(|arg| arg != "--bench").collect();
     let short = args.iter().any(|arg| arg == "--short");
     let parts: Vec<&str> = args.iter().map(String::as_str).filter(|arg| !arg.starts_with("--")).collect();
-    let wanted = |part: &str| parts.is_empty() || parts.contains(&part);
-    if wanted("round-trip") {
+    let is_selected = |part: &str| parts.is_empty() || parts.contains(&part);
+    if is_selected("round-trip") {
         round_trip::run();
     }
-    if wanted("java") {
+    if is_selected("java") {
         round_trip::run_java();
     }
-    if wanted("many") {
+    if is_selected("many") {
         many::run();
     }
-    if wanted("long") {
+    if is_selected("long") {
         long::run(if short { 100_000 } else { 1_000_000 });
     }
-    if wanted("idle") {
+    if is_selected("idle") {
         idle::run(if short { 100 } else { 1_000 });
     }
-    if wanted("remote") {
+    if is_selected("remote") {
         remote::run(if short { 2_000 } else { 20_000 });
     }
 }
@@ -58,12 +58,12 @@ fn service(script: &str) -> Service {
     let service = Service::prepare(env!("CARGO_BIN_EXE_mqe-gateway-under-test"));
     let file = service.folder().join("bench.mqsc");
     std::fs::write(&file, script).unwrap();
-    let mut service = service.with(&["--mqsc", &file.display().to_string()]);
+    let mut service = service.with_args(&["--mqsc", &file.display().to_string()]);
     service.restart();
     service
 }
 
-fn median(mut figures: Vec<f64>) -> f64 {
-    figures.sort_by(f64::total_cmp);
-    figures[figures.len() / 2]
+fn median(mut values: Vec<f64>) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
 }

@@ -15,43 +15,43 @@ use crate::{median, service};
 
 const CONNECTIONS: usize = 50;
 const BODY_BYTES: usize = 256;
-const SLICES: usize = 5;
-const SLICE: Duration = Duration::from_secs(1);
+const SAMPLES: usize = 5;
+const SAMPLE_TIME: Duration = Duration::from_secs(1);
 /// The sizes of a put on the wire: TSH 28, API header 16, MQMD 364, MQPMO 128, DataLength 4, and the data.
 /// The reply has no data.
 const SIZES: Sizes =
-    Sizes { question: 28 + 16 + 364 + 128 + 4 + BODY_BYTES, answer: 28 + 16 + 364 + 128 + 4 };
+    Sizes { request: 28 + 16 + 364 + 128 + 4 + BODY_BYTES, response: 28 + 16 + 364 + 128 + 4 };
 
 pub(crate) fn run() {
     let service = service("DEFINE QLOCAL(MANY) MAXDEPTH(999999999)");
     let echo = echo(SIZES);
     let (mut puts, mut pings, mut messages) = (Vec::new(), Vec::new(), 0);
     let before = syncs(&service);
-    for _ in 0..SLICES {
+    for _ in 0..SAMPLES {
         pings.push(rate(|barrier| {
             let mut ping = Ping::connect(echo, SIZES);
             barrier.wait();
-            ping.rounds(SLICE)
+            ping.round_trips_for(SAMPLE_TIME)
         }));
         let options = service.connect_options("DEV.APP.SVRCONN");
-        let count = put_for(&options);
+        let count = count_puts(&options);
         messages += count as u64;
-        puts.push(count as f64 / SLICE.as_secs_f64());
+        puts.push(count as f64 / SAMPLE_TIME.as_secs_f64());
     }
     let each = (syncs(&service) - before) as f64 / messages as f64;
     let (put, ping) = (median(puts), median(pings));
     println!(
         "MQPUT, {BODY_BYTES} bytes, persistent, {CONNECTIONS} connections: {put:.0}/s; TCP ping-pong of {} and {} bytes over \
          {CONNECTIONS} connections: {ping:.0}/s; {:.2} of it, {each:.4} syncs a message",
-        SIZES.question,
-        SIZES.answer,
+        SIZES.request,
+        SIZES.response,
         put / ping
     );
 }
 
 /// Returns the total number of puts of all connections in one sample. mq-client is asynchronous, so one
 /// thread serves them all.
-fn put_for(options: &ConnectOptions) -> usize {
+fn count_puts(options: &ConnectOptions) -> usize {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let mut connected = Vec::new();
@@ -67,7 +67,7 @@ fn put_for(options: &ConnectOptions) -> usize {
                 let body = Bytes::from(vec![b'x'; BODY_BYTES]);
                 let pmo = Mqpmo { options: PutOptions::NO_SYNCPOINT, ..Mqpmo::default() };
                 let mut count = 0;
-                while begun.elapsed() < SLICE {
+                while begun.elapsed() < SAMPLE_TIME {
                     connection.put(handle, persistent(), pmo.clone(), body.clone()).await.unwrap();
                     count += 1;
                 }
@@ -91,7 +91,7 @@ fn rate(work: impl Fn(&Barrier) -> usize + Sync) -> f64 {
         let threads: Vec<_> = (0..CONNECTIONS).map(|_| scope.spawn(|| work(&barrier))).collect();
         threads.into_iter().map(|thread| thread.join().unwrap()).collect()
     });
-    counts.iter().sum::<usize>() as f64 / SLICE.as_secs_f64()
+    counts.iter().sum::<usize>() as f64 / SAMPLE_TIME.as_secs_f64()
 }
 
 fn syncs(service: &Service) -> u64 {

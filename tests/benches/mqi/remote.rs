@@ -10,25 +10,25 @@ use mq_wire::{Mqmd, OpenOptions, Persistence, PutOptions};
 use crate::{median, service};
 
 const FEW: usize = 10;
-const SLICES: usize = 9;
+const SAMPLES: usize = 9;
 /// The number of puts in one sample.
 const PUTS: usize = 500;
 
 pub(crate) fn run(many: usize) {
     let services = [FEW, many].map(|definitions| service(&script(definitions)));
-    let mut figures = [Vec::new(), Vec::new()];
-    for slice in 0..=SLICES {
-        for ((service, definitions), figures) in services.iter().zip([FEW, many]).zip(&mut figures) {
-            let micros = puts(service, definitions);
+    let mut samples = [Vec::new(), Vec::new()];
+    for slice in 0..=SAMPLES {
+        for ((service, definitions), samples) in services.iter().zip([FEW, many]).zip(&mut samples) {
+            let micros = time_puts(service, definitions);
             if slice > 0 {
-                figures.push(micros);
+                samples.push(micros);
             }
         }
     }
-    let [few, many_micros] = figures.map(median);
+    let [few, many_micros] = samples.map(median);
     println!(
         "open, put and close: {few:.1} us with {FEW} definitions of remote queues, {many_micros:.1} us with {many}: {:.2} (median \
-         of {SLICES})",
+         of {SAMPLES})",
         many_micros / few
     );
 }
@@ -41,7 +41,7 @@ fn script(definitions: usize) -> String {
     script
 }
 
-fn puts(service: &Service, definitions: usize) -> f64 {
+fn time_puts(service: &Service, definitions: usize) -> f64 {
     let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
     let begun = Instant::now();
     for number in 0..PUTS {

@@ -10,12 +10,12 @@ use integration_tests::relay::Relay;
 use integration_tests::service::Service;
 use mq_wire::{GetOptions, Mqmd, OpenOptions, Persistence, PutOptions};
 
-use crate::{SLICE, median};
+use crate::{SAMPLE_TIME, median};
 
 const BODY_BYTES: usize = 256;
-const SLICES: usize = 9;
+const SAMPLES: usize = 9;
 const QUEUE: &str = "DEV.QUEUE.1";
-const JAVA: Duration = Duration::from_secs(120);
+const JAVA_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) fn run() {
     let service = Service::start(env!("CARGO_BIN_EXE_mqe-gateway-under-test"));
@@ -29,11 +29,11 @@ pub(crate) fn run() {
     }
     let (mut puts, mut gets, mut put_pings, mut get_pings) =
         <(Vec<f64>, Vec<f64>, Vec<f64>, Vec<f64>)>::default();
-    for _ in 0..SLICES {
-        put_pings.push(micros(SLICE, put_ping.rounds(SLICE)));
-        get_pings.push(micros(SLICE, get_ping.rounds(SLICE)));
+    for _ in 0..SAMPLES {
+        put_pings.push(micros(SAMPLE_TIME, put_ping.round_trips_for(SAMPLE_TIME)));
+        get_pings.push(micros(SAMPLE_TIME, get_ping.round_trips_for(SAMPLE_TIME)));
         let (mut put, mut get, mut calls) = (Duration::ZERO, Duration::ZERO, 0);
-        while put + get < 2 * SLICE {
+        while put + get < 2 * SAMPLE_TIME {
             let (one, other) = put_and_get(&mut app, handle);
             (put, get, calls) = (put + one, get + other, calls + 1);
         }
@@ -52,23 +52,23 @@ pub(crate) fn run_java() {
     let service = Service::start(env!("CARGO_BIN_EXE_mqe-gateway-under-test"));
     let (put_sizes, get_sizes) = java_sizes(&java, &service);
     let (put_echo, get_echo) = (echo(put_sizes), echo(get_sizes));
-    let numbers = [service.mq().port().into(), put_echo.port().into(), put_sizes.question, put_sizes.answer]
+    let numbers = [service.mq().port().into(), put_echo.port().into(), put_sizes.request, put_sizes.response]
         .into_iter()
-        .chain([get_echo.port().into(), get_sizes.question, get_sizes.answer, BODY_BYTES, SLICES]);
+        .chain([get_echo.port().into(), get_sizes.request, get_sizes.response, BODY_BYTES, SAMPLES]);
     let args: Vec<String> = numbers.map(|number| number.to_string()).collect();
-    let ended = java.run_fast("RoundTrip", &args, service.folder(), JAVA).succeeded();
-    let figures: Vec<f64> = ended.stdout.split_whitespace().map(|figure| figure.parse().unwrap()).collect();
-    let [put, put_ping, get, get_ping] = figures[..] else { panic!("four figures: {}", ended.stdout) };
+    let finished = java.run_measured("RoundTrip", &args, service.folder(), JAVA_TIMEOUT).succeeded();
+    let values: Vec<f64> = finished.stdout.split_whitespace().map(|value| value.parse().unwrap()).collect();
+    let [put, put_ping, get, get_ping] = values[..] else { panic!("four figures: {}", finished.stdout) };
     print("MQPUT", "IBM's classes for Java", put_sizes, put, put_ping);
     print("MQGET", "IBM's classes for Java", get_sizes, get, get_ping);
 }
 
-fn print(call: &str, who: &str, sizes: Sizes, call_micros: f64, ping_micros: f64) {
+fn print(call: &str, client: &str, sizes: Sizes, call_micros: f64, ping_micros: f64) {
     println!(
-        "{call}, {BODY_BYTES} bytes, non-persistent, by {who}: {call_micros:.1} us; TCP ping-pong of {} and {} bytes: \
+        "{call}, {BODY_BYTES} bytes, non-persistent, by {client}: {call_micros:.1} us; TCP ping-pong of {} and {} bytes: \
          {ping_micros:.1} us; {:.2} ping-pongs",
-        sizes.question,
-        sizes.answer,
+        sizes.request,
+        sizes.response,
         call_micros / ping_micros
     );
 }
@@ -102,7 +102,7 @@ fn sizes(service: &Service) -> (Sizes, Sizes) {
             call(&mut app);
         }
         let (up_after, down_after) = relay.bytes();
-        Sizes { question: (up_after - up) / CALLS, answer: (down_after - down) / CALLS }
+        Sizes { request: (up_after - up) / CALLS, response: (down_after - down) / CALLS }
     };
     let put = measure(&mut |app| {
         app.put(handle, message(), PutOptions::NO_SYNCPOINT, vec![b'x'; BODY_BYTES]).unwrap();
@@ -124,14 +124,14 @@ fn java_sizes(java: &Java, service: &Service) -> (Sizes, Sizes) {
         let (up, down) = relay.bytes();
         let args =
             [call.to_owned(), relay.address().port().to_string(), BODY_BYTES.to_string(), count.to_string()];
-        java.run("RoundTrip", &args, service.folder(), JAVA).succeeded();
+        java.run("RoundTrip", &args, service.folder(), JAVA_TIMEOUT).succeeded();
         let (up_after, down_after) = relay.bytes();
         (up_after - up, down_after - down)
     };
     let each = |call: &str| {
         let ((few_up, few_down), (many_up, many_down)) = (bytes(call, FEW), bytes(call, MANY));
         let of = |few: usize, many: usize| (many - few) / (MANY - FEW);
-        Sizes { question: of(few_up, many_up), answer: of(few_down, many_down) }
+        Sizes { request: of(few_up, many_up), response: of(few_down, many_down) }
     };
     (each("put"), each("get"))
 }

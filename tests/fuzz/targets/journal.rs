@@ -21,9 +21,9 @@ const GROUP_HEADER: usize = 80;
 const FOOTER_TRAILER: usize = 40;
 
 #[derive(Debug)]
-struct Unwatched;
+struct NoopWatch;
 
-impl Watch for Unwatched {
+impl Watch for NoopWatch {
     fn durable(&self, _: Position) {}
     fn failed(&self, _: StoreError) {}
 }
@@ -50,7 +50,7 @@ libfuzzer_sys::fuzz_target!(init: mqe_fuzz::write_seeds(seeds()), |input: &[u8]|
         fs::write(root.join(segment_path(number)), segment).unwrap();
     }
     _ = store::tools::check(root);
-    if let Ok((journal, found)) = Journal::open_unchanged(OpenOptions::new(root, Arc::new(Unwatched))) {
+    if let Ok((journal, found)) = Journal::open_unchanged(OpenOptions::new(root, Arc::new(NoopWatch))) {
         for message in found.messages {
             _ = journal.body(message.id, message.place).read();
         }
@@ -170,7 +170,7 @@ fn seeds() -> Vec<Vec<u8>> {
     let directory = tempfile::tempdir().unwrap();
     for start in 0..3 {
         let (mut journal, _) =
-            Journal::open(OpenOptions::new(directory.path(), Arc::new(Unwatched))).unwrap();
+            Journal::open(OpenOptions::new(directory.path(), Arc::new(NoopWatch))).unwrap();
         let mut batch = journal.begin();
         let units = [batch.new_unit(), batch.new_unit(), batch.new_unit()];
         let [plain, _, _, undone] = [None, Some(units[0]), Some(units[1]), Some(units[2])].map(|unit| {
@@ -187,7 +187,7 @@ fn seeds() -> Vec<Vec<u8>> {
                 body: "body".into(),
                 file: None,
             });
-            store::Kill { id: stored.id, place: stored.place }
+            store::Deletion { id: stored.id, place: stored.place }
         });
         let mut commit = store::Commit { unit: Some(units[0]), kills: vec![plain], ..Default::default() };
         commit.set(*b"committed", "value");

@@ -14,7 +14,7 @@ libfuzzer_sys::fuzz_target!(init: mqe_fuzz::write_seeds(seeds()), |bytes: &[u8]|
         assert!(!error.to_string().is_empty());
     }
     for command in script.commands.iter().filter_map(|located| located.command.as_ref().ok()) {
-        _ = (command.done(), command.without_effect(), mqsc::pcf::command_id(command));
+        _ = (command.success_message(), command.without_effect(), mqsc::pcf::command_id(command));
     }
     let mut session = Session::new("fuzz", true);
     for line in text.lines() {

@@ -11,13 +11,13 @@ libfuzzer_sys::fuzz_target!(init: mqe_fuzz::write_seeds(seeds()), |bytes: &[u8]|
     mq_wire::fuzz::commands(bytes);
     let responses = match Message::decode(Coding::NATIVE, bytes) {
         Ok(message) => {
-            mqsc::pcf::definition_in(ObjectKind::ALL[bytes.len() % ObjectKind::ALL.len()], &message);
+            mqsc::pcf::definition_from_response(ObjectKind::ALL[bytes.len() % ObjectKind::ALL.len()], &message);
             match mqsc::pcf::read(&message) {
-                Ok((command, responses)) => responses.end(&Outcome::done(&command)),
+                Ok((command, responses)) => responses.finish(&Outcome::done(&command)),
                 Err(responses) => responses,
             }
         }
-        Err(error) => mqsc::pcf::unreadable(bytes, Coding::NATIVE.order, &error),
+        Err(error) => mqsc::pcf::reject_malformed(bytes, Coding::NATIVE.order, &error),
     };
     for response in responses {
         Message::decode(Coding::NATIVE, &response.encode(Coding::NATIVE)).unwrap();

@@ -49,7 +49,7 @@ fn segment(bytes: &[u8]) {
 /// Feeds a stream to a server that accepts every call. The server must be finished when the stream ends.
 fn serve(stream: &[u8]) {
     let now = Instant::now();
-    let config = ServerConfig::new("QM1".parse().unwrap(), Chars::cut("QM1_ID"));
+    let config = ServerConfig::new("QM1".parse().unwrap(), Chars::truncated("QM1_ID"));
     let mut server = ServerConnection::new(Arc::new(config), now).with_jms();
     for piece in stream.chunks(97) {
         let mut open = server.handle_bytes(now, piece).is_ok();

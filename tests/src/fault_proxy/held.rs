@@ -7,61 +7,61 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
-use super::{Connection, HANDLE, HEADER, MQCLOSE, kind_at, set_number};
+use super::{Connection, HANDLE, HEADER, MQCLOSE, type_offset, write_field};
 use crate::wait;
 
 /// The maximum time for the queue manager to process a request.
-const TIME: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A held segment. Dropping it closes the connection at both ends.
 #[derive(Debug)]
-pub struct Held {
+pub struct HeldSegment {
     connection: Arc<Connection>,
     segment: Vec<u8>,
-    pass: Sender<()>,
+    release: Sender<()>,
 }
 
-impl Held {
-    pub(super) fn new(connection: &Arc<Connection>, segment: &[u8], pass: Sender<()>) -> Self {
-        Self { connection: Arc::clone(connection), segment: segment.to_owned(), pass }
+impl HeldSegment {
+    pub(super) fn new(connection: &Arc<Connection>, segment: &[u8], release: Sender<()>) -> Self {
+        Self { connection: Arc::clone(connection), segment: segment.to_owned(), release }
     }
 
     /// Forwards the segment and resumes the connection.
-    pub fn pass(self) {
+    pub fn release(self) {
         // The send fails harmlessly if the connection has closed in the meantime.
-        let _ = self.pass.send(());
+        let _ = self.release.send(());
     }
 
     /// Disconnects the client, but keeps the connection to the server open.
-    pub fn cut_client(&self) {
-        self.connection.alone.store(true, Ordering::SeqCst);
+    pub fn disconnect_client(&self) {
+        self.connection.client_detached.store(true, Ordering::SeqCst);
         let _ = self.connection.client.shutdown(Shutdown::Both);
     }
 
     /// Sends the server an MQCLOSE for the queue that messages were retrieved from. This imitates a server
     /// that closes handles before it ends the unit of work.
     pub fn close_queue(&self) -> io::Result<()> {
-        self.connection.alone.store(true, Ordering::SeqCst);
+        self.connection.client_detached.store(true, Ordering::SeqCst);
         let header = HEADER[usize::from(self.segment[3] == b'M')];
         // Copy the request's transport header, then add an API header with the handle, and no options.
         let mut close = self.segment[..header].to_owned();
         close.resize(header + 20, 0);
         let length = u32::try_from(close.len()).expect("it is short");
-        close[kind_at(&self.segment)] = MQCLOSE;
+        close[type_offset(&self.segment)] = MQCLOSE;
         close[4..8].copy_from_slice(&length.to_be_bytes());
         close[header..header + 4].copy_from_slice(&length.to_be_bytes());
-        set_number(&mut close, HANDLE, self.connection.queue.load(Ordering::SeqCst));
+        write_field(&mut close, HANDLE, self.connection.queue.load(Ordering::SeqCst));
         (&self.connection.server).write_all(&close)
     }
 
     /// Disconnects the client, forwards the request anyway, and waits until the server has processed it.
     #[track_caller]
-    pub fn finish_alone(self) {
-        self.cut_client();
+    pub fn finish_without_client(self) {
+        self.disconnect_client();
         let connection = Arc::clone(&self.connection);
-        self.pass();
-        wait::until("the end of an old unit of work", TIME, || {
-            connection.ended.load(Ordering::SeqCst).then_some(())
+        self.release();
+        wait::until("the end of an old unit of work", TIMEOUT, || {
+            connection.closed.load(Ordering::SeqCst).then_some(())
         });
     }
 }

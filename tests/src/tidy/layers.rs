@@ -72,29 +72,29 @@ const IMPURE: &[&str] = &[
 ];
 
 /// The exceptions to `IMPURE`: plain value types that do no I/O.
-const VALUES: &[&str] =
+const PURE_TYPES: &[&str] =
     &["std::net::IpAddr", "std::net::Ipv4Addr", "std::net::Ipv6Addr", "std::net::SocketAddr"];
 
 /// Types whose `now` reads a clock.
 const CLOCKS: &[&str] = &["Instant", "SystemTime", "Timestamp", "Zoned"];
 
 /// The only file of the gateway that may read a clock.
-const CLOCK: &str = "gateway/src/clock.rs";
+const CLOCK_FILE: &str = "gateway/src/clock.rs";
 
 /// The only package that may use sled.
-const SLED: &str = "store";
+const SLED_PACKAGE: &str = "store";
 
 /// Returns the layering violations in the manifests and in the paths that the sources use.
-pub fn layers(packages: &[Package], files: &[File]) -> Vec<String> {
+pub fn layer_violations(packages: &[Package], files: &[File]) -> Vec<String> {
     let mut problems = Vec::new();
     for package in packages {
-        problems.extend(of_manifest(package, packages));
+        problems.extend(check_manifest(package, packages));
     }
     for file in files.iter().filter(|file| file.is_rust()) {
         // Packages nest, so the file belongs to the innermost one.
         let owner = packages.iter().filter(|package| file.path.starts_with(&package.folder));
         if let Some(owner) = owner.max_by_key(|package| package.folder.len()) {
-            problems.extend(of_source(owner, packages, file));
+            problems.extend(check_source(owner, packages, file));
         }
     }
     problems
@@ -107,7 +107,7 @@ fn allowed(package: &Package) -> Option<&'static [&'static str]> {
     MAY_USE.iter().find(|(name, _)| *name == package.name).map(|(_, allowed)| *allowed)
 }
 
-fn of_manifest(package: &Package, packages: &[Package]) -> Vec<String> {
+fn check_manifest(package: &Package, packages: &[Package]) -> Vec<String> {
     let Package { name, folder, dependencies } = package;
     if name == TESTS {
         return Vec::new();
@@ -122,24 +122,24 @@ fn of_manifest(package: &Package, packages: &[Package]) -> Vec<String> {
         if (ours && !allowed.contains(&dependency.as_str())) || impure {
             problems.push(format!("{folder}Cargo.toml: {name} must not depend on {dependency}"));
         }
-        if dependency == "sled" && name != SLED {
-            problems.push(format!("{folder}Cargo.toml: sled is named in {SLED} alone"));
+        if dependency == "sled" && name != SLED_PACKAGE {
+            problems.push(format!("{folder}Cargo.toml: sled is named in {SLED_PACKAGE} alone"));
         }
     }
     problems
 }
 
-fn of_source(owner: &Package, packages: &[Package], file: &File) -> Vec<String> {
-    let source = Source::of(file);
+fn check_source(owner: &Package, packages: &[Package], file: &File) -> Vec<String> {
+    let source = Source::split(file);
     let mut problems = Vec::new();
-    let mut wrong = |path: &Path, why: &str| {
+    let mut report = |path: &Path, why: &str| {
         problems.push(format!("{}:{}: {} {why}", file.path, path.line, path.path));
     };
     let product = Source::paths(&source.product);
     let test = Source::paths(&source.tests);
-    for path in product.iter().chain(&test).filter(|path| begins(&path.path, "sled")) {
-        if owner.name != SLED {
-            wrong(path, "is named in the store alone");
+    for path in product.iter().chain(&test).filter(|path| has_prefix(&path.path, "sled")) {
+        if owner.name != SLED_PACKAGE {
+            report(path, "is named in the store alone");
         }
     }
     let pure = PURE.contains(&owner.name.as_str());
@@ -152,21 +152,21 @@ fn of_source(owner: &Package, packages: &[Package], file: &File) -> Vec<String> 
             && owner.name != TESTS
             && !allowed.contains(&used.name.as_str())
         {
-            wrong(path, &format!("is of a layer that {} does not see", owner.name));
+            report(path, &format!("is of a layer that {} does not see", owner.name));
         }
-        let is_value = VALUES.iter().any(|value| begins(&path.path, value));
-        if pure && !is_value && IMPURE.iter().any(|impure| begins(&path.path, impure)) {
-            wrong(path, "has no place in a package without I/O, clock and randomness");
+        let is_value = PURE_TYPES.iter().any(|value| has_prefix(&path.path, value));
+        if pure && !is_value && IMPURE.iter().any(|impure| has_prefix(&path.path, impure)) {
+            report(path, "has no place in a package without I/O, clock and randomness");
         }
         let clocked = pure || file.path.starts_with("gateway/src/");
-        if clocked && reads_clock(&path.path) && file.path != CLOCK {
-            wrong(path, &format!("reads a clock: time is a parameter, {CLOCK} reads it"));
+        if clocked && reads_clock(&path.path) && file.path != CLOCK_FILE {
+            report(path, &format!("reads a clock: time is a parameter, {CLOCK_FILE} reads it"));
         }
     }
     problems
 }
 
-fn begins(path: &str, beginning: &str) -> bool {
+fn has_prefix(path: &str, beginning: &str) -> bool {
     path.strip_prefix(beginning).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
 }
 
@@ -196,7 +196,7 @@ mod tests {
             package("mqe-gateway", "gateway/", &[]),
             package(TESTS, "tests/", &[]),
         ];
-        let problems = layers(&packages, &[File::new(path, code)]);
+        let problems = layer_violations(&packages, &[File::new(path, code)]);
         match expected {
             None => assert!(problems.is_empty(), "{code}: {problems:?}"),
             Some(expected) => {
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn sources_keep_to_their_layer() {
+    fn sources_respect_layers() {
         const QMGR: &str = "gateway/crates/qmgr/src/a.rs";
         check(QMGR, "use store::Batch;", None);
         check(QMGR, "use mq_client::Client;", Some("a.rs:1: mq_client::Client is of a layer"));
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn pure_packages_stay_pure() {
+    fn pure_packages_reject_io_and_clocks() {
         const QMGR: &str = "gateway/crates/qmgr/src/a.rs";
         check(QMGR, "use std::net::{IpAddr, Ipv4Addr};", None);
         check(QMGR, "use tokio::net::TcpStream;", Some("tokio::net::TcpStream has no place"));
@@ -237,15 +237,15 @@ mod tests {
     }
 
     #[test]
-    fn one_file_reads_the_clock() {
+    fn only_clock_module_reads_clock() {
         check("gateway/src/core.rs", "tokio::time::Instant::now()", Some("gateway/src/clock.rs reads it"));
         check("gateway/src/core.rs", "TokioInstant::now()", Some("reads a clock"));
-        check(CLOCK, "Instant::now()", None);
+        check(CLOCK_FILE, "Instant::now()", None);
         check("gateway/src/core.rs", "clock::now()", None);
     }
 
     #[test]
-    fn sled_is_named_in_the_store_alone() {
+    fn only_store_may_use_sled() {
         check("gateway/src/a.rs", "use sled::Db;", Some("store alone"));
         check("tests/tests/a.rs", "sled::open(a)", Some("store alone"));
         check("gateway/crates/store/src/a.rs", "use sled::Db;", None);
@@ -253,14 +253,14 @@ mod tests {
     }
 
     #[test]
-    fn manifests_keep_to_their_layer() {
+    fn manifests_respect_layers() {
         let check = |name: &str, folder: &str, dependencies: &[&str], expected: Option<&str>| {
             let packages = [
                 package(name, folder, dependencies),
                 package("mq-client", "x/", &[]),
                 package("qmgr", "y/", &[]),
             ];
-            let problems = of_manifest(&packages[0], &packages);
+            let problems = check_manifest(&packages[0], &packages);
             assert_eq!(problems.is_empty(), expected.is_none(), "{problems:?}");
             assert!(
                 problems.iter().all(|problem| problem.contains(expected.unwrap_or_default())),

@@ -7,7 +7,7 @@ pub(super) fn dangling_references(files: &[File]) -> Vec<String> {
     let mut problems = Vec::new();
     for file in files {
         // In Rust, `letter.md` in code is a field. In any language, `raw.md(` is a call.
-        let source = file.is_rust().then(|| Source::of(file));
+        let source = file.is_rust().then(|| Source::split(file));
         let code: Vec<(&str, &str)> =
             source.iter().flat_map(|source| source.product.lines().zip(source.tests.lines())).collect();
         for (index, line) in file.text.lines().enumerate() {

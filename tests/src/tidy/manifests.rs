@@ -18,7 +18,7 @@ pub struct Package {
     pub dependencies: BTreeSet<String>,
 }
 
-/// Returns the packages. Skips manifests that cannot be parsed, which [`manifests`] reports.
+/// Returns the packages. Skips manifests that cannot be parsed, which [`manifest_violations`] reports.
 pub fn packages(files: &[File]) -> Vec<Package> {
     let packages = files.iter().filter(|file| file.is_manifest()).filter_map(|file| {
         let table: Table = file.text.parse().ok()?;
@@ -47,7 +47,7 @@ pub fn members(files: &[File]) -> Vec<File> {
 }
 
 /// Returns the violations in the manifests.
-pub fn manifests(files: &[File]) -> Vec<String> {
+pub fn manifest_violations(files: &[File]) -> Vec<String> {
     let mut problems = Vec::new();
     for file in files.iter().filter(|file| file.is_manifest() && file.path != "Cargo.toml") {
         let path = &file.path;
@@ -100,11 +100,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn violations_are_found() {
+    fn finds_manifest_violations() {
         let check = |manifest: &str, expected: &[&str]| {
             let text = format!("[package]\nname = \"x\"\n{manifest}");
-            let problems =
-                manifests(&[File::new("x/Cargo.toml", &text), File::new("Cargo.toml", "[workspace]")]);
+            let problems = manifest_violations(&[
+                File::new("x/Cargo.toml", &text),
+                File::new("Cargo.toml", "[workspace]"),
+            ]);
             assert_eq!(problems.len(), expected.len(), "{problems:?}");
             for (problem, expected) in problems.iter().zip(expected) {
                 assert!(problem.contains(expected), "{problem}");
@@ -131,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn packages_have_their_product_dependencies() {
+    fn packages_omit_dev_dependencies() {
         let manifest = "[package]\nname = \"x\"\n[dependencies]\na.workspace = true\n[dev-dependencies]\nb.workspace = true\n[target.'cfg(unix)'.dependencies]\nc.workspace = true";
         let found = packages(&[File::new("x/Cargo.toml", manifest), File::new("Cargo.toml", "[workspace]")]);
         let dependencies = ["a", "c"].into_iter().map(str::to_owned).collect();
@@ -139,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_for_somebody_to_copy_has_rules_of_its_own() {
+    fn templates_are_excluded_from_checks() {
         let root = File::new("Cargo.toml", "[workspace.metadata]\ncopied = [\"a/template\"]");
         let files = [root, File::new("a/template/Cargo.toml", ""), File::new("a/templates/x.rs", "")];
         let paths: Vec<String> = members(&files).into_iter().map(|file| file.path).collect();

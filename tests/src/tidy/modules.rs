@@ -26,23 +26,23 @@ pub(super) fn module_layers(files: &[File]) -> Vec<String> {
         else {
             continue;
         };
-        let place: Vec<&str> = path.split('/').collect();
-        if matches!(place[0], "lib" | "main") || place.contains(&"tests") {
+        let segments: Vec<&str> = path.split('/').collect();
+        if matches!(segments[0], "lib" | "main") || segments.contains(&"tests") {
             continue;
         }
-        let Some(own) = layer(place[0]) else {
-            problems.push(format!("{}: the module {} has no layer yet: give it one", file.path, place[0]));
+        let Some(own) = layer(segments[0]) else {
+            problems.push(format!("{}: the module {} has no layer yet: give it one", file.path, segments[0]));
             continue;
         };
-        let to_root = "super::".repeat(place.len());
-        for used in Source::paths(&Source::of(file).product) {
+        let to_root = "super::".repeat(segments.len());
+        for used in Source::paths(&Source::split(file).product) {
             let Some(rest) = used.path.strip_prefix("crate::").or(used.path.strip_prefix(&to_root)) else {
                 continue;
             };
             let module = rest.split("::").next().unwrap_or_default();
-            if module != place[0] && layer(module).is_none_or(|other| other <= own) {
+            if module != segments[0] && layer(module).is_none_or(|other| other <= own) {
                 problems
-                    .push(format!("{}:{}: {} must not use {}", file.path, used.line, place[0], used.path));
+                    .push(format!("{}:{}: {} must not use {}", file.path, used.line, segments[0], used.path));
             }
         }
     }

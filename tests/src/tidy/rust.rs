@@ -24,7 +24,7 @@ pub struct Path {
 
 impl Source {
     /// Splits a file into product and test code.
-    pub fn of(file: &File) -> Self {
+    pub fn split(file: &File) -> Self {
         let code = without_comments_and_literals(&file.text);
         let folders: Vec<_> = file.path.split('/').rev().skip(1).collect();
         // This also matches the library of the test package, in `tests/src`.
@@ -161,13 +161,13 @@ fn without_comments_and_literals(text: &str) -> String {
         let length = if rest.starts_with("//") {
             rest.find('\n').unwrap_or(rest.len())
         } else if rest.starts_with("/*") {
-            block_comment(rest)
-        } else if let Some(length) = raw_string(rest).filter(|_| !after_word) {
+            block_comment_length(rest)
+        } else if let Some(length) = raw_string_length(rest).filter(|_| !after_word) {
             length
         } else if first == '"' {
-            quoted(rest, '"')
+            quoted_length(rest, '"')
         } else if first == '\'' && is_character(rest) {
-            quoted(rest, '\'')
+            quoted_length(rest, '\'')
         } else {
             out.push(first);
             at += first.len_utf8();
@@ -184,7 +184,7 @@ fn blank(text: &str) -> String {
     text.split('\n').map(|line| " ".repeat(line.chars().count())).collect::<Vec<_>>().join("\n")
 }
 
-fn block_comment(text: &str) -> usize {
+fn block_comment_length(text: &str) -> usize {
     let (mut depth, mut at) = (0_usize, 0);
     while at < text.len() {
         let rest = &text[at..];
@@ -205,7 +205,7 @@ fn block_comment(text: &str) -> usize {
 }
 
 /// Returns the length of the raw string, such as `r#"..."#` or `br"..."`, that `text` starts with, if any.
-fn raw_string(text: &str) -> Option<usize> {
+fn raw_string_length(text: &str) -> Option<usize> {
     let prefix = ["br", "cr", "r"].into_iter().find(|prefix| text.starts_with(prefix))?;
     let hashes = text[prefix.len()..].chars().take_while(|c| *c == '#').count();
     let begin = prefix.len() + hashes;
@@ -214,7 +214,7 @@ fn raw_string(text: &str) -> Option<usize> {
     Some(body.find(&end).map_or(text.len(), |at| begin + 1 + at + end.len()))
 }
 
-fn quoted(text: &str, mark: char) -> usize {
+fn quoted_length(text: &str, mark: char) -> usize {
     let mut escaped = false;
     for (at, character) in text.char_indices().skip(1) {
         match character {
@@ -244,12 +244,12 @@ fn split_tests(code: &str) -> Source {
     let mut rest = code;
     while let Some(at) = rest.find(MARK) {
         let (before, from) = rest.split_at(at);
-        let (item, behind) = from.split_at(MARK.len() + item_length(&from[MARK.len()..]));
+        let (item, after) = from.split_at(MARK.len() + item_length(&from[MARK.len()..]));
         source.product.push_str(before);
         source.tests.push_str(&blank(before));
         source.product.push_str(&blank(item));
         source.tests.push_str(item);
-        rest = behind;
+        rest = after;
     }
     source.product.push_str(rest);
     source.tests.push_str(&blank(rest));
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_are_spelt_out() {
+    fn expands_use_trees() {
         let check = |code: &str, expected: &str| assert_eq!(paths(code), expected, "{code}");
         check("use std::fs;", "1:std::fs");
         check("use std::{fs, net::{self, TcpStream}};", "1:std::fs 1:std::net 1:std::net::TcpStream");
@@ -323,9 +323,9 @@ mod tests {
     }
 
     #[test]
-    fn tests_are_apart() {
+    fn separates_test_code() {
         let check = |path: &str, code: &str, product: &str, tests: &str| {
-            let source = Source::of(&File::new(path, code));
+            let source = Source::split(&File::new(path, code));
             let words = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
             assert_eq!(
                 (words(&source.product), words(&source.tests)),

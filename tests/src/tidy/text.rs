@@ -8,7 +8,7 @@ use crate::tidy::{File, Path, Source};
 const RUST_LINES_MAX: usize = 700;
 
 /// Checks that every Rust file opens with a module comment and is not too long.
-pub fn openings_and_lengths(files: &[File]) -> Vec<String> {
+pub fn headers_and_lengths(files: &[File]) -> Vec<String> {
     let mut problems = Vec::new();
     for File { path, text } in files.iter().filter(|file| file.is_rust()) {
         if !text.starts_with("//! ") {
@@ -34,19 +34,19 @@ fn is_row(line: &str) -> bool {
 pub fn placeholders(files: &[File]) -> Vec<String> {
     let mut problems = Vec::new();
     for file in files.iter().filter(|file| file.is_rust()) {
-        let source = Source::of(file);
-        let mut wrong = |line: usize, what: &str| problems.push(format!("{}:{line}: {what}", file.path));
+        let source = Source::split(file);
+        let mut flag = |line: usize, what: &str| problems.push(format!("{}:{line}: {what}", file.path));
         for code in [&source.product, &source.tests] {
             for Path { line, path } in Source::macros(code) {
                 if matches!(path.as_str(), "todo" | "unimplemented") {
-                    wrong(line, &format!("{path}! is no implementation"));
+                    flag(line, &format!("{path}! is no implementation"));
                 }
             }
             for (index, line) in code.lines().enumerate() {
                 let packed: String = line.split_whitespace().collect();
                 let attribute = packed.contains("#[") || packed.contains("#![");
                 if packed.contains("#[ignore") || (attribute && packed.contains(",ignore")) {
-                    wrong(index + 1, "an ignored test tests nothing: assert what happens today");
+                    flag(index + 1, "an ignored test tests nothing: assert what happens today");
                 }
             }
         }
@@ -54,10 +54,7 @@ pub fn placeholders(files: &[File]) -> Vec<String> {
         let may_sleep = ["/benches/", "/simulation/"].iter().any(|folder| file.path.contains(folder));
         for Path { line, path } in Source::paths(&source.tests).into_iter().filter(|_| !may_sleep) {
             if ["thread::sleep", "time::sleep"].iter().any(|sleep| path.ends_with(sleep)) {
-                wrong(
-                    line,
-                    &format!("{path} in a test: pause time, or wait for a condition with a deadline"),
-                );
+                flag(line, &format!("{path} in a test: pause time, or wait for a condition with a deadline"));
             }
         }
     }
@@ -66,14 +63,14 @@ pub fn placeholders(files: &[File]) -> Vec<String> {
 
 /// Directories that are specific to the author's host. They are concatenated so that this file passes its own
 /// check.
-const MACHINE_FOLDERS: &[&str] = &[concat!("/", "work"), concat!("/", "tmp")];
+const HOST_FOLDERS: &[&str] = &[concat!("/", "work"), concat!("/", "tmp")];
 
 /// Finds host-specific paths in text files.
-pub fn machine_paths(files: &[File]) -> Vec<String> {
+pub fn host_paths(files: &[File]) -> Vec<String> {
     let mut problems = Vec::new();
     for file in files {
         for (index, line) in file.text.lines().enumerate() {
-            for folder in MACHINE_FOLDERS.iter().filter(|folder| names_folder(line, folder)) {
+            for folder in HOST_FOLDERS.iter().filter(|folder| mentions_folder(line, folder)) {
                 problems.push(format!("{}:{}: names {folder}", file.path, index + 1));
             }
         }
@@ -83,14 +80,14 @@ pub fn machine_paths(files: &[File]) -> Vec<String> {
 
 /// Returns `true` if `line` contains `folder` as a path root, rather than inside a longer path or as the
 /// prefix of a longer name.
-fn names_folder(line: &str, folder: &str) -> bool {
+fn mentions_folder(line: &str, folder: &str) -> bool {
     let part_of_name = |c: char| c.is_alphanumeric() || matches!(c, '_' | '-' | '.' | '~');
     line.match_indices(folder).any(|(at, _)| {
         let before = line[..at].chars().next_back();
-        let behind = line[at + folder.len()..].chars().next();
+        let after = line[at + folder.len()..].chars().next();
         // After a closing bracket or brace, the path continues from a variable or placeholder.
         !before.is_some_and(|c| part_of_name(c) || matches!(c, '}' | ']' | ')'))
-            && !behind.is_some_and(part_of_name)
+            && !after.is_some_and(part_of_name)
     })
 }
 
@@ -108,26 +105,26 @@ mod tests {
     }
 
     #[test]
-    fn files_open_with_what_they_are_for() {
-        check(openings_and_lengths, "a.rs", "//! What.\n", None);
-        check(openings_and_lengths, "a.rs", "// What.\n", Some("a.rs:1: opens without"));
-        check(openings_and_lengths, "a.rs", "//!\n", Some("opens without"));
-        check(openings_and_lengths, "a.rs", "\n//! What.\n", Some("opens without"));
-        check(openings_and_lengths, "a.rs", "", Some("opens without"));
-        check(openings_and_lengths, "a.md", "", None);
+    fn files_need_module_comment() {
+        check(headers_and_lengths, "a.rs", "//! What.\n", None);
+        check(headers_and_lengths, "a.rs", "// What.\n", Some("a.rs:1: opens without"));
+        check(headers_and_lengths, "a.rs", "//!\n", Some("opens without"));
+        check(headers_and_lengths, "a.rs", "\n//! What.\n", Some("opens without"));
+        check(headers_and_lengths, "a.rs", "", Some("opens without"));
+        check(headers_and_lengths, "a.md", "", None);
     }
 
     #[test]
-    fn files_are_short() {
+    fn rejects_overlong_files() {
         let of = |lines: usize| format!("//! What.\n{}", "\n".repeat(lines - 1));
-        check(openings_and_lengths, "a.rs", &of(RUST_LINES_MAX), None);
-        check(openings_and_lengths, "a.rs", &of(RUST_LINES_MAX + 1), Some("701 lines"));
+        check(headers_and_lengths, "a.rs", &of(RUST_LINES_MAX), None);
+        check(headers_and_lengths, "a.rs", &of(RUST_LINES_MAX + 1), Some("701 lines"));
         let rows = "    CA_Q_NAME = 2016, \"name of the queue\";\n".repeat(RUST_LINES_MAX);
-        check(openings_and_lengths, "a.rs", &format!("//! A table.\n{rows}"), None);
+        check(headers_and_lengths, "a.rs", &format!("//! A table.\n{rows}"), None);
     }
 
     #[test]
-    fn nothing_is_left_to_be_done() {
+    fn rejects_todo_and_ignored_tests() {
         check(placeholders, "a/src/a.rs", "fn f() { todo!() }", Some("a.rs:1: todo!"));
         check(
             placeholders,
@@ -158,10 +155,10 @@ mod tests {
     }
 
     #[test]
-    fn no_machine_is_named() {
-        let check = |text: &str, wrong: bool| {
+    fn rejects_host_specific_paths() {
+        let check = |text: &str, flag: bool| {
             let text = text.replace('@', "/");
-            check(machine_paths, "a.md", &text, wrong.then_some("a.md:1: names "));
+            check(host_paths, "a.md", &text, flag.then_some("a.md:1: names "));
         };
         check("see @tmp@x", true);
         check("`@work`", true);

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use integration_tests::fault_proxy::{Cuts, Fault};
+use integration_tests::fault_proxy::{Fault, FaultProxy};
 use integration_tests::linked::{Channel, Kind, app, queue_manager};
 use integration_tests::mq::persistent;
 use integration_tests::seed::Seed;
@@ -14,10 +14,10 @@ use rand::RngExt;
 
 use crate::GATEWAY;
 
-const TIME: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// The number of messages put between two kills. They form one unit of work, so either all of them are stored
 /// or none.
-const UNIT: usize = 40;
+const UNIT_MESSAGES: usize = 40;
 
 /// The segment that is in flight when the fault occurs. Three messages are sent, in batches of two.
 #[derive(Debug, Clone, Copy)]
@@ -29,30 +29,30 @@ enum Step {
 }
 
 #[test]
-fn row_a_cut_or_kill_with_data_on_its_way() {
-    matrix(Step::Message(1));
+fn survives_fault_with_data_in_flight() {
+    check_faults_at(Step::Message(1));
 }
 
 #[test]
-fn row_a_cut_or_kill_with_the_request_for_confirmation_on_its_way() {
-    matrix(Step::Message(2));
+fn survives_fault_with_confirm_request_in_flight() {
+    check_faults_at(Step::Message(2));
 }
 
 #[test]
-fn row_a_cut_or_kill_after_the_receivers_commit() {
-    matrix(Step::Confirmation(1));
+fn survives_fault_after_receiver_commit() {
+    check_faults_at(Step::Confirmation(1));
 }
 
 #[test]
-fn row_a_cut_or_kill_after_the_senders_commit() {
-    matrix(Step::Message(3));
+fn survives_fault_after_sender_commit() {
+    check_faults_at(Step::Message(3));
 }
 
 /// Runs each kind of channel up to `step`, and then drops the link, kills either end, or kills both.
-fn matrix(step: Step) {
+fn check_faults_at(step: Step) {
     let mut ends = ["QM.ONE", "QM.TWO"].map(|name| queue_manager(GATEWAY, name));
     ends.iter_mut().for_each(Service::restart);
-    let relays = ends.each_ref().map(|end| Cuts::start(end.mq()).unwrap());
+    let relays = ends.each_ref().map(|end| FaultProxy::start(end.mq()).unwrap());
     for channel @ Channel { name, kind } in Channel::ALL {
         channel.define((&ends[0], relays[0].address()), (&ends[1], relays[1].address()), "BATCHSZ(2)");
         let sender_calls = kind != Kind::ServerRequester;
@@ -64,7 +64,7 @@ fn matrix(step: Step) {
         // Waits until all messages are sent and confirmed. A requester does not reconnect automatically, so
         // it is started again.
         let settle = |[one, two]: &[Service; 2]| {
-            wait::until(&format!("{name} at rest"), TIME, || {
+            wait::until(&format!("{name} at rest"), TIMEOUT, || {
                 if kind.is_requested() {
                     channel.start(one, two);
                 }
@@ -81,13 +81,13 @@ fn matrix(step: Step) {
         for victims in [0..0, 0..1, 1..2, 0..2] {
             relay.arm(fault, None);
             put_numbers(&ends[0], "QM.TWO", 0..3);
-            let held = relay.held(TIME);
+            let held = relay.wait_for_held(TIMEOUT);
             ends[victims.clone()].iter_mut().for_each(Service::kill);
             drop(held);
             ends[victims.clone()].iter_mut().for_each(Service::restart);
             settle(&ends);
             let mut got = Vec::new();
-            take(&ends[1], &mut got, Duration::ZERO);
+            get_numbers(&ends[1], &mut got, Duration::ZERO);
             assert_eq!(got, [0, 1, 2], "{name}, {victims:?} killed");
         }
         ends[0].mqsc(&format!("STOP CHANNEL({name}) STATUS(INACTIVE)"));
@@ -96,7 +96,7 @@ fn matrix(step: Step) {
 }
 
 #[test]
-fn a_chain_of_queue_managers_is_exact_through_kills() {
+fn channel_chain_delivers_exactly_once_across_kills() {
     let seed = Seed::new("crash_channels");
     let mut rng = seed.rng();
     let kills = tools::count(300, 9);
@@ -113,16 +113,16 @@ fn a_chain_of_queue_managers_is_exact_through_kills() {
     let (mut put, mut got) = (0, Vec::new());
     for _ in 0..kills {
         // Do not kill during the put, because only the channels are under test.
-        put_numbers(&chain[0], "QM.THREE", put..put + UNIT);
-        put += UNIT;
+        put_numbers(&chain[0], "QM.THREE", put..put + UNIT_MESSAGES);
+        put += UNIT_MESSAGES;
         wait::pause(Duration::from_micros(rng.random_range(0..60_000)));
         let victim = &mut chain[rng.random_range(0..3)];
         victim.kill();
         victim.restart();
-        take(&chain[2], &mut got, Duration::ZERO);
+        get_numbers(&chain[2], &mut got, Duration::ZERO);
     }
-    wait::until("the last message", TIME, || {
-        take(&chain[2], &mut got, Duration::from_millis(200));
+    wait::until("the last message", TIMEOUT, || {
+        get_numbers(&chain[2], &mut got, Duration::from_millis(200));
         (got.len() >= put).then_some(())
     });
     eprintln!("crash_channels: {kills} kills, {put} messages in {:?}", begun.elapsed());
@@ -144,7 +144,7 @@ pub(crate) fn put_numbers(first: &Service, q_mgr: &str, numbers: std::ops::Range
 }
 
 /// Gets all available messages, and appends their numbers to `got`.
-pub(crate) fn take(last: &Service, got: &mut Vec<usize>, wait: Duration) {
+pub(crate) fn get_numbers(last: &Service, got: &mut Vec<usize>, wait: Duration) {
     let mut app = app(last);
     let handle = app.open("DEV.QUEUE.1", "", OpenOptions::INPUT_SHARED).unwrap();
     while let Some(message) = app.get(handle, GetOptions::NO_SYNCPOINT, wait).unwrap() {

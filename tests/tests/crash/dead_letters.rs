@@ -15,22 +15,22 @@ use rand::RngExt;
 
 use crate::{CONFIG, GATEWAY};
 
-const DEAD: &str = "DEV.DEAD.LETTER.QUEUE";
-const TIME: Duration = Duration::from_secs(120);
+const DEAD_LETTER_QUEUE: &str = "DEV.DEAD.LETTER.QUEUE";
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// The number of dead letters waiting when a handler starts, enough for several units of work.
 const BACKLOG: u64 = 400;
 
 #[test]
-fn a_handler_and_its_queue_manager_are_exact_through_kills() {
+fn handler_retries_exactly_once_across_kills() {
     let seed = Seed::new("crash_dead_letters");
     let mut rng = seed.rng();
     let mut service = Service::prepare(GATEWAY).with_config(CONFIG);
     service.restart();
     std::fs::write(service.folder().join("dead.rules"), "WAIT(NO)\nACTION(RETRY)\n").unwrap();
-    let (kills, mut at_work, mut put, mut got) = (tools::count(200, 6), 0, 0_u64, Vec::new());
+    let (kills, mut kills_with_backlog, mut put, mut got) = (tools::count(200, 6), 0, 0_u64, Vec::new());
     for _ in 0..kills {
         let mut app = app(&service);
-        let dead = app.open(DEAD, "", OpenOptions::OUTPUT).unwrap();
+        let dead = app.open(DEAD_LETTER_QUEUE, "", OpenOptions::OUTPUT).unwrap();
         while put < got.len() as u64 + BACKLOG {
             let (md, data) =
                 as_dead_letter(Reason::Q_FULL, "DEV.QUEUE.1", persistent(), put.to_string().as_bytes());
@@ -39,8 +39,8 @@ fn a_handler_and_its_queue_manager_are_exact_through_kills() {
         }
         app.commit().unwrap();
         let target = app.open("DEV.QUEUE.1", "", OpenOptions::BROWSE).unwrap();
-        let mut handler = handler(&service);
-        app.get(target, GetOptions::BROWSE_FIRST, TIME).unwrap().unwrap();
+        let mut handler = start_handler(&service);
+        app.get(target, GetOptions::BROWSE_FIRST, TIMEOUT).unwrap().unwrap();
         wait::pause(Duration::from_micros(rng.random_range(0..15_000)));
         let with_queue_manager = rng.random_bool(0.5);
         if with_queue_manager {
@@ -50,17 +50,19 @@ fn a_handler_and_its_queue_manager_are_exact_through_kills() {
         if with_queue_manager {
             service.restart();
         }
-        take(&service, &mut got);
-        at_work += u32::from((got.len() as u64) < put);
+        get_numbers(&service, &mut got);
+        kills_with_backlog += u32::from((got.len() as u64) < put);
     }
-    handler(&service).wait(TIME).succeeded();
-    take(&service, &mut got);
-    eprintln!("crash_dead_letters: {kills} kills, {at_work} of them with letters left, {put} letters");
+    start_handler(&service).wait(TIMEOUT).succeeded();
+    get_numbers(&service, &mut got);
+    eprintln!(
+        "crash_dead_letters: {kills} kills, {kills_with_backlog} of them with letters left, {put} letters"
+    );
     assert!(got.iter().copied().eq(0..put), "lost, doubled or out of order: {} of {put}", got.len());
-    assert!(at_work > 0);
+    assert!(kills_with_backlog > 0);
 }
 
-fn handler(service: &Service) -> Process {
+fn start_handler(service: &Service) -> Process {
     let mut command = Command::new(GATEWAY);
     command
         .args(["runmqdlq", "-f", "dead.rules", "--connect", &service.server("DEV.ADMIN.SVRCONN")])
@@ -70,9 +72,9 @@ fn handler(service: &Service) -> Process {
 
 /// Waits until the queue manager has noticed that the handler is gone, and appends the messages that have
 /// arrived to `got`.
-fn take(service: &Service, got: &mut Vec<u64>) {
-    let readers = format!("DISPLAY QSTATUS({DEAD}) IPPROCS");
-    wait::until("the end of the handler's work", TIME, || {
+fn get_numbers(service: &Service, got: &mut Vec<u64>) {
+    let readers = format!("DISPLAY QSTATUS({DEAD_LETTER_QUEUE}) IPPROCS");
+    wait::until("the end of the handler's work", TIMEOUT, || {
         service.mqsc(&readers).contains("IPPROCS(0)").then_some(())
     });
     let mut app = app(service);

@@ -17,26 +17,26 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::Value;
 
-use crate::fleet::{Fleet, exact};
+use crate::fleet::{Fleet, assert_fleet_exact};
 use crate::folders::{INDEX, assert_clean, copy_folder};
 use crate::{CONFIG, GATEWAY};
 
 /// The timeout for progress after a start.
-const PROGRESS: Duration = Duration::from_secs(60);
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for a fleet to finish once the kills have stopped.
-const END: Duration = Duration::from_secs(400);
+const FINISH_TIMEOUT: Duration = Duration::from_secs(400);
 /// One in this many gateway processes runs until the store has done every kind of maintenance.
-const LONG_LIFE: u32 = 20;
+const LONG_RUN_INTERVAL: u32 = 20;
 
-/// The store's maintenance counters. `sums` covers the killed processes, and `newest` the current one.
+/// The store's maintenance counters. `sums` covers the killed processes, and `current` the current one.
 #[derive(Debug, Default)]
-struct Upkeep {
-    sums: Figures,
-    newest: Figures,
+struct Maintenance {
+    sums: StoreStats,
+    current: StoreStats,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Figures {
+struct StoreStats {
     checkpoints: u64,
     compacted: u64,
     recycled: u64,
@@ -47,8 +47,8 @@ struct Figures {
     entries_read: u64,
 }
 
-impl Figures {
-    fn of(store: &Value, index: &Value) -> Self {
+impl StoreStats {
+    fn from_reports(store: &Value, index: &Value) -> Self {
         let number = |name: &str| store[name].as_u64().unwrap();
         Self {
             // Do not count the checkpoint written at startup.
@@ -79,73 +79,83 @@ impl Figures {
     }
 }
 
-impl Upkeep {
+impl Maintenance {
     /// Samples the service's counters, and returns the number of records that it has written.
     #[track_caller]
-    fn look(&mut self, service: &Service) -> u64 {
+    fn sample(&mut self, service: &Service) -> u64 {
         let status = service.status();
-        let before = self.newest.body_files;
-        self.newest = Figures::of(&status["store"], &crate::index::report(service));
+        let before = self.current.body_files;
+        self.current = StoreStats::from_reports(&status["store"], &crate::index::index_stats(service));
         // This is the only value that can decrease, so keep its maximum.
-        self.newest.body_files = self.newest.body_files.max(before);
+        self.current.body_files = self.current.body_files.max(before);
         status["store"]["records"].as_u64().unwrap()
     }
 
-    fn life_ended(&mut self) {
-        self.sums.add(std::mem::take(&mut self.newest));
+    fn on_process_exit(&mut self) {
+        self.sums.add(std::mem::take(&mut self.current));
     }
 }
 
 /// A running fleet and the path of its report.
-type Running = (Process, PathBuf);
+type RunningFleet = (Process, PathBuf);
 
 #[test]
-fn every_message_once_in_both_directions_through_kills() {
+fn fleets_deliver_exactly_once_across_kills() {
     let seed = Seed::new("crash_devices");
     let mut rng = seed.rng();
     let kills: u32 = tools::count(300, 8);
     let mut service = Service::prepare(GATEWAY).with_config(&format!("{CONFIG}index_bytes_max = 0\n"));
     service.restart();
     let (mut killed, mut fleets) = (0, 0);
-    let mut upkeep = Upkeep::default();
+    let mut maintenance = Maintenance::default();
     let begun = Instant::now();
     // If the fleets finish before the last kill, start new ones on the same data directory.
     while killed < kills {
         fleets += 1;
-        let mut running = start(&service, fleets, seed.number);
-        while killed < kills && serves(&service, &mut running, rng.random_range(20..400), &mut upkeep) {
-            if killed % LONG_LIFE == 1 {
-                lives_long(&service, &mut running, &mut upkeep);
+        let mut running = start_fleets(&service, fleets, seed.number);
+        while killed < kills
+            && wait_for_records(&service, &mut running, rng.random_range(20..400), &mut maintenance)
+        {
+            if killed % LONG_RUN_INTERVAL == 1 {
+                wait_for_maintenance(&service, &mut running, &mut maintenance);
             }
             wait::pause(Duration::from_micros(rng.random_range(0..20_000)));
             service.kill();
-            upkeep.life_ended();
+            maintenance.on_process_exit();
             killed += 1;
             tamper_with_index(&service, killed, &mut rng);
             service.restart();
         }
         for (process, report) in running {
-            exact(process, &report, END);
+            assert_fleet_exact(process, &report, FINISH_TIMEOUT);
         }
         let status = service.status();
         assert_eq!(status["area"]["messages"], 0, "{status:#}");
         assert_eq!(service.depth("DEV.DEAD.LETTER.QUEUE"), 0);
-        upkeep.look(&service);
+        maintenance.sample(&service);
     }
-    upkeep.life_ended();
-    eprintln!("crash_devices: {killed} kills, {fleets} fleets, {:?}, {:?}", begun.elapsed(), upkeep.sums);
-    assert!(upkeep.sums.has_all(), "{:?}", upkeep.sums);
+    maintenance.on_process_exit();
+    eprintln!(
+        "crash_devices: {killed} kills, {fleets} fleets, {:?}, {:?}",
+        begun.elapsed(),
+        maintenance.sums
+    );
+    assert!(maintenance.sums.has_all(), "{:?}", maintenance.sums);
     // A short run may never sample the status while a body file exists.
-    assert!(killed < 100 || upkeep.sums.body_files > 0, "{:?}", upkeep.sums);
-    let Figures { index_reused, index_rebuilds, entries_read, .. } = upkeep.sums;
-    assert!(index_rebuilds > 1 && (killed < 100 || index_reused.min(entries_read) > 0), "{:?}", upkeep.sums);
+    assert!(killed < 100 || maintenance.sums.body_files > 0, "{:?}", maintenance.sums);
+    let StoreStats { index_reused, index_rebuilds, entries_read, .. } = maintenance.sums;
+    assert!(
+        index_rebuilds > 1 && (killed < 100 || index_reused.min(entries_read) > 0),
+        "{:?}",
+        maintenance.sums
+    );
     service.stop();
     assert_clean(&service.data(), service.folder());
 }
 
 /// Starts one fleet with many devices and one with a few large messages, and waits until both are sending.
 #[track_caller]
-fn start(service: &Service, number: u64, seed: u64) -> [Running; 2] {
+fn start_fleets(service: &Service, number: u64, seed: u64) -> [RunningFleet; 2] {
     let seed = seed.wrapping_add(number);
     let (devices, messages) = tools::count((200, 20), (40, 10));
     let (prefix, size) = (format!("DEV{number}X"), 2_000);
@@ -156,7 +166,9 @@ fn start(service: &Service, number: u64, seed: u64) -> [Running; 2] {
         let accepted = accepted(service);
         let running = fleet.start(service, &format!("fleet-{name}-{number}"));
         // A fleet exits if the queue manager is down when it starts, so do not kill before it has connected.
-        wait::until("messages of the fleet", PROGRESS, || (self::accepted(service) > accepted).then_some(()));
+        wait::until("messages of the fleet", PROGRESS_TIMEOUT, || {
+            (self::accepted(service) > accepted).then_some(())
+        });
         running
     })
 }
@@ -169,23 +181,28 @@ fn accepted(service: &Service) -> u64 {
 
 /// Waits until `records` more records are written. Returns `false` if the fleets finish first.
 #[track_caller]
-fn serves(service: &Service, fleets: &mut [Running], records: u64, upkeep: &mut Upkeep) -> bool {
-    let wanted = upkeep.look(service) + records;
-    wait::until("progress of the fleets", PROGRESS, || {
+fn wait_for_records(
+    service: &Service,
+    fleets: &mut [RunningFleet],
+    records: u64,
+    maintenance: &mut Maintenance,
+) -> bool {
+    let target = maintenance.sample(service) + records;
+    wait::until("progress of the fleets", PROGRESS_TIMEOUT, || {
         if fleets.iter_mut().all(|(fleet, _)| !fleet.is_running()) {
             return Some(false);
         }
-        (upkeep.look(service) >= wanted).then_some(true)
+        (maintenance.sample(service) >= target).then_some(true)
     })
 }
 
 /// Waits until the store has compacted and reused segments, or the fleets have finished.
 #[track_caller]
-fn lives_long(service: &Service, fleets: &mut [Running], upkeep: &mut Upkeep) {
-    wait::until("upkeep of the store", PROGRESS, || {
-        upkeep.look(service);
-        let is_over = fleets.iter_mut().all(|(fleet, _)| !fleet.is_running());
-        (is_over || upkeep.newest.has_all()).then_some(())
+fn wait_for_maintenance(service: &Service, fleets: &mut [RunningFleet], maintenance: &mut Maintenance) {
+    wait::until("upkeep of the store", PROGRESS_TIMEOUT, || {
+        maintenance.sample(service);
+        let is_finished = fleets.iter_mut().all(|(fleet, _)| !fleet.is_running());
+        (is_finished || maintenance.current.has_all()).then_some(())
     });
 }
 

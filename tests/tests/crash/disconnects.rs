@@ -7,20 +7,20 @@ use std::time::Duration;
 use integration_tests::fault_proxy::Fault;
 use integration_tests::{tools, wait};
 
-use crate::world::{DEAD, TIME, World};
+use crate::world::{DEAD_LETTER_QUEUE, TIMEOUT, World};
 
 /// An upper bound on the requests in a round: the gets, the dead letter, the sync message and the MQCMIT on
 /// both connections.
-const REQUESTS: u32 = 20;
+const ROUND_REQUESTS: u32 = 20;
 /// A lower bound on the requests needed to connect and recover.
-const RECOVERY: u32 = 14;
+const RECOVERY_REQUESTS: u32 = 14;
 
-struct Rounds {
+struct Scenario {
     world: World,
     round: u32,
 }
 
-impl Rounds {
+impl Scenario {
     fn new(source: &str) -> Self {
         Self { world: World::new(source), round: 0 }
     }
@@ -30,31 +30,32 @@ impl Rounds {
     fn round(&mut self, fault: Fault, then: Option<Fault>) {
         self.round += 1;
         let round = self.round;
-        let World { cuts, app, .. } = &mut self.world;
-        cuts.arm(fault, then);
+        let World { proxy, app, .. } = &mut self.world;
+        proxy.arm(fault, then);
         for text in [format!("{round} one"), format!("{round} two")] {
             app.put_one("ORDERS%DEV00001", "GATE1", text).unwrap();
         }
         app.put_one("NOWHERE", "GATE1", format!("{round} dead")).unwrap();
         let device = self.world.device();
         device.push("DEV.QUEUE.1", &[format!("{round} up")]);
-        let pulled = device.pull_up_to(2, TIME);
+        let pulled = device.pull_up_to(2, TIMEOUT);
         let texts: Vec<&str> = pulled.iter().filter_map(|message| message["payload"].as_str()).collect();
         assert_eq!(texts, [format!("{round} one"), format!("{round} two")], "{fault:?}");
-        for (queue, text) in [("DEV.QUEUE.1", "up"), (DEAD, "dead")] {
-            let found =
-                wait::until(text, TIME, || Some(self.world.app.drain(queue)).filter(|all| !all.is_empty()));
+        for (queue, text) in [("DEV.QUEUE.1", "up"), (DEAD_LETTER_QUEUE, "dead")] {
+            let found = wait::until(text, TIMEOUT, || {
+                Some(self.world.app.drain(queue)).filter(|all| !all.is_empty())
+            });
             assert_eq!(found.len(), 1, "{fault:?} {queue}");
             assert!(found[0].data.ends_with(format!("{round} {text}").as_bytes()), "{fault:?} {queue}");
         }
     }
 
     /// Asserts that no message remains and that none was delivered twice.
-    fn end(mut self) {
+    fn finish(mut self) {
         let device = self.world.device();
         let World { hq, gateway, app, .. } = &mut self.world;
         assert_eq!(device.pull_up_to(1, Duration::from_secs(1)).len(), 0);
-        for queue in ["DEV.QUEUE.1", DEAD] {
+        for queue in ["DEV.QUEUE.1", DEAD_LETTER_QUEUE] {
             assert_eq!(app.drain(queue).len(), 0, "{queue}");
         }
         assert_eq!(hq.depth("GATE1"), 0);
@@ -64,54 +65,54 @@ impl Rounds {
 }
 
 #[test]
-fn acceptance_03_a_cut_at_any_request_or_answer_leaves_exactly_one_copy() {
+fn disconnect_at_any_request_delivers_exactly_once() {
     let step = tools::count(1, 3) as usize;
-    let mut rounds = Rounds::new("wait_seconds = 1");
-    let mut cut = 0;
-    for n in (1..=REQUESTS).step_by(step) {
-        for fault in [Fault::CutBefore(n), Fault::CutAfter(n)] {
+    let mut rounds = Scenario::new("wait_seconds = 1");
+    let mut disconnects = 0;
+    for n in (1..=ROUND_REQUESTS).step_by(step) {
+        for fault in [Fault::DisconnectBefore(n), Fault::DisconnectAfter(n)] {
             rounds.round(fault, None);
-            cut += u32::from(rounds.world.cuts.done());
+            disconnects += u32::from(rounds.world.proxy.all_fired());
         }
     }
-    eprintln!("cuts: {cut} of {} rounds were cut", rounds.round);
+    eprintln!("cuts: {disconnects} of {} rounds were cut", rounds.round);
     // The highest request numbers may not be reached in a round.
-    assert!(2 * cut > rounds.round);
-    rounds.end();
+    assert!(2 * disconnects > rounds.round);
+    rounds.finish();
 }
 
 #[test]
-fn row_a_unit_of_work_that_is_backed_out_instead_of_committed_goes_again() {
-    let mut rounds = Rounds::new("wait_seconds = 1");
+fn backed_out_commit_is_retried() {
+    let mut rounds = Scenario::new("wait_seconds = 1");
     for n in 1..=tools::count(6, 2) {
         rounds.round(Fault::BackOut(n), None);
     }
-    rounds.end();
+    rounds.finish();
 }
 
 /// Any reason other than 2003 leaves the outcome unknown. Here the commit succeeded, and the messages must be
 /// neither lost nor duplicated.
 #[test]
-fn row_a_commit_that_is_answered_with_another_failure_is_looked_up() {
-    let mut rounds = Rounds::new("wait_seconds = 1");
+fn ambiguous_commit_outcome_is_looked_up() {
+    let mut rounds = Scenario::new("wait_seconds = 1");
     for n in 1..=tools::count(6, 3) {
-        rounds.round(Fault::Deny(n), None);
-        assert!(n > 1 || rounds.world.cuts.done());
+        rounds.round(Fault::ReportFailure(n), None);
+        assert!(n > 1 || rounds.world.proxy.all_fired());
     }
-    rounds.end();
+    rounds.finish();
 }
 
 /// The connection breaks around MQCMIT, with the request or its reply lost, and breaks again at each step of
 /// the recovery.
 #[test]
-fn row_a_cut_between_the_steps_of_recovery_decides_nothing_wrong() {
+fn disconnect_during_recovery_delivers_exactly_once() {
     let step = tools::count(3, 6) as usize;
-    let mut rounds = Rounds::new("wait_seconds = 1\nbatch_messages_max = 2");
+    let mut rounds = Scenario::new("wait_seconds = 1\nbatch_messages_max = 2");
     for first in [8, 9, 10] {
-        for n in (1..=RECOVERY).step_by(step) {
-            rounds.round(Fault::CutAfter(first), Some(Fault::CutAfter(n)));
-            rounds.round(Fault::CutBefore(first), Some(Fault::CutBefore(n)));
+        for n in (1..=RECOVERY_REQUESTS).step_by(step) {
+            rounds.round(Fault::DisconnectAfter(first), Some(Fault::DisconnectAfter(n)));
+            rounds.round(Fault::DisconnectBefore(first), Some(Fault::DisconnectBefore(n)));
         }
     }
-    rounds.end();
+    rounds.finish();
 }

@@ -36,11 +36,16 @@ pub(crate) struct Fleet {
 impl Fleet {
     /// Starts the fleet. Returns its process and the path of its report, which is in the service's folder.
     pub(crate) fn start(&self, service: &Service, name: &str) -> (Process, PathBuf) {
-        self.start_between(service, service, name)
+        self.start_with_remote(service, service, name)
     }
 
     /// Like `start`, but the applications connect to the separate queue manager `mq`.
-    pub(crate) fn start_between(&self, service: &Service, mq: &Service, name: &str) -> (Process, PathBuf) {
+    pub(crate) fn start_with_remote(
+        &self,
+        service: &Service,
+        mq: &Service,
+        name: &str,
+    ) -> (Process, PathBuf) {
         let report = service.folder().join(format!("{name}.json"));
         let mut command = Command::new(DEVICE_SIM);
         command.arg("fleet").arg("--gateway").arg(service.devices().to_string());
@@ -59,15 +64,15 @@ impl Fleet {
 
 /// Waits for a fleet to finish, asserts that its ledger is exact, and returns its report.
 #[track_caller]
-pub(crate) fn exact(fleet: Process, report: &Path, within: Duration) -> Value {
-    let ended = fleet.wait(within);
+pub(crate) fn assert_fleet_exact(fleet: Process, report: &Path, within: Duration) -> Value {
+    let finished = fleet.wait(within);
     let report = std::fs::read_to_string(report).unwrap_or_default();
-    assert!(ended.status.success(), "{}\n{}\n{report}", ended.stdout, ended.stderr);
+    assert!(finished.status.success(), "{}\n{}\n{report}", finished.stdout, finished.stderr);
     serde_json::from_str(&report).unwrap()
 }
 
 #[test]
-fn a_fleet_with_faulty_connections_is_exact() {
+fn fleet_with_faulty_connections_delivers_exactly_once() {
     let seed = Seed::new("fleet");
     let (devices, messages) = tools::count((2_000, 10), (50, 3));
     let service = Service::start(GATEWAY);
@@ -75,7 +80,11 @@ fn a_fleet_with_faulty_connections_is_exact() {
     let fleet =
         Fleet { devices, messages, size: 200, unit: 50, faults: "cut=0.1", prefix, seed: seed.number };
     let (process, report) = fleet.start(&service, "fleet");
-    let report = exact(process, &report, tools::count(Duration::from_secs(400), Duration::from_secs(120)));
+    let report = assert_fleet_exact(
+        process,
+        &report,
+        tools::count(Duration::from_secs(400), Duration::from_secs(120)),
+    );
     let status = service.status();
     assert_eq!(status["area"]["messages"], 0, "{status:#}\n{report:#}");
     assert_eq!(service.depth("GATE1"), 0);
@@ -85,7 +94,7 @@ fn a_fleet_with_faulty_connections_is_exact() {
 }
 
 #[test]
-fn the_ledger_finds_what_was_lost_doubled_and_swapped() {
+fn ledger_detects_loss_duplication_and_reordering() {
     let service = Service::start(GATEWAY);
     let mut command = Command::new(DEVICE_SIM);
     command.args(["fleet", "--self-test", "--devices", "5", "--messages", "5"]);
@@ -94,7 +103,7 @@ fn the_ledger_finds_what_was_lost_doubled_and_swapped() {
         .args(["--mq", &service.server("DEV.APP.SVRCONN"), "--report", "self.json"])
         .current_dir(service.folder());
     let process = Process::start("self-test", command, service.folder());
-    let report = exact(process, &service.folder().join("self.json"), Duration::from_secs(120));
+    let report = assert_fleet_exact(process, &service.folder().join("self.json"), Duration::from_secs(120));
     for kind in ["lost", "duplicated", "reordered"] {
         assert_eq!(report["down"][kind]["count"], 1, "{kind}: {report:#}");
     }

@@ -12,7 +12,7 @@ use crate::GATEWAY;
 /// The subdirectory that holds the sled index, which can be rebuilt if it is lost.
 pub(crate) const INDEX: &str = "index";
 /// The timeout for `store check`, which reads the whole store.
-const TIME: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Copies a directory recursively.
 pub(crate) fn copy_folder(from: &Path, to: &Path) {
@@ -33,6 +33,6 @@ pub(crate) fn copy_folder(from: &Path, to: &Path) {
 pub(crate) fn assert_clean(data: &Path, folder: &Path) {
     let mut command = Command::new(GATEWAY);
     command.args(["store", "check", "--data"]).arg(data);
-    let checked = Process::run("check", command, folder, TIME).succeeded();
+    let checked = Process::run("check", command, folder, TIMEOUT).succeeded();
     eprintln!("{}", checked.stdout.lines().next().unwrap_or_default());
 }

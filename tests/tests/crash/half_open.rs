@@ -7,16 +7,16 @@
 
 use std::time::Duration;
 
-use integration_tests::fault_proxy::{Fault, Held};
+use integration_tests::fault_proxy::{Fault, HeldSegment};
 use integration_tests::mq::persistent;
 use integration_tests::{tools, wait};
 
-use crate::world::{BATCH_REQUESTS, DEAD, TIME, World};
+use crate::world::{BATCH_REQUESTS, DEAD_LETTER_QUEUE, TIMEOUT, World};
 
 /// The maximum MQGET wait, so that an idle source sends no requests that the proxy would count.
-const PATIENT: &str = "wait_seconds = 300";
+const LONG_WAIT: &str = "wait_seconds = 300";
 /// A timeout that is much shorter than the time a call waits for its reply.
-const AT_ONCE: Duration = Duration::from_secs(20);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Parts of retry reasons. The source reports `IN_USE` while an old connection has the transmission queue
 /// open. Source and outbox report `NOT_FINISHED` while an old unit of work holds the sync message.
 const IN_USE: &str = "2042";
@@ -33,9 +33,9 @@ const OUTBOX_RECOVERY: u32 = 9;
 
 /// Closes the old connection. If `is_done` is set, the held segment is forwarded first, and otherwise it is
 /// discarded.
-fn end(held: Held, is_done: bool) {
+fn close_old_connection(held: HeldSegment, is_done: bool) {
     if is_done {
-        held.finish_alone();
+        held.finish_without_client();
     } else {
         drop(held);
     }
@@ -47,25 +47,25 @@ fn put_batch(world: &mut World) {
 }
 
 #[track_caller]
-fn batch_comes_once(world: &mut World, what: &str) {
-    world.delivers(&["one", "two"], what);
-    comes_once(world, DEAD, what);
+fn assert_batch_arrives_once(world: &mut World, what: &str) {
+    world.assert_delivers(&["one", "two"], what);
+    assert_arrives_once(world, DEAD_LETTER_QUEUE, what);
 }
 
 #[track_caller]
-fn comes_once(world: &mut World, queue: &str, what: &str) {
-    let found = wait::until(queue, TIME, || Some(world.app.drain(queue)).filter(|all| !all.is_empty()));
+fn assert_arrives_once(world: &mut World, queue: &str, what: &str) {
+    let found = wait::until(queue, TIMEOUT, || Some(world.app.drain(queue)).filter(|all| !all.is_empty()));
     assert_eq!(found.len(), 1, "{what}");
 }
 
 /// Disconnects the source or outbox from the old connection, and triggers an immediate retry. Returns once it
 /// is running or is waiting for the old connection.
 #[track_caller]
-fn loses(world: &World, kind: &str, held: &Held, what: &str) {
-    held.cut_client();
+fn disconnect_and_retry(world: &World, kind: &str, held: &HeldSegment, what: &str) {
+    held.disconnect_client();
     world.gateway.wait_until_source(kind, "RETRYING");
-    world.tool(&["sources", "start", "hq"]);
-    wait::until(what, TIME, || {
+    world.run_cli(&["sources", "start", "hq"]);
+    wait::until(what, TIMEOUT, || {
         let source = world.gateway.source(kind);
         let why = source["reason"].as_str().unwrap_or_default();
         let waits = source["state"] == "RETRYING" && (why.contains(IN_USE) || why.contains(NOT_FINISHED));
@@ -74,47 +74,47 @@ fn loses(world: &World, kind: &str, held: &Held, what: &str) {
 }
 
 #[test]
-fn row_while_the_old_connection_is_there_the_source_waits_at_any_step_of_a_batch() {
-    let mut world = World::new(PATIENT);
+fn source_waits_for_half_open_connection() {
+    let mut world = World::new(LONG_WAIT);
     for is_done in [true, false] {
-        let faults = (1..=BATCH_REQUESTS).flat_map(|n| [Fault::HoldRequest(n), Fault::HoldAnswer(n)]);
+        let faults = (1..=BATCH_REQUESTS).flat_map(|n| [Fault::HoldRequest(n), Fault::HoldReply(n)]);
         for fault in faults.chain([Fault::HoldCommit(1)]) {
             let what = format!("{fault:?}, done: {is_done}");
-            world.cuts.arm(fault, None);
+            world.proxy.arm(fault, None);
             put_batch(&mut world);
-            let held = world.cuts.held(TIME);
-            loses(&world, "remote", &held, &what);
-            world.gateway.wait_until_source_says("remote", "RETRYING", IN_USE);
+            let held = world.proxy.wait_for_held(TIMEOUT);
+            disconnect_and_retry(&world, "remote", &held, &what);
+            world.gateway.wait_until_source_reason("remote", "RETRYING", IN_USE);
             assert_eq!(world.gateway.status()["area"]["messages"], 0, "{what}");
-            end(held, is_done);
-            world.tool(&["sources", "start", "hq"]);
-            batch_comes_once(&mut world, &what);
+            close_old_connection(held, is_done);
+            world.run_cli(&["sources", "start", "hq"]);
+            assert_batch_arrives_once(&mut world, &what);
             world.wait_until_running();
         }
     }
-    assert_eq!(world.app.drain(DEAD).len(), 0);
+    assert_eq!(world.app.drain(DEAD_LETTER_QUEUE).len(), 0);
 }
 
 /// Neither a sync message locked by an unfinished unit of work nor a browse without a reply may be mistaken
 /// for a cleared sync queue.
 #[test]
-fn row_a_recovery_that_is_left_open_at_any_step_decides_nothing_wrong() {
-    let mut world = World::new(PATIENT);
+fn half_open_source_recovery_delivers_exactly_once() {
+    let mut world = World::new(LONG_WAIT);
     for committed in [true, false] {
         for n in 1..=SOURCE_RECOVERY {
             let what = format!("recovery {n}, committed: {committed}");
-            world.cuts.arm(Fault::HoldCommit(1), Some(Fault::HoldAnswer(n)));
+            world.proxy.arm(Fault::HoldCommit(1), Some(Fault::HoldReply(n)));
             put_batch(&mut world);
-            let batch = world.cuts.held(TIME);
-            batch.cut_client();
-            end(batch, committed);
+            let batch = world.proxy.wait_for_held(TIMEOUT);
+            batch.disconnect_client();
+            close_old_connection(batch, committed);
             world.gateway.wait_until_source("remote", "RETRYING");
-            world.tool(&["sources", "start", "hq"]);
-            let recovery = world.cuts.held(TIME);
-            loses(&world, "remote", &recovery, &what);
+            world.run_cli(&["sources", "start", "hq"]);
+            let recovery = world.proxy.wait_for_held(TIMEOUT);
+            disconnect_and_retry(&world, "remote", &recovery, &what);
             drop(recovery);
-            world.tool(&["sources", "start", "hq"]);
-            batch_comes_once(&mut world, &what);
+            world.run_cli(&["sources", "start", "hq"]);
+            assert_batch_arrives_once(&mut world, &what);
             world.wait_until_running();
         }
     }
@@ -124,25 +124,27 @@ fn row_a_recovery_that_is_left_open_at_any_step_decides_nothing_wrong() {
 /// The connection stays open, but the queue manager does not respond. An operator can stop the source without
 /// waiting, and delivery remains exactly once.
 #[test]
-fn row_a_recovery_that_hangs_can_be_stopped_at_any_step() {
-    let mut world = World::new(PATIENT);
+fn hung_recovery_can_be_stopped() {
+    let mut world = World::new(LONG_WAIT);
     for (kind, steps) in [("remote", SOURCE_RECOVERY), ("outbox", OUTBOX_RECOVERY)] {
         for n in (1..=steps).step_by(tools::count(1, 4) as usize) {
             let what = format!("{kind}, recovery {n}");
-            world.cuts.arm(Fault::HoldCommit(1), Some(Fault::HoldAnswer(n)));
+            world.proxy.arm(Fault::HoldCommit(1), Some(Fault::HoldReply(n)));
             match kind {
                 "remote" => put_batch(&mut world),
                 _ => drop(world.device().push("DEV.QUEUE.1", &["up".to_owned()])),
             }
-            drop(world.cuts.held(TIME));
-            let recovery = world.cuts.held(TIME);
-            world.tool(&["sources", "stop", "hq"]);
-            wait::until(&what, AT_ONCE, || (world.gateway.source(kind)["state"] == "STOPPED").then_some(()));
+            drop(world.proxy.wait_for_held(TIMEOUT));
+            let recovery = world.proxy.wait_for_held(TIMEOUT);
+            world.run_cli(&["sources", "stop", "hq"]);
+            wait::until(&what, SHORT_TIMEOUT, || {
+                (world.gateway.source(kind)["state"] == "STOPPED").then_some(())
+            });
             drop(recovery);
-            world.tool(&["sources", "start", "hq"]);
+            world.run_cli(&["sources", "start", "hq"]);
             match kind {
-                "remote" => batch_comes_once(&mut world, &what),
-                _ => comes_once(&mut world, "DEV.QUEUE.1", &what),
+                "remote" => assert_batch_arrives_once(&mut world, &what),
+                _ => assert_arrives_once(&mut world, "DEV.QUEUE.1", &what),
             }
             world.wait_until_running();
         }
@@ -151,18 +153,18 @@ fn row_a_recovery_that_hangs_can_be_stopped_at_any_step() {
 }
 
 #[test]
-fn row_while_the_old_connection_is_there_the_outbox_puts_nothing_twice_at_any_step() {
-    let mut world = World::new(PATIENT);
+fn half_open_outbox_connection_causes_no_duplicates() {
+    let mut world = World::new(LONG_WAIT);
     for is_done in [true, false] {
-        for fault in (1..=PUT_REQUESTS).flat_map(|n| [Fault::HoldRequest(n), Fault::HoldAnswer(n)]) {
+        for fault in (1..=PUT_REQUESTS).flat_map(|n| [Fault::HoldRequest(n), Fault::HoldReply(n)]) {
             let what = format!("{fault:?}, done: {is_done}");
-            world.cuts.arm(fault, None);
+            world.proxy.arm(fault, None);
             world.device().push("DEV.QUEUE.1", &["up".to_owned()]);
-            let held = world.cuts.held(TIME);
-            loses(&world, "outbox", &held, &what);
-            end(held, is_done);
-            world.tool(&["sources", "start", "hq"]);
-            comes_once(&mut world, "DEV.QUEUE.1", &what);
+            let held = world.proxy.wait_for_held(TIMEOUT);
+            disconnect_and_retry(&world, "outbox", &held, &what);
+            close_old_connection(held, is_done);
+            world.run_cli(&["sources", "start", "hq"]);
+            assert_arrives_once(&mut world, "DEV.QUEUE.1", &what);
             world.wait_until_running();
         }
     }
@@ -170,23 +172,23 @@ fn row_while_the_old_connection_is_there_the_outbox_puts_nothing_twice_at_any_st
 }
 
 #[test]
-fn row_a_recovery_of_the_outbox_that_is_left_open_at_any_step_puts_nothing_twice() {
-    let mut world = World::new(PATIENT);
+fn half_open_outbox_recovery_causes_no_duplicates() {
+    let mut world = World::new(LONG_WAIT);
     for committed in [true, false] {
         for n in 1..=OUTBOX_RECOVERY {
             let what = format!("recovery {n}, committed: {committed}");
-            world.cuts.arm(Fault::HoldCommit(1), Some(Fault::HoldAnswer(n)));
+            world.proxy.arm(Fault::HoldCommit(1), Some(Fault::HoldReply(n)));
             world.device().push("DEV.QUEUE.1", &["up".to_owned()]);
-            let put = world.cuts.held(TIME);
-            put.cut_client();
-            end(put, committed);
+            let put = world.proxy.wait_for_held(TIMEOUT);
+            put.disconnect_client();
+            close_old_connection(put, committed);
             world.gateway.wait_until_source("outbox", "RETRYING");
-            world.tool(&["sources", "start", "hq"]);
-            let recovery = world.cuts.held(TIME);
-            loses(&world, "outbox", &recovery, &what);
+            world.run_cli(&["sources", "start", "hq"]);
+            let recovery = world.proxy.wait_for_held(TIMEOUT);
+            disconnect_and_retry(&world, "outbox", &recovery, &what);
             drop(recovery);
-            world.tool(&["sources", "start", "hq"]);
-            comes_once(&mut world, "DEV.QUEUE.1", &what);
+            world.run_cli(&["sources", "start", "hq"]);
+            assert_arrives_once(&mut world, "DEV.QUEUE.1", &what);
             world.wait_until_running();
         }
     }

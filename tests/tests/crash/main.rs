@@ -6,23 +6,23 @@
 
 mod channels;
 mod cleared;
-mod disconnects;
 mod dead_letters;
 mod devices;
+mod disconnects;
 mod fleet;
 mod folders;
-mod index;
 mod half_open;
+mod index;
 mod moves;
 mod mq;
 mod mqtt;
-mod unfinished_unit;
 mod remote;
 mod scale;
 mod stops;
 mod takeovers;
 mod thermostat;
 mod triggers;
+mod unfinished_unit;
 mod world;
 
 /// The minimum segment size, so that the journal has many segments.

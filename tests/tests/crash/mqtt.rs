@@ -1,7 +1,7 @@
 //! Tests the rules of exactly-once.md#mqtt-and-http, each with a kill at the moment that the rule protects.
 
 use integration_tests::expect;
-use integration_tests::linked::{app, texts};
+use integration_tests::linked::{app, get_texts};
 use integration_tests::mqtt::*;
 use integration_tests::service::Service;
 
@@ -22,7 +22,7 @@ fn service(messages: &[&'static str]) -> Service {
     for message in messages {
         app.put_one("CMD%DEV_0001", "GATE1", *message).unwrap();
     }
-    service.wait_until_handed_over();
+    service.wait_until_transferred();
     service
 }
 
@@ -53,11 +53,11 @@ fn release(client: &mut Client) -> PubCompReason {
 #[track_caller]
 fn assert_queue(service: &Service, expected: &[&str]) {
     assert_eq!(service.depth("DEV.QUEUE.1"), expected.len() as u64);
-    assert_eq!(texts(&mut app(service), "DEV.QUEUE.1", expected.len()), expected);
+    assert_eq!(get_texts(&mut app(service), "DEV.QUEUE.1", expected.len()), expected);
 }
 
 #[test]
-fn a_slot_is_durable_before_publish() {
+fn packet_id_is_durable_before_publish() {
     for qos in [QoS::AtLeastOnce, QoS::ExactlyOnce] {
         let mut service = service(&["one", "two"]);
         let mut client = Client::subscribed(&service, ID, qos);
@@ -74,7 +74,7 @@ fn a_slot_is_durable_before_publish() {
 }
 
 #[test]
-fn received_is_durable_before_pubrel() {
+fn pubrec_is_durable_before_pubrel() {
     let mut service = service(&[]);
     let mut client = Client::subscribed(&service, ID, QoS::ExactlyOnce);
     for _ in 0..ROUNDS {
@@ -92,7 +92,7 @@ fn received_is_durable_before_pubrel() {
 }
 
 #[test]
-fn a_message_ends_at_pubcomp_so_that_a_clean_start_loses_nothing() {
+fn clean_start_before_pubcomp_redelivers_message() {
     let mut service = service(&["one"]);
     let mut client = Client::subscribed(&service, ID, QoS::ExactlyOnce);
     let first = client.message("one").pkid;
@@ -109,7 +109,7 @@ fn a_message_ends_at_pubcomp_so_that_a_clean_start_loses_nothing() {
 }
 
 #[test]
-fn a_put_and_its_packet_id_are_one_unit() {
+fn put_and_packet_id_commit_atomically() {
     let mut service = service(&[]);
     let mut client = Client::connect(&service, connect(ID, true), false);
     // The kill may happen before, during or after the store transaction.
@@ -123,7 +123,7 @@ fn a_put_and_its_packet_id_are_one_unit() {
 }
 
 #[test]
-fn pubrec_waits_for_that_unit_also_for_a_repeat() {
+fn pubrec_for_duplicate_waits_for_commit() {
     let mut service = service(&[]);
     let mut client = Client::connect(&service, connect(ID, true), false);
     for round in 0..ROUNDS {
@@ -140,7 +140,7 @@ fn pubrec_waits_for_that_unit_also_for_a_repeat() {
 }
 
 #[test]
-fn a_packet_id_is_durably_free_before_pubcomp() {
+fn packet_id_is_durably_freed_before_pubcomp() {
     let mut service = service(&[]);
     let mut client = Client::connect(&service, connect(ID, true), false);
     for _ in 0..ROUNDS {
@@ -153,7 +153,7 @@ fn a_packet_id_is_durably_free_before_pubcomp() {
 }
 
 #[test]
-fn a_will_and_long_correlation_data_survive_a_kill() {
+fn will_and_long_correlation_data_survive_kill() {
     let mut service = service(&[]);
     let will = LastWill::new("devices/DEV-0001/out/DEV.QUEUE.2", "gone", QoS::AtLeastOnce, false, None);
     let (mut client, _) = Client::try_connect(&service, connect(ID, true), Some(will), "");

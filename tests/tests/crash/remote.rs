@@ -7,24 +7,24 @@ use integration_tests::seed::Seed;
 use integration_tests::{remote, tools, wait};
 use rand::RngExt;
 
-use crate::fleet::{Fleet, exact};
+use crate::fleet::{Fleet, assert_fleet_exact};
 use crate::{CONFIG, GATEWAY};
 
 /// The timeout for a fleet to finish once the kills have stopped.
-const END: Duration = Duration::from_secs(400);
+const FINISH_TIMEOUT: Duration = Duration::from_secs(400);
 
 #[test]
-fn every_message_once_between_a_fleet_and_a_remote_queue_manager_through_kills() {
-    kills(Seed::new("crash_remote"), "");
+fn remote_source_delivers_exactly_once_across_kills() {
+    run_with_kills(Seed::new("crash_remote"), "");
 }
 
 #[test]
-fn every_message_once_with_pipelined_gets_through_kills() {
-    kills(Seed::new("crash_pipelined"), "pipelined_gets = true");
+fn pipelined_gets_deliver_exactly_once_across_kills() {
+    run_with_kills(Seed::new("crash_pipelined"), "pipelined_gets = true");
 }
 
 /// Runs the test. `source` holds extra keys for the `[[source]]` section.
-fn kills(seed: Seed, source: &str) {
+fn run_with_kills(seed: Seed, source: &str) {
     let mut rng = seed.rng();
     let kills: u32 = tools::count(300, 6);
     let mut hq = remote::queue_manager(GATEWAY);
@@ -45,7 +45,7 @@ fn kills(seed: Seed, source: &str) {
         let seed = seed.number.wrapping_add(fleets);
         let fleet =
             Fleet { devices, messages, size: 500, unit: 25, faults: "cut=0.05,crash=0.01", prefix, seed };
-        let (mut process, report) = fleet.start_between(&service, &hq, &format!("fleet-{fleets}"));
+        let (mut process, report) = fleet.start_with_remote(&service, &hq, &format!("fleet-{fleets}"));
         wait::until("messages of the fleet", Duration::from_secs(60), || {
             (hq.status()["queues"].as_array().is_some_and(|queues| !queues.is_empty())).then_some(())
         });
@@ -67,7 +67,7 @@ fn kills(seed: Seed, source: &str) {
             }
             killed += 1;
         }
-        exact(process, &report, END);
+        assert_fleet_exact(process, &report, FINISH_TIMEOUT);
         assert_eq!(hq.depth("DEV.DEAD.LETTER.QUEUE"), 0);
         assert_eq!(service.status()["area"]["messages"], 0);
     }

@@ -20,7 +20,7 @@ use rand::rngs::StdRng;
 use crate::folders::assert_clean;
 use load::Load;
 
-const TIME: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 /// The queue for puts that are sent to a frozen node.
 const FENCED_QUEUE: &str = "DEV.QUEUE.3";
 
@@ -60,7 +60,7 @@ impl Fault {
 }
 
 #[test]
-fn a_mixed_fleet_with_a_remote_source_is_exact_through_takeovers() {
+fn fleet_delivers_exactly_once_across_takeovers() {
     let seed = Seed::new("takeovers");
     let Some(cluster) = Cluster::start(2) else { return };
     let (mut rng, rounds, begun) = (seed.rng(), tools::count(100, 4), Instant::now());
@@ -69,7 +69,7 @@ fn a_mixed_fleet_with_a_remote_source_is_exact_through_takeovers() {
         load.wait_for_progress(&mut nodes);
         wait::pause(Duration::from_millis(rng.random_range(0..300)));
         eprintln!("takeovers: round {round} at {:.1?}: {fault:?}", begun.elapsed());
-        strike(&mut nodes, fault, &mut load, &mut rng);
+        inject_fault(&mut nodes, fault, &mut load, &mut rng);
     }
     let messages = load.finish(&mut nodes);
     let active = nodes.active();
@@ -86,7 +86,7 @@ fn a_mixed_fleet_with_a_remote_source_is_exact_through_takeovers() {
 }
 
 /// Injects `fault`, and returns once another node has taken over and the affected nodes are running again.
-fn strike(nodes: &mut Nodes, fault: Fault, load: &mut Load, rng: &mut StdRng) {
+fn inject_fault(nodes: &mut Nodes, fault: Fault, load: &mut Load, rng: &mut StdRng) {
     let victim = nodes.active();
     let other = 1 - victim;
     match fault {
@@ -99,7 +99,7 @@ fn strike(nodes: &mut Nodes, fault: Fault, load: &mut Load, rng: &mut StdRng) {
             let mut application = app(&nodes[victim]);
             let queue = application.open(FENCED_QUEUE, "", OpenOptions::OUTPUT).unwrap();
             nodes[victim].freeze();
-            let put = std::thread::spawn(move || put_one(&mut application, queue));
+            let put = std::thread::spawn(move || try_put(&mut application, queue));
             nodes[other].wait_until(Role::Active);
             if let Fault::FreezeLong = fault {
                 load.wait_for_progress(nodes);
@@ -111,7 +111,9 @@ fn strike(nodes: &mut Nodes, fault: Fault, load: &mut Load, rng: &mut StdRng) {
         Fault::DestroyTwice | Fault::DestroyThenFreeze => {
             let taken = leases_taken(&nodes[other]);
             nodes[victim].destroy();
-            wait::until("the lease is taken", TIME, || (leases_taken(&nodes[other]) > taken).then_some(()));
+            wait::until("the lease is taken", TIMEOUT, || {
+                (leases_taken(&nodes[other]) > taken).then_some(())
+            });
             wait::pause(Duration::from_millis(rng.random_range(0..tools::count(30, 150))));
             let is_frozen = matches!(fault, Fault::DestroyThenFreeze);
             if is_frozen {
@@ -127,7 +129,7 @@ fn strike(nodes: &mut Nodes, fault: Fault, load: &mut Load, rng: &mut StdRng) {
                 // The resumed node may announce its nearly finished start before it notices the takeover.
                 let is_standby =
                     |node: &Node| node.try_get("/ha").is_ok_and(|(_, body)| body.contains("\"standby\""));
-                wait::until("a standby", TIME, || is_standby(&nodes[other]).then_some(()));
+                wait::until("a standby", TIMEOUT, || is_standby(&nodes[other]).then_some(()));
                 nodes[other].wait_until(Role::Standby);
             } else {
                 nodes[other].start();
@@ -136,7 +138,7 @@ fn strike(nodes: &mut Nodes, fault: Fault, load: &mut Load, rng: &mut StdRng) {
     }
 }
 
-fn put_one(application: &mut Mq, queue: i32) -> bool {
+fn try_put(application: &mut Mq, queue: i32) -> bool {
     application.put(queue, persistent(), PutOptions::NO_SYNCPOINT, "to a frozen node").is_ok()
 }
 

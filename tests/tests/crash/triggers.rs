@@ -26,12 +26,12 @@ DEFINE QLOCAL(JOBS) TRIGGER TRIGTYPE(FIRST) INITQ(INIT) PROCESS(SERVE) REPLACE
 /// broke.
 #[derive(Debug, Default)]
 struct Ledger {
-    answered: BTreeSet<u64>,
-    got: BTreeSet<u64>,
+    acknowledged: BTreeSet<u64>,
+    received: BTreeSet<u64>,
 }
 
 /// Puts messages until the service is killed, and drains the queue whenever a trigger message arrives.
-fn work(options: &ConnectOptions, first: u64, in_units: bool) -> Ledger {
+fn run_worker(options: &ConnectOptions, first: u64, in_units: bool) -> Ledger {
     let mut ledger = Ledger::default();
     let mut work = || -> Result<(), ClientError> {
         let mut mq = Mq::connect(options)?;
@@ -43,10 +43,10 @@ fn work(options: &ConnectOptions, first: u64, in_units: bool) -> Ledger {
             if in_units {
                 mq.commit()?;
             }
-            ledger.answered.insert(number);
+            ledger.acknowledged.insert(number);
             // Let some messages accumulate. The queue is drained only in response to a trigger message.
             if number % 3 == 0 && mq.get(init, GetOptions::NO_SYNCPOINT, Duration::ZERO)?.is_some() {
-                serve(&mut mq, &mut ledger.got)?;
+                drain_jobs(&mut mq, &mut ledger.received)?;
             }
         }
         Ok(())
@@ -57,7 +57,7 @@ fn work(options: &ConnectOptions, first: u64, in_units: bool) -> Ledger {
 }
 
 /// Gets all available messages, as a triggered program does.
-fn serve(mq: &mut Mq, got: &mut BTreeSet<u64>) -> Result<(), ClientError> {
+fn drain_jobs(mq: &mut Mq, got: &mut BTreeSet<u64>) -> Result<(), ClientError> {
     let jobs = mq.open("JOBS", "", OpenOptions::INPUT_SHARED)?;
     while let Some(message) = mq.get(jobs, GetOptions::NO_SYNCPOINT, Duration::ZERO)? {
         let text = std::str::from_utf8(&message.data).unwrap();
@@ -67,16 +67,16 @@ fn serve(mq: &mut Mq, got: &mut BTreeSet<u64>) -> Result<(), ClientError> {
 }
 
 #[test]
-fn after_a_kill_no_message_waits_without_a_trigger_message() {
+fn waiting_messages_trigger_again_after_kill() {
     let seed = Seed::new("crash_triggers");
     let mut rng = seed.rng();
-    let mut service = Service::prepare(GATEWAY).with(&["--mqsc", "triggers.mqsc"]);
+    let mut service = Service::prepare(GATEWAY).with_args(&["--mqsc", "triggers.mqsc"]);
     std::fs::write(service.folder().join("triggers.mqsc"), SCRIPT).unwrap();
     service.restart();
     let (mut first, mut left) = (0, 0);
     for kill in 0..tools::count(100, 6) {
         let options = service.connect_options("DEV.ADMIN.SVRCONN");
-        let worker = std::thread::spawn(move || work(&options, first, kill % 2 == 0));
+        let worker = std::thread::spawn(move || run_worker(&options, first, kill % 2 == 0));
         wait::pause(Duration::from_micros(rng.random_range(20_000..80_000)));
         service.kill();
         let mut ledger = worker.join().unwrap();
@@ -89,12 +89,12 @@ fn after_a_kill_no_message_waits_without_a_trigger_message() {
         left += u64::from(waiting > 0);
         // A get whose reply was lost in the kill still removed its message, so one message may be unaccounted
         // for.
-        let before = ledger.got.len();
-        serve(&mut mq, &mut ledger.got).unwrap();
-        assert_eq!((ledger.got.len() - before) as u64, waiting);
-        let lost: Vec<_> = ledger.answered.difference(&ledger.got).collect();
+        let before = ledger.received.len();
+        drain_jobs(&mut mq, &mut ledger.received).unwrap();
+        assert_eq!((ledger.received.len() - before) as u64, waiting);
+        let lost: Vec<_> = ledger.acknowledged.difference(&ledger.received).collect();
         assert!(lost.len() <= 1, "kill {kill}: {lost:?} are lost");
-        first = ledger.answered.iter().chain(&ledger.got).max().map_or(first, |last| last + 1);
+        first = ledger.acknowledged.iter().chain(&ledger.received).max().map_or(first, |last| last + 1);
         mq.disconnect().unwrap();
     }
     assert!(left > 0, "no kill came while a message waited");

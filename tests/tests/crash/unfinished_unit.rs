@@ -5,29 +5,29 @@
 //! whether the unit commits or not (exactly-once.md#device-to-mq). Also checks that a standby with its own
 //! store takes over once the first gateway's connection is closed.
 
-use integration_tests::fault_proxy::Fault;
 use integration_tests::device::Device;
+use integration_tests::fault_proxy::Fault;
 use integration_tests::service::Service;
 use integration_tests::{remote, wait};
 
-use crate::world::{TIME, World};
+use crate::world::{TIMEOUT, World};
 use crate::{DEVICE_SIM, GATEWAY};
 
 #[test]
-fn row_an_old_unit_of_work_that_is_not_finished_is_waited_for() {
+fn source_waits_for_unfinished_unit() {
     for commits in [true, false] {
         let mut world = World::new("wait_seconds = 1");
-        world.cuts.arm(Fault::HoldCommit(1), None);
+        world.proxy.arm(Fault::HoldCommit(1), None);
         world.put(&["one", "two"]);
-        let held = world.cuts.held(TIME);
-        held.cut_client();
+        let held = world.proxy.wait_for_held(TIMEOUT);
+        held.disconnect_client();
         // The old connection still has the transmission queue open.
-        world.gateway.wait_until_source_says("remote", "RETRYING", "2042");
+        world.gateway.wait_until_source_reason("remote", "RETRYING", "2042");
         held.close_queue().unwrap();
         // Retry immediately instead of after the retry delay.
-        world.tool(&["sources", "start", "hq"]);
+        world.run_cli(&["sources", "start", "hq"]);
         // The queue is free and the messages are not on it, but that does not prove that they were committed.
-        world.gateway.wait_until_source_says("remote", "RETRYING", "waiting for an earlier unit of work");
+        world.gateway.wait_until_source_reason("remote", "RETRYING", "waiting for an earlier unit of work");
         assert_eq!(world.hq.depth("GATE1"), 0);
         let status = world.gateway.status();
         assert_eq!(
@@ -35,82 +35,82 @@ fn row_an_old_unit_of_work_that_is_not_finished_is_waited_for() {
             (&0.into(), &0.into())
         );
         if commits {
-            held.finish_alone();
+            held.finish_without_client();
         } else {
             drop(held);
         }
-        world.delivers(&["one", "two"], &format!("committed: {commits}"));
+        world.assert_delivers(&["one", "two"], &format!("committed: {commits}"));
         world.put(&["three"]);
-        world.delivers(&["three"], "it goes on");
+        world.assert_delivers(&["three"], "it goes on");
     }
 }
 
 #[test]
-fn row_an_old_unit_of_work_of_the_outbox_is_waited_for() {
+fn outbox_waits_for_unfinished_unit() {
     for commits in [true, false] {
         let mut world = World::new("wait_seconds = 1");
-        world.cuts.arm(Fault::HoldCommit(1), None);
+        world.proxy.arm(Fault::HoldCommit(1), None);
         world.device().push("DEV.QUEUE.1", &["up".to_owned()]);
-        let held = world.cuts.held(TIME);
-        held.cut_client();
-        world.gateway.wait_until_source_says("outbox", "RETRYING", "waiting for an earlier unit of work");
+        let held = world.proxy.wait_for_held(TIMEOUT);
+        held.disconnect_client();
+        world.gateway.wait_until_source_reason("outbox", "RETRYING", "waiting for an earlier unit of work");
         assert_eq!(world.app.drain("DEV.QUEUE.1").len(), 0);
         assert_eq!(world.gateway.source("outbox")["waiting"], 1);
         if commits {
-            held.finish_alone();
+            held.finish_without_client();
         } else {
             drop(held);
         }
-        wait::until("an empty outbox", TIME, || {
+        wait::until("an empty outbox", TIMEOUT, || {
             (world.gateway.source("outbox")["waiting"] == 0).then_some(())
         });
-        let came: Vec<_> = world.app.drain("DEV.QUEUE.1").into_iter().map(|got| got.data).collect();
-        assert_eq!(came, ["up"], "committed: {commits}");
+        let received: Vec<_> = world.app.drain("DEV.QUEUE.1").into_iter().map(|got| got.data).collect();
+        assert_eq!(received, ["up"], "committed: {commits}");
     }
 }
 
 /// Both gateways have a device with the same name. A message delivered by one must never be delivered by the
 /// other.
 #[test]
-fn row_a_standby_takes_over_when_the_old_unit_of_work_has_ended() {
+fn standby_takes_over_after_old_unit_ends() {
     for commits in [true, false] {
         let mut world = World::new("wait_seconds = 1");
         let mut standby = remote::gateway(GATEWAY, &world.hq, "wait_seconds = 1", "");
         standby.restart();
-        standby.wait_until_source_says("remote", "RETRYING", "2042");
-        world.cuts.arm(Fault::HoldCommit(1), None);
+        standby.wait_until_source_reason("remote", "RETRYING", "2042");
+        world.proxy.arm(Fault::HoldCommit(1), None);
         world.put(&["one", "two"]);
-        let held = world.cuts.held(TIME);
+        let held = world.proxy.wait_for_held(TIMEOUT);
         world.gateway.kill();
-        held.cut_client();
+        held.disconnect_client();
         // The first gateway is down, but its connection is still open.
-        tries(&standby);
-        standby.wait_until_source_says("remote", "RETRYING", "2042");
+        wait_for_retry(&standby);
+        standby.wait_until_source_reason("remote", "RETRYING", "2042");
         if commits {
-            held.finish_alone();
+            held.finish_without_client();
         } else {
             drop(held);
         }
         standby.wait_until_source("remote", "RUNNING");
         world.put(&["three"]);
-        let there = Device::new(DEVICE_SIM, standby.devices(), "DEV00001", standby.folder());
-        let pulled = there.pull(if commits { 1 } else { 3 });
+        let standby_device = Device::new(DEVICE_SIM, standby.devices(), "DEV00001", standby.folder());
+        let pulled = standby_device.pull(if commits { 1 } else { 3 });
         assert_eq!(pulled.last().unwrap()["payload"], "three");
         // The first gateway restarts, and resolves its batch once it can open the queue again.
         world.gateway.restart();
-        world.gateway.wait_until_source_says("remote", "RETRYING", "2042");
+        world.gateway.wait_until_source_reason("remote", "RETRYING", "2042");
         assert_eq!(world.gateway.status()["area"]["messages"], 0);
         standby.stop();
         world.put(&["four"]);
         let expected: &[&str] = if commits { &["one", "two", "four"] } else { &["four"] };
-        world.delivers(expected, &format!("committed: {commits}"));
+        world.assert_delivers(expected, &format!("committed: {commits}"));
     }
 }
 
 /// Waits until the standby's source has made another attempt.
 #[track_caller]
-fn tries(standby: &Service) {
+fn wait_for_retry(standby: &Service) {
     let next = || standby.source("remote")["next_try_ms"].as_u64();
     let before = next();
-    wait::until("another try", TIME, || next().filter(|_| next() != before));
+    wait::until("another try", TIMEOUT, || next().filter(|_| next() != before));
 }

@@ -3,8 +3,8 @@
 use std::process::Command;
 use std::time::Duration;
 
-use integration_tests::fault_proxy::{Cuts, Held};
 use integration_tests::device::Device;
+use integration_tests::fault_proxy::{FaultProxy, HeldSegment};
 use integration_tests::mq::{Mq, persistent};
 use integration_tests::service::Service;
 use integration_tests::{remote, wait};
@@ -13,15 +13,15 @@ use serde_json::Value;
 
 use crate::{DEVICE_SIM, GATEWAY};
 
-pub(crate) const TIME: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of requests in a batch of two messages and a dead letter.
 pub(crate) const BATCH_REQUESTS: u32 = 7;
-pub(crate) const DEAD: &str = "DEV.DEAD.LETTER.QUEUE";
+pub(crate) const DEAD_LETTER_QUEUE: &str = "DEV.DEAD.LETTER.QUEUE";
 
 pub(crate) struct World {
     pub(crate) hq: Service,
     pub(crate) gateway: Service,
-    pub(crate) cuts: Cuts,
+    pub(crate) proxy: FaultProxy,
     pub(crate) app: Mq,
 }
 
@@ -30,11 +30,11 @@ impl World {
     pub(crate) fn new(source: &str) -> Self {
         let mut hq = remote::queue_manager(GATEWAY);
         hq.restart();
-        let cuts = Cuts::start(hq.mq()).unwrap();
-        let mut gateway = remote::gateway_at(GATEWAY, cuts.address(), source, "");
+        let proxy = FaultProxy::start(hq.mq()).unwrap();
+        let mut gateway = remote::gateway_at(GATEWAY, proxy.address(), source, "");
         gateway.restart();
         let app = Mq::connect(&hq.connect_options("DEV.APP.SVRCONN")).unwrap();
-        let world = Self { hq, gateway, cuts, app };
+        let world = Self { hq, gateway, proxy, app };
         world.wait_until_running();
         world
     }
@@ -45,10 +45,10 @@ impl World {
 
     /// Puts messages for the device in one unit of work, so that they are in one batch.
     pub(crate) fn put(&mut self, texts: &[&str]) {
-        self.put_as(&persistent(), texts);
+        self.put_with_md(&persistent(), texts);
     }
 
-    pub(crate) fn put_as(&mut self, md: &Mqmd, texts: &[&str]) {
+    pub(crate) fn put_with_md(&mut self, md: &Mqmd, texts: &[&str]) {
         let addressed: Vec<_> = texts.iter().map(|text| ("ORDERS%DEV00001", *text)).collect();
         self.put_to(md, &addressed);
     }
@@ -66,18 +66,18 @@ impl World {
     /// Asserts that the device receives exactly `expected`, and that no messages remain on the queue manager
     /// or the gateway.
     #[track_caller]
-    pub(crate) fn delivers(&self, expected: &[&str], what: &str) {
+    pub(crate) fn assert_delivers(&self, expected: &[&str], what: &str) {
         let texts = |messages: Vec<Value>| -> Vec<String> {
             messages.iter().filter_map(|message| message["payload"].as_str().map(str::to_owned)).collect()
         };
-        assert_eq!(texts(self.device().pull_up_to(expected.len(), TIME)), expected, "{what}");
+        assert_eq!(texts(self.device().pull_up_to(expected.len(), TIMEOUT)), expected, "{what}");
         let is_left =
             |queue: &Value| queue["name"] == "GATE1" && (queue["depth"] != 0 || queue["uncommitted"] != 0);
-        wait::until("an empty transmission queue", TIME, || {
+        wait::until("an empty transmission queue", TIMEOUT, || {
             (!self.hq.status()["queues"].as_array().unwrap().iter().any(is_left)).then_some(())
         });
         let waiting = || (self.gateway.status()["area"]["messages"] == 0).then_some(());
-        wait::until("an area without messages", TIME, waiting);
+        wait::until("an area without messages", TIMEOUT, waiting);
     }
 
     #[track_caller]
@@ -90,14 +90,14 @@ impl World {
     /// Kills the gateway, and waits until its old connection is closed. If `finish` is set, the held request
     /// is still processed. Otherwise the unit of work is backed out.
     #[track_caller]
-    pub(crate) fn kill(&mut self, held: Held, finish: bool) {
+    pub(crate) fn kill(&mut self, held: HeldSegment, finish: bool) {
         self.gateway.kill();
         if finish {
-            held.finish_alone();
+            held.finish_without_client();
         } else {
             drop(held);
         }
-        let queue = wait::until("the end of the old connection", TIME, || {
+        let queue = wait::until("the end of the old connection", TIMEOUT, || {
             self.app.open("GATE1", "", OpenOptions::INPUT_EXCLUSIVE).ok()
         });
         self.app.close(queue).unwrap();
@@ -105,7 +105,7 @@ impl World {
 
     /// Runs an operator command against the gateway, and returns its output.
     #[track_caller]
-    pub(crate) fn tool(&self, args: &[&str]) -> String {
+    pub(crate) fn run_cli(&self, args: &[&str]) -> String {
         let mut command = Command::new(GATEWAY);
         command.args(args).arg("--data").arg(self.gateway.data()).current_dir(self.gateway.folder());
         let output = command.output().unwrap();

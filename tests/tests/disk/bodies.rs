@@ -15,21 +15,21 @@ use mq_wire::{GetOptions, OpenOptions};
 use rand::RngExt;
 
 use crate::GATEWAY;
-use crate::checks::{TIME, assert_clean, command, is_drained};
+use crate::checks::{TIMEOUT, assert_clean, is_drained, run_cli};
 
-const LONG: usize = 3 << 20;
+const LARGE_BODY_BYTES: usize = 3 << 20;
 const QUEUE: &str = "DEV.QUEUE.1";
 /// The timeout for a checkpoint, which is written within a minute (store.md#checkpoints-and-compaction).
-const CHECKPOINT: Duration = Duration::from_secs(120);
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Returns the number of files in `bodies/`.
 #[track_caller]
-fn files(service: &Service) -> usize {
+fn body_file_count(service: &Service) -> usize {
     fs::read_dir(service.data().join("bodies")).unwrap().count()
 }
 
 #[test]
-fn the_file_of_a_long_body_lives_as_long_as_the_message() {
+fn body_file_lives_as_long_as_message() {
     let seed = Seed::new("bodies");
     let mut rng = seed.rng();
     let mut service = Service::start(GATEWAY);
@@ -39,19 +39,19 @@ fn the_file_of_a_long_body_lives_as_long_as_the_message() {
     let mut devices = Devices::new(service.devices(), &["DEV00001".to_owned()], &ledger);
     let mut getter = Getter::new(&options, QUEUE, &ledger);
     for round in 0..tools::count(40, 2) {
-        assert_eq!(putter.put(&[LONG]), Outcome::Done);
+        assert_eq!(putter.put(&[LARGE_BODY_BYTES]), Outcome::Committed);
         wait::pause(Duration::from_micros(rng.random_range(0..100_000)));
         service.kill();
         service.restart();
-        assert!(files(&service) > 0, "the message lives and its file is gone");
+        assert!(body_file_count(&service) > 0, "the message lives and its file is gone");
         assert_eq!(putter.put(&[500]), Outcome::Broken, "the connection was killed");
         // The device pulls the message and puts a large one of its own. Kill the service meanwhile.
-        devices.start(QUEUE, 1, LONG);
+        devices.start(QUEUE, 1, LARGE_BODY_BYTES);
         wait::pause(Duration::from_micros(rng.random_range(0..300_000)));
         service.kill();
         service.restart();
         let mut through = Putter::new(&options, (QUEUE, ""), &format!("through-{round}"), &ledger);
-        wait::until("the messages", TIME, || {
+        wait::until("the messages", TIMEOUT, || {
             getter.get(1, Duration::ZERO)?;
             (ledger.missing() == 0 && is_drained(&service)).then_some(())
         });
@@ -60,26 +60,28 @@ fn the_file_of_a_long_body_lives_as_long_as_the_message() {
         // Only a checkpoint rechecks this, and an idle store writes none. So send enough data to evict the
         // put from the cache.
         for _ in 0..10 {
-            assert_eq!(through.put(&[1_000_000]), Outcome::Done);
+            assert_eq!(through.put(&[1_000_000]), Outcome::Committed);
             assert_eq!(getter.get(1, Duration::ZERO), Some(1));
         }
         // A backup forces a checkpoint, which could otherwise take a minute.
         let (to, data) = (format!("backup-{round}"), service.data().display().to_string());
-        command(&["store", "backup", &to, "--data", &data], service.folder()).succeeded();
+        run_cli(&["store", "backup", &to, "--data", &data], service.folder()).succeeded();
         fs::remove_dir_all(service.folder().join(&to)).unwrap();
-        wait::until("an empty folder of bodies", CHECKPOINT, || (files(&service) == 0).then_some(()));
+        wait::until("an empty folder of bodies", CHECKPOINT_TIMEOUT, || {
+            (body_file_count(&service) == 0).then_some(())
+        });
         assert_eq!(service.status()["store"]["body_files"], 0);
     }
     ledger.assert_exact();
     service.stop();
-    assert_eq!(files(&service), 0);
+    assert_eq!(body_file_count(&service), 0);
     assert_clean(&service.data(), service.folder());
 }
 
 /// A get outside of a unit of work deletes the message in the same turn that reads it. The body file must
 /// still be read, even if the message is not cached in memory.
 #[test]
-fn a_long_message_of_an_earlier_start_is_got_outside_of_a_unit_of_work() {
+fn get_without_syncpoint_reads_uncached_body_file() {
     let mut service = Service::start(GATEWAY);
     let ledger = Arc::new(Ledger::default());
     let options = service.connect_options("DEV.APP.SVRCONN");
@@ -91,18 +93,18 @@ fn a_long_message_of_an_earlier_start_is_got_outside_of_a_unit_of_work() {
         app.disconnect().unwrap();
         got
     };
-    assert_eq!(putter.put(&[LONG]), Outcome::Done);
+    assert_eq!(putter.put(&[LARGE_BODY_BYTES]), Outcome::Committed);
     let newest = get(&service, GetOptions::NO_SYNCPOINT).unwrap().unwrap();
-    ledger.got(&newest.data);
+    ledger.record_get(&newest.data);
     for _ in 0..2 {
-        assert_eq!(putter.put(&[LONG]), Outcome::Done);
+        assert_eq!(putter.put(&[LARGE_BODY_BYTES]), Outcome::Committed);
     }
     service.kill();
     service.restart();
     let outside = get(&service, GetOptions::NO_SYNCPOINT).unwrap().unwrap();
-    ledger.got(&outside.data);
+    ledger.record_get(&outside.data);
     let in_a_unit = get(&service, GetOptions::SYNCPOINT).unwrap().unwrap();
-    ledger.got(&in_a_unit.data);
+    ledger.record_get(&in_a_unit.data);
     assert_eq!(service.depth(QUEUE), 0);
     assert_eq!(ledger.missing(), 0);
 }

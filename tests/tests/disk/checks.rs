@@ -11,21 +11,21 @@ use serde_json::Value;
 use crate::GATEWAY;
 
 /// The timeout for anything that the service should do promptly.
-pub(crate) const TIME: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns `true` if the status reports a full disk. Asserts that its flag and its list of problems agree.
 #[track_caller]
-pub(crate) fn is_short(service: &Service) -> bool {
+pub(crate) fn is_disk_full(service: &Service) -> bool {
     let status = service.status();
-    let short = status["store"]["short_of_room"].as_bool().unwrap();
-    assert_eq!(has_problem(&status, "the disk is full"), short, "{status:#}");
-    short
+    let is_full = status["store"]["short_of_room"].as_bool().unwrap();
+    assert_eq!(has_problem(&status, "the disk is full"), is_full, "{status:#}");
+    is_full
 }
 
-/// Returns `true` if the status lists a problem that contains `words`.
-pub(crate) fn has_problem(status: &Value, words: &str) -> bool {
+/// Returns `true` if the status lists a problem that contains `text`.
+pub(crate) fn has_problem(status: &Value, text: &str) -> bool {
     let problems = status["problems"].as_array().unwrap();
-    problems.iter().any(|problem| problem.as_str().unwrap().contains(words))
+    problems.iter().any(|problem| problem.as_str().unwrap().contains(text))
 }
 
 /// Returns `true` if no messages remain, apart from event messages such as the start event.
@@ -40,16 +40,16 @@ pub(crate) fn is_drained(service: &Service) -> bool {
 
 /// Runs a gateway command to completion.
 #[track_caller]
-pub(crate) fn command(args: &[&str], folder: &Path) -> Finished {
+pub(crate) fn run_cli(args: &[&str], folder: &Path) -> Finished {
     let mut command = Command::new(GATEWAY);
     command.args(args).current_dir(folder);
-    Process::run("command", command, folder, TIME)
+    Process::run("command", command, folder, TIMEOUT)
 }
 
 /// Asserts that `store check` finds no damage in a backup or in a stopped gateway's data directory.
 #[track_caller]
 pub(crate) fn assert_clean(directory: &Path, folder: &Path) {
-    let checked = command(&["store", "check", "--json", "--data", &directory.display().to_string()], folder);
+    let checked = run_cli(&["store", "check", "--json", "--data", &directory.display().to_string()], folder);
     let checked = checked.succeeded();
     let report: Value = serde_json::from_str(&checked.stdout).unwrap();
     assert_eq!(report["damaged"], false, "{report:#}");

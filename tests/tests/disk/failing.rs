@@ -15,51 +15,51 @@ use integration_tests::{tools, wait};
 use rand::RngExt;
 
 use crate::GATEWAY;
-use crate::checks::{TIME, assert_clean, has_problem, is_drained};
-use crate::workload::Work;
+use crate::checks::{TIMEOUT, assert_clean, has_problem, is_drained};
+use crate::workload::Workload;
 
 const CONFIG: &str = "[store]\nsegment_bytes = 8388608\n";
 const LOCAL: &str = "DEV.QUEUE.1";
 
 /// Makes the allocated but unwritten blocks of the newest segment fail. Returns `false` if there are none.
-fn break_newest(service: &mut Service, disk: &Disk) -> bool {
+fn break_newest_segment(service: &mut Service, disk: &Disk) -> bool {
     let journal = service.data().join("journal");
-    service.process().held(|| {
+    service.process().while_frozen(|| {
         let names = fs::read_dir(journal).unwrap().map(|entry| entry.unwrap().path());
         let newest = names.filter(|path| path.extension().is_some_and(|kind| kind == "seg")).max().unwrap();
         let bytes = fs::read(&newest).unwrap();
         let end = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |at| at as u64 + 1);
-        disk.break_behind(&newest, end.next_multiple_of(4096))
+        disk.break_from(&newest, end.next_multiple_of(4096))
     })
 }
 
 #[test]
-fn a_sync_that_fails_is_recovered_in_the_process() {
+fn recovers_from_failed_sync_without_restart() {
     let seed = Seed::new("disk_breaks");
     let mut rng = seed.rng();
     let Some(disk) = Disk::breakable(192) else { return };
     let mut service = Service::prepare(GATEWAY).with_data(disk.path().join("data")).with_config(CONFIG);
     service.restart();
     let id = service.process().id();
-    let work = Work::start(&service);
+    let work = Workload::start(&service);
     let recoveries = |service: &Service| service.status()["store"]["recoveries"].as_u64().unwrap();
     let rounds = tools::count(30, 2);
     for round in 1..=rounds {
-        work.goes_on(rng.random_range(50..400));
-        let deadline = Instant::now() + 5 * TIME;
+        work.wait_for_arrivals(rng.random_range(50..400));
+        let deadline = Instant::now() + 5 * TIMEOUT;
         while recoveries(&service) < round {
             assert!(Instant::now() < deadline, "no sync failed in round {round}");
             let written = |service: &Service| service.status()["store"]["written_bytes"].as_u64().unwrap();
             let broken_at = written(&service);
-            let is_broken = break_newest(&mut service, &disk);
+            let is_broken = break_newest_segment(&mut service, &disk);
             // At most 8 MiB are allocated ahead, so writing more than that passes all broken blocks.
-            wait::until("a recovery, or another segment", TIME, || {
-                let is_over = !is_broken || written(&service) > broken_at + (8 << 20);
-                (is_over || recoveries(&service) >= round).then_some(())
+            wait::until("a recovery, or another segment", TIMEOUT, || {
+                let is_past_damage = !is_broken || written(&service) > broken_at + (8 << 20);
+                (is_past_damage || recoveries(&service) >= round).then_some(())
             });
             disk.repair();
         }
-        work.goes_on(100);
+        work.wait_for_arrivals(100);
         let status = service.status();
         assert!(has_problem(&status, "the store recovered from"), "{status:#}");
         assert_eq!(service.get("/readyz").0, 200);
@@ -68,13 +68,13 @@ fn a_sync_that_fails_is_recovered_in_the_process() {
     assert_eq!(service.process().id(), id);
     assert!(service.process().is_running());
     eprintln!("disk breaks: {} recoveries", recoveries(&service));
-    work.end("disk breaks", &service);
+    work.finish("disk breaks", &service);
     service.stop();
     assert_clean(&service.data(), service.folder());
 }
 
 #[test]
-fn a_disk_with_less_than_it_says_ends_the_service_or_is_recovered() {
+fn exhausted_thin_disk_causes_exit_or_recovery() {
     let Some(disk) = Disk::thin(256, 24) else { return };
     let mut service = Service::prepare(GATEWAY).with_data(disk.path().join("data")).with_config(CONFIG);
     service.restart();
@@ -82,11 +82,13 @@ fn a_disk_with_less_than_it_says_ends_the_service_or_is_recovered() {
     let options = service.connect_options("DEV.APP.SVRCONN");
     let mut putter = Putter::new(&options, (LOCAL, ""), "local", &ledger);
     let mut getter = Getter::new(&options, LOCAL, &ledger);
-    wait::until("a write that fails", TIME, || (putter.put(&[200_000; 5]) == Outcome::Broken).then_some(()));
+    wait::until("a write that fails", TIMEOUT, || {
+        (putter.put(&[200_000; 5]) == Outcome::Broken).then_some(())
+    });
     assert!(!disk.is_read_only(), "ext4 found it first");
     // Recovery also writes. It succeeds only if it is given blocks that were in use before, so either outcome
     // is valid.
-    let recovered = wait::until("a recovery or the end", TIME, || {
+    let recovered = wait::until("a recovery or the end", TIMEOUT, || {
         if !service.process().is_running() {
             return Some(false);
         }
@@ -94,17 +96,17 @@ fn a_disk_with_less_than_it_says_ends_the_service_or_is_recovered() {
         let status: serde_json::Value = serde_json::from_str(&body).ok()?;
         (status["store"]["recoveries"].as_u64()? > 0).then_some(true)
     });
-    let ended = (!recovered).then(|| service.ended());
+    let finished = (!recovered).then(|| service.wait_for_exit());
     disk.repair();
-    if let Some(ended) = ended {
-        assert_eq!(ended.status.code(), Some(1), "{}", ended.stderr);
-        let line = ended.stderr.lines().last().unwrap();
+    if let Some(finished) = finished {
+        assert_eq!(finished.status.code(), Some(1), "{}", finished.stderr);
+        let line = finished.stderr.lines().last().unwrap();
         assert!(line.starts_with("mqe-gateway: ") && line.contains("cannot write the journal"), "{line}");
         service.restart();
     }
     eprintln!("thin disk: {}", if recovered { "recovered" } else { "ended and started again" });
-    wait::until("a put", TIME, || (putter.put(&[500]) == Outcome::Done).then_some(()));
-    wait::until("all messages", TIME, || {
+    wait::until("a put", TIMEOUT, || (putter.put(&[500]) == Outcome::Committed).then_some(()));
+    wait::until("all messages", TIMEOUT, || {
         getter.get(10, Duration::ZERO)?;
         (ledger.missing() == 0 && is_drained(&service)).then_some(())
     });

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use integration_tests::disk::Disk;
-use integration_tests::ledger::{Ledger, Put};
+use integration_tests::ledger::{Ledger, PutStatus};
 use integration_tests::seed::Seed;
 use integration_tests::service::Service;
 use integration_tests::traffic::{Devices, Getter, Outcome, Putter};
@@ -16,7 +16,7 @@ use rand::RngExt;
 use serde_json::Value;
 
 use crate::GATEWAY;
-use crate::checks::{TIME, assert_clean, is_drained, is_short};
+use crate::checks::{TIMEOUT, assert_clean, is_disk_full, is_drained};
 
 /// Small segments, so that the reserve and the journal fit on the disk.
 const CONFIG: &str = "[store]\nsegment_bytes = 2097152\n";
@@ -27,10 +27,10 @@ const FROM_DEVICES: &str = "DEV.QUEUE.3";
 /// the disk.
 const SEGMENT_BYTES: u64 = 2 << 20;
 const UNIT: [usize; 8] = [100_000; 8];
-const LONG: [usize; 1] = [1_500_000];
+const LARGE: [usize; 1] = [1_500_000];
 const SMALL: [usize; 1] = [500];
 
-fn names(count: u32) -> Vec<String> {
+fn device_names(count: u32) -> Vec<String> {
     (1..=count).map(|number| format!("DEV{number:05}")).collect()
 }
 
@@ -65,22 +65,22 @@ fn fill(putters: &mut [Putter]) {
         for putter in &mut *putters {
             full += usize::from(
                 putter.put(&UNIT) == Outcome::Full
-                    && putter.put(&LONG) == Outcome::Full
+                    && putter.put(&LARGE) == Outcome::Full
                     && putter.put(&SMALL) == Outcome::Full,
             );
         }
-        assert!(begun.elapsed() < TIME, "the disk is never full");
+        assert!(begun.elapsed() < TIMEOUT, "the disk is never full");
     }
 }
 
 #[test]
-fn draining_goes_on_where_intake_pauses() {
-    let Some(disk) = Disk::sound(DISK_MIB) else { return };
+fn draining_continues_while_intake_is_paused() {
+    let Some(disk) = Disk::healthy(DISK_MIB) else { return };
     let mut service = Service::prepare(GATEWAY).with_data(disk.path().join("data")).with_config(CONFIG);
     service.restart();
     let ledger = Arc::new(Ledger::default());
     let options = service.connect_options("DEV.APP.SVRCONN");
-    let names = names(4);
+    let names = device_names(4);
     let mut devices = Devices::new(service.devices(), &names, &ledger);
     let mut putters = putters(&service, &names, &ledger);
     let mut local = Getter::new(&options, LOCAL, &ledger);
@@ -88,25 +88,25 @@ fn draining_goes_on_where_intake_pauses() {
 
     let mut busy = Devices::new(service.devices(), &["DEV00009".to_owned()], &ledger);
     busy.start(FROM_DEVICES, 1, 500);
-    wait::until("the first put of a device", TIME, || {
+    wait::until("the first put of a device", TIMEOUT, || {
         (from_devices.get(1, Duration::ZERO)? == 1).then_some(())
     });
     busy.stop();
 
     for putter in &mut putters {
-        for sizes in [&UNIT[..], &LONG, &UNIT, &SMALL] {
-            assert_eq!(putter.put(sizes), Outcome::Done);
+        for sizes in [&UNIT[..], &LARGE, &UNIT, &SMALL] {
+            assert_eq!(putter.put(sizes), Outcome::Committed);
         }
     }
-    service.wait_until_handed_over();
+    service.wait_until_transferred();
     let (_, last) = putters.split_at_mut(names.len());
-    wait::until("a disk that stays full", TIME, || {
+    wait::until("a disk that stays full", TIMEOUT, || {
         fill(last);
-        (is_short(&service) && is_settled(&service)).then_some(())
+        (is_disk_full(&service) && is_settled(&service)).then_some(())
     });
     // A device's puts are deferred, and the device keeps the messages.
     busy.start(FROM_DEVICES, 3, 500);
-    wait::until("a session of the device", TIME, || {
+    wait::until("a session of the device", TIMEOUT, || {
         service.device("DEV00009").filter(|device| device["connected"] == true)
     });
     assert_eq!(from_devices.get(3, Duration::from_millis(300)), Some(0), "a put was taken without room");
@@ -117,57 +117,61 @@ fn draining_goes_on_where_intake_pauses() {
     service.kill();
     disk.fill(0);
     service.restart();
-    assert!(is_short(&service));
+    assert!(is_disk_full(&service));
     assert_eq!(putters[0].put(&SMALL), Outcome::Broken, "the connection was killed");
     assert_eq!(putters[0].put(&SMALL), Outcome::Full);
     assert_eq!(local.get(2, Duration::ZERO), None, "the connection was killed");
     assert_eq!(local.get(2, Duration::ZERO), Some(2), "a get without room");
     let arrived = ledger.arrived();
     devices.start(FROM_DEVICES, 0, 0);
-    wait::until("messages of devices without room", TIME, || {
+    wait::until("messages of devices without room", TIMEOUT, || {
         (ledger.arrived() >= arrived + 20).then_some(())
     });
 
     // Drain everything. That frees enough space, although the filler file is still there.
-    wait::until("all messages", TIME, || {
+    wait::until("all messages", TIMEOUT, || {
         while local.get(20, Duration::ZERO)? > 0 {}
         from_devices.get(20, Duration::ZERO)?;
         (ledger.missing() == 0).then_some(())
     });
-    wait::until("intake by itself", TIME, || (putters[0].put(&SMALL) == Outcome::Done).then_some(()));
-    assert!(!is_short(&service));
+    wait::until("intake by itself", TIMEOUT, || (putters[0].put(&SMALL) == Outcome::Committed).then_some(()));
+    assert!(!is_disk_full(&service));
 
-    wait::until("the last message", TIME, || is_drained(&service).then_some(()));
+    wait::until("the last message", TIMEOUT, || is_drained(&service).then_some(()));
     devices.stop();
     busy.stop();
-    eprintln!("disk full: {} taken, {} refused", ledger.count(Put::Taken), ledger.count(Put::Refused));
+    eprintln!(
+        "disk full: {} taken, {} refused",
+        ledger.count(PutStatus::Acknowledged),
+        ledger.count(PutStatus::Refused)
+    );
     ledger.assert_exact();
     service.stop();
     assert_clean(&service.data(), service.folder());
 }
 
 #[test]
-fn room_that_others_take_and_give_back() {
-    let Some(disk) = Disk::sound(DISK_MIB) else { return };
+fn intake_resumes_when_external_file_is_deleted() {
+    let Some(disk) = Disk::healthy(DISK_MIB) else { return };
     let mut service = Service::prepare(GATEWAY).with_data(disk.path().join("data")).with_config(CONFIG);
     service.restart();
     let ledger = Arc::new(Ledger::default());
-    let names = names(2);
+    let names = device_names(2);
     let mut putters = putters(&service, &names, &ledger);
     let mut devices = Devices::new(service.devices(), &names, &ledger);
     devices.start(FROM_DEVICES, 0, 0);
     let mut local = Getter::new(&service.connect_options("DEV.APP.SVRCONN"), LOCAL, &ledger);
     for putter in &mut putters {
-        assert_eq!(putter.put(&SMALL), Outcome::Done);
+        assert_eq!(putter.put(&SMALL), Outcome::Committed);
     }
     // First leave too little space for a large body, and then none at all.
-    wait::until("a long body without room", TIME, || {
+    wait::until("a long body without room", TIMEOUT, || {
         disk.fill(1 << 20);
-        (putters[0].put(&LONG) == Outcome::Full).then_some(())
+        (putters[0].put(&LARGE) == Outcome::Full).then_some(())
     });
     let foreign = disk.fill(0);
     fill(&mut putters);
-    assert!(is_short(&service));
+    assert!(is_disk_full(&service));
     assert_eq!(local.get(1, Duration::ZERO), Some(1), "a get without room");
     // Stopping and starting need no free space.
     let stopped = service.stop();
@@ -179,11 +183,11 @@ fn room_that_others_take_and_give_back() {
         assert_eq!(putter.put(&SMALL), Outcome::Broken, "the connection was ended");
     }
     fill(&mut putters);
-    assert!(is_short(&service));
+    assert!(is_disk_full(&service));
     fs::remove_file(foreign).unwrap();
-    wait::until("intake by itself", TIME, || (putters[0].put(&SMALL) == Outcome::Done).then_some(()));
-    assert!(!is_short(&service));
-    wait::until("all messages", TIME, || {
+    wait::until("intake by itself", TIMEOUT, || (putters[0].put(&SMALL) == Outcome::Committed).then_some(()));
+    assert!(!is_disk_full(&service));
+    wait::until("all messages", TIMEOUT, || {
         while local.get(20, Duration::ZERO)? > 0 {}
         (ledger.missing() == 0 && is_drained(&service)).then_some(())
     });
@@ -194,18 +198,18 @@ fn room_that_others_take_and_give_back() {
 }
 
 #[test]
-fn kills_on_a_disk_that_is_full_again_and_again() {
+fn kills_on_full_disk_lose_nothing() {
     let seed = Seed::new("disk_full");
     let mut rng = seed.rng();
-    let Some(disk) = Disk::sound(DISK_MIB) else { return };
+    let Some(disk) = Disk::healthy(DISK_MIB) else { return };
     let mut service = Service::prepare(GATEWAY).with_data(disk.path().join("data")).with_config(CONFIG);
     service.restart();
     let ledger = Arc::new(Ledger::default());
     let options = service.connect_options("DEV.APP.SVRCONN");
-    let names = names(6);
+    let names = device_names(6);
     let mut devices = Devices::new(service.devices(), &names, &ledger);
     let end = Arc::new(AtomicBool::new(false));
-    let units = vec![UNIT.to_vec(), SMALL.to_vec(), LONG.to_vec(), vec![10_000; 20], vec![1_200_000; 2]];
+    let units = vec![UNIT.to_vec(), SMALL.to_vec(), LARGE.to_vec(), vec![10_000; 20], vec![1_200_000; 2]];
     let mut putters: Vec<_> = putters(&service, &names, &ledger)
         .into_iter()
         .map(|putter| putter.run(&end, units.clone()))
@@ -213,7 +217,7 @@ fn kills_on_a_disk_that_is_full_again_and_again() {
     let rounds = tools::count(20, 1);
     for round in 0..rounds {
         // Nothing drains the store until the disk is full.
-        wait::until("a full disk", TIME, || is_short(&service).then_some(()));
+        wait::until("a full disk", TIMEOUT, || is_disk_full(&service).then_some(()));
         for _ in 0..rng.random_range(1..4) {
             wait::pause(Duration::from_micros(rng.random_range(0..200_000)));
             service.kill();
@@ -225,7 +229,7 @@ fn kills_on_a_disk_that_is_full_again_and_again() {
         devices.start(FROM_DEVICES, 5, 20_000);
         // Intake resumes and pauses again while the store drains.
         let arrived = ledger.arrived();
-        wait::until("messages", TIME, || (ledger.arrived() > arrived + 300).then_some(()));
+        wait::until("messages", TIMEOUT, || (ledger.arrived() > arrived + 300).then_some(()));
         service.kill();
         service.restart();
         if round + 1 == rounds {
@@ -233,14 +237,14 @@ fn kills_on_a_disk_that_is_full_again_and_again() {
             putters.drain(..).for_each(|putter| putter.join().unwrap());
         }
         let arrived = ledger.arrived();
-        wait::until("messages", TIME, || {
+        wait::until("messages", TIMEOUT, || {
             (ledger.missing() == 0 || ledger.arrived() > arrived + 300).then_some(())
         });
         if round + 1 == rounds {
-            wait::until("all messages", TIME, || {
+            wait::until("all messages", TIMEOUT, || {
                 (ledger.missing() == 0 && is_drained(&service)).then_some(())
             });
-            wait::until("room", TIME, || (!is_short(&service)).then_some(()));
+            wait::until("room", TIMEOUT, || (!is_disk_full(&service)).then_some(()));
         }
         devices.stop();
         drained.store(true, Ordering::Relaxed);
@@ -248,7 +252,8 @@ fn kills_on_a_disk_that_is_full_again_and_again() {
             getter.join().unwrap();
         }
     }
-    let counts = [Put::Taken, Put::Refused, Put::Doubtful].map(|put| ledger.count(put));
+    let counts =
+        [PutStatus::Acknowledged, PutStatus::Refused, PutStatus::InDoubt].map(|put| ledger.count(put));
     eprintln!("disk full: {rounds} rounds, {} starts, taken/refused/doubtful {counts:?}", service.starts());
     ledger.assert_exact();
     service.stop();

@@ -6,9 +6,9 @@
 
 mod backup;
 mod bodies;
+mod checks;
 mod failing;
 mod full;
-mod checks;
 mod workload;
 
 /// The gateway under test.

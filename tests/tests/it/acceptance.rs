@@ -5,11 +5,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::{Bytes, BytesMut};
 use device_sim::device::{Device, DeviceOptions, NewPut, Received};
-use integration_tests::frames::Frames;
+use integration_tests::frames::FrameClient;
 use integration_tests::mq::{Mq, persistent};
 use integration_tests::service::Service;
 use integration_tests::wait;
-use mq_client::Got;
+use mq_client::GetResult;
 use mq_wire::{
     AccountingToken, ApplType, Ccsid, Chars, Coding, CorrelId, Encoding, Feedback, FormatName, GetOptions,
     Mqmd, Mqxqh, MsgType, OpenOptions, Persistence, PutOptions, QMgrName, QName, ReportOptions, Writer,
@@ -20,10 +20,10 @@ use pretty_assertions::assert_eq;
 
 use crate::GATEWAY;
 
-const TIME: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const DEVICE: &str = "DEV00001";
 const ADDRESS: &str = "ORDERS%DEV00001";
-const UP: &str = "DEV.QUEUE.1";
+const UPLINK_QUEUE: &str = "DEV.QUEUE.1";
 
 fn app(service: &Service) -> Mq {
     Mq::connect(&service.connect_options("DEV.ADMIN.SVRCONN")).unwrap()
@@ -33,28 +33,28 @@ fn app(service: &Service) -> Mq {
 fn echo(service: &Service, count: usize) -> Vec<Received> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let options = DeviceOptions::new(service.devices().to_string(), DEVICE.parse().unwrap());
-    let queue = QName::new(UP).unwrap();
+    let queue = QName::new(UPLINK_QUEUE).unwrap();
     runtime.block_on(async {
         let mut device = Device::open(options).await.unwrap();
         let mut all = Vec::new();
         while all.len() < count {
-            let received = device.next(TIME).await.unwrap().expect("a message");
+            let received = device.next(TIMEOUT).await.unwrap().expect("a message");
             let message = DeviceMessage { queue, ..received.message.clone() };
             let put = NewPut { queue, queue_manager: QMgrName::BLANK, message };
             device.answer(&[received.uid], vec![put]).await.unwrap();
             all.push(received);
         }
-        assert_eq!(device.flush(TIME).await.unwrap().open, 0);
-        device.close(TIME).await.unwrap();
+        assert_eq!(device.flush(TIMEOUT).await.unwrap().open, 0);
+        device.close(TIMEOUT).await.unwrap();
         all
     })
 }
 
 /// Waits for `count` messages from the device, and returns them.
-fn came(app: &mut Mq, count: usize) -> Vec<Got> {
+fn wait_for_echoes(app: &mut Mq, count: usize) -> Vec<GetResult> {
     let mut all = Vec::new();
-    wait::until("what comes back", TIME, || {
-        all.extend(app.drain(UP));
+    wait::until("what comes back", TIMEOUT, || {
+        all.extend(app.drain(UPLINK_QUEUE));
         (all.len() == count).then_some(())
     });
     all
@@ -65,24 +65,24 @@ fn wall_ms() -> u64 {
 }
 
 #[test]
-fn acceptance_06_expiry_counts_down_everywhere_in_the_unit_of_each() {
+fn expiry_counts_down_at_every_hop() {
     const DAY: i32 = 24 * 3600 * 10;
     let service = Service::start(GATEWAY);
     let mut app = app(&service);
-    let tool = |args: &[&str]| crate::tool(&service, args);
+    let tool = |args: &[&str]| crate::run_tool(&service, args);
     let put = |app: &mut Mq, expiry: i32, text: &str| {
         app.put_md(ADDRESS, "GATE1", Mqmd { expiry, ..persistent() }, text.to_owned()).unwrap();
     };
     // On the transmission queue, the remaining lifetime counts down, and expired messages are not
     // transferred.
     tool(&["sources", "pause", "local"]);
-    wait::until("a pause", TIME, || (service.status()["sources"][0]["state"] == "PAUSED").then_some(()));
+    wait::until("a pause", TIMEOUT, || (service.status()["sources"][0]["state"] == "PAUSED").then_some(()));
     let begun = wall_ms();
     for (expiry, text) in [(2, "short"), (600, "a minute"), (30 * DAY, "thirty days"), (-1, "for ever")] {
         put(&mut app, expiry, text);
     }
     let queue = app.open("GATE1", "", OpenOptions::BROWSE).unwrap();
-    let left = wait::until("the end of the short one, and time", TIME, || {
+    let left = wait::until("the end of the short one, and time", TIMEOUT, || {
         let first = app.get(queue, GetOptions::BROWSE_FIRST, Duration::ZERO).unwrap()?;
         (first.data.ends_with(b"a minute") && first.md.expiry < 598).then_some(first.md.expiry)
     });
@@ -99,17 +99,17 @@ fn acceptance_06_expiry_counts_down_everywhere_in_the_unit_of_each() {
     };
     assert!(is_about(at[0], 600) && is_about(at[1], 30 * DAY) && at[2].is_none(), "{begun} {at:?}");
     // Back in MQ, the expiry is in tenths of a second again, and has decreased.
-    let back: Vec<i32> = came(&mut app, 3).iter().map(|got| got.md.expiry).collect();
+    let back: Vec<i32> = wait_for_echoes(&mut app, 3).iter().map(|got| got.md.expiry).collect();
     assert!((1..=left).contains(&back[0]), "{left} {back:?}");
     assert!((30 * DAY - 300..30 * DAY).contains(&back[1]) && back[2] == -1, "{back:?}");
     // The device message store does not deliver expired messages. It sends the remaining lifetime along with
     // the absolute time, for devices whose clock differs.
     put(&mut app, 2, "over while it waits");
     put(&mut app, 600, "a minute again");
-    service.wait_until_handed_over();
-    let over = wall_ms() + 200;
-    wait::until("the end of the first one", TIME, || (wall_ms() > over).then_some(()));
-    let mut device = Frames::connect(service.devices(), DEVICE, Incarnation(0), SessionId(0));
+    service.wait_until_transferred();
+    let expired_at = wall_ms() + 200;
+    wait::until("the end of the first one", TIMEOUT, || (wall_ms() > expired_at).then_some(()));
+    let mut device = FrameClient::connect(service.devices(), DEVICE, Incarnation(0), SessionId(0));
     device.send(&Frame::Get { messages: 10, bytes: 1 << 20, wait_ms: 0 });
     let frame = device.receive();
     let Frame::Message(head, ..) = frame else { panic!("{frame:?}") };
@@ -119,15 +119,15 @@ fn acceptance_06_expiry_counts_down_everywhere_in_the_unit_of_each() {
 }
 
 #[test]
-fn acceptance_07_a_put_that_is_repeated_makes_one_copy_however_late() {
+fn repeated_put_is_stored_once() {
     let mut service = Service::start(GATEWAY);
-    let queue = QName::new(UP).unwrap();
+    let queue = QName::new(UPLINK_QUEUE).unwrap();
     let message = |text: &str| {
         let mut message = DeviceMessage::new(queue, Bytes::from(text.to_owned()));
         message.descriptor.persistence = Persistence::PERSISTENT;
         message
     };
-    let mut device = Frames::connect(service.devices(), DEVICE, Incarnation(0), SessionId(0));
+    let mut device = FrameClient::connect(service.devices(), DEVICE, Incarnation(0), SessionId(0));
     let nowhere = DeviceMessage::new(QName::new("NO.SUCH.QUEUE").unwrap(), Bytes::from_static(b"two"));
     assert_eq!(device.put(1, &message("one")), PutOutcome::Taken);
     let refused = device.put(2, &nowhere);
@@ -141,11 +141,11 @@ fn acceptance_07_a_put_that_is_repeated_makes_one_copy_however_late() {
     }
     assert_eq!(device.put(1, &message("one, again")), PutOutcome::Taken);
     // Repeat the put on another connection, and after a crash.
-    let mut device = device.again(service.devices(), DEVICE);
+    let mut device = device.reconnect(service.devices(), DEVICE);
     assert_eq!(device.put(1, &message("one, again")), PutOutcome::Taken);
     service.kill();
     service.restart();
-    let mut device = device.again(service.devices(), DEVICE);
+    let mut device = device.reconnect(service.devices(), DEVICE);
     for sequence in [1, last, 3] {
         assert_eq!(device.put(sequence, &message("again")), PutOutcome::Taken);
     }
@@ -158,14 +158,14 @@ fn acceptance_07_a_put_that_is_repeated_makes_one_copy_however_late() {
     }
     let late = device.put_frame(1, &message("one, again"));
     assert!(matches!(late, Frame::Error { code: ErrorCode::SEQUENCE, .. }), "{late:?}");
-    let texts: Vec<Bytes> = app(&service).drain(UP).into_iter().map(|got| got.data).collect();
+    let texts: Vec<Bytes> = app(&service).drain(UPLINK_QUEUE).into_iter().map(|got| got.data).collect();
     let mut expected = vec!["one"];
     expected.resize(usize::try_from(far).unwrap() - 1, "another");
     assert_eq!(texts, expected);
 }
 
 #[test]
-fn acceptance_08_headers_and_bodies_go_to_a_device_and_back_unchanged() {
+fn headers_and_bodies_survive_round_trip() {
     let service = Service::start(GATEWAY);
     let mut app = app(&service);
     let sent = Mqmd {
@@ -174,19 +174,19 @@ fn acceptance_08_headers_and_bodies_go_to_a_device_and_back_unchanged() {
         msg_type: MsgType::REQUEST,
         feedback: Feedback(65_536),
         encoding: Encoding::BIG,
-        format: Chars::cut("MYFORMAT"),
+        format: Chars::truncated("MYFORMAT"),
         priority: 7,
         correl_id: CorrelId([2; 24]),
         reply_to_q: QName::new("ANSWERS").unwrap(),
         reply_to_q_mgr: QMgrName::new("QM9").unwrap(),
-        user_identifier: Chars::cut("mueller"),
+        user_identifier: Chars::truncated("mueller"),
         accounting_token: AccountingToken([3; 32]),
-        appl_identity_data: Chars::cut("identity"),
+        appl_identity_data: Chars::truncated("identity"),
         put_appl_type: ApplType::JAVA,
-        put_appl_name: Chars::cut("orders.jar"),
-        put_date: Chars::cut("20261130"),
-        put_time: Chars::cut("16595999"),
-        appl_origin_data: Chars::cut("orig"),
+        put_appl_name: Chars::truncated("orders.jar"),
+        put_date: Chars::truncated("20261130"),
+        put_time: Chars::truncated("16595999"),
+        appl_origin_data: Chars::truncated("orig"),
         ..persistent()
     };
     // Every byte value, in each character set.
@@ -201,14 +201,14 @@ fn acceptance_08_headers_and_bodies_go_to_a_device_and_back_unchanged() {
         put.push(app.put(target, md, options, body.clone()).unwrap());
     }
     let received = echo(&service, ccsids.len());
-    for ((sent, at_device), back) in put.iter().zip(&received).zip(came(&mut app, ccsids.len())) {
+    for ((sent, at_device), back) in put.iter().zip(&received).zip(wait_for_echoes(&mut app, ccsids.len())) {
         let at_device = &at_device.message;
         assert_eq!(at_device.descriptor, Mqmd { version: 2, ..sent.clone() });
         assert_eq!((&at_device.payload[..], &back.data[..]), (&body[..], &body[..]), "{:?}", sent.ccsid);
         // The gateway sets the identity and origin context, so a device cannot impersonate another user.
         let now = back.md.clone();
-        let name = Chars::cut(DEVICE);
-        assert_eq!((now.user_identifier, now.put_appl_name), (name, Chars::cut(DEVICE)));
+        let name = Chars::truncated(DEVICE);
+        assert_eq!((now.user_identifier, now.put_appl_name), (name, Chars::truncated(DEVICE)));
         let expected = Mqmd {
             version: 2,
             user_identifier: name,
@@ -227,7 +227,7 @@ fn acceptance_08_headers_and_bodies_go_to_a_device_and_back_unchanged() {
 
 /// The transmission queue header is encoded as a queue manager on z/OS would encode it.
 #[test]
-fn acceptance_08_a_header_in_ebcdic_is_read() {
+fn reads_ebcdic_transmission_header() {
     let service = Service::start(GATEWAY);
     let mut app = app(&service);
     let coding = Coding::of(Encoding::BIG, Ccsid(500));
@@ -248,6 +248,6 @@ fn acceptance_08_a_header_in_ebcdic_is_read() {
     assert_eq!((received.queue.to_string(), &received.payload[..]), ("ORDERS".to_owned(), &text[..]));
     let md = &received.descriptor;
     assert_eq!((md.ccsid, md.format, md.priority), (Ccsid(500), FormatName::STRING, 5));
-    let back = came(&mut app, 1).remove(0);
+    let back = wait_for_echoes(&mut app, 1).remove(0);
     assert_eq!((back.md.ccsid, back.md.format, &back.data[..]), (Ccsid(500), FormatName::STRING, &text[..]));
 }

@@ -11,14 +11,14 @@ use crate::GATEWAY;
 /// Returns the ports of three servers: one refuses the connection, one closes it, and one responds with
 /// garbage.
 fn broken_ports() -> Vec<u16> {
-    let serve = |answer: &'static [u8]| {
+    let serve = |response: &'static [u8]| {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         std::thread::spawn(move || {
             for mut stream in listener.incoming().flatten() {
                 // Read the request, so that the close is an orderly one.
                 let _ = std::io::Read::read(&mut stream, &mut [0; 1024]);
-                let _ = stream.write_all(answer);
+                let _ = stream.write_all(response);
             }
         });
         port
@@ -27,7 +27,7 @@ fn broken_ports() -> Vec<u16> {
 }
 
 #[test]
-fn sender_and_requester_channels_try_every_address_of_conname() {
+fn channels_try_every_conname_address() {
     let config = "[queue_manager]\nname = 'ONE'\n[limits]\nhandshake_seconds_max = 1\n";
     let mut one = Service::prepare(GATEWAY).named("ONE", "GATE1").with_config(config);
     let mut two = linked::queue_manager(GATEWAY, "TWO");
@@ -51,7 +51,7 @@ fn sender_and_requester_channels_try_every_address_of_conname() {
     );
     for (from, name, to) in [(&one, "TWO", &two), (&two, "ONE", &one)] {
         linked::app(from).put_one("DEV.QUEUE.1", name, "hello").unwrap();
-        assert_eq!(linked::texts(&mut linked::app(to), "DEV.QUEUE.1", 1), ["hello"]);
+        assert_eq!(linked::get_texts(&mut linked::app(to), "DEV.QUEUE.1", 1), ["hello"]);
     }
 }
 

@@ -12,17 +12,17 @@ use mq_wire::{Mqmd, OpenOptions, PutOptions};
 
 use crate::GATEWAY;
 
-const TIME: std::time::Duration = std::time::Duration::from_secs(300);
+const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(300);
 
 /// The configuration for one transmission queue shared by all devices.
 const FLEET: &str = "transmission_queue = \"FLEET\"\n";
 
 /// An addressing scheme: its definitions per device, its shared definitions, and how it addresses a device's
 /// queue.
-struct Way {
+struct Scheme {
     name: &'static str,
-    of_device: fn(usize, &mut String),
-    of_all: &'static str,
+    define_device: fn(usize, &mut String),
+    shared_definitions: &'static str,
     /// Returns the queue and queue manager names that an application uses.
     address: fn(usize, &str) -> (String, String),
     /// The number of definitions for 10,000 devices, excluding the gateway's default objects.
@@ -31,10 +31,10 @@ struct Way {
     config: &'static str,
 }
 
-const WAYS: [Way; 5] = [
-    Way {
+const SCHEMES: [Scheme; 5] = [
+    Scheme {
         name: "a remote queue for each queue of each device",
-        of_device: |device, out| {
+        define_device: |device, out| {
             for queue in ["ORDERS", "PRICES"] {
                 let _ = writeln!(
                     out,
@@ -42,43 +42,43 @@ const WAYS: [Way; 5] = [
                 );
             }
         },
-        of_all: "DEFINE QLOCAL(FLEET) USAGE(XMITQ) MAXDEPTH(999999999)\n",
+        shared_definitions: "DEFINE QLOCAL(FLEET) USAGE(XMITQ) MAXDEPTH(999999999)\n",
         address: |device, queue| (format!("D{device:05}.{queue}"), String::new()),
         count: 20_001,
         config: FLEET,
     },
-    Way {
+    Scheme {
         name: "a queue manager alias for each device",
-        of_device: |device, out| {
+        define_device: |device, out| {
             let _ = writeln!(out, "DEFINE QREMOTE(DEV{device:05}) RQMNAME(DEV{device:05}) XMITQ(FLEET)");
         },
-        of_all: "DEFINE QLOCAL(FLEET) USAGE(XMITQ) MAXDEPTH(999999999)\n",
+        shared_definitions: "DEFINE QLOCAL(FLEET) USAGE(XMITQ) MAXDEPTH(999999999)\n",
         address: |device, queue| (queue.to_owned(), format!("DEV{device:05}")),
         count: 10_001,
         config: FLEET,
     },
-    Way {
+    Scheme {
         name: "a transmission queue for each device",
-        of_device: |device, out| {
+        define_device: |device, out| {
             let _ = writeln!(out, "DEFINE QLOCAL(DEV{device:05}) USAGE(XMITQ)");
         },
-        of_all: "",
+        shared_definitions: "",
         address: |device, queue| (queue.to_owned(), format!("DEV{device:05}")),
         count: 10_000,
         config: "further_transmission_queues = [\"DEV*\"]\n",
     },
-    Way {
+    Scheme {
         name: "the default transmission queue",
-        of_device: |_, _| {},
-        of_all: "DEFINE QLOCAL(FLEET) USAGE(XMITQ) MAXDEPTH(999999999)\nALTER QMGR DEFXMITQ(FLEET)\n",
+        define_device: |_, _| {},
+        shared_definitions: "DEFINE QLOCAL(FLEET) USAGE(XMITQ) MAXDEPTH(999999999)\nALTER QMGR DEFXMITQ(FLEET)\n",
         address: |device, queue| (queue.to_owned(), format!("DEV{device:05}")),
         count: 1,
         config: FLEET,
     },
-    Way {
+    Scheme {
         name: "the device in the queue's name",
-        of_device: |_, _| {},
-        of_all: "DEFINE QREMOTE(GATE9) RQMNAME(GATE9) XMITQ(FLEET)\nDEFINE QLOCAL(FLEET) USAGE(XMITQ) MAXDEPTH(999999999)\n",
+        define_device: |_, _| {},
+        shared_definitions: "DEFINE QREMOTE(GATE9) RQMNAME(GATE9) XMITQ(FLEET)\nDEFINE QLOCAL(FLEET) USAGE(XMITQ) MAXDEPTH(999999999)\n",
         address: |device, queue| (format!("{queue}%DEV{device:05}"), "GATE9".to_owned()),
         count: 1,
         config: FLEET,
@@ -87,43 +87,43 @@ const WAYS: [Way; 5] = [
 
 /// Returns a scheme's MQSC script and its number of definitions. A scheme without definitions per device
 /// counts as one.
-fn definitions(way: &Way, devices: usize) -> (String, usize) {
-    let mut script = String::from(way.of_all);
-    (0..devices).for_each(|device| (way.of_device)(device, &mut script));
-    let count = match way.count {
+fn definitions(scheme: &Scheme, devices: usize) -> (String, usize) {
+    let mut script = String::from(scheme.shared_definitions);
+    (0..devices).for_each(|device| (scheme.define_device)(device, &mut script));
+    let count = match scheme.count {
         1 => 1,
         _ => script.lines().filter(|line| line.starts_with("DEFINE")).count(),
     };
     (script, count)
 }
 
-fn config(way: &Way) -> String {
-    format!("[gateway]\naliases = [\"GATE9\"]\n{}", way.config)
+fn config(scheme: &Scheme) -> String {
+    format!("[gateway]\naliases = [\"GATE9\"]\n{}", scheme.config)
 }
 
 #[test]
-fn definitions_are_as_many_as_the_article_counts() {
-    for way in &WAYS {
-        assert_eq!(definitions(way, 10_000).1, way.count, "{}", way.name);
+fn schemes_need_expected_definition_counts() {
+    for scheme in &SCHEMES {
+        assert_eq!(definitions(scheme, 10_000).1, scheme.count, "{}", scheme.name);
     }
 }
 
 #[test]
-fn each_way_of_addressing_reaches_every_queue_of_every_device() {
+fn every_scheme_reaches_every_device_queue() {
     let devices = tools::count(10_000, 150) as usize;
-    for way in &WAYS {
-        let (script, _) = definitions(way, devices);
-        let service = Service::prepare(GATEWAY).with_config(&config(way));
+    for scheme in &SCHEMES {
+        let (script, _) = definitions(scheme, devices);
+        let service = Service::prepare(GATEWAY).with_config(&config(scheme));
         let file = service.folder().join("fleet.mqsc");
         std::fs::write(&file, &script).unwrap();
-        let mut service = service.with(&["--mqsc", &file.display().to_string()]);
+        let mut service = service.with_args(&["--mqsc", &file.display().to_string()]);
         let begun = Instant::now();
         service.restart();
         let loaded = begun.elapsed();
         let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
         for device in 0..devices {
             for queue in ["ORDERS", "PRICES"] {
-                let (queue, q_mgr) = (way.address)(device, queue);
+                let (queue, q_mgr) = (scheme.address)(device, queue);
                 let handle = app.open(&queue, &q_mgr, OpenOptions::OUTPUT).unwrap();
                 app.put(handle, persistent(), PutOptions::SYNCPOINT, "x").unwrap();
                 app.close(handle).unwrap();
@@ -134,31 +134,31 @@ fn each_way_of_addressing_reaches_every_queue_of_every_device() {
         }
         app.commit().unwrap();
         let accepted = 2 * devices as u64;
-        wait::until(way.name, TIME, || {
+        wait::until(scheme.name, TIMEOUT, || {
             (service.status()["area"]["messages"].as_u64() == Some(accepted)).then_some(())
         });
         for device in [0, devices / 2, devices - 1] {
             let report = service.device(&format!("DEV{device:05}")).unwrap();
-            assert_eq!(report["waiting"], 2, "{}: {report:#}", way.name);
+            assert_eq!(report["waiting"], 2, "{}: {report:#}", scheme.name);
         }
-        assert_eq!(service.depth("DEV.DEAD.LETTER.QUEUE"), 0, "{}", way.name);
+        assert_eq!(service.depth("DEV.DEAD.LETTER.QUEUE"), 0, "{}", scheme.name);
         let lines = script.lines().count();
-        eprintln!("addressing: {}: {lines} commands, ready after {loaded:?}", way.name);
+        eprintln!("addressing: {}: {lines} commands, ready after {loaded:?}", scheme.name);
     }
 }
 
 /// With a single definition, each device receives exactly its own messages, ordered by priority and then by
 /// put order.
 #[test]
-fn acceptance_01_each_device_gets_its_messages_by_priority_then_arrival_with_one_definition() {
+fn delivers_by_priority_then_arrival() {
     let devices = tools::count(10_000, 100) as usize;
-    let way = &WAYS[4];
-    let (script, count) = definitions(way, devices);
+    let scheme = &SCHEMES[4];
+    let (script, count) = definitions(scheme, devices);
     assert_eq!(count, 1);
-    let service = Service::prepare(GATEWAY).with_config(&config(way));
+    let service = Service::prepare(GATEWAY).with_config(&config(scheme));
     let file = service.folder().join("fleet.mqsc");
     std::fs::write(&file, &script).unwrap();
-    let mut service = service.with(&["--mqsc", &file.display().to_string()]);
+    let mut service = service.with_args(&["--mqsc", &file.display().to_string()]);
     service.restart();
     let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
     // The last number is the expected delivery position, across both of a device's queues.
@@ -172,7 +172,7 @@ fn acceptance_01_each_device_gets_its_messages_by_priority_then_arrival_with_one
     ];
     for device in 0..devices {
         for (queue, priority, number) in put {
-            let (address, q_mgr) = (way.address)(device, queue);
+            let (address, q_mgr) = (scheme.address)(device, queue);
             let md = Mqmd { priority, ..persistent() };
             let handle = app.open(&address, &q_mgr, OpenOptions::OUTPUT).unwrap();
             app.put(handle, md, PutOptions::SYNCPOINT, format!("{device} {queue} {number}")).unwrap();
@@ -183,7 +183,7 @@ fn acceptance_01_each_device_gets_its_messages_by_priority_then_arrival_with_one
         }
     }
     let accepted = put.len() * devices;
-    wait::until("all messages in the area", TIME, || {
+    wait::until("all messages in the area", TIMEOUT, || {
         (service.status()["area"]["messages"].as_u64() == Some(accepted as u64)).then_some(())
     });
     let mut expected = put;
@@ -194,10 +194,10 @@ fn acceptance_01_each_device_gets_its_messages_by_priority_then_arrival_with_one
             let name = format!("DEV{number:05}").parse().unwrap();
             let options = DeviceOptions::new(service.devices().to_string(), name);
             let mut device = Device::open(options).await.unwrap();
-            let mut came = Vec::new();
-            while came.len() < put.len() {
-                let Received { uid, message, .. } = device.next(TIME).await.unwrap().expect("a message");
-                came.push((
+            let mut received = Vec::new();
+            while received.len() < put.len() {
+                let Received { uid, message, .. } = device.next(TIMEOUT).await.unwrap().expect("a message");
+                received.push((
                     message.queue.to_string(),
                     String::from_utf8_lossy(&message.payload).into_owned(),
                 ));
@@ -205,8 +205,8 @@ fn acceptance_01_each_device_gets_its_messages_by_priority_then_arrival_with_one
             }
             let texts =
                 expected.map(|(queue, _, order)| (queue.to_owned(), format!("{number} {queue} {order}")));
-            assert_eq!(came, texts);
-            assert!(device.close(TIME).await.unwrap());
+            assert_eq!(received, texts);
+            assert!(device.close(TIMEOUT).await.unwrap());
         }
     });
     assert_eq!(service.status()["area"]["messages"], 0);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use integration_tests::mq::{Mq, reason};
 use integration_tests::process::Process;
-use integration_tests::service::{STOP, Service};
+use integration_tests::service::{STOP_TIMEOUT, Service};
 use mq_wire::{GetOptions, OpenOptions, PutOptions, Reason};
 
 use crate::GATEWAY;
@@ -42,7 +42,7 @@ fn with_line_7(line: &str) -> String {
 }
 
 #[test]
-fn p68_a_wrong_comment_stops_no_start_without_naming_its_line() {
+fn invalid_comment_is_reported_with_line_number() {
     let service = Service::start(GATEWAY);
     for (number, comment) in ["-- test", "# test", "// test"].into_iter().enumerate() {
         let (out, status) =
@@ -62,15 +62,15 @@ fn p68_a_wrong_comment_stops_no_start_without_naming_its_line() {
     fs::write(strict.folder().join("start.mqsc"), with_line_7("-- test")).unwrap();
     let mut command = strict.command();
     command.args(["--mqsc", "start.mqsc"]);
-    let ended = Process::run("strict", command, strict.folder(), STOP);
-    assert_eq!(ended.status.code(), Some(1), "{}", ended.stderr);
-    assert!(ended.stderr.contains("start.mqsc:7:"), "{}", ended.stderr);
+    let finished = Process::run("strict", command, strict.folder(), STOP_TIMEOUT);
+    assert_eq!(finished.status.code(), Some(1), "{}", finished.stderr);
+    assert!(finished.stderr.contains("start.mqsc:7:"), "{}", finished.stderr);
     strict.restart();
     assert!(runmqsc(&strict, "DISPLAY QLOCAL(P68*)\n").0.contains("AMQ8147E"), "nothing was applied");
 }
 
 #[test]
-fn p69_a_command_over_many_lines_is_one_and_what_is_never_closed_says_where_it_began() {
+fn joins_continued_lines_and_locates_unclosed_quote() {
     let service = Service::start(GATEWAY);
     let mut long = "DEFINE NAMELIST(P69) +\n* between\n\nNAMES(A000".to_owned();
     for number in 1..100 {
@@ -85,7 +85,7 @@ fn p69_a_command_over_many_lines_is_one_and_what_is_never_closed_says_where_it_b
 }
 
 #[test]
-fn p72_a_state_that_is_wanted_already_is_no_failure_where_ignstate_says_so() {
+fn ignstate_accepts_already_reached_state() {
     let service = Service::start(GATEWAY);
     let script = "DEFINE LISTENER(P72) TRPTYPE(TCP) PORT(0)\nSTOP LISTENER(P72) IGNSTATE(YES)\n\
                   DELETE QLOCAL(P72.NONE) IGNSTATE(YES)\n";
@@ -96,8 +96,8 @@ fn p72_a_state_that_is_wanted_already_is_no_failure_where_ignstate_says_so() {
 }
 
 #[test]
-fn p81_twenty_thousand_queues_are_shown_and_searched() {
-    let mut service = Service::prepare(GATEWAY).with(&["--mqsc", "many.mqsc"]);
+fn displays_and_filters_twenty_thousand_queues() {
+    let mut service = Service::prepare(GATEWAY).with_args(&["--mqsc", "many.mqsc"]);
     let mut script = String::new();
     for number in 0..20_000 {
         _ = writeln!(script, "DEFINE QLOCAL({}.{number:05}) NOREPLACE", ["ABC", "XYZ"][number % 2]);
@@ -118,7 +118,7 @@ fn p81_twenty_thousand_queues_are_shown_and_searched() {
 }
 
 #[test]
-fn p28_the_depth_counts_what_is_not_committed_and_may_pass_its_limit() {
+fn depth_includes_uncommitted_and_may_exceed_maximum() {
     let service = Service::start(GATEWAY);
     runmqsc(&service, "DEFINE QLOCAL(P28) MAXDEPTH(5)\n");
     let connect = || Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
@@ -143,7 +143,7 @@ fn p28_the_depth_counts_what_is_not_committed_and_may_pass_its_limit() {
 }
 
 #[test]
-fn an_operator_hears_of_a_wrong_name_sees_who_it_was_and_ends_the_connection() {
+fn operator_sees_event_and_stops_connection() {
     let service = Service::start(GATEWAY);
     runmqsc(&service, "ALTER QMGR LOCALEV(ENABLED)\n");
     let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
@@ -167,7 +167,7 @@ fn an_operator_hears_of_a_wrong_name_sees_who_it_was_and_ends_the_connection() {
 }
 
 #[test]
-fn p70_a_mistake_is_answered_with_what_was_expected() {
+fn syntax_error_suggests_expected_keywords() {
     let service = Service::start(GATEWAY);
     for (command, part) in [
         ("alt ql(a) maxdept(5)", "did you mean MAXDEPTH?"),
@@ -183,19 +183,19 @@ fn p70_a_mistake_is_answered_with_what_was_expected() {
 }
 
 #[test]
-fn p72_scripts_get_a_line_of_json_for_each_command() {
+fn json_output_has_one_line_per_command() {
     let service = Service::start(GATEWAY);
     fs::write(service.folder().join("in"), "def ql(a)\ndef ql(a)\nnonsense\nquit\nping qmgr\n").unwrap();
     let output = crate::command(&service, &["runmqsc", "--json", "-f", "in"]);
     let lines = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<serde_json::Value>();
-    let said: Vec<_> =
+    let outcomes: Vec<_> =
         lines.map(Result::unwrap).map(|line| format!("{} {}", line["outcome"], line["message"])).collect();
-    assert_eq!(said, [r#""done" "AMQ8006""#, r#""failed" "AMQ8150""#, r#""syntax-error" "AMQ8405""#]);
+    assert_eq!(outcomes, [r#""done" "AMQ8006""#, r#""failed" "AMQ8150""#, r#""syntax-error" "AMQ8405""#]);
     assert_eq!(output.status.code(), Some(10));
 }
 
 #[test]
-fn parts_of_mq_that_are_not_offered_are_no_syntax_errors() {
+fn unsupported_features_are_not_syntax_errors() {
     let script = "alter qmgr imgintvl(60) imglogln(off) imgrcovo(yes) imgrcovq(yes) imgsched(manual) psclus(enabled) +\n\
                   suiteb(none) keyrpwd(' ') initkey(' ') force\n\
                   dis qcluster(*)\ndis q(*) type(qcluster)\nclear topicstr('a/b') cltrtype(retained)\n";
@@ -204,7 +204,7 @@ fn parts_of_mq_that_are_not_offered_are_no_syntax_errors() {
 }
 
 #[test]
-fn a_command_without_an_end_has_a_short_answer() {
+fn huge_unterminated_command_gets_short_error() {
     let script =
         format!("def ql(a) descr('{}\nping qmgr\n", format!("{}+\n", "x".repeat(998)).repeat(2_000) + "x");
     let (out, status) = runmqsc(&Service::start(GATEWAY), script);
@@ -215,10 +215,10 @@ fn a_command_without_an_end_has_a_short_answer() {
 }
 
 #[test]
-fn clients_and_the_listener_that_they_came_by_have_a_status() {
+fn displays_client_and_listener_status() {
     let service = Service::start(GATEWAY);
     let mut options = service.connect_options("DEV.APP.SVRCONN");
-    options.appl_name = mq_wire::Chars::cut("till");
+    options.appl_name = mq_wire::Chars::truncated("till");
     let client = Mq::connect(&options).unwrap();
     let shown = service.mqsc("dis chs(dev.*) all");
     for part in [
@@ -237,7 +237,7 @@ fn clients_and_the_listener_that_they_came_by_have_a_status() {
 }
 
 #[test]
-fn runcheck_says_what_becomes_of_a_queue_manager_that_calls() {
+fn runcheck_reports_outcome_for_queue_manager() {
     let service = Service::start(GATEWAY);
     service.mqsc("set chlauth(in) type(qmgrmap) qmname(hq) mcauser('hq')");
     service.mqsc("set chlauth(in) type(addressmap) address('*') usersrc(noaccess)");

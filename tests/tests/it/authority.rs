@@ -15,9 +15,9 @@ use mq_wire::Reason;
 use pretty_assertions::assert_eq;
 
 use crate::interop::java;
-use crate::{GATEWAY, tool};
+use crate::{GATEWAY, run_tool};
 
-const TIME: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// A password that must appear only in requests, and never in files or logs.
 const SECRET: &str = "correct-horse-battery";
 
@@ -29,7 +29,7 @@ fn users(data: &Path, args: &[&str]) -> Output {
 }
 
 #[track_caller]
-fn add(data: &Path, user: &str, more: &[&str]) {
+fn add_user(data: &Path, user: &str, more: &[&str]) {
     let output = users(data, &[&["add", user], more].concat());
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
@@ -44,12 +44,12 @@ const RULES: &str = "DEFINE QLOCAL(WHO)\n\
 
 fn service(more: &str) -> Service {
     let service = Service::prepare(GATEWAY);
-    add(&service.data(), "ann", &["--group", "people"]);
-    add(&service.data(), "bob", &["--group", "people"]);
-    add(&service.data(), "adam", &["--group", "mqm"]);
+    add_user(&service.data(), "ann", &["--group", "people"]);
+    add_user(&service.data(), "bob", &["--group", "people"]);
+    add_user(&service.data(), "adam", &["--group", "mqm"]);
     let script = service.folder().join("rules.mqsc");
     std::fs::write(&script, format!("{RULES}{more}")).unwrap();
-    let mut service = service.with(&["--mqsc", &script.display().to_string()]);
+    let mut service = service.with_args(&["--mqsc", &script.display().to_string()]);
     service.restart();
     service
 }
@@ -80,7 +80,7 @@ fn assert_no_secret(service: &Service) {
 }
 
 #[test]
-fn users_log_in_with_ibms_classes_in_both_ways() {
+fn ibm_classes_log_in_with_both_modes() {
     let Some(java) = java() else { return };
     let service = service("");
     let cases = [
@@ -99,11 +99,12 @@ fn users_log_in_with_ibms_classes_in_both_ways() {
         ("DEV.ADMIN.SVRCONN", "-", "-", "compat", "mqm"),
         ("SYSTEM.DEF.SVRCONN", "adam", SECRET, "csp", "2035"),
     ];
-    let ways = cases.iter().flat_map(|(channel, user, password, way, _)| [channel, user, password, way]);
+    let case_args =
+        cases.iter().flat_map(|(channel, user, password, mode, _)| [channel, user, password, mode]);
     let port = service.mq().port().to_string();
-    let args: Vec<String> = std::iter::once(port).chain(ways.map(|word| (*word).to_owned())).collect();
-    let ended = java.run("Login", &args, service.folder(), TIME).succeeded();
-    let found: Vec<&str> = ended.stdout.lines().collect();
+    let args: Vec<String> = std::iter::once(port).chain(case_args.map(|word| (*word).to_owned())).collect();
+    let finished = java.run("Login", &args, service.folder(), TIMEOUT).succeeded();
+    let found: Vec<&str> = finished.stdout.lines().collect();
     let expected: Vec<&str> = cases.iter().map(|case| case.4).collect();
     assert_eq!(found, expected, "{}", service.log());
     service.wait_until_logged("may have shortened the password");
@@ -111,7 +112,7 @@ fn users_log_in_with_ibms_classes_in_both_ways() {
 }
 
 #[test]
-fn our_tools_log_in_and_a_refusal_says_what_would_allow_it() {
+fn tools_log_in_and_refusal_logs_remedy() {
     let service = service("");
     let run = |args: &[&str], password: &str| {
         let mut command = Command::new(GATEWAY);
@@ -145,7 +146,7 @@ fn our_tools_log_in_and_a_refusal_says_what_would_allow_it() {
 
     // Changes to users take effect on the next connection.
     assert!(users(&service.data(), &["remove", "ann"]).status.success());
-    assert_eq!(tool(&service, &["users", "list"]), "USER  GROUPS\nadam  mqm\nbob   people\n");
+    assert_eq!(run_tool(&service, &["users", "list"]), "USER  GROUPS\nadam  mqm\nbob   people\n");
     assert!(!run(&["amqsput", "WHO", "--user", "ann"], SECRET).status.success());
     assert_no_secret(&service);
 }
@@ -154,28 +155,28 @@ fn our_tools_log_in_and_a_refusal_says_what_would_allow_it() {
 fn tool_mqsc(service: &Service, command: &str) -> String {
     let file = service.folder().join("command.mqsc");
     std::fs::write(&file, format!("{command}\n")).unwrap();
-    tool(service, &["runmqsc", "-f", &file.display().to_string()])
+    run_tool(service, &["runmqsc", "-f", &file.display().to_string()])
 }
 
 #[test]
-fn where_other_machines_can_reach_the_listener_credentials_are_required() {
+fn public_listener_requires_credentials() {
     let port = free_address().port();
     let service = service(&format!(
         "DEFINE LISTENER(OPEN) TRPTYPE(TCP) IPADDR('0.0.0.0') PORT({port})\nSTART LISTENER(OPEN)\n"
     ));
     let address = format!("127.0.0.1({port})");
-    let enters = |channel: &str, user: &str, password: &str| {
+    let log_in = |channel: &str, user: &str, password: &str| {
         let options = options(&address, channel, user, password);
-        let connected = wait::until("the listener", TIME, || match Mq::connect(&options) {
+        let connected = wait::until("the listener", TIMEOUT, || match Mq::connect(&options) {
             Err(error) if error.reason() == Reason::HOST_NOT_AVAILABLE => None,
             connected => Some(connected),
         });
         connected.map(|_| ()).map_err(|error| error.reason())
     };
     for channel in ["DEV.APP.SVRCONN", "DEV.ADMIN.SVRCONN", "PEOPLE"] {
-        assert_eq!(enters(channel, "", ""), Err(Reason::NOT_AUTHORIZED), "{channel}");
-        assert_eq!(enters(channel, "ann", "guess"), Err(Reason::NOT_AUTHORIZED), "{channel}");
-        assert_eq!(enters(channel, "ann", SECRET), Ok(()), "{channel}");
+        assert_eq!(log_in(channel, "", ""), Err(Reason::NOT_AUTHORIZED), "{channel}");
+        assert_eq!(log_in(channel, "ann", "guess"), Err(Reason::NOT_AUTHORIZED), "{channel}");
+        assert_eq!(log_in(channel, "ann", SECRET), Ok(()), "{channel}");
     }
     // The loopback listener still accepts connections without credentials.
     Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();

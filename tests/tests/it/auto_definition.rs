@@ -7,11 +7,11 @@ use mq_wire::Reason;
 
 use crate::GATEWAY;
 use crate::dead_letter_handler::tool;
-use crate::undelivered::next;
+use crate::undelivered::next_message;
 
 /// Returns the reason of the next channel event, and its ErrorIdentifier if it has one.
-fn event(service: &Service) -> (i32, Option<i32>) {
-    let data = next(service, "SYSTEM.ADMIN.CHANNEL.EVENT").data;
+fn next_event(service: &Service) -> (i32, Option<i32>) {
+    let data = next_message(service, "SYSTEM.ADMIN.CHANNEL.EVENT").data;
     let words: Vec<i32> = data.as_chunks().0.iter().copied().map(i32::from_le_bytes).collect();
     // Word 7 is MQCFH.Reason. An MQCFIN consists of type, length, parameter and value.
     (words[7], words.windows(4).find(|found| found[..3] == [3, 16, 1013]).map(|found| found[3]))
@@ -19,7 +19,7 @@ fn event(service: &Service) -> (i32, Option<i32>) {
 
 /// An auto-defined receiver survives a kill, and the dead-letter handler forwards its misaddressed message.
 #[test]
-fn a_receiver_defines_itself_and_the_handler_brings_its_dead_letter_home() {
+fn auto_defined_receiver_dead_letter_is_forwarded() {
     let mut pair = Pair::new(GATEWAY);
     pair.two.mqsc("DELETE CHANNEL(ONE.TWO)");
     pair.one.mqsc("ALTER CHANNEL(ONE.TWO) CHLTYPE(SDR) SEQWRAP(5000)");
@@ -29,7 +29,7 @@ fn a_receiver_defines_itself_and_the_handler_brings_its_dead_letter_home() {
     wait_for_log(&pair.one, "AMQ9520");
     pair.two.mqsc("ALTER CHANNEL(SYSTEM.AUTO.RECEIVER) CHLTYPE(RCVR) BATCHSZ(7)");
     pair.two.mqsc("ALTER QMGR CHAD(ENABLED) CHADEV(ENABLED)");
-    assert_eq!(event(&pair.two), (2233, None));
+    assert_eq!(next_event(&pair.two), (2233, None));
     wait_for_log(&pair.one, "AMQ9544");
     pair.two.kill();
     pair.two.restart();
@@ -49,7 +49,7 @@ fn a_receiver_defines_itself_and_the_handler_brings_its_dead_letter_home() {
 }
 
 #[test]
-fn an_exit_shapes_or_refuses_what_defines_itself() {
+fn exit_modifies_or_refuses_auto_definition() {
     let service = Service::start(GATEWAY);
     let connect = |channel| Mq::connect(&service.connect_options(channel)).map(drop);
     assert_eq!(reason(connect("NEW")), Reason::UNKNOWN_CHANNEL_NAME);
@@ -61,10 +61,10 @@ fn an_exit_shapes_or_refuses_what_defines_itself() {
     ] {
         service.mqsc(&format!("ALTER QMGR CHAD(ENABLED) CHADEV(ENABLED) CHADEXIT('{exit}')"));
         assert_eq!(reason(connect(channel)), Reason::UNKNOWN_CHANNEL_NAME, "{channel}");
-        assert_eq!(event(&service), (2234, Some(error)), "{channel}");
+        assert_eq!(next_event(&service), (2234, Some(error)), "{channel}");
     }
     connect("NEW").unwrap();
-    assert_eq!(event(&service), (2233, None));
+    assert_eq!(next_event(&service), (2233, None));
     let shown = service.mqsc("DISPLAY CHANNEL(NEW)");
     assert!(shown.contains("CHLTYPE(SVRCONN)") && shown.contains("MCAUSER(app)"), "{shown}");
 }

@@ -9,15 +9,15 @@ use std::process::Command;
 use std::time::Duration;
 
 use integration_tests::device::Device;
-use integration_tests::frames::Frames;
-use integration_tests::service::{STOP, Service};
+use integration_tests::frames::FrameClient;
+use integration_tests::service::{STOP_TIMEOUT, Service};
 use integration_tests::{linked, remote, wait};
 use mqe::frame::{ErrorCode, Frame, Hello};
 use serde_json::json;
 
-use crate::{DEVICE_SIM, GATEWAY, command, refused, tool, user};
+use crate::{DEVICE_SIM, GATEWAY, command, expect_refusal, run_tool, set_user};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Stops the service, moves its data directory to `old`, and restores `backup`. Returns the report.
 fn restore(service: &mut Service, args: &[&str]) -> String {
@@ -27,7 +27,7 @@ fn restore(service: &mut Service, args: &[&str]) -> String {
         fs::remove_dir_all(&old).unwrap();
     }
     fs::rename(service.data(), old).unwrap();
-    tool(service, &[&["store", "restore", "backup"], args].concat())
+    run_tool(service, &[&["store", "restore", "backup"], args].concat())
 }
 
 fn hello(name: &str, token: &str) -> Hello {
@@ -35,35 +35,38 @@ fn hello(name: &str, token: &str) -> Hello {
 }
 
 /// Runs `devices enrol` or `devices rotate` with the tokens of [`hello`].
-fn give(service: &Service, verb: &[&str], names: &[&str], token: &str) {
+fn set_tokens(service: &Service, verb: &[&str], names: &[&str], token: &str) {
     let lines: Vec<_> = names.iter().map(|name| format!("{name} {token}-token-of-device-{name}")).collect();
     fs::write(service.folder().join("tokens.txt"), lines.join("\n")).unwrap();
-    tool(service, &[&["devices"], verb, &["--file", "tokens.txt"]].concat());
+    run_tool(service, &[&["devices"], verb, &["--file", "tokens.txt"]].concat());
 }
 
 /// Connects a new device, and returns the HELLO for its next connection.
 fn first_contact(service: &Service, name: &str) -> Hello {
     let first = hello(name, "first");
-    Hello { token: first.token.clone(), ..Frames::resume(service.devices(), first, Vec::new()).hello(name) }
+    Hello {
+        token: first.token.clone(),
+        ..FrameClient::resume(service.devices(), first, Vec::new()).hello(name)
+    }
 }
 
-fn refusal(service: &Service, hello: Hello) -> Option<ErrorCode> {
-    let mut frames = Frames::open(service.devices());
+fn login_error(service: &Service, hello: Hello) -> Option<ErrorCode> {
+    let mut frames = FrameClient::open(service.devices());
     frames.send(&Frame::Hello(hello));
     if let Frame::Error { code, .. } = frames.receive() { Some(code) } else { None }
 }
 
 #[test]
-fn users_are_in_every_copy_and_what_is_left_out_is_named() {
+fn copies_include_users_and_list_omitted_files() {
     let mut service = Service::start(GATEWAY);
-    user(&service, "add", "ann", "first");
+    set_user(&service, "add", "ann", "first");
     fs::write(service.data().join("notes.txt"), "mine").unwrap();
-    let online = tool(&service, &["store", "backup", "backup"]);
+    let online = run_tool(&service, &["store", "backup", "backup"]);
     for name in ["admin.token:", "audit.jsonl:", "notes.txt:"] {
         assert!(online.contains(name), "{online}");
     }
-    user(&service, "add", "bob", "second");
-    tool(&service, &["store", "backup", "backup", "--incremental"]);
+    set_user(&service, "add", "bob", "second");
+    run_tool(&service, &["store", "backup", "backup", "--incremental"]);
     let users = fs::read(service.data().join("users.toml")).unwrap();
     let assert_users = |directory: PathBuf| {
         let file = directory.join("users.toml");
@@ -90,7 +93,7 @@ fn users_are_in_every_copy_and_what_is_left_out_is_named() {
 }
 
 #[test]
-fn a_restored_outbox_waits_for_a_decision_across_restarts() {
+fn restored_outbox_waits_for_operator_across_restarts() {
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
     hq.mqsc("DEFINE QLOCAL(SALES)");
@@ -98,14 +101,14 @@ fn a_restored_outbox_waits_for_a_decision_across_restarts() {
     gateway.restart();
     let device = Device::new(DEVICE_SIM, gateway.devices(), "DEV1", gateway.folder());
     let drained = |gateway: &Service| {
-        wait::until("an empty outbox", PATIENCE, || (gateway.source("outbox")["waiting"] == 0).then_some(()));
+        wait::until("an empty outbox", TIMEOUT, || (gateway.source("outbox")["waiting"] == 0).then_some(()));
         linked::app(&hq).drain("SALES").into_iter().map(|got| got.data).collect::<Vec<_>>()
     };
-    tool(&gateway, &["sources", "stop", "hq"]);
+    run_tool(&gateway, &["sources", "stop", "hq"]);
     gateway.wait_until_source("outbox", "STOPPED");
     device.push("SALES", &["before".to_owned()]);
-    tool(&gateway, &["store", "backup", "backup"]);
-    tool(&gateway, &["sources", "start", "hq"]);
+    run_tool(&gateway, &["store", "backup", "backup"]);
+    run_tool(&gateway, &["sources", "start", "hq"]);
     assert_eq!(drained(&gateway), ["before"]);
 
     restore(&mut gateway, &[]);
@@ -113,11 +116,11 @@ fn a_restored_outbox_waits_for_a_decision_across_restarts() {
     device.push("SALES", &["after".to_owned()]);
     gateway.kill();
     gateway.restart();
-    tool(&gateway, &["sources", "start", "hq"]);
-    gateway.wait_until_source_says("outbox", "STOPPED", "restored with 1 messages");
+    run_tool(&gateway, &["sources", "start", "hq"]);
+    gateway.wait_until_source_reason("outbox", "STOPPED", "restored with 1 messages");
     assert_eq!(gateway.status()["problems"].to_string().matches("--outbox drained").count(), 1);
     assert_eq!(hq.depth("SALES"), 0);
-    tool(&gateway, &["sources", "start", "hq", "--outbox", "drained"]);
+    run_tool(&gateway, &["sources", "start", "hq", "--outbox", "drained"]);
     assert_eq!(drained(&gateway), ["after"]);
     assert!(!gateway.status()["problems"].to_string().contains("restored"));
 }
@@ -125,47 +128,49 @@ fn a_restored_outbox_waits_for_a_decision_across_restarts() {
 #[test]
 fn revocations_after_the_backup_are_replayed() {
     let mut service = Service::start(GATEWAY);
-    user(&service, "add", "ann", "first");
-    give(&service, &["enrol"], &["STOLEN", "ROTATED", "REMOVED", "DISABLED", "LATE"], "first");
-    tool(&service, &["store", "backup", "backup"]);
-    give(&service, &["enrol"], &["DEV1"], "first");
-    tool(&service, &["devices", "revoke", "STOLEN", "DEV1"]);
-    give(&service, &["rotate", "--at-once"], &["ROTATED"], "second");
-    tool(&service, &["devices", "remove", "REMOVED"]);
-    tool(&service, &["devices", "disable", "DISABLED"]);
-    tool(&service, &["users", "remove", "ann"]);
+    set_user(&service, "add", "ann", "first");
+    set_tokens(&service, &["enrol"], &["STOLEN", "ROTATED", "REMOVED", "DISABLED", "LATE"], "first");
+    run_tool(&service, &["store", "backup", "backup"]);
+    set_tokens(&service, &["enrol"], &["DEV1"], "first");
+    run_tool(&service, &["devices", "revoke", "STOLEN", "DEV1"]);
+    set_tokens(&service, &["rotate", "--at-once"], &["ROTATED"], "second");
+    run_tool(&service, &["devices", "remove", "REMOVED"]);
+    run_tool(&service, &["devices", "disable", "DISABLED"]);
+    run_tool(&service, &["users", "remove", "ann"]);
     let late = first_contact(&service, "LATE");
     let assert_replayed = |service: &Service| {
         for name in ["STOLEN", "ROTATED", "REMOVED", "DISABLED", "DEV1"] {
-            assert!(refusal(service, hello(name, "first")).is_some(), "{name}");
+            assert!(login_error(service, hello(name, "first")).is_some(), "{name}");
         }
-        assert!(!tool(service, &["users", "list"]).contains("ann"));
+        assert!(!run_tool(service, &["users", "list"]).contains("ann"));
     };
 
     let report = restore(&mut service, &["--replay", "old"]);
     assert!(report.contains("--at-once --file TOKENS`): ROTATED\n"), "{report}");
     service.restart();
     assert_replayed(&service);
-    assert_eq!(refusal(&service, late), None, "its first contact was after the backup");
-    give(&service, &["rotate"], &["ROTATED"], "second");
+    assert_eq!(login_error(&service, late), None, "its first contact was after the backup");
+    set_tokens(&service, &["rotate"], &["ROTATED"], "second");
     service.kill();
     service.restart();
-    assert_eq!(refusal(&service, hello("ROTATED", "second")), None, "the replay is done once");
+    assert_eq!(login_error(&service, hello("ROTATED", "second")), None, "the replay is done once");
 
     // Run the command that a plain restore suggests, against a service that is already running.
     let report = restore(&mut service, &[]);
     let since = report.split("--since ").nth(1).unwrap().split(' ').next().unwrap();
     service.restart();
-    assert_eq!(refusal(&service, hello("STOLEN", "first")), None);
-    assert!(refused(&service, &["store", "replay", "backup", "--since", since]).contains("no audit trail"));
-    tool(&service, &["store", "replay", "old", "--since", since]);
+    assert_eq!(login_error(&service, hello("STOLEN", "first")), None);
+    assert!(
+        expect_refusal(&service, &["store", "replay", "backup", "--since", since]).contains("no audit trail")
+    );
+    run_tool(&service, &["store", "replay", "old", "--since", since]);
     assert_replayed(&service);
 }
 
 #[test]
-fn a_replay_reports_and_keeps_what_was_refused() {
+fn replay_reports_and_keeps_failed_actions() {
     let mut service = Service::start(GATEWAY);
-    give(&service, &["enrol"], &["PUMP1"], "first");
+    set_tokens(&service, &["enrol"], &["PUMP1"], "first");
     // The gateway's own name is not a valid device name, and the device UNKNOWN does not exist, so it needs
     // no revocation.
     let acts = [("revoke-device", "GATE1"), ("revoke-device", "PUMP1"), ("remove-device", "UNKNOWN")];
@@ -181,7 +186,7 @@ fn a_replay_reports_and_keeps_what_was_refused() {
     assert_eq!((online.status.code(), report.lines().count()), (Some(1), 2));
 
     service.stop();
-    tool(&service, &replay);
+    run_tool(&service, &replay);
     service.restart();
     let kept = fs::read_to_string(service.data().join("replay.json")).unwrap();
     assert!(kept.matches("GATE1").count() == 2 && kept.matches("\"do\"").count() == 2, "{kept}");
@@ -191,33 +196,33 @@ fn a_replay_reports_and_keeps_what_was_refused() {
 }
 
 #[test]
-fn a_device_that_is_enrolled_again_gets_in_with_its_old_state() {
+fn re_enrolled_device_connects_with_old_state() {
     let service = Service::start(GATEWAY);
-    give(&service, &["enrol"], &["PUMP1"], "first");
+    set_tokens(&service, &["enrol"], &["PUMP1"], "first");
     first_contact(&service, "PUMP1");
     let second_store = first_contact(&service, "PUMP1");
-    tool(&service, &["devices", "remove", "PUMP1"]);
-    give(&service, &["enrol"], &["PUMP1"], "first");
+    run_tool(&service, &["devices", "remove", "PUMP1"]);
+    set_tokens(&service, &["enrol"], &["PUMP1"], "first");
     // The first WELCOME is lost.
-    assert_eq!(refusal(&service, second_store.clone()), None);
-    Frames::resume(service.devices(), second_store, Vec::new());
+    assert_eq!(login_error(&service, second_store.clone()), None);
+    FrameClient::resume(service.devices(), second_store, Vec::new());
 }
 
 #[test]
-fn devices_of_another_store_are_named_and_readmitted_in_bulk() {
+fn foreign_store_devices_are_listed_and_reset() {
     let (service, names) = (Service::start(GATEWAY), ["PUMP1", "PUMP2"]);
-    give(&service, &["enrol"], &names, "first");
+    set_tokens(&service, &["enrol"], &names, "first");
     let foreign = |name| Hello {
         incarnation: mqe::Incarnation(1),
         giver: Some(mqe::StoreIdentity([7; 16])),
         ..hello(name, "first")
     };
-    assert_eq!(names.map(|name| refusal(&service, foreign(name))), [Some(ErrorCode::INCARNATION); 2]);
+    assert_eq!(names.map(|name| login_error(&service, foreign(name))), [Some(ErrorCode::INCARNATION); 2]);
     assert!(service.status()["problems"].to_string().contains("devices reset PUMP1 PUMP2"));
-    assert!(tool(&service, &["devices", "show", "PUMP2"]).contains("`devices reset PUMP2`"));
-    tool(&service, &["devices", "reset", "--file", "tokens.txt"]);
+    assert!(run_tool(&service, &["devices", "show", "PUMP2"]).contains("`devices reset PUMP2`"));
+    run_tool(&service, &["devices", "reset", "--file", "tokens.txt"]);
     assert_eq!(service.status()["problems"].to_string(), "[]");
-    assert_eq!(names.map(|name| refusal(&service, foreign(name))), [None; 2]);
+    assert_eq!(names.map(|name| login_error(&service, foreign(name))), [None; 2]);
 }
 
 pub(crate) fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -231,19 +236,19 @@ pub(crate) fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[test]
-fn commands_that_only_read_leave_a_killed_store_unchanged_and_damage_names_the_salvage_command() {
+fn offline_reads_preserve_store_and_damage_suggests_salvage() {
     let mut service = Service::prepare(GATEWAY).with_config("[store]\nsegment_bytes = 1048576");
     service.restart();
     service.mqsc("DEFINE QLOCAL(LAST.ONE)");
     linked::app(&service).put_one("LAST.ONE", "", vec![7; 1_200_000]).unwrap();
     service.kill();
     let before = contents(&service.data());
-    assert!(tool(&service, &["dmpmqcfg"]).contains("LAST.ONE"));
-    assert!(tool(&service, &["route", "LAST.ONE"]).contains("LAST.ONE"));
+    assert!(run_tool(&service, &["dmpmqcfg"]).contains("LAST.ONE"));
+    assert!(run_tool(&service, &["route", "LAST.ONE"]).contains("LAST.ONE"));
     assert!(contents(&service.data()) == before);
 
     fs::write(service.data().join("checkpoint"), [0; 8192]).unwrap();
     let command = format!("store salvage {0} {0}.saved", service.data().display());
-    let stderr = service.spawn().wait(STOP).stderr;
+    let stderr = service.spawn().wait(STOP_TIMEOUT).stderr;
     assert!(stderr.contains(&command), "{stderr}");
 }

@@ -37,13 +37,13 @@ const SCRIPT: &str = "DEFINE QLOCAL(APP.GOOD)\n\
 /// The number of corrupted conversations.
 const CONVERSATIONS: usize = 480;
 /// The number of corrupted conversations that run concurrently.
-const AT_ONCE: usize = 6;
+const CONCURRENCY: usize = 6;
 /// The maximum growth in resident memory after all conversations, in KiB.
-const MORE_KIB_MAX: u64 = 8 * 1024;
+const GROWTH_KIB_MAX: u64 = 8 * 1024;
 /// The timeout for a reply that must arrive.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// The timeout for the reply to a corrupted step, which may legitimately never arrive.
-const IMPATIENCE: Duration = Duration::from_millis(30);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(30);
 
 /// The wait interval given to each recorded MQGET, in milliseconds.
 const WAIT_MS: u32 = 1;
@@ -80,7 +80,7 @@ const EXTREMES: [u32; 12] = [
 #[derive(Debug, Clone)]
 struct Step {
     bytes: Vec<u8>,
-    answer: Option<u8>,
+    reply: Option<u8>,
     /// The object handle returned by the recorded reply.
     opened: Option<u32>,
 }
@@ -94,31 +94,31 @@ enum Pieces {
 }
 
 /// Returns the offset of the fields that all types of transport header share.
-fn common(segment: &[u8]) -> usize {
+fn common_offset(segment: &[u8]) -> usize {
     if segment.starts_with(b"TSH ") { 8 } else { 16 }
 }
 
 fn kind(segment: &[u8]) -> Option<u8> {
-    segment.get(common(segment) + 1).copied()
+    segment.get(common_offset(segment) + 1).copied()
 }
 
-fn has(segment: &[u8], flag: u8) -> bool {
-    segment.get(common(segment) + 2).is_some_and(|flags| flags & flag != 0)
+fn has_flag(segment: &[u8], flag: u8) -> bool {
+    segment.get(common_offset(segment) + 2).is_some_and(|flags| flags & flag != 0)
 }
 
 /// Returns the conversation id of a segment on a shared socket. It is empty for other segments.
 fn conversation(segment: &[u8]) -> Vec<u8> {
-    segment[8..common(segment)].iter().copied().take(4).collect()
+    segment[8..common_offset(segment)].iter().copied().take(4).collect()
 }
 
 /// Returns the offset of the segment's body.
-fn body(segment: &[u8]) -> usize {
-    common(segment) + 20
+fn body_offset(segment: &[u8]) -> usize {
+    common_offset(segment) + 20
 }
 
 /// Returns the ObjectHandle of the API header. Both ends are little-endian in these recordings.
 fn handle(segment: &[u8]) -> Option<u32> {
-    let at = body(segment) + 12;
+    let at = body_offset(segment) + 12;
     segment.get(at..at + 4).and_then(|bytes| bytes.try_into().ok()).map(u32::from_le_bytes)
 }
 
@@ -129,14 +129,14 @@ fn set_u32(segment: &mut [u8], at: usize, value: [u8; 4]) {
 }
 
 /// Sets SegmentLength to the segment's actual length.
-fn fit_length(segment: &mut [u8]) {
+fn fix_length(segment: &mut [u8]) {
     let length = u32::try_from(segment.len()).unwrap();
     set_u32(segment, 4, length.to_be_bytes());
 }
 
 /// Parses a recording into steps, up to the first unsolicited notification. Omits calls whose first segment
 /// was too long to be recorded.
-fn steps(recording: &str) -> Vec<Step> {
+fn load_steps(recording: &str) -> Vec<Step> {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/wire").join(recording);
     let text = std::fs::read_to_string(file).unwrap();
     let mut steps: Vec<Step> = Vec::new();
@@ -156,23 +156,23 @@ fn steps(recording: &str) -> Vec<Step> {
                 // the replay.
                 set_u32(&mut bytes, gmo + 12, WAIT_MS.to_le_bytes());
             }
-            let goes_on = steps
-                .last()
-                .is_some_and(|step: &Step| self::kind(&step.bytes) == Some(kind) && !has(&step.bytes, LAST));
-            left_out = CALLS.contains(&kind) && !has(&bytes, FIRST) && !goes_on;
+            let is_continuation = steps.last().is_some_and(|step: &Step| {
+                self::kind(&step.bytes) == Some(kind) && !has_flag(&step.bytes, LAST)
+            });
+            left_out = CALLS.contains(&kind) && !has_flag(&bytes, FIRST) && !is_continuation;
             if !left_out {
                 // Expect a reply even if it was too long to be recorded.
-                let answer = (CALLS.contains(&kind) && has(&bytes, LAST)).then_some(kind + 0x10);
-                steps.push(Step { bytes, answer, opened: None });
+                let reply = (CALLS.contains(&kind) && has_flag(&bytes, LAST)).then_some(kind + 0x10);
+                steps.push(Step { bytes, reply, opened: None });
             }
         } else if let Some(step) = steps.last_mut().filter(|_| !left_out) {
-            let asked = self::kind(&step.bytes).unwrap();
-            let is_answer = kind == asked + 0x10
-                || (asked == INITIAL_DATA && kind == INITIAL_DATA)
-                || (kind == STATUS && !CALLS.contains(&asked));
-            if is_answer {
-                step.answer = Some(kind);
-                step.opened = handle(&bytes).filter(|_| matches!(asked, 0x83 | 0x8C));
+            let request_kind = self::kind(&step.bytes).unwrap();
+            let is_reply = kind == request_kind + 0x10
+                || (request_kind == INITIAL_DATA && kind == INITIAL_DATA)
+                || (kind == STATUS && !CALLS.contains(&request_kind));
+            if is_reply {
+                step.reply = Some(kind);
+                step.opened = handle(&bytes).filter(|_| matches!(request_kind, 0x83 | 0x8C));
             }
         }
     }
@@ -182,9 +182,9 @@ fn steps(recording: &str) -> Vec<Step> {
 
 /// The result of a replayed conversation.
 #[derive(Debug, Default)]
-struct Played {
+struct ReplayStats {
     /// The number of segments that the service sent.
-    answers: usize,
+    replies: usize,
     /// The number of MQDISC replies. Each shows that the conversation was valid up to that point.
     disconnected: usize,
 }
@@ -195,14 +195,14 @@ struct Player {
     received: Vec<u8>,
     /// Maps the conversation id and handle in the recording to the handle that the service returned.
     handles: BTreeMap<(Vec<u8>, u32), u32>,
-    played: Played,
+    stats: ReplayStats,
 }
 
 impl Player {
     fn connect(to: SocketAddr) -> Self {
         let stream = TcpStream::connect(to).unwrap();
         stream.set_nodelay(true).unwrap();
-        Self { stream, received: Vec::new(), handles: BTreeMap::new(), played: Played::default() }
+        Self { stream, received: Vec::new(), handles: BTreeMap::new(), stats: ReplayStats::default() }
     }
 
     /// Sends a step, substituting the handle that the service returned. Returns `false` if the service has
@@ -211,7 +211,7 @@ impl Player {
         let mut bytes = bytes.to_vec();
         let named = handle(&bytes).filter(|_| kind(&bytes).is_some_and(|kind| WITH_HANDLE.contains(&kind)));
         if let Some(given) = named.and_then(|named| self.handles.get(&(conversation(&bytes), named))) {
-            let at = body(&bytes) + 12;
+            let at = body_offset(&bytes) + 12;
             set_u32(&mut bytes, at, given.to_le_bytes());
         }
         match pieces {
@@ -221,14 +221,14 @@ impl Player {
     }
 
     /// Reads until the reply to `step` arrives. Returns `false` on a timeout or at the end of the stream.
-    fn answered(&mut self, step: &Step, patience: Duration) -> bool {
-        let Some(wanted) = step.answer else { return true };
-        self.stream.set_read_timeout(Some(patience)).unwrap();
-        while let Some(segment) = self.segment() {
-            self.played.answers += 1;
-            self.played.disconnected += usize::from(kind(&segment) == Some(MQDISC_REPLY));
-            if kind(&segment) == Some(wanted)
-                && (has(&segment, LAST) || !CALLS.contains(&(wanted.wrapping_sub(0x10))))
+    fn wait_for_reply(&mut self, step: &Step, timeout: Duration) -> bool {
+        let Some(expected) = step.reply else { return true };
+        self.stream.set_read_timeout(Some(timeout)).unwrap();
+        while let Some(segment) = self.read_segment() {
+            self.stats.replies += 1;
+            self.stats.disconnected += usize::from(kind(&segment) == Some(MQDISC_REPLY));
+            if kind(&segment) == Some(expected)
+                && (has_flag(&segment, LAST) || !CALLS.contains(&(expected.wrapping_sub(0x10))))
             {
                 if let Some((recorded, given)) = step.opened.zip(handle(&segment)) {
                     self.handles.insert((conversation(&step.bytes), recorded), given);
@@ -239,7 +239,7 @@ impl Player {
         false
     }
 
-    fn segment(&mut self) -> Option<Vec<u8>> {
+    fn read_segment(&mut self) -> Option<Vec<u8>> {
         let mut buffer = [0; 8192];
         loop {
             if let Some(length) = self.received.get(4..8) {
@@ -257,14 +257,14 @@ impl Player {
     }
 
     /// Shuts down the write side, and waits until the service closes the connection.
-    fn end(mut self) -> Played {
+    fn close(mut self) -> ReplayStats {
         let _ = self.stream.shutdown(Shutdown::Write);
-        self.stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        self.stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         let mut buffer = [0; 8192];
         loop {
             match self.stream.read(&mut buffer) {
-                Ok(0) => return self.played,
-                Err(error) if error.kind() == ErrorKind::ConnectionReset => return self.played,
+                Ok(0) => return self.stats,
+                Err(error) if error.kind() == ErrorKind::ConnectionReset => return self.stats,
                 Ok(_) => {}
                 Err(error) => panic!("the service does not end the conversation: {error}"),
             }
@@ -273,47 +273,47 @@ impl Player {
 }
 
 /// Replays a conversation without corruption, splitting the writes as `pieces` specifies.
-fn play(to: SocketAddr, steps: &[Step], pieces: Pieces) -> Played {
+fn play(to: SocketAddr, steps: &[Step], pieces: Pieces) -> ReplayStats {
     let mut player = Player::connect(to);
     for (number, step) in steps.iter().enumerate() {
         let sent = player.send(&step.bytes, pieces);
-        assert!(sent && player.answered(step, PATIENCE), "{pieces:?}: no answer to step {number}");
+        assert!(sent && player.wait_for_reply(step, TIMEOUT), "{pieces:?}: no answer to step {number}");
     }
-    player.end()
+    player.close()
 }
 
 /// Replays a conversation with one random step corrupted, and continues for as long as the service replies.
-fn play_damaged(to: SocketAddr, steps: &[Step], rng: &mut StdRng) -> Played {
+fn play_corrupted(to: SocketAddr, steps: &[Step], rng: &mut StdRng) -> ReplayStats {
     let chosen = rng.random_range(0..steps.len());
-    let (damaged, last) = damaged(steps, chosen, rng);
+    let (damaged, last) = corrupt_step(steps, chosen, rng);
     let pieces =
         if rng.random_range(0..8) == 0 { Pieces::Of(rng.random_range(1..64)) } else { Pieces::Whole };
     let mut player = Player::connect(to);
     for step in &steps[..chosen] {
         // Another conversation may have consumed an expected message, so a missing reply is not a failure.
-        if !player.send(&step.bytes, Pieces::Whole) || !player.answered(step, PATIENCE) {
-            return player.end();
+        if !player.send(&step.bytes, Pieces::Whole) || !player.wait_for_reply(step, TIMEOUT) {
+            return player.close();
         }
     }
     for bytes in &damaged {
         player.send(bytes, pieces);
     }
-    player.answered(&steps[chosen], IMPATIENCE);
+    player.wait_for_reply(&steps[chosen], SHORT_TIMEOUT);
     if !last {
         for step in &steps[chosen + 1..] {
-            if !player.send(&step.bytes, Pieces::Whole) || !player.answered(step, IMPATIENCE) {
+            if !player.send(&step.bytes, Pieces::Whole) || !player.wait_for_reply(step, SHORT_TIMEOUT) {
                 break;
             }
         }
     }
-    player.end()
+    player.close()
 }
 
 /// Returns the segments to send in place of a step, and whether the conversation must end after them.
-fn damaged(steps: &[Step], chosen: usize, rng: &mut StdRng) -> (Vec<Vec<u8>>, bool) {
+fn corrupt_step(steps: &[Step], chosen: usize, rng: &mut StdRng) -> (Vec<Vec<u8>>, bool) {
     let mut bytes = steps[chosen].bytes.clone();
-    let common = common(&bytes);
-    let start = body(&bytes);
+    let common = common_offset(&bytes);
+    let start = body_offset(&bytes);
     let extreme = EXTREMES[rng.random_range(0..EXTREMES.len())];
     match rng.random_range(0..14) {
         // An incomplete segment.
@@ -324,13 +324,13 @@ fn damaged(steps: &[Step], chosen: usize, rng: &mut StdRng) -> (Vec<Vec<u8>>, bo
         // A well-formed segment whose body is shorter or longer than its structures require.
         1 => {
             bytes.truncate(rng.random_range(start.min(bytes.len())..=bytes.len()));
-            fit_length(&mut bytes);
+            fix_length(&mut bytes);
         }
         2 => {
             let mut more = vec![0; rng.random_range(1..1000)];
             rng.fill_bytes(&mut more);
             bytes.extend(more);
-            fit_length(&mut bytes);
+            fix_length(&mut bytes);
         }
         3 => set_u32(&mut bytes, 4, extreme.to_be_bytes()),
         // A boundary value in a field of the body, such as a length, count, offset, version, options or
@@ -372,7 +372,7 @@ fn damaged(steps: &[Step], chosen: usize, rng: &mut StdRng) -> (Vec<Vec<u8>>, bo
 
 /// Puts and gets on a separate queue until `stop` is set, and returns the number of rounds. Every round must
 /// succeed.
-fn good_rounds(options: &ConnectOptions, stop: &AtomicBool) -> usize {
+fn run_good_client(options: &ConnectOptions, stop: &AtomicBool) -> usize {
     let mut app = Mq::connect(options).unwrap();
     let handle = app.open("APP.GOOD", "", OpenOptions::OUTPUT | OpenOptions::INPUT_SHARED).unwrap();
     let mut rounds = 0;
@@ -387,37 +387,37 @@ fn good_rounds(options: &ConnectOptions, stop: &AtomicBool) -> usize {
 }
 
 #[test]
-fn bad_calls_harm_nobody_else() {
+fn bad_calls_do_not_affect_other_clients() {
     let seed = Seed::new("bad_calls");
-    let mut service = Service::prepare(GATEWAY).with_config(CONFIG).with(&["--mqsc", "good.mqsc"]);
+    let mut service = Service::prepare(GATEWAY).with_config(CONFIG).with_args(&["--mqsc", "good.mqsc"]);
     std::fs::write(service.folder().join("good.mqsc"), SCRIPT).unwrap();
     service.restart();
     let options = service.connect_options("DEV.APP.SVRCONN");
-    let recordings = RECORDINGS.map(steps);
+    let recordings = RECORDINGS.map(load_steps);
     let to = service.mq();
     for (name, steps) in RECORDINGS.iter().zip(&recordings) {
         // The conversation must succeed however its bytes are split, even byte by byte.
         for pieces in [Pieces::Whole, Pieces::Of(1), Pieces::Of(7), Pieces::Of(29)] {
-            let played = play(to, steps, pieces);
-            let wanted = steps.iter().filter(|step| step.answer == Some(MQDISC_REPLY)).count();
-            assert!(wanted > 0 && played.disconnected == wanted, "{name}, {pieces:?}: {played:?}");
+            let stats = play(to, steps, pieces);
+            let expected = steps.iter().filter(|step| step.reply == Some(MQDISC_REPLY)).count();
+            assert!(expected > 0 && stats.disconnected == expected, "{name}, {pieces:?}: {stats:?}");
         }
     }
 
     let next = AtomicUsize::new(0);
-    let answers = AtomicUsize::new(0);
+    let replies = AtomicUsize::new(0);
     let finished = AtomicUsize::new(0);
     let all = |until: usize| {
         thread::scope(|scope| {
-            for _ in 0..AT_ONCE {
+            for _ in 0..CONCURRENCY {
                 scope.spawn(|| {
                     while let Some(number) = claim(&next, until) {
                         // Each conversation has its own generator, so that thread scheduling does not affect
                         // what a seed reproduces.
-                        let mut rng = seed.rng_of(number as u64);
-                        let played = play_damaged(to, &recordings[number % RECORDINGS.len()], &mut rng);
-                        answers.fetch_add(played.answers, Ordering::Relaxed);
-                        finished.fetch_add(usize::from(played.disconnected > 0), Ordering::Relaxed);
+                        let mut rng = seed.worker_rng(number as u64);
+                        let stats = play_corrupted(to, &recordings[number % RECORDINGS.len()], &mut rng);
+                        replies.fetch_add(stats.replies, Ordering::Relaxed);
+                        finished.fetch_add(usize::from(stats.disconnected > 0), Ordering::Relaxed);
                     }
                 });
             }
@@ -429,14 +429,14 @@ fn bad_calls_harm_nobody_else() {
     let before = service.resident_kib();
     let stop = AtomicBool::new(false);
     let rounds = thread::scope(|scope| {
-        let good = scope.spawn(|| good_rounds(&options, &stop));
+        let good = scope.spawn(|| run_good_client(&options, &stop));
         all(CONVERSATIONS);
         stop.store(true, Ordering::Relaxed);
         good.join().unwrap()
     });
     assert!(rounds > 0, "the good client did nothing meanwhile");
 
-    wait::until("no connection", PATIENCE, || (service.status()["mq_connections"] == 0).then_some(()));
+    wait::until("no connection", TIMEOUT, || (service.status()["mq_connections"] == 0).then_some(()));
     let mut app = Mq::connect(&options).unwrap();
     app.put_one("APP.GOOD", "", "afterwards").unwrap();
     assert_eq!(app.drain("APP.GOOD").len(), 1);
@@ -444,12 +444,12 @@ fn bad_calls_harm_nobody_else() {
     eprintln!(
         "bad_calls: {} answers, {} of {CONVERSATIONS} went on to MQDISC, {rounds} good rounds; \
          memory {before} KiB before, {after} KiB after",
-        answers.into_inner(),
+        replies.into_inner(),
         finished.into_inner()
     );
     // The allocator keeps freed pages for about a minute. A leak would stay.
     wait::until("memory to fall", Duration::from_secs(180), || {
-        (service.resident_kib() <= before + MORE_KIB_MAX).then_some(())
+        (service.resident_kib() <= before + GROWTH_KIB_MAX).then_some(())
     });
     let log = service.log();
     assert!(!log.contains("panicked"), "{log}");

@@ -23,11 +23,11 @@ use crate::{DEVICE_SIM, GATEWAY};
 /// The number of bad connections, half of them on each listener.
 const CONNECTIONS: usize = 1000;
 /// The maximum growth in resident memory after all connections, in KiB.
-const MORE_KIB_MAX: u64 = 5 * 1024;
+const GROWTH_KIB_MAX: u64 = 5 * 1024;
 /// The timeout for the service to close a connection.
-const END: Duration = Duration::from_secs(30);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of concurrent bad connections.
-const AT_ONCE: usize = 8;
+const CONCURRENCY: usize = 8;
 /// The number of messages that a well-behaved device receives during the test.
 const GOOD_MESSAGES: usize = 20;
 
@@ -62,7 +62,7 @@ fn device_bytes() -> Vec<u8> {
 
 /// Returns a corrupted version of `good`, and whether it is certainly invalid rather than possibly a client
 /// that disconnected early.
-fn damaged(good: &[u8], rng: &mut StdRng) -> (Vec<u8>, bool) {
+fn corrupt(good: &[u8], rng: &mut StdRng) -> (Vec<u8>, bool) {
     let random = |length: usize, rng: &mut StdRng| {
         let mut bytes = vec![0; length];
         rng.fill_bytes(&mut bytes);
@@ -97,7 +97,7 @@ fn damaged(good: &[u8], rng: &mut StdRng) -> (Vec<u8>, bool) {
 fn bad_connection(to: SocketAddr, bytes: &[u8]) -> u16 {
     let mut stream = TcpStream::connect(to).unwrap();
     let port = stream.local_addr().unwrap().port();
-    stream.set_read_timeout(Some(END)).unwrap();
+    stream.set_read_timeout(Some(CLOSE_TIMEOUT)).unwrap();
     // The service may close the connection before everything is written.
     let _ = stream.write_all(bytes);
     let _ = stream.shutdown(Shutdown::Write);
@@ -119,7 +119,7 @@ fn read_to_end(stream: &mut TcpStream) {
 }
 
 /// Puts and gets until `stop` is set, and returns the number of rounds. Every round must succeed.
-fn good_rounds(options: &ConnectOptions, stop: &AtomicBool) -> usize {
+fn run_good_client(options: &ConnectOptions, stop: &AtomicBool) -> usize {
     let mut app = Mq::connect(options).unwrap();
     let handle = app.open("APP.GOOD", "", OpenOptions::OUTPUT | OpenOptions::INPUT_SHARED).unwrap();
     let mut rounds = 0;
@@ -136,12 +136,12 @@ fn good_rounds(options: &ConnectOptions, stop: &AtomicBool) -> usize {
 }
 
 #[test]
-fn bad_connections_end_and_nobody_else_notices() {
+fn bad_connections_close_without_affecting_others() {
     let seed = Seed::new("bad_input");
     // The well-behaved client needs its own queue, because corrupted conversations can still put and get.
-    let service = Service::prepare(GATEWAY).with(&["--mqsc", "good.mqsc"]);
+    let service = Service::prepare(GATEWAY).with_args(&["--mqsc", "good.mqsc"]);
     // Any debug directive turns the rate limit of the log off.
-    let mut service = service.after_shell("export RUST_LOG=info,none=debug");
+    let mut service = service.with_shell_setup("export RUST_LOG=info,none=debug");
     std::fs::write(service.folder().join("good.mqsc"), "DEFINE QLOCAL(APP.GOOD)\n").unwrap();
     service.restart();
     let options = service.connect_options("DEV.APP.SVRCONN");
@@ -158,10 +158,10 @@ fn bad_connections_end_and_nobody_else_notices() {
     let sent = AtomicUsize::new(0);
     let targets = [(service.mq(), mq_bytes()), (service.devices(), device_bytes())];
     let (rounds, reported) = thread::scope(|scope| {
-        let good = scope.spawn(|| good_rounds(&options, &stop));
-        let bad: Vec<_> = (0..AT_ONCE as u64)
+        let good = scope.spawn(|| run_good_client(&options, &stop));
+        let bad: Vec<_> = (0..CONCURRENCY as u64)
             .map(|worker| {
-                let mut rng = seed.rng_of(worker);
+                let mut rng = seed.worker_rng(worker);
                 let (targets, sent) = (&targets, &sent);
                 scope.spawn(move || {
                     let mut to_report = Vec::new();
@@ -171,7 +171,7 @@ fn bad_connections_end_and_nobody_else_notices() {
                             return to_report;
                         }
                         let (address, good) = &targets[number % 2];
-                        let (bytes, garbage) = damaged(good, &mut rng);
+                        let (bytes, garbage) = corrupt(good, &mut rng);
                         let port = bad_connection(*address, &bytes);
                         if garbage {
                             to_report.push(port);
@@ -188,33 +188,33 @@ fn bad_connections_end_and_nobody_else_notices() {
         (good.join().unwrap(), reported)
     });
     assert!(rounds > 0, "the good client did nothing meanwhile");
-    let pulled = good_device.wait(END * 3).succeeded();
+    let pulled = good_device.wait(CLOSE_TIMEOUT * 3).succeeded();
     assert_eq!(pulled.stdout.lines().count(), GOOD_MESSAGES, "{}", pulled.stdout);
 
-    wait::until("no connection but the good one", END, || {
+    wait::until("no connection but the good one", CLOSE_TIMEOUT, || {
         let status = service.status();
         (status["mq_connections"] == 1 && status["device_connections"] == 0).then_some(())
     });
     let after = service.resident_kib();
     eprintln!("bad_input: {rounds} good rounds meanwhile; memory {before} KiB before, {after} KiB after");
-    assert!(after <= before + MORE_KIB_MAX, "{before} KiB before, {after} KiB after");
+    assert!(after <= before + GROWTH_KIB_MAX, "{before} KiB before, {after} KiB after");
 
     let log = service.log();
-    let silent: Vec<&u16> = reported.iter().filter(|port| !gives_reason(&log, **port)).collect();
+    let silent: Vec<&u16> = reported.iter().filter(|port| !logs_close_reason(&log, **port)).collect();
     assert!(silent.is_empty(), "{} of {} ended without a reason in the log", silent.len(), reported.len());
     assert!(!log.contains("panicked"), "{log}");
 }
 
 /// Returns `true` if the log gives a reason for closing the connection from `port`.
-fn gives_reason(log: &str, port: u16) -> bool {
+fn logs_close_reason(log: &str, port: u16) -> bool {
     let peer = format!("127.0.0.1:{port}");
     log.lines()
         .any(|line| line.contains(&peer) && line.contains("connection closed") && line.contains("why="))
 }
 
 #[test]
-fn half_open_handshakes_end() {
-    let mut service = Service::prepare(GATEWAY).with(&["--config", "quick.toml"]);
+fn incomplete_handshakes_time_out() {
+    let mut service = Service::prepare(GATEWAY).with_args(&["--config", "quick.toml"]);
     std::fs::write(service.folder().join("quick.toml"), "[limits]\nhandshake_seconds_max = 1\n").unwrap();
     service.restart();
     let mq = mq_bytes();
@@ -236,12 +236,12 @@ fn half_open_handshakes_end() {
         read_to_end(&mut stream);
         assert!(begun.elapsed() >= Duration::from_millis(900), "{what}: ended after {:?}", begun.elapsed());
         drop(stream);
-        wait::until(what, END, || gives_reason(&service.log(), port).then_some(()));
+        wait::until(what, CLOSE_TIMEOUT, || logs_close_reason(&service.log(), port).then_some(()));
     }
 }
 
 #[test]
-fn unknown_names_get_their_reason_codes() {
+fn unknown_names_return_reason_codes() {
     let service = Service::start(GATEWAY);
     let options = service.connect_options("DEV.APP.SVRCONN");
     let elsewhere = ConnectOptions { qmgr_name: "NOSUCHQM".parse().unwrap(), ..options.clone() };

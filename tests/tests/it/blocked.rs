@@ -10,13 +10,13 @@ use integration_tests::{remote, wait};
 use mq_wire::{Feedback, Mqmd, Reason, ReportOptions};
 use pretty_assertions::assert_eq;
 
-use crate::undelivered::{DEAD, next};
+use crate::undelivered::{DEAD, next_message};
 use crate::{DEVICE_SIM, GATEWAY};
 
-const TIME: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const REPORTS: &str = "DEV.QUEUE.2";
 
-fn started(mut service: Service) -> Service {
+fn start(mut service: Service) -> Service {
     service.restart();
     service
 }
@@ -24,18 +24,18 @@ fn started(mut service: Service) -> Service {
 /// Runs `test` with a local source and then with a remote source. Its arguments are the applications' queue
 /// manager and the gateway.
 fn with_each_source(config: &str, test: impl Fn(&Service, &Service)) {
-    let local = started(Service::prepare(GATEWAY).with_config(config));
+    let local = start(Service::prepare(GATEWAY).with_config(config));
     test(&local, &local);
-    let hq = started(remote::queue_manager(GATEWAY));
-    test(&hq, &started(remote::gateway(GATEWAY, &hq, "", config)));
+    let hq = start(remote::queue_manager(GATEWAY));
+    test(&hq, &start(remote::gateway(GATEWAY, &hq, "", config)));
 }
 
-fn requesting(report: ReportOptions, queue: &str) -> Mqmd {
+fn md_with_report(report: ReportOptions, queue: &str) -> Mqmd {
     Mqmd { report, reply_to_q: queue.parse().unwrap(), ..persistent() }
 }
 
 #[test]
-fn nothing_overtakes_a_message_that_an_exit_refused() {
+fn message_refused_by_exit_is_not_overtaken() {
     let config = "[gateway]\nundelivered = 'compat'\nundelivered_data = 'first=1 max=1 tries=1000'\n\
         [[exit]]\nkind = 'destination-rewrite'\n[[exit]]\nkind = 'size-limit'\ndata = 'max=10'\n";
     with_each_source(config, |source, gateway| {
@@ -51,19 +51,22 @@ fn nothing_overtakes_a_message_that_an_exit_refused() {
 }
 
 #[test]
-fn a_message_is_discarded_only_with_its_report() {
+fn discard_waits_until_report_is_put() {
     with_each_source("[devices]\nmessages_max = 1\n", |source, gateway| {
         source.mqsc(&format!("ALTER QLOCAL({REPORTS}) MAXDEPTH(0)"));
         source.mqsc(&format!("ALTER QLOCAL({DEAD}) MAXDEPTH(0)"));
-        let md = requesting(ReportOptions::EXCEPTION_WITH_FULL_DATA | ReportOptions::DISCARD_MSG, REPORTS);
+        let md =
+            md_with_report(ReportOptions::EXCEPTION_WITH_FULL_DATA | ReportOptions::DISCARD_MSG, REPORTS);
         for data in ["fills the device", "returns to its sender"] {
             app(source).put_md("ORDERS%DEV1", "GATE1", md.clone(), data).unwrap();
         }
         gateway.wait_until_problem("a message for ORDERS%DEV1 at GATE1 is waiting");
         // Poll the depth, because a remote source gets the message and backs it out on each attempt.
-        wait::until("only the second message is left", TIME, || (source.depth("GATE1") == 1).then_some(()));
+        wait::until("only the second message is left", TIMEOUT, || {
+            (source.depth("GATE1") == 1).then_some(())
+        });
         source.mqsc(&format!("ALTER QLOCAL({REPORTS}) MAXDEPTH(1)"));
-        let report = next(source, REPORTS);
+        let report = next_message(source, REPORTS);
         assert_eq!(
             (report.md.feedback, &report.data[..]),
             (Feedback(Reason::Q_FULL.0), &b"returns to its sender"[..])
@@ -73,11 +76,13 @@ fn a_message_is_discarded_only_with_its_report() {
 }
 
 #[test]
-fn a_message_whose_report_can_never_be_put_is_parked() {
+fn message_with_undeliverable_report_is_parked() {
     with_each_source("[devices]\nmessages_max = 1\n", |source, gateway| {
         source.mqsc(&format!("ALTER QLOCAL({DEAD}) MAXMSGL(0)"));
-        let md =
-            requesting(ReportOptions::EXCEPTION_WITH_FULL_DATA | ReportOptions::DISCARD_MSG, "NO.SUCH.QUEUE");
+        let md = md_with_report(
+            ReportOptions::EXCEPTION_WITH_FULL_DATA | ReportOptions::DISCARD_MSG,
+            "NO.SUCH.QUEUE",
+        );
         for data in ["fills the device", "has no way back"] {
             app(source).put_md("ORDERS%DEV1", "GATE1", md.clone(), data).unwrap();
         }
@@ -86,10 +91,10 @@ fn a_message_whose_report_can_never_be_put_is_parked() {
 }
 
 #[test]
-fn a_dropped_report_is_counted_and_identified() {
+fn dropped_report_is_counted_and_identified() {
     with_each_source("", |source, gateway| {
         source.mqsc(&format!("ALTER QLOCAL({DEAD}) MAXMSGL(0)"));
-        let md = requesting(ReportOptions::COA, "NO.SUCH.QUEUE");
+        let md = md_with_report(ReportOptions::COA, "NO.SUCH.QUEUE");
         let sent = app(source).put_md("ORDERS%DEV1", "GATE1", md, "data").unwrap();
         let id: String = sent.msg_id.0.iter().map(|byte| format!("{byte:02x}")).collect();
         let report = format!("the COA report on message {id} for NO.SUCH.QUEUE");
@@ -100,29 +105,31 @@ fn a_dropped_report_is_counted_and_identified() {
 }
 
 #[test]
-fn a_report_that_waits_is_a_problem_until_it_is_put() {
+fn status_lists_pending_report_until_put() {
     let gateway = Service::start(GATEWAY);
     gateway.mqsc(&format!("ALTER QLOCAL({DEAD}) PUT(DISABLED)"));
-    app(&gateway).put_md("ORDERS%DEV1", "GATE1", requesting(ReportOptions::COD, "LATER"), "data").unwrap();
+    app(&gateway)
+        .put_md("ORDERS%DEV1", "GATE1", md_with_report(ReportOptions::COD, "LATER"), "data")
+        .unwrap();
     Device::new(DEVICE_SIM, gateway.devices(), "DEV1", gateway.folder()).pull(1);
     gateway.wait_until_problem("1 reports or dead letters are waiting to be put");
     gateway.mqsc("DEFINE QLOCAL(LATER)");
-    assert_eq!(next(&gateway, "LATER").md.feedback, Feedback::COD);
+    assert_eq!(next_message(&gateway, "LATER").md.feedback, Feedback::COD);
     assert_eq!(gateway.problems(), "");
 }
 
-fn class_of_twenty(limit: &str) -> Service {
+fn start_with_twenty_shops(limit: &str) -> Service {
     let listed: Vec<String> = (0..20).map(|number| format!("SHOP{number}")).collect();
     let config =
         format!("[devices]\nlisted = {listed:?}\n{limit}\n[[class]]\nname = 'shops'\npattern = 'SHOP*'\n");
-    started(Service::prepare(GATEWAY).with_config(&config))
+    start(Service::prepare(GATEWAY).with_config(&config))
 }
 
 #[test]
-fn a_shared_body_counts_once_in_the_gateway_limit() {
-    let mut gateway = class_of_twenty("total_bytes_max = 8000000");
+fn shared_body_counts_once_towards_limit() {
+    let mut gateway = start_with_twenty_shops("total_bytes_max = 8000000");
     let wait_for = |gateway: &Service, count: u64| {
-        wait::until("the copies", TIME, || (gateway.status()["area"]["messages"] == count).then_some(()));
+        wait::until("the copies", TIMEOUT, || (gateway.status()["area"]["messages"] == count).then_some(()));
     };
     app(&gateway).put_one("FIRMWARE%/shops", "GATE1", vec![7; 2_000_000]).unwrap();
     wait_for(&gateway, 20);
@@ -137,8 +144,8 @@ fn a_shared_body_counts_once_in_the_gateway_limit() {
 }
 
 #[test]
-fn a_class_message_that_waits_for_space_is_a_problem() {
-    let gateway = class_of_twenty("total_messages_max = 12");
+fn status_lists_blocked_class_message() {
+    let gateway = start_with_twenty_shops("total_messages_max = 12");
     app(&gateway).put_one("PRICES%/shops", "GATE1", "data").unwrap();
     gateway.wait_until_problem("a message to /shops has reached 12 members and waits for space");
 }

@@ -3,18 +3,18 @@
 
 use std::time::Duration;
 
-use integration_tests::linked::{Channel, Pair, app, texts, wait_for_log};
+use integration_tests::linked::{Channel, Pair, app, get_texts, wait_for_log};
 use integration_tests::mq::{Mq, dead_letter, reason};
 use integration_tests::service::Service;
 use mq_wire::Reason;
 
 use crate::GATEWAY;
-use crate::channels::{each_kind_dissected, start};
+use crate::channels::{dissect_each_channel_type, start};
 use crate::interop::java;
-use crate::undelivered::{DEAD, counted, next};
+use crate::undelivered::{DEAD, channel_counter, next_message};
 
 #[test]
-fn every_kind_of_channel_runs_security_segment_and_message_exits() {
+fn all_channel_types_run_their_exits() {
     let (one, two) = (start("QM.ONE"), start("QM.TWO"));
     let both = "SCYEXIT('watchword') SCYDATA('sesame') SENDEXIT('deflate','scramble') SENDDATA('level=6') RCVEXIT('scramble','deflate')";
     let sending = format!("{both} MSGEXIT('when-told','header-stamp') MSGDATA(' ','origin=ONE')");
@@ -27,8 +27,8 @@ fn every_kind_of_channel_runs_security_segment_and_message_exits() {
             app(&one).put_one("DEV.QUEUE.1%QM.TWO", "QM.TWO", text.to_owned()).unwrap();
         }
         channel.start(&one, &two);
-        assert_eq!(next(&two, "DEV.QUEUE.1").md.appl_origin_data.text(), "ONE", "{name}");
-        assert!(texts(&mut app(&two), "DEV.QUEUE.1", 1) == [long.as_str()], "{name}");
+        assert_eq!(next_message(&two, "DEV.QUEUE.1").md.appl_origin_data.text(), "ONE", "{name}");
+        assert!(get_texts(&mut app(&two), "DEV.QUEUE.1", 1) == [long.as_str()], "{name}");
         let status = two.mqsc(&format!("DISPLAY CHSTATUS({name}) BYTSRCVD"));
         let bytes: usize =
             status.split_once("BYTSRCVD(").unwrap().1.split_once(')').unwrap().0.parse().unwrap();
@@ -40,17 +40,17 @@ fn every_kind_of_channel_runs_security_segment_and_message_exits() {
 }
 
 #[test]
-fn a_dissector_reads_channels_with_exits() {
+fn tshark_dissects_channels_with_exits() {
     let exits = "SCYEXIT('watchword') SCYDATA('sesame') SENDEXIT('deflate') RCVEXIT('deflate') MSGEXIT('header-stamp')";
     // Expect three security messages, and at least one packet that carries messages.
-    each_kind_dissected(exits, "mq.tsh.type == 6 || mq.msh.seqnum", 4);
+    dissect_each_channel_type(exits, "mq.tsh.type == 6 || mq.msh.seqnum", 4);
 }
 
 #[test]
-fn who_does_not_pass_the_security_exit_neither_sends_nor_disturbs_the_channel_that_runs() {
+fn rejected_partner_does_not_disturb_running_channel() {
     let pair = Pair::new(GATEWAY);
     let word = "SCYEXIT('watchword') SCYDATA('sesame')";
-    pair.run_with(&format!("{word} SHORTRTY(0) LONGRTY(0)"), word);
+    pair.restart_channel_with(&format!("{word} SHORTRTY(0) LONGRTY(0)"), word);
     Pair::CHANNEL.wait_until(&pair.two, "RUNNING");
     assert!(pair.two.mqsc("DISPLAY CHSTATUS(ONE.TWO) MCAUSER").contains("MCAUSER(app)"));
     let impostor = start("QM.ONE");
@@ -58,18 +58,21 @@ fn who_does_not_pass_the_security_exit_neither_sends_nor_disturbs_the_channel_th
         "DEFINE CHANNEL(ONE.TWO) CHLTYPE(SDR) XMITQ(X) CONNAME('127.0.0.1({})') REPLACE",
         pair.two.mq().port()
     );
-    for (exit, why) in [
+    for (exit, expected_log) in [
         ("", "no security exit at the partner"),
         ("SCYEXIT('watchword') SCYDATA('barley')", "that is not the word"),
     ] {
         impostor.mqsc(&format!("{sender} {exit}"));
         assert!(impostor.try_mqsc("PING CHANNEL(ONE.TWO)").0.contains("AMQ9496"), "{exit}");
-        wait_for_log(&pair.two, why);
+        wait_for_log(&pair.two, expected_log);
     }
     pair.send("DEV.QUEUE.1", "undisturbed");
     pair.expect("DEV.QUEUE.1", &["undisturbed"]);
     // The calling side can also refuse the connection, even if its partner has no security exit.
-    pair.run_with("SCYEXIT('allow-partners') SCYDATA('qmgr=HQ') SHORTRTY(999999)", "SCYEXIT(' ')");
+    pair.restart_channel_with(
+        "SCYEXIT('allow-partners') SCYDATA('qmgr=HQ') SHORTRTY(999999)",
+        "SCYEXIT(' ')",
+    );
     Pair::CHANNEL.wait_until(&pair.one, "STOPPED");
     wait_for_log(
         &pair.one,
@@ -78,36 +81,36 @@ fn who_does_not_pass_the_security_exit_neither_sends_nor_disturbs_the_channel_th
 }
 
 #[test]
-fn a_message_exit_that_ends_its_channel_loses_nothing() {
+fn exit_closing_channel_loses_no_messages() {
     let pair = Pair::new(GATEWAY);
     let (with, without) = ("MSGEXIT('when-told')", "MSGEXIT(' ')");
     for (sender, receiver, end) in [(with, without, &pair.one), (without, with, &pair.two)] {
-        for (text, said) in [
+        for (text, output) in [
             ("close", "AMQ9536"),
             ("panic", "panicked in receive"),
             ("nonsense", "without its transmission queue header"),
         ] {
-            pair.run_with(&format!("{sender} SHORTRTY(1) LONGRTY(0)"), receiver);
+            pair.restart_channel_with(&format!("{sender} SHORTRTY(1) LONGRTY(0)"), receiver);
             for text in ["before", text, "behind"] {
                 pair.send("DEV.QUEUE.1", text);
             }
-            wait_for_log(end, said);
+            wait_for_log(end, output);
             Pair::CHANNEL.wait_until(&pair.one, "STOPPED");
             Pair::CHANNEL.alter((&pair.one, without), (&pair.two, without));
             pair.one.mqsc("START CHANNEL(ONE.TWO)");
             pair.expect("DEV.QUEUE.1", &["before", text, "behind"]);
         }
     }
-    pair.run_with(without, with);
+    pair.restart_channel_with(without, with);
     pair.send("DEV.QUEUE.1", "suppress");
-    assert_eq!(dead_letter(&next(&pair.two, DEAD)).0.reason, Reason(268));
+    assert_eq!(dead_letter(&next_message(&pair.two, DEAD)).0.reason, Reason(268));
     assert_eq!(pair.two.depth("DEV.QUEUE.1"), 0);
 }
 
 #[test]
-fn p25_a_receiver_that_hangs_in_an_exit_is_freed_by_force() {
+fn forced_stop_ends_receiver_with_hung_exit() {
     let pair = Pair::new(GATEWAY);
-    pair.run_with("", "MSGEXIT('when-told')");
+    pair.restart_channel_with("", "MSGEXIT('when-told')");
     pair.send("DEV.QUEUE.1", "hang");
     wait_for_log(&pair.two, "an exit hangs");
     pair.two.mqsc("STOP CHANNEL(ONE.TWO) MODE(FORCE)");
@@ -118,36 +121,36 @@ fn p25_a_receiver_that_hangs_in_an_exit_is_freed_by_force() {
 }
 
 #[test]
-fn a_retry_exit_is_asked_for_every_reason() {
+fn retry_exit_runs_for_any_reason_code() {
     let pair = Pair::new(GATEWAY);
     pair.send("GONE", "first");
     pair.send("GONE", "second");
-    pair.run_with("", "MRRTY(0) MREXIT('tries') MRDATA('4')");
+    pair.restart_channel_with("", "MRRTY(0) MREXIT('tries') MRDATA('4')");
     for text in ["first", "second"] {
-        assert_eq!(dead_letter(&next(&pair.two, DEAD)).1, text);
+        assert_eq!(dead_letter(&next_message(&pair.two, DEAD)).1, text);
     }
-    assert_eq!(counted(&pair.two, "message_retries"), 6);
+    assert_eq!(channel_counter(&pair.two, "message_retries"), 6);
 }
 
 #[test]
-fn define_and_start_check_that_an_exit_fits() {
+fn alter_and_start_validate_exits() {
     let service = Service::start(GATEWAY);
     let alter = "ALTER CHANNEL(DEV.APP.SVRCONN) CHLTYPE(SVRCONN)";
-    let (said, _) = service.try_mqsc(&format!("{alter} SCYEXIT('deflate')"));
-    assert!(said.contains("for SCYEXIT this program has 'allow-partners', 'watchword'"), "{said}");
+    let (output, _) = service.try_mqsc(&format!("{alter} SCYEXIT('deflate')"));
+    assert!(output.contains("for SCYEXIT this program has 'allow-partners', 'watchword'"), "{output}");
     service.mqsc(&format!("{alter} SCYEXIT('/opt/exits/sec(Check)')"));
     assert!(service.try_mqsc("START CHANNEL(DEV.APP.SVRCONN)").0.contains("AMQ9535"));
     let connect = || Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).map(drop);
     assert_eq!(reason(connect()), Reason::CHANNEL_NOT_AVAILABLE, "an exit that is missing lets nobody in");
-    for (list, let_in) in [("from=10.*", false), ("from=127.0.0.1", true)] {
+    for (list, accepted) in [("from=10.*", false), ("from=127.0.0.1", true)] {
         service.mqsc(&format!("{alter} SCYEXIT('allow-partners') SCYDATA('{list}')"));
-        assert_eq!(connect().is_ok(), let_in, "{list}");
+        assert_eq!(connect().is_ok(), accepted, "{list}");
     }
 }
 
 /// IBM's Java classes pass only MQI calls to their send exits, and start the security exchange themselves.
 #[test]
-fn ibms_classes_talk_to_our_exits_with_their_own() {
+fn ibm_client_exits_interoperate_with_ours() {
     let Some(java) = java() else { return };
     let service = Service::start(GATEWAY);
     service.mqsc(

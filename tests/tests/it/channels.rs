@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use integration_tests::fault_proxy::{Cuts, Fault};
-use integration_tests::linked::{Channel, Kind, Pair, app, queue_manager, texts, wait_for_log};
+use integration_tests::fault_proxy::{Fault, FaultProxy};
+use integration_tests::linked::{Channel, Kind, Pair, app, get_texts, queue_manager, wait_for_log};
 use integration_tests::mq::{Mq, dead_letter, persistent, reason};
 use integration_tests::process::Process;
 use integration_tests::relay::Relay;
@@ -14,9 +14,9 @@ use integration_tests::service::Service;
 use integration_tests::{tools, wait};
 use mq_wire::{Ccsid, Mqmd, OpenOptions, Reason};
 
-use crate::{GATEWAY, refused, tool};
+use crate::{GATEWAY, expect_refusal, run_tool};
 
-const TIME: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const DEAD: &str = "DEV.DEAD.LETTER.QUEUE";
 
 pub(crate) fn start(name: &'static str) -> Service {
@@ -28,7 +28,7 @@ pub(crate) fn start(name: &'static str) -> Service {
 /// Covers routing through an intermediate queue manager in both directions, and the operator's channel
 /// commands.
 #[test]
-fn messages_go_both_ways_and_over_a_queue_manager_between() {
+fn routes_through_intermediate_queue_manager() {
     let (one, two, three) = (start("QM.ONE"), start("QM.TWO"), start("QM.THREE"));
     let mut channels = Vec::new();
     for (name, from, to) in [
@@ -46,13 +46,13 @@ fn messages_go_both_ways_and_over_a_queue_manager_between() {
     three.mqsc("DEFINE QREMOTE(QM.ONE) RQMNAME(QM.ONE) XMITQ(QM.TWO)");
     let (mut first, mut last) = (app(&one), app(&three));
     first.put_one("DEV.QUEUE.1", "QM.THREE", "there").unwrap();
-    assert_eq!(texts(&mut last, "DEV.QUEUE.1", 1), ["there"]);
+    assert_eq!(get_texts(&mut last, "DEV.QUEUE.1", 1), ["there"]);
     last.put_one("DEV.QUEUE.2", "QM.ONE", "and back").unwrap();
-    assert_eq!(texts(&mut first, "DEV.QUEUE.2", 1), ["and back"]);
+    assert_eq!(get_texts(&mut first, "DEV.QUEUE.2", 1), ["and back"]);
 
     // A message for an unknown queue is dead-lettered, and does not stop the channel.
     first.put_one("NOT.THERE", "QM.TWO", "lost?").unwrap();
-    let letter = wait::until("a dead letter", TIME, || app(&two).drain(DEAD).pop());
+    let letter = wait::until("a dead letter", TIMEOUT, || app(&two).drain(DEAD).pop());
     assert_eq!(dead_letter(&letter).0.reason, Reason::UNKNOWN_OBJECT_NAME);
 
     let (channel, _) = channels[0];
@@ -74,11 +74,11 @@ fn messages_go_both_ways_and_over_a_queue_manager_between() {
     one.mqsc("START CHANNEL(ONE.TWO)");
     channel.wait_until(&one, "RETRYING");
     two.mqsc("START CHANNEL(ONE.TWO)");
-    assert_eq!(texts(&mut app(&two), "DEV.QUEUE.1", 1), ["later"]);
+    assert_eq!(get_texts(&mut app(&two), "DEV.QUEUE.1", 1), ["later"]);
 }
 
 #[test]
-fn a_sender_gathers_converts_and_ends_as_its_definition_says() {
+fn sender_honours_batchint_convert_and_discint() {
     let (one, two) = (start("QM.ONE"), start("QM.TWO"));
     let channel = Channel { name: "ONE.TWO", kind: Kind::SenderReceiver };
     let more = "BATCHSZ(2) BATCHINT(600000) CONVERT(YES) DISCINT(1)";
@@ -89,19 +89,19 @@ fn a_sender_gathers_converts_and_ends_as_its_definition_says() {
     // The data is put in EBCDIC, and must arrive in the code page of the partner's headers.
     let md = Mqmd { ccsid: Ccsid(500), ..persistent() };
     from.put_md("DEV.QUEUE.1", "QM.TWO", md.clone(), &b"\x96\x95\x85"[..]).unwrap();
-    wait::until("a batch that gathers", TIME, || {
+    wait::until("a batch that gathers", TIMEOUT, || {
         one.mqsc("DISPLAY CHSTATUS(ONE.TWO) CURMSGS").contains("CURMSGS(1)").then_some(())
     });
     assert_eq!(two.depth("DEV.QUEUE.1"), 0);
     from.put_md("DEV.QUEUE.1", "QM.TWO", md, &b"\xA3\xA6\x96"[..]).unwrap();
-    assert_eq!(texts(&mut app(&two), "DEV.QUEUE.1", 2), ["one", "two"]);
+    assert_eq!(get_texts(&mut app(&two), "DEV.QUEUE.1", 2), ["one", "two"]);
     assert!(two.mqsc("DISPLAY CHSTATUS(ONE.TWO) SAVED ALL").contains("LSTSEQNO(2)"));
     channel.wait_until(&one, "INACTIVE");
 }
 
 /// A message triggers the channel unless an operator has stopped it.
 #[test]
-fn p26_a_triggered_channel_starts_with_the_next_message_after_whatever_ended_it() {
+fn next_message_restarts_triggered_channel() {
     let (one, mut two) = (start("QM.ONE"), start("QM.TWO"));
     let channel = Channel { name: "ONE.TWO", kind: Kind::SenderReceiver };
     channel.define((&one, one.mq()), (&two, two.mq()), "DISCINT(1)");
@@ -109,63 +109,63 @@ fn p26_a_triggered_channel_starts_with_the_next_message_after_whatever_ended_it(
     let mut from = app(&one);
     let mut send = |text: &str| from.put_one("DEV.QUEUE.1", "QM.TWO", text.to_owned()).unwrap();
     send("first");
-    assert_eq!(texts(&mut app(&two), "DEV.QUEUE.1", 1), ["first"]);
+    assert_eq!(get_texts(&mut app(&two), "DEV.QUEUE.1", 1), ["first"]);
     channel.wait_until(&one, "INACTIVE");
     send("after a pause");
-    assert_eq!(texts(&mut app(&two), "DEV.QUEUE.1", 1), ["after a pause"]);
+    assert_eq!(get_texts(&mut app(&two), "DEV.QUEUE.1", 1), ["after a pause"]);
     // The channel recovers from a restart of the partner without operator action.
     two.kill();
     send("while it was away");
     two.restart();
-    assert_eq!(texts(&mut app(&two), "DEV.QUEUE.1", 1), ["while it was away"]);
+    assert_eq!(get_texts(&mut app(&two), "DEV.QUEUE.1", 1), ["while it was away"]);
     one.mqsc("STOP CHANNEL(ONE.TWO)");
     channel.wait_until(&one, "STOPPED");
     send("while it was stopped");
     assert!(one.mqsc("DISPLAY QLOCAL(QM.TWO) GET TRIGGER").contains("GET(DISABLED)"));
     one.mqsc("START CHANNEL(ONE.TWO)");
-    assert_eq!(texts(&mut app(&two), "DEV.QUEUE.1", 1), ["while it was stopped"]);
+    assert_eq!(get_texts(&mut app(&two), "DEV.QUEUE.1", 1), ["while it was stopped"]);
 }
 
 /// Covers `channels resolve` both when the partner can be queried and when it is down.
 #[test]
-fn a_batch_in_doubt_is_explained_before_somebody_decides() {
+fn resolve_explains_and_settles_in_doubt_batch() {
     let (one, mut two) = (start("QM.ONE"), start("QM.TWO"));
-    let cuts = Cuts::start(two.mq()).unwrap();
+    let cuts = FaultProxy::start(two.mq()).unwrap();
     let channel = Channel { name: "ONE.TWO", kind: Kind::SenderReceiver };
     channel.define((&one, one.mq()), (&two, cuts.address()), "");
     // Stop the channel initiator so that the channel does not reconnect automatically.
     one.mqsc("STOP CHINIT");
     let mut from = app(&one);
     from.put_one("DEV.QUEUE.1", "QM.TWO", "in doubt").unwrap();
-    cuts.arm(Fault::CutAfter(2), None);
+    cuts.arm(Fault::DisconnectAfter(2), None);
     channel.start(&one, &two);
-    wait::until("a doubt", TIME, || one.log().contains("when the confirmation").then_some(()));
+    wait::until("a doubt", TIMEOUT, || one.log().contains("when the confirmation").then_some(()));
     channel.wait_until(&one, "INACTIVE");
     let resolve = ["channels", "resolve", "ONE.TWO"];
-    let told = tool(&one, &[&resolve[..], &["--dry-run"]].concat());
-    assert!(told.contains("1 messages is in doubt with QM.TWO") && told.contains("dry run"), "{told}");
+    let output = run_tool(&one, &[&resolve[..], &["--dry-run"]].concat());
+    assert!(output.contains("1 messages is in doubt with QM.TWO") && output.contains("dry run"), "{output}");
     two.kill();
-    let told = refused(&one, &[&resolve[..], &["--commit"]].concat());
-    assert!(told.contains("cannot query") && told.contains("add --force"), "{told}");
+    let output = expect_refusal(&one, &[&resolve[..], &["--commit"]].concat());
+    assert!(output.contains("cannot query") && output.contains("add --force"), "{output}");
     two.restart();
-    tool(&one, &resolve);
-    assert!(refused(&one, &resolve).contains("has no in-doubt batch"));
+    run_tool(&one, &resolve);
+    assert!(expect_refusal(&one, &resolve).contains("has no in-doubt batch"));
     one.mqsc("START CHINIT");
     channel.start(&one, &two);
-    assert_eq!(texts(&mut app(&two), "DEV.QUEUE.1", 1), ["in doubt"]);
+    assert_eq!(get_texts(&mut app(&two), "DEV.QUEUE.1", 1), ["in doubt"]);
     channel.wait_until(&one, "RUNNING");
     assert_eq!(one.depth("QM.TWO") + two.depth("DEV.QUEUE.1"), 0, "once");
 }
 
 /// Checks each channel type with Wireshark's MQ dissector.
 #[test]
-fn every_kind_of_channel_is_right_in_the_eyes_of_a_dissector() {
-    each_kind_dissected("", "mq", 6);
+fn tshark_dissects_all_channel_types() {
+    dissect_each_channel_type("", "mq", 6);
 }
 
 /// Sends messages over each channel type, with `attributes` set at both ends. Asserts that the capture has no
 /// malformed packet, and that at least `packets_min` packets match `filter`.
-pub(crate) fn each_kind_dissected(attributes: &str, filter: &str, packets_min: usize) {
+pub(crate) fn dissect_each_channel_type(attributes: &str, filter: &str, packets_min: usize) {
     let Some(tshark) = tools::program("tshark") else { return };
     let (one, two) = (start("QM.ONE"), start("QM.TWO"));
     let (mut from, mut to) = (app(&one), app(&two));
@@ -180,12 +180,14 @@ pub(crate) fn each_kind_dissected(attributes: &str, filter: &str, packets_min: u
         let long = "x".repeat(100_000);
         from.put_one("DEV.QUEUE.1", "QM.TWO", "short").unwrap();
         from.put_one("DEV.QUEUE.1", "QM.TWO", long.clone()).unwrap();
-        assert_eq!(texts(&mut to, "DEV.QUEUE.1", 2), ["short", &long], "{name}");
+        assert_eq!(get_texts(&mut to, "DEV.QUEUE.1", 2), ["short", &long], "{name}");
         one.mqsc(&format!("STOP CHANNEL({name}) STATUS(INACTIVE)"));
         channel.wait_until(&one, "INACTIVE");
         let seen: usize = [to_one, to_two]
             .iter()
-            .map(|(relay, file)| relay.flushed(|| dissected(&tshark, file, relay.address().port(), filter)))
+            .map(|(relay, file)| {
+                relay.with_capture_locked(|| count_packets(&tshark, file, relay.address().port(), filter))
+            })
             .sum();
         assert!(seen >= packets_min, "{name}: the dissector saw {seen} segments only");
     }
@@ -193,12 +195,12 @@ pub(crate) fn each_kind_dissected(attributes: &str, filter: &str, packets_min: u
 
 /// Returns the number of packets in `capture` that match `filter`. Panics if the MQ dissector finds a
 /// malformed packet.
-fn dissected(tshark: &Path, capture: &Path, port: u16, filter: &str) -> usize {
+fn count_packets(tshark: &Path, capture: &Path, port: u16, filter: &str) -> usize {
     let lines = |filter: &str| {
         let mut command = Command::new(tshark);
         command.arg("-r").arg(capture).args(["-d", &format!("tcp.port=={port},mq"), "-Y", filter]);
         command.args(["-T", "fields", "-e", "frame.number", "-e", "_ws.col.Info"]);
-        Process::run("tshark", command, capture.parent().unwrap(), TIME).succeeded().stdout
+        Process::run("tshark", command, capture.parent().unwrap(), TIMEOUT).succeeded().stdout
     };
     let malformed = lines("_ws.malformed");
     assert_eq!(malformed, "", "{}", capture.display());
@@ -209,16 +211,18 @@ fn dissected(tshark: &Path, capture: &Path, port: u16, filter: &str) -> usize {
 /// response is lost. No message may be lost, duplicated or reordered, and no batch may need manual
 /// resolution.
 #[test]
-fn a_link_that_is_cut_at_any_step_loses_and_doubles_nothing() {
+fn delivery_is_exactly_once_across_disconnects() {
     let (one, two) = (start("QM.ONE"), start("QM.TWO"));
     let (mut from, mut to) = (app(&one), app(&two));
     let (mut number, mut cut) = (0, 0);
     for channel @ Channel { name, kind } in Channel::ALL {
-        let [to_one, to_two] = [&one, &two].map(|service| Cuts::start(service.mq()).unwrap());
+        let [to_one, to_two] = [&one, &two].map(|service| FaultProxy::start(service.mq()).unwrap());
         channel.define((&one, to_one.address()), (&two, to_two.address()), "BATCHSZ(2)");
         let link = if kind == Kind::ServerRequester { &to_one } else { &to_two };
         // The segments are the initial data (twice), the messages of two batches, and their confirmations.
-        for fault in (1..=tools::count(9, 7)).flat_map(|n| [Fault::CutBefore(n), Fault::CutAfter(n)]) {
+        for fault in
+            (1..=tools::count(9, 7)).flat_map(|n| [Fault::DisconnectBefore(n), Fault::DisconnectAfter(n)])
+        {
             link.arm(fault, None);
             let sent: Vec<String> = (0..3).map(|step| format!("{}", number + step)).collect();
             number += sent.len();
@@ -227,7 +231,7 @@ fn a_link_that_is_cut_at_any_step_loses_and_doubles_nothing() {
             }
             let handle = to.open("DEV.QUEUE.1", "", OpenOptions::INPUT_SHARED).unwrap();
             let mut got = Vec::new();
-            wait::until(&format!("{name}, {fault:?}: {sent:?}"), TIME, || {
+            wait::until(&format!("{name}, {fault:?}: {sent:?}"), TIMEOUT, || {
                 // A sender reconnects automatically, but a requester must be started again.
                 channel.start(&one, &two);
                 let options = mq_wire::GetOptions::NO_SYNCPOINT;
@@ -238,7 +242,7 @@ fn a_link_that_is_cut_at_any_step_loses_and_doubles_nothing() {
             });
             to.close(handle).unwrap();
             assert_eq!(got, sent, "{name}, {fault:?}");
-            cut += usize::from(link.done());
+            cut += usize::from(link.all_fired());
         }
         one.mqsc(&format!("STOP CHANNEL({name}) MODE(FORCE) STATUS(INACTIVE) IGNSTATE(YES)"));
         channel.wait_until(&one, "INACTIVE");
@@ -249,35 +253,35 @@ fn a_link_that_is_cut_at_any_step_loses_and_doubles_nothing() {
 }
 
 #[test]
-fn p22_a_receiver_from_an_older_backup_takes_nothing_until_the_sender_is_reset() {
+fn restored_receiver_requires_sender_reset() {
     let mut pair = Pair::new(GATEWAY);
     let backup = pair.two.folder().join("backup");
-    pair.run_with("", "");
+    pair.restart_channel_with("", "");
     for text in ["first", "second"] {
         pair.send("DEV.QUEUE.1", text);
         pair.expect("DEV.QUEUE.1", &[text]);
         if !backup.exists() {
-            tool(&pair.two, &["store", "backup", backup.to_str().unwrap()]);
+            run_tool(&pair.two, &["store", "backup", backup.to_str().unwrap()]);
         }
     }
-    pair.halt();
+    pair.stop_channel();
     pair.two.kill();
     std::fs::remove_dir_all(pair.two.data()).unwrap();
-    tool(&pair.two, &["store", "restore", backup.to_str().unwrap()]);
+    run_tool(&pair.two, &["store", "restore", backup.to_str().unwrap()]);
     pair.two.restart();
     pair.send("DEV.QUEUE.1", "third");
-    pair.run_with("", "");
+    pair.restart_channel_with("", "");
     wait_for_log(&pair.two, "AMQ9526: received sequence number 3, expected 2");
     wait_for_log(&pair.one, "which expects 2");
-    pair.halt();
+    pair.stop_channel();
     assert_eq!((pair.one.depth("QM.TWO"), pair.two.depth("DEV.QUEUE.1")), (1, 0));
     pair.one.mqsc("RESET CHANNEL(ONE.TWO)");
-    pair.run_with("", "");
+    pair.restart_channel_with("", "");
     pair.expect("DEV.QUEUE.1", &["third"]);
 }
 
 #[test]
-fn p21_clients_beyond_maxinst_are_refused_and_those_that_go_leave_nothing() {
+fn maxinst_refuses_clients_without_leaking_sockets() {
     let mut service = start("QM.ONE");
     let folder = format!("/proc/{}/fd", service.process().id());
     let is_socket = |entry: &std::fs::DirEntry| {
@@ -291,24 +295,25 @@ fn p21_clients_beyond_maxinst_are_refused_and_those_that_go_leave_nothing() {
     {
         service.mqsc(&format!("ALTER CHANNEL(DEV.APP.SVRCONN) CHLTYPE(SVRCONN) {limits}"));
         for _ in 0..tools::count(100, 5) {
-            let mut five: Vec<Mq> = (0..5).map(|_| wait::until("a place", TIME, || connect().ok())).collect();
+            let mut five: Vec<Mq> =
+                (0..5).map(|_| wait::until("a place", TIMEOUT, || connect().ok())).collect();
             assert_eq!(reason(connect().map(drop)), Reason::CHANNEL_NOT_AVAILABLE);
             assert_eq!(service.mqsc("DISPLAY CHSTATUS(DEV.APP.*)").matches("STATUS(RUNNING)").count(), 5);
             five[0].open("DEV.QUEUE.1", "", OpenOptions::OUTPUT).unwrap();
         }
         wait_for_log(&service, named);
     }
-    wait::until("as few sockets as before", TIME, || (sockets() <= before).then_some(()));
+    wait::until("as few sockets as before", TIMEOUT, || (sockets() <= before).then_some(()));
 }
 
 #[test]
-fn a_stop_by_force_frees_the_places_of_idle_clients() {
+fn forced_stop_disconnects_idle_clients() {
     let service = start("QM.ONE");
     service.mqsc("ALTER CHANNEL(DEV.APP.SVRCONN) CHLTYPE(SVRCONN) MAXINST(1)");
     let connect = || Mq::connect(&service.connect_options("DEV.APP.SVRCONN"));
     let (mut idle, mut other) = (connect().unwrap(), app(&service));
     service.mqsc("STOP CHANNEL(DEV.APP.SVRCONN) MODE(FORCE) STATUS(INACTIVE)");
-    wait::until("its place", TIME, || connect().ok()).commit().unwrap();
+    wait::until("its place", TIMEOUT, || connect().ok()).commit().unwrap();
     assert_eq!(reason(idle.commit()), Reason::CONNECTION_BROKEN);
     other.commit().unwrap();
 }

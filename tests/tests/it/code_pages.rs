@@ -17,7 +17,7 @@ const EBCDIC: Coding = Coding { order: ByteOrder::Big, ccsid: Ccsid(500) };
 
 /// Returns a message for the transmission queue GATE1 whose header is encoded in `coding`, but whose
 /// descriptor declares `ccsid`.
-pub(crate) fn transmission(queue: &str, msg_desc: Mqmd, coding: Coding, ccsid: i32) -> (Mqmd, Bytes) {
+pub(crate) fn xmitq_message(queue: &str, msg_desc: Mqmd, coding: Coding, ccsid: i32) -> (Mqmd, Bytes) {
     let (remote_q_name, remote_q_mgr_name) = (queue.parse().unwrap(), "GATE1".parse().unwrap());
     let mut data = BytesMut::new();
     Mqxqh { remote_q_name, remote_q_mgr_name, msg_desc, ..Mqxqh::default() }
@@ -28,19 +28,19 @@ pub(crate) fn transmission(queue: &str, msg_desc: Mqmd, coding: Coding, ccsid: i
 }
 
 #[test]
-fn a_transmission_header_is_read_in_its_own_code_page_or_kept_whole() {
+fn xqh_code_page_is_detected_or_rejected() {
     let service = Service::start(GATEWAY);
     let mut app = linked::app(&service);
     for (coding, ccsid) in [(Coding::NATIVE, 500), (EBCDIC, 870), (EBCDIC, 1025)] {
-        let (md, data) = transmission("ORDERS%DEV1", persistent(), coding, ccsid);
+        let (md, data) = xmitq_message("ORDERS%DEV1", persistent(), coding, ccsid);
         app.put_md("GATE1", "", md, data).unwrap();
     }
     assert!(
         device(&service).pull(3).iter().all(|got| got["payload"] == "payload" && got["queue"] == "ORDERS")
     );
 
-    let (md, ascii) = transmission("ORDERS%DEV1", persistent(), Coding::NATIVE, 500);
-    let (_, ebcdic) = transmission("ORDERS%DEV1", persistent(), EBCDIC, 500);
+    let (md, ascii) = xmitq_message("ORDERS%DEV1", persistent(), Coding::NATIVE, 500);
+    let (_, ebcdic) = xmitq_message("ORDERS%DEV1", persistent(), EBCDIC, 500);
     let mixed = [&ascii[..8], &ebcdic[8..104], &ascii[104..]].concat();
     app.put_md("GATE1", "", md, mixed.clone()).unwrap();
     let (header, data) = dead_letter(&receive(&mut app, "DEV.DEAD.LETTER.QUEUE", 1)[0]);
@@ -48,10 +48,10 @@ fn a_transmission_header_is_read_in_its_own_code_page_or_kept_whole() {
 }
 
 #[test]
-fn attributes_trigger_messages_and_descriptors_are_converted_in_every_code_page() {
+fn converts_text_in_every_code_page() {
     let pair = Pair::new(GATEWAY);
     let service = &pair.one;
-    pair.run_with("", "");
+    pair.restart_channel_with("", "");
     service.mqsc("DEFINE QLOCAL(INIT)");
     service.mqsc("DEFINE PROCESS(P) APPLICID('/opt/prüfen') USERDATA('Größe')");
     service.mqsc("DEFINE QLOCAL(Q) DESCR('Bücher €') TRIGGER TRIGTYPE(EVERY) INITQ(INIT) PROCESS(P)");
@@ -60,7 +60,7 @@ fn attributes_trigger_messages_and_descriptors_are_converted_in_every_code_page(
         service.mqsc("ALTER QLOCAL(Q) TRIGDATA('für dich')");
         let mut app = linked::app(service);
         let queue = app.open("Q", "", OpenOptions::INQUIRE).unwrap();
-        let texts = [2013, 2023].map(|selector| app.characters(queue, Selector(selector), 64).unwrap());
+        let texts = [2013, 2023].map(|selector| app.inquire_text(queue, Selector(selector), 64).unwrap());
         assert_eq!(texts, [if ccsid == 1208 { "Bücher €" } else { "Bücher ?" }, "für dich"], "{ccsid}");
 
         let init = app.open("INIT", "", OpenOptions::INPUT_SHARED).unwrap();
@@ -70,14 +70,14 @@ fn attributes_trigger_messages_and_descriptors_are_converted_in_every_code_page(
         assert_eq!(text.trim_end(), "/opt/prüfen", "{ccsid}");
         let trigger =
             Mqtm::decode(&mut Reader::new(&got.data, Coding::of(got.md.encoding, got.md.ccsid))).unwrap();
-        let argument = String::from_utf8(trigger.characters(Default::default()).to_vec()).unwrap();
+        let argument = String::from_utf8(trigger.to_mqtmc2(Default::default()).to_vec()).unwrap();
         assert!(argument.contains("Größe"), "{argument}");
         app.drain("Q");
 
         let remote = app
             .open("DEV.QUEUE.1", "QM.TWO", OpenOptions::OUTPUT | OpenOptions::SET_IDENTITY_CONTEXT)
             .unwrap();
-        let md = Mqmd { appl_identity_data: Chars::cut("Jürgen"), ..persistent() };
+        let md = Mqmd { appl_identity_data: Chars::truncated("Jürgen"), ..persistent() };
         app.put(remote, md, PutOptions::NO_SYNCPOINT | PutOptions::SET_IDENTITY_CONTEXT, "hello").unwrap();
         let got = receive(&mut linked::app(&pair.two), "DEV.QUEUE.1", 1);
         assert_eq!(got[0].md.appl_identity_data.text(), "Jürgen", "{ccsid}");
@@ -88,7 +88,7 @@ fn attributes_trigger_messages_and_descriptors_are_converted_in_every_code_page(
     {
         std::fs::write(service.folder().join("refused.mqsc"), command).unwrap();
         let output = crate::command(service, &["runmqsc", "-f", "refused.mqsc"]);
-        let answer = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert!(answer.contains("ISO 8859-1"), "{answer}");
+        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(printed.contains("ISO 8859-1"), "{printed}");
     }
 }

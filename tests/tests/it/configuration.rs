@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use integration_tests::process::{Process, folder};
-use integration_tests::service::{STOP, Service, free_address};
+use integration_tests::service::{STOP_TIMEOUT, Service, free_address};
 use integration_tests::wait;
 
 use crate::{GATEWAY, command};
@@ -19,7 +19,7 @@ fn program(folder: &Path, line: &str) -> Command {
 
 /// Runs a command line, asserts that its exit status matches `succeeds`, and returns its stdout and stderr.
 #[track_caller]
-fn said(folder: &Path, line: &str, succeeds: bool) -> String {
+fn run_and_capture(folder: &Path, line: &str, succeeds: bool) -> String {
     let output = program(folder, line).output().unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert_eq!(output.status.success(), succeeds, "{line}: {text}");
@@ -27,59 +27,60 @@ fn said(folder: &Path, line: &str, succeeds: bool) -> String {
 }
 
 #[test]
-fn every_command_finds_the_data_directory_of_the_configuration() {
+fn all_commands_use_configured_data_directory() {
     let service = Service::start(GATEWAY);
     let (here, elsewhere) = (service.folder(), folder());
     let file = here.join("mqe-gateway.toml");
     fs::write(&file, "[store]\ndirectory = 'data'\n").unwrap();
-    assert!(said(here, "users add ann", true).contains("wrote data/users.toml"));
+    assert!(run_and_capture(here, "users add ann", true).contains("wrote data/users.toml"));
     for line in ["status", "users list", "dspmq", "devices list", "store stat", "dmpmqcfg", "park list"] {
-        said(here, line, true);
-        said(elsewhere.path(), &format!("{line} --config {}", file.display()), true);
+        run_and_capture(here, line, true);
+        run_and_capture(elsewhere.path(), &format!("{line} --config {}", file.display()), true);
     }
-    said(here, "store backup backup", true);
+    run_and_capture(here, "store backup backup", true);
     assert!(
-        said(here, "store backup other --data nowhere", false).contains("cannot find a store in nowhere")
+        run_and_capture(here, "store backup other --data nowhere", false)
+            .contains("cannot find a store in nowhere")
     );
     // An error elsewhere in the file is ignored, but one that could hide the directory setting fails the
     // command.
     fs::write(&file, "[store]\ndirectory = 'data'\n[log]\nlevl = 1\n").unwrap();
-    said(here, "status", true);
+    run_and_capture(here, "status", true);
     fs::write(&file, "[store]\ndirectry = 'data'\n").unwrap();
-    assert!(said(here, "users add bob", false).contains("directry"));
+    assert!(run_and_capture(here, "users add bob", false).contains("directry"));
     assert!(!here.join("mqe-data").exists());
 }
 
 #[test]
-fn check_gives_the_verdict_of_run_and_both_report_exposed_developer_objects() {
+fn check_and_run_report_exposed_developer_objects() {
     const WARNING: &str = "DELETE CHANNEL(DEV.APP.SVRCONN)";
     let folder = folder();
     let here = folder.path();
     let config = "[devices]\nlisten = '127.0.0.1:0'\n[admin]\nlisten = '127.0.0.1:0'\n[queue_manager]\nlisten = '0.0.0.0:0'\n";
     fs::write(here.join("mqe-gateway.toml"), config).unwrap();
-    assert!(said(here, "check", false).contains(&said(here, "run", false)));
-    said(here, "check --insecure", true);
-    said(here, "users add ann", true);
-    assert!(said(here, "check", true).contains(WARNING));
-    assert!(said(here, "check --no-dev-objects", true).contains("no problems found"));
+    assert!(run_and_capture(here, "check", false).contains(&run_and_capture(here, "run", false)));
+    run_and_capture(here, "check --insecure", true);
+    run_and_capture(here, "users add ann", true);
+    assert!(run_and_capture(here, "check", true).contains(WARNING));
+    assert!(run_and_capture(here, "check --no-dev-objects", true).contains("no problems found"));
 
     let mut service = Process::start("gateway", program(here, "run"), here);
-    service.line(STOP).unwrap();
-    wait::until("the warning in the log", STOP, || service.log().contains(WARNING).then_some(()));
+    service.line(STOP_TIMEOUT).unwrap();
+    wait::until("the warning in the log", STOP_TIMEOUT, || service.log().contains(WARNING).then_some(()));
     assert!(String::from_utf8(program(here, "status").output().unwrap().stdout).unwrap().contains(WARNING));
     service.terminate();
-    service.wait(STOP);
+    service.wait(STOP_TIMEOUT);
     // The developer objects are already in the store, so `--no-dev-objects` does not remove the warning.
-    assert!(said(here, "check --no-dev-objects", true).contains(WARNING));
+    assert!(run_and_capture(here, "check --no-dev-objects", true).contains(WARNING));
     fs::write(here.join("delete.mqsc"), format!("{WARNING}\nDELETE CHANNEL(DEV.ADMIN.SVRCONN)")).unwrap();
-    said(here, "runmqsc -f delete.mqsc", true);
-    assert!(said(here, "check --no-dev-objects", true).contains("no problems found"));
+    run_and_capture(here, "runmqsc -f delete.mqsc", true);
+    assert!(run_and_capture(here, "check --no-dev-objects", true).contains("no problems found"));
     fs::write(here.join("mqe-data/format"), "99\n").unwrap();
-    assert!(said(here, "check", false).contains("use a newer program"));
+    assert!(run_and_capture(here, "check", false).contains("use a newer program"));
 }
 
 #[test]
-fn a_listener_object_exposes_developer_objects_too() {
+fn listener_object_also_exposes_developer_objects() {
     let service = Service::start(GATEWAY);
     service.mqsc(&format!("DEFINE LISTENER(ALL) TRPTYPE(TCP) PORT({})", free_address().port()));
     assert_eq!(service.status()["problems"].to_string(), "[]");
@@ -88,7 +89,7 @@ fn a_listener_object_exposes_developer_objects_too() {
 }
 
 #[test]
-fn check_states_the_rule_of_the_key_or_file_at_hand() {
+fn check_errors_state_violated_rule() {
     let folder = folder();
     let yaml = "# objects\nkind: ConfigMap\ndata:\n  objects.mqsc: |-\n    DEFINE QLOCAL(A)\n";
     fs::write(folder.path().join("map.yaml"), yaml).unwrap();
@@ -103,13 +104,13 @@ fn check_states_the_rule_of_the_key_or_file_at_hand() {
         ),
     ] {
         fs::write(folder.path().join("mqe-gateway.toml"), config).unwrap();
-        let text = said(folder.path(), "check", false);
+        let text = run_and_capture(folder.path(), "check", false);
         assert!(text.contains(expected) && text.matches("mqe-gateway: ").count() == 1, "{text}");
     }
 }
 
 #[test]
-fn the_admin_api_states_the_rule_at_hand_and_a_long_enrolment_is_summed_up() {
+fn api_errors_and_enrolment_summary_are_informative() {
     let service = Service::start(GATEWAY);
     let (status, body) = service.get("/trigger?queue=NOSUCH");
     assert!(status == 404 && body.contains("\"reason\":2085"), "{status} {body}");

@@ -15,17 +15,17 @@ use mq_wire::{Mqmd, Reason};
 use pretty_assertions::assert_eq;
 use serde_json::Value;
 
-use crate::{DEVICE_SIM, GATEWAY, tool};
+use crate::{DEVICE_SIM, GATEWAY, run_tool};
 
-const TIME: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 const MARKUP: &str = "<script>document.title='run'</script><img src=x onerror=alert(1)><b>bold</b>";
 
-fn operator(service: &Service, name: &str, role: &str) -> String {
-    tool(service, &["operators", "add", name, "--role", role]).trim().to_owned()
+fn add_operator(service: &Service, name: &str, role: &str) -> String {
+    run_tool(service, &["operators", "add", name, "--role", role]).trim().to_owned()
 }
 
-/// Returns the console actions recorded in an audit file, each formatted as `operator act outcome`.
-fn audited(service: &Service, file: &str) -> Vec<String> {
+/// Returns the console actions recorded in an audit file, each formatted as `add_operator act outcome`.
+fn audited_actions(service: &Service, file: &str) -> Vec<String> {
     let text = std::fs::read_to_string(service.data().join(file)).unwrap();
     let lines = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     let describe = |line: Value| {
@@ -35,19 +35,19 @@ fn audited(service: &Service, file: &str) -> Vec<String> {
 }
 
 #[test]
-fn an_operator_finds_and_fixes_faults_in_chromium() {
+fn operator_fixes_faults_in_chromium() {
     let has_selenium = Command::new("/usr/bin/python3").args(["-c", "import selenium"]).output();
     if !has_selenium.is_ok_and(|output| output.status.success()) {
-        return tools::missing("python3-selenium is not installed");
+        return tools::skip_or_fail("python3-selenium is not installed");
     }
     let (Some(_), Some(_)) = (tools::program("chromium"), tools::program("chromedriver")) else { return };
     let mut service = Service::prepare(GATEWAY).with_config("[devices]\nonboarding = \"listed\"\n");
     service.restart();
     let many: String = (0..60).map(|number| format!("MANY{number:02}\n")).collect();
     std::fs::write(service.folder().join("names"), many + "MARKUP\nDOOMED\n").unwrap();
-    tool(&service, &["devices", "enrol", "--file", "names"]);
-    tool(&service, &["devices", "add", "STUCK"]);
-    tool(&service, &["devices", "pause", "STUCK"]);
+    run_tool(&service, &["devices", "enrol", "--file", "names"]);
+    run_tool(&service, &["devices", "add", "STUCK"]);
+    run_tool(&service, &["devices", "pause", "STUCK"]);
     service.mqsc("DEFINE CHANNEL(SPARE) CHLTYPE(SVRCONN)");
     let mut mq = app(&service);
     for (device, text) in
@@ -59,15 +59,15 @@ fn an_operator_finds_and_fixes_faults_in_chromium() {
         let (md, data) = as_dead_letter(Reason::Q_FULL, queue, persistent(), text.as_bytes());
         mq.put_md("DEV.DEAD.LETTER.QUEUE", "", md, data).unwrap();
     }
-    service.wait_until_handed_over();
+    service.wait_until_transferred();
 
     let mut browser = Command::new("/usr/bin/python3");
     browser
         .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("interop/python/console_browser.py"))
         .env("CONSOLE", format!("http://{}/console/", service.admin()))
-        .env("ADMIN_TOKEN", operator(&service, "ann", "admin"))
-        .env("READER_TOKEN", operator(&service, "helpdesk", "read-only"));
-    let output = Process::run("browser", browser, service.folder(), TIME).succeeded().stdout;
+        .env("ADMIN_TOKEN", add_operator(&service, "ann", "admin"))
+        .env("READER_TOKEN", add_operator(&service, "helpdesk", "read-only"));
+    let output = Process::run("browser", browser, service.folder(), TIMEOUT).succeeded().stdout;
 
     assert_eq!(Device::new(DEVICE_SIM, service.devices(), "STUCK", service.folder()).pull(2).len(), 2);
     assert_eq!(mq.drain("DEV.QUEUE.2")[0].data, "retried");
@@ -76,8 +76,8 @@ fn an_operator_finds_and_fixes_faults_in_chromium() {
     let token = service.folder().join("token");
     std::fs::write(&token, between(&output, "token ", '\n')).unwrap();
     let enrolled = Device::new(DEVICE_SIM, service.devices(), "SHOP-0001", service.folder());
-    enrolled.start_pull(&["--token-file", token.to_str().unwrap(), "--wait", "1"]).wait(TIME).succeeded();
-    let acts = audited(&service, "audit.jsonl");
+    enrolled.start_pull(&["--token-file", token.to_str().unwrap(), "--wait", "1"]).wait(TIMEOUT).succeeded();
+    let acts = audited_actions(&service, "audit.jsonl");
     for act in [
         "resume-device",
         "enrol-devices",
@@ -90,16 +90,16 @@ fn an_operator_finds_and_fixes_faults_in_chromium() {
         assert!(acts.contains(&format!("ann {act} done")), "{act}: {acts:?}");
     }
     let refusal = "helpdesk operate refused".to_owned();
-    wait::until("the refusal", TIME, || {
-        audited(&service, "audit-access.jsonl").contains(&refusal).then_some(())
+    wait::until("the refusal", TIMEOUT, || {
+        audited_actions(&service, "audit-access.jsonl").contains(&refusal).then_some(())
     });
 }
 
 #[test]
-fn forms_need_the_session_its_csrf_token_and_the_same_origin() {
+fn forms_require_session_csrf_token_and_origin() {
     let service = Service::start(GATEWAY);
-    tool(&service, &["devices", "add", "PUMP7"]);
-    let (address, token) = (service.admin(), operator(&service, "ann", "admin"));
+    run_tool(&service, &["devices", "add", "PUMP7"]);
+    let (address, token) = (service.admin(), add_operator(&service, "ann", "admin"));
     let (cookie, other) = (log_in(address, &token), log_in(address, &token));
     let page = request(address, "/console/", &[&cookie], "");
     assert!(
@@ -125,32 +125,33 @@ fn forms_need_the_session_its_csrf_token_and_the_same_origin() {
         let response = request(address, "/console/login", &[], &format!("token={token}&next={next}"));
         assert_eq!(between(&response, "location: ", '\r'), "./");
     }
-    tool(&service, &["operators", "remove", "ann"]);
+    run_tool(&service, &["operators", "remove", "ann"]);
     assert_eq!(status("/console/", &[&cookie], ""), "401");
 }
 
 #[test]
-fn parked_messages_are_found_by_the_device_id() {
+fn finds_parked_messages_by_device_id() {
     let mut service = Service::prepare(GATEWAY).with_config("[devices]\nonboarding = \"listed\"\n");
     service.restart();
     app(&service).put_one("ORDERS%NEW_4", "GATE1", "x").unwrap();
-    service.wait_until_handed_over();
-    assert!(tool(&service, &["park", "list", "--device", "NEW-4"]).contains("NEW_4"));
-    let (address, cookie) = (service.admin(), log_in(service.admin(), &operator(&service, "ann", "admin")));
+    service.wait_until_transferred();
+    assert!(run_tool(&service, &["park", "list", "--device", "NEW-4"]).contains("NEW_4"));
+    let (address, cookie) =
+        (service.admin(), log_in(service.admin(), &add_operator(&service, "ann", "admin")));
     let page = request(address, "/console/parked-device?name=NEW-4", &[&cookie], "");
     let form = format!("do=purge-parked&device=NEW-4&csrf={}", between(&page, "name=\"csrf\" value=\"", '"'));
     assert!(request(address, "/console/act", &[&cookie], &form).contains("Messages affected: 1 "));
 }
 
 #[test]
-fn the_console_can_be_turned_off() {
+fn console_can_be_disabled() {
     let mut service = Service::prepare(GATEWAY).with_config("[admin]\nconsole = false\n");
     service.restart();
     assert!(request(service.admin(), "/console/login", &[], "").contains("application/problem+json"));
 }
 
 #[test]
-fn dead_letters_are_paged_and_a_dry_run_changes_nothing() {
+fn dead_letters_support_paging_and_dry_run() {
     let service = Service::start(GATEWAY);
     let mut mq = app(&service);
     mq.put_md("DEV.DEAD.LETTER.QUEUE", "", Mqmd::default(), &b"\xff no header"[..]).unwrap();
@@ -168,7 +169,7 @@ fn dead_letters_are_paged_and_a_dry_run_changes_nothing() {
     assert_eq!(content(&second)["text"].as_str().unwrap().len(), 65_536 - 172);
     assert_eq!(service.get(&format!("/dead-letters/{}", "0".repeat(48))).0, 404);
 
-    let bearer = format!("Authorization: Bearer {}", operator(&service, "ann", "admin"));
+    let bearer = format!("Authorization: Bearer {}", add_operator(&service, "ann", "admin"));
     let re_drive =
         |body| request(service.admin(), "/v1/re-drive", &[&bearer, "Content-Type: application/json"], body);
     assert!(re_drive(r#"{"dry_run": true}"#).contains("nothing was changed"));
@@ -178,14 +179,14 @@ fn dead_letters_are_paged_and_a_dry_run_changes_nothing() {
 }
 
 #[test]
-fn the_demo_serves_a_live_fleet_and_cleans_up() {
+fn demo_serves_fleet_and_cleans_up() {
     let folder = process::folder();
     let mut command = Command::new(GATEWAY);
     command.args(["demo", "--serve", "--devices", "10"]);
     let mut demo = Process::start("demo", command, folder.path());
     let mut output = String::new();
     while !output.contains("Ctrl-C") {
-        output += &(demo.line(TIME).unwrap() + "\n");
+        output += &(demo.line(TIMEOUT).unwrap() + "\n");
     }
     let address = between(&output, "http://", '/').parse().unwrap();
     let cookie = log_in(address, between(&output, "#token=", '\n'));
@@ -196,9 +197,9 @@ fn the_demo_serves_a_live_fleet_and_cleans_up() {
         ("device?name=PUMP0001", "Delivered"),
         ("parked", "KIOSK1"),
     ] {
-        wait::until(text, TIME, || page(name).contains(text).then_some(()));
+        wait::until(text, TIMEOUT, || page(name).contains(text).then_some(()));
     }
     demo.terminate();
-    demo.wait(TIME).succeeded();
+    demo.wait(TIMEOUT).succeeded();
     assert!(!Path::new(between(&output, "--data ", '\n')).exists());
 }

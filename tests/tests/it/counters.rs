@@ -3,8 +3,8 @@
 use std::process::Command;
 use std::time::Duration;
 
-use integration_tests::fault_proxy::{Cuts, Fault};
 use integration_tests::device::Device;
+use integration_tests::fault_proxy::{Fault, FaultProxy};
 use integration_tests::mq::Mq;
 use integration_tests::process::Process;
 use integration_tests::service::Service;
@@ -13,14 +13,14 @@ use pretty_assertions::assert_eq;
 
 use crate::{DEVICE_SIM, GATEWAY};
 
-const TIME: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts a queue manager, a relay that injects faults, and a gateway that stores at most one message per
 /// device.
-fn behind_cuts() -> (Service, Cuts, Service) {
+fn start_with_fault_relay() -> (Service, FaultProxy, Service) {
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
-    let cuts = Cuts::start(hq.mq()).unwrap();
+    let cuts = FaultProxy::start(hq.mq()).unwrap();
     let mut gateway = remote::gateway_at(GATEWAY, cuts.address(), "", "[devices]\nmessages_max = 1\n");
     gateway.restart();
     gateway.wait_until_source("remote", "RUNNING");
@@ -33,7 +33,7 @@ fn behind_cuts() -> (Service, Cuts, Service) {
 /// Injects `fault` into the commit of a remote source's batch of three messages for one device, and checks
 /// the counters.
 fn check_remote_batch(fault: Fault) {
-    let (hq, cuts, gateway) = behind_cuts();
+    let (hq, cuts, gateway) = start_with_fault_relay();
     cuts.arm(fault, None);
     let mut app = Mq::connect(&hq.connect_options("DEV.APP.SVRCONN")).unwrap();
     let queue = app.open("ORDERS%DEV1", "GATE1", mq_wire::OpenOptions::OUTPUT).unwrap();
@@ -42,8 +42,8 @@ fn check_remote_batch(fault: Fault) {
     }
     app.commit().unwrap();
     let counted = || Some(gateway.source("remote")).filter(|source| source["moved"] != 0);
-    let source = wait::until("the batch is counted", TIME, counted);
-    assert!(cuts.done());
+    let source = wait::until("the batch is counted", TIMEOUT, counted);
+    assert!(cuts.all_fired());
     let refused = &gateway.device("DEV1").unwrap()["counters"]["refused_full"];
     assert_eq!(
         [&source["moved"], &source["dead_lettered"], refused].map(serde_json::Value::as_u64),
@@ -53,23 +53,23 @@ fn check_remote_batch(fault: Fault) {
 }
 
 #[test]
-fn a_remote_batch_that_is_backed_out_and_repeated_counts_once() {
+fn retried_remote_batch_counts_once() {
     check_remote_batch(Fault::BackOut(1));
 }
 
 #[test]
-fn amqsget_reports_printed_messages_that_were_backed_out() {
+fn amqsget_reports_backed_out_messages() {
     let service = Service::start(GATEWAY);
     let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
     for text in ["one", "two"] {
         app.put_one("DEV.QUEUE.1", "", text).unwrap();
     }
-    let cuts = Cuts::start(service.mq()).unwrap();
+    let cuts = FaultProxy::start(service.mq()).unwrap();
     cuts.arm(Fault::BackOut(1), None);
     let mut command = Command::new(GATEWAY);
     command.args(["amqsget", "DEV.QUEUE.1", "--wait", "0"]);
     command.arg("--connect").arg(format!("DEV.APP.SVRCONN/TCP/127.0.0.1({})", cuts.address().port()));
-    let ended = Process::run("amqsget", command, service.folder(), TIME);
+    let ended = Process::run("amqsget", command, service.folder(), TIMEOUT);
     assert_eq!((ended.status.code(), ended.stdout.as_str()), (Some(1), "one\ntwo\n"));
     assert!(
         ended.stderr.contains("the last 2 of the printed messages are still on the queue"),
@@ -80,16 +80,16 @@ fn amqsget_reports_printed_messages_that_were_backed_out() {
 }
 
 #[test]
-fn a_remote_batch_that_recovery_finds_committed_is_counted() {
-    check_remote_batch(Fault::Deny(1));
+fn recovered_remote_batch_is_counted() {
+    check_remote_batch(Fault::ReportFailure(1));
 }
 
 #[test]
-fn an_outbox_batch_that_recovery_finds_committed_is_counted() {
-    let (hq, cuts, gateway) = behind_cuts();
+fn recovered_outbox_batch_is_counted() {
+    let (hq, cuts, gateway) = start_with_fault_relay();
     let device = Device::new(DEVICE_SIM, gateway.devices(), "DEV1", gateway.folder());
-    cuts.arm(Fault::Deny(1), None);
+    cuts.arm(Fault::ReportFailure(1), None);
     device.push("DEV.QUEUE.1", &["reply".to_owned()]).succeeded();
-    wait::until("the batch is counted", TIME, || (gateway.source("outbox")["moved"] == 1).then_some(()));
-    assert_eq!((cuts.done(), hq.depth("DEV.QUEUE.1")), (true, 1));
+    wait::until("the batch is counted", TIMEOUT, || (gateway.source("outbox")["moved"] == 1).then_some(()));
+    assert_eq!((cuts.all_fired(), hq.depth("DEV.QUEUE.1")), (true, 1));
 }

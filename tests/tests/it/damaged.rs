@@ -11,7 +11,7 @@ use mq_wire::{GetOptions, OpenOptions, PutOptions, Reason};
 use crate::GATEWAY;
 
 #[test]
-fn a_changed_message_is_told_and_named_and_never_handed_out() {
+fn corrupt_message_is_reported_not_delivered() {
     let mut service = Service::start(GATEWAY);
     let options = service.connect_options("DEV.APP.SVRCONN");
     let mut app = Mq::connect(&options).unwrap();
@@ -21,7 +21,7 @@ fn a_changed_message_is_told_and_named_and_never_handed_out() {
     }
     app.disconnect().unwrap();
     service.stop();
-    assert_eq!(change(&service, b"NEEDLE"), 1, "the message is in the journal once");
+    assert_eq!(corrupt_journal(&service, b"NEEDLE"), 1, "the message is in the journal once");
 
     service.restart();
     let mut app = Mq::connect(&options).unwrap();
@@ -39,18 +39,18 @@ fn a_changed_message_is_told_and_named_and_never_handed_out() {
 
 /// Corrupts the first byte of each occurrence of `bytes` in the journal, and returns the number of
 /// occurrences.
-pub(super) fn change(service: &Service, bytes: &[u8]) -> usize {
+pub(super) fn corrupt_journal(service: &Service, bytes: &[u8]) -> usize {
     let mut changed = 0;
     for entry in fs::read_dir(service.data().join("journal")).unwrap() {
         let path = entry.unwrap().path();
         let mut content = fs::read(&path).unwrap();
-        let places: Vec<usize> =
-            (0..content.len() - bytes.len()).filter(|place| content[*place..].starts_with(bytes)).collect();
-        for place in &places {
-            content[*place] ^= 0x20;
+        let offsets: Vec<usize> =
+            (0..content.len() - bytes.len()).filter(|offset| content[*offset..].starts_with(bytes)).collect();
+        for offset in &offsets {
+            content[*offset] ^= 0x20;
         }
         fs::write(&path, content).unwrap();
-        changed += places.len();
+        changed += offsets.len();
     }
     changed
 }

@@ -10,13 +10,13 @@ use integration_tests::wait;
 use mq_wire::{FormatName, Mqmd, Persistence, Reason, ReportOptions};
 use pretty_assertions::assert_eq;
 
-use crate::{DEVICE_SIM, GATEWAY, refused, tool};
+use crate::{DEVICE_SIM, GATEWAY, expect_refusal, run_tool};
 
 const DEAD: &str = "DEV.DEAD.LETTER.QUEUE";
-const TIME: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
-fn acceptance_05_bad_addresses_are_dead_lettered_and_good_messages_behind_them_arrive() {
+fn bad_addresses_are_dead_lettered_without_blocking() {
     let service = Service::start(GATEWAY);
     let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
     // Invalid queue names at the gateway, each with the reason code that MQOPEN would return for it.
@@ -40,7 +40,7 @@ fn acceptance_05_bad_addresses_are_dead_lettered_and_good_messages_behind_them_a
     let expected: Vec<String> = (0..bad.len()).map(|index| format!("good {index}")).collect();
     assert_eq!(payloads, expected);
 
-    wait::until("all dead letters", TIME, || (service.depth(DEAD) == bad.len() as u64).then_some(()));
+    wait::until("all dead letters", TIMEOUT, || (service.depth(DEAD) == bad.len() as u64).then_some(()));
     let dead = app.drain(DEAD);
     assert_eq!(dead.len(), bad.len());
     for (index, (got, (queue, reason))) in dead.iter().zip(bad).enumerate() {
@@ -52,7 +52,7 @@ fn acceptance_05_bad_addresses_are_dead_lettered_and_good_messages_behind_them_a
         assert_eq!(got.md.persistence, Persistence::PERSISTENT, "{queue}");
         assert_eq!(&body[..], format!("bad {index}").as_bytes(), "{queue}");
     }
-    let status = wait::until("what is on disk in the counts", TIME, || {
+    let status = wait::until("what is on disk in the counts", TIMEOUT, || {
         Some(service.status()).filter(|status| status["sources"][0]["discarded"] == 1)
     });
     assert_eq!(status["sources"][0]["state"], "RUNNING", "{status:#}");
@@ -60,8 +60,8 @@ fn acceptance_05_bad_addresses_are_dead_lettered_and_good_messages_behind_them_a
 }
 
 #[test]
-fn a_full_device_is_2053_and_others_go_on() {
-    let mut service = Service::prepare(GATEWAY).with(&["--config", "small.toml"]);
+fn full_device_dead_letters_with_q_full() {
+    let mut service = Service::prepare(GATEWAY).with_args(&["--config", "small.toml"]);
     std::fs::write(service.folder().join("small.toml"), "[devices]\nmessages_max = 3\n").unwrap();
     service.restart();
     let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
@@ -70,7 +70,7 @@ fn a_full_device_is_2053_and_others_go_on() {
     }
     app.put_one("ORDERS%DEV00002", "GATE1", "for another").unwrap();
 
-    let dead = wait::until("the dead letters", TIME, || {
+    let dead = wait::until("the dead letters", TIMEOUT, || {
         (service.depth(DEAD) == 2 && service.depth("GATE1") == 0).then(|| app.drain(DEAD))
     });
     for (index, got) in dead.iter().enumerate() {
@@ -93,25 +93,25 @@ fn a_full_device_is_2053_and_others_go_on() {
 
 /// A message is parked if there is no dead-letter queue, or the put to it fails.
 #[test]
-fn without_a_dead_letter_queue_what_a_full_device_refuses_is_parked_and_others_go_on() {
+fn overflow_is_parked_without_dead_letter_queue() {
     let service = Service::prepare(GATEWAY).with_config("[devices]\nmessages_max = 3\n");
     let script = service.folder().join("no-letters.mqsc");
     std::fs::write(&script, "ALTER QMGR DEADQ(' ')\n").unwrap();
-    let mut service = service.with(&["--mqsc", &script.display().to_string()]);
+    let mut service = service.with_args(&["--mqsc", &script.display().to_string()]);
     service.restart();
     let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
     for index in 0..5 {
         app.put_one("ORDERS%DEV00001", "GATE1", format!("message {index}")).unwrap();
     }
     app.put_one("ORDERS%DEV00002", "GATE1", "for another").unwrap();
-    service.wait_until_handed_over();
+    service.wait_until_transferred();
 
     let status = service.status();
     let source = &status["sources"][0];
     assert_eq!((&source["state"], &source["parked"]), (&"RUNNING".into(), &2.into()), "{status:#}");
     // These messages are not waiting for a device to be enrolled, so they are parked under the gateway's own
     // name until an operator acts on them or they expire.
-    let parked = tool(&service, &["park", "list"]);
+    let parked = run_tool(&service, &["park", "list"]);
     assert!(parked.contains("\nGATE1 ") && !parked.contains("\nDEV00001"), "{parked}");
     let pull = |name: &str, count| {
         let pulled = Device::new(DEVICE_SIM, service.devices(), name, service.folder()).pull(count);
@@ -120,11 +120,11 @@ fn without_a_dead_letter_queue_what_a_full_device_refuses_is_parked_and_others_g
     assert_eq!(pull("DEV00001", 3), ["message 0", "message 1", "message 2"]);
     assert_eq!(pull("DEV00002", 1), ["for another"]);
     // The device has capacity now. Releasing the messages routes them again from the start.
-    let done = tool(&service, &["park", "release", "--device", "GATE1"]);
+    let done = run_tool(&service, &["park", "release", "--device", "GATE1"]);
     assert!(done.starts_with("2 messages"), "{done}");
     let mut again = pull("DEV00001", 2);
     again.sort();
     assert_eq!(again, ["message 3", "message 4"]);
     assert_eq!(service.status()["area"]["ends"]["returned"], 2);
-    assert!(refused(&service, &["devices", "add", "GATE1"]).contains("cannot be used for a device"));
+    assert!(expect_refusal(&service, &["devices", "add", "GATE1"]).contains("cannot be used for a device"));
 }

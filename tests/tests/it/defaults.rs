@@ -23,7 +23,7 @@ const QUEUES: &[(&str, i32, i32, i32)] = &[
 ];
 
 /// Queues that must exist, and whose attributes are not checked.
-const PRESENT: &[&str] = &[
+const REQUIRED_QUEUES: &[&str] = &[
     "SYSTEM.ADMIN.COMMAND.QUEUE",
     "SYSTEM.ADMIN.CHANNEL.EVENT",
     "SYSTEM.ADMIN.PERFM.EVENT",
@@ -37,16 +37,16 @@ const PRESENT: &[&str] = &[
 fn deadq(admin: &mut Mq) -> String {
     let object = Mqod { object_type: ObjectType::Q_MGR, ..Mqod::default() };
     let handle = admin.open_object(object, OpenOptions::INQUIRE).unwrap();
-    admin.characters(handle, Selector::CA_DEAD_LETTER_Q_NAME, 48).unwrap()
+    admin.inquire_text(handle, Selector::CA_DEAD_LETTER_Q_NAME, 48).unwrap()
 }
 
 #[test]
-fn the_default_objects_are_there() {
+fn default_objects_exist() {
     let service = Service::start(GATEWAY);
     let mut admin = Mq::connect(&service.connect_options("DEV.ADMIN.SVRCONN")).unwrap();
     assert_eq!(admin.queue_manager(), "QM1");
     assert_eq!(deadq(&mut admin), "DEV.DEAD.LETTER.QUEUE");
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for &(name, usage, depth_max, length_max) in QUEUES {
         let selectors = [
             Selector::IA_USAGE,
@@ -56,25 +56,26 @@ fn the_default_objects_are_there() {
         ];
         let handle =
             admin.open(name, "", OpenOptions::INQUIRE).unwrap_or_else(|error| panic!("{name}: {error}"));
-        let found = admin.integers(handle, &selectors).unwrap();
+        let found = admin.inquire_integers(handle, &selectors).unwrap();
         let expected = [usage, depth_max, length_max, 0];
         if found != expected {
-            wrong.push(format!("{name}: USAGE, MAXDEPTH, MAXMSGL, CURDEPTH are {found:?}, not {expected:?}"));
+            mismatches
+                .push(format!("{name}: USAGE, MAXDEPTH, MAXMSGL, CURDEPTH are {found:?}, not {expected:?}"));
         }
         admin.close(handle).unwrap();
     }
-    for name in PRESENT {
+    for name in REQUIRED_QUEUES {
         if let Err(error) = admin.open(name, "", OpenOptions::INQUIRE) {
-            wrong.push(format!("{name}: {error}"));
+            mismatches.push(format!("{name}: {error}"));
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 }
 
 #[test]
-fn without_the_developer_objects_nobody_gets_in() {
+fn no_dev_objects_omits_client_channels() {
     let service = {
-        let mut service = Service::prepare(GATEWAY).with(&["--no-dev-objects"]);
+        let mut service = Service::prepare(GATEWAY).with_args(&["--no-dev-objects"]);
         service.restart();
         service
     };
@@ -86,7 +87,7 @@ fn without_the_developer_objects_nobody_gets_in() {
 }
 
 #[test]
-fn who_gets_in() {
+fn system_objects_are_denied_by_default() {
     let service = Service::start(GATEWAY);
     let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
     let mut check = |queue: &str, expected: Option<Reason>| {
@@ -106,7 +107,7 @@ fn who_gets_in() {
 }
 
 #[test]
-fn administration_wants_its_token() {
+fn admin_api_requires_token() {
     let service = Service::start(GATEWAY);
     let endpoints = std::fs::read_to_string(service.data().join("endpoints.json")).unwrap();
     let endpoints: serde_json::Value = serde_json::from_str(&endpoints).unwrap();

@@ -8,7 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use integration_tests::device::Device;
-use integration_tests::frames::Frames;
+use integration_tests::frames::FrameClient;
 use integration_tests::mq::Mq;
 use integration_tests::process::Process;
 use integration_tests::service::Service;
@@ -20,7 +20,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::{DEVICE_SIM, GATEWAY};
 
-const TIME: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn start(config: &str) -> (Service, Mq) {
     let mut service = Service::prepare(GATEWAY).with_config(config);
@@ -29,13 +29,13 @@ fn start(config: &str) -> (Service, Mq) {
     (service, app)
 }
 
-fn connect(service: &Service, name: &str) -> Frames {
-    Frames::connect(service.devices(), name, Incarnation(0), SessionId(0))
+fn connect(service: &Service, name: &str) -> FrameClient {
+    FrameClient::connect(service.devices(), name, Incarnation(0), SessionId(0))
 }
 
 /// Starts a proxy to `target` that closes each direction of a connection after `bytes` bytes. Returns the
 /// proxy's address.
-fn short_lived(target: SocketAddr, bytes: u64) -> SocketAddr {
+fn truncating_proxy(target: SocketAddr, bytes: u64) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     thread::spawn(move || {
@@ -52,9 +52,10 @@ fn short_lived(target: SocketAddr, bytes: u64) -> SocketAddr {
 }
 
 #[test]
-fn long_bodies_go_both_ways_over_a_link_that_never_carries_one_whole() {
+fn large_bodies_resume_across_disconnects() {
     let (service, mut app) = start("");
-    let device = Device::new(DEVICE_SIM, short_lived(service.devices(), 300_000), "DEV1", service.folder());
+    let device =
+        Device::new(DEVICE_SIM, truncating_proxy(service.devices(), 300_000), "DEV1", service.folder());
     let text: String = (0..220_000).map(|number| number.to_string()).collect();
     app.put_one("ORDERS%DEV1", "GATE1", text.clone()).unwrap();
     assert!(device.pull(1)[0].to_string().contains(&text));
@@ -63,7 +64,7 @@ fn long_bodies_go_both_ways_over_a_link_that_never_carries_one_whole() {
 }
 
 #[test]
-fn ten_thousand_silent_sockets_lock_no_device_out() {
+fn idle_sockets_do_not_lock_out_devices() {
     let (service, mut app) = start("[limits]\ndevice_connections_max = 2\nhandshake_seconds_max = 300");
     let maximum = getrlimit(Resource::Nofile).maximum;
     let allowed = maximum.unwrap_or(u64::MAX).min(20_000);
@@ -76,30 +77,30 @@ fn ten_thousand_silent_sockets_lock_no_device_out() {
         app.put_one(queue, "GATE1", queue).unwrap();
         assert_eq!(device.get(1)[0].1, queue);
     }
-    silent[0].set_read_timeout(Some(TIME)).unwrap();
+    silent[0].set_read_timeout(Some(TIMEOUT)).unwrap();
     assert_eq!((&silent[0]).read(&mut [0]).unwrap(), 0, "the oldest has given way");
     // Logged-in devices do count towards the connection limit.
-    let mut third = Frames::open(service.devices());
+    let mut third = FrameClient::open(service.devices());
     third.send(&Frame::Hello(Hello::new("DEV3".parse().unwrap())));
     assert!(matches!(third.receive(), Frame::Error { code: ErrorCode::LATER, retry_after_ms: 1.., .. }));
 }
 
 #[test]
-fn a_half_open_connection_ends_and_what_it_had_comes_again() {
+fn half_open_connection_times_out_and_redelivers() {
     let (service, mut app) = start("[devices]\nheartbeat_seconds = 1");
     app.put_one("ORDERS%DEV1", "GATE1", "one").unwrap();
-    service.wait_until_handed_over();
+    service.wait_until_transferred();
     let mut device = connect(&service, "DEV1");
     let got = device.get(1);
     assert!(matches!(device.receive(), Frame::Error { code: ErrorCode::TIMED_OUT, .. }));
-    wait::until("the end of the session", TIME, || {
+    wait::until("the end of the session", TIMEOUT, || {
         (service.device("DEV1")?["connected"] == false).then_some(())
     });
-    assert_eq!(device.again(service.devices(), "DEV1").get(1), got);
+    assert_eq!(device.reconnect(service.devices(), "DEV1").get(1), got);
 }
 
 #[test]
-fn a_device_that_floods_and_never_reads_holds_up_nobody() {
+fn flooding_device_does_not_block_others() {
     let (service, mut app) =
         start("[limits]\ndevice_requests_per_second_max = 100\nfleet_bytes_per_second_max = 100000");
     let mut flood = connect(&service, "DEV1").into_stream();
@@ -117,7 +118,7 @@ fn a_device_that_floods_and_never_reads_holds_up_nobody() {
 }
 
 #[test]
-fn whole_puts_that_together_exceed_the_budget_take_turns() {
+fn concurrent_puts_over_memory_budget_all_succeed() {
     let (service, _) = start("[limits]\nincoming_bytes_max = 1048576");
     let long = DeviceMessage::new("DEV.QUEUE.1".parse().unwrap(), vec![7; 600_000].into());
     thread::scope(|scope| {
@@ -132,19 +133,19 @@ fn whole_puts_that_together_exceed_the_budget_take_turns() {
 }
 
 #[test]
-fn of_two_live_devices_of_one_name_the_older_is_fenced_and_stays_out() {
+fn duplicate_login_fences_older_device() {
     let (service, _) = start("");
     let mut older = connect(&service, "DEV1");
     let _newer = connect(&service, "DEV1");
     assert!(matches!(older.receive(), Frame::Error { code: ErrorCode::FENCED, .. }));
-    let mut again = Frames::open(service.devices());
+    let mut again = FrameClient::open(service.devices());
     again.send(&Frame::Hello(older.hello("DEV1")));
     assert!(matches!(again.receive(), Frame::Error { code: ErrorCode::INCARNATION, .. }));
     assert_eq!(service.device("DEV1").unwrap()["connected"], true);
 }
 
 #[test]
-fn puts_to_system_and_transmission_queues_are_refused() {
+fn refuses_puts_to_system_and_transmission_queues() {
     let (service, _) = start("");
     let mut device = connect(&service, "DEV1");
     for (sequence, queue) in
@@ -156,11 +157,11 @@ fn puts_to_system_and_transmission_queues_are_refused() {
 }
 
 #[test]
-fn the_device_in_python_speaks_version_1_with_the_service() {
+fn python_device_interoperates_over_version_1() {
     let Some(python) = tools::program("python3") else { return };
     let (service, mut app) = start("");
     app.put_one("ORDERS%DEV1", "GATE1", "one").unwrap();
-    service.wait_until_handed_over();
+    service.wait_until_transferred();
     let run = |put: &[&str]| {
         let mut command = Command::new(&python);
         command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../gateway/crates/mqe/examples/device.py"));
@@ -168,7 +169,7 @@ fn the_device_in_python_speaks_version_1_with_the_service() {
             .args(["127.0.0.1", &service.devices().port().to_string(), "DEV1"])
             .arg(service.folder().join("db"))
             .args(put);
-        Process::run("python", command, service.folder(), TIME).succeeded().stdout
+        Process::run("python", command, service.folder(), TIMEOUT).succeeded().stdout
     };
     assert_eq!(run(&["DEV.QUEUE.1", "reading"]).trim(), "put 1 taken\nORDERS b'one'");
     assert_eq!(run(&[]), "");

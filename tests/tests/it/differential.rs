@@ -23,7 +23,7 @@ const USER: &str = "mqegate";
 const PASSWORD: &str = "pässwörd!";
 
 /// The fields that may differ, matched by substrings of their names, each with the reason.
-const JUSTIFIED: &[(&[&str], &str)] = &[
+const ALLOWED_DIFFERENCES: &[(&[&str], &str)] = &[
     (
         &[
             "ID.product_id",
@@ -70,7 +70,7 @@ const OUTPUT_ONLY: &[&str] =
 type Fields = BTreeMap<String, Vec<u8>>;
 
 #[test]
-fn mq_client_sends_what_the_java_client_sends() {
+fn mq_client_matches_java_client_bytes() {
     let Some(java) = java() else { return };
     let mut service = Service::prepare(GATEWAY);
     add_user(&service, USER, PASSWORD, &["--group", "mqm"]);
@@ -78,68 +78,71 @@ fn mq_client_sends_what_the_java_client_sends() {
     service.mqsc("DEFINE QLOCAL(CALLS)");
     let relay = Relay::start(service.mq(), &service.folder().join("calls.pcap")).unwrap();
     let port = relay.address().port();
-    let (mut unjustified, mut used) = (Vec::new(), vec![false; JUSTIFIED.len()]);
+    let (mut unjustified, mut used) = (Vec::new(), vec![false; ALLOWED_DIFFERENCES.len()]);
     for ccsid in [850, 1208, 500] {
         service.mqsc(&format!("ALTER QMGR CCSID({ccsid})"));
-        let theirs = segments(&relay.record(|| {
+        let java_sent = segments(&relay.record(|| {
             let args = [port.to_string(), CHANNEL.to_owned(), USER.to_owned()];
             java.run("Differential", &args, service.folder(), Duration::from_secs(120)).succeeded();
         }));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let ours = segments(&relay.record(|| runtime.block_on(calls(port)).unwrap()));
+        let ours = segments(&relay.record(|| runtime.block_on(make_calls(port)).unwrap()));
         assert_eq!(ours.len(), 15);
         // The Java client inserts calls of its own. Skip them by matching on the segment type and the object
         // name.
-        let mut theirs = theirs.iter();
+        let mut java_sent = java_sent.iter();
         let mut in_calls = false;
         for (at, (kind, ours)) in ours.iter().enumerate() {
             let is_same = |(other, fields): &&(SegmentType, Fields)| {
                 other == kind && (in_calls || fields.get("MQOD.object_name") == ours.get("MQOD.object_name"))
             };
-            let (_, theirs) = theirs.find(is_same).unwrap_or_else(|| panic!("Java sent no {kind}"));
+            let (_, java_sent) = java_sent.find(is_same).unwrap_or_else(|| panic!("Java sent no {kind}"));
             in_calls |= *kind == SegmentType::MQOPEN;
-            for field in ours.keys().chain(theirs.keys().filter(|field| !ours.contains_key(*field))) {
-                let (ours, theirs) = (ours.get(field), theirs.get(field));
+            for field in ours.keys().chain(java_sent.keys().filter(|field| !ours.contains_key(*field))) {
+                let (ours, java_sent) = (ours.get(field), java_sent.get(field));
                 let name = format!("CCSID {ccsid}, {at} {} {field}", kind.name().unwrap());
-                let is_cleared = theirs.is_some_and(|bytes| bytes.iter().all(|byte| *byte == 0))
+                let is_cleared = java_sent.is_some_and(|bytes| bytes.iter().all(|byte| *byte == 0))
                     && OUTPUT_ONLY.iter().any(|part| name.contains(part));
                 // Java writes its first segment big-endian.
                 let is_swapped = at == 0
-                    && ours.zip(theirs).is_some_and(|(a, b)| a.len() <= 4 && a.iter().eq(b.iter().rev()));
-                match JUSTIFIED.iter().position(|(parts, _)| parts.iter().any(|part| name.contains(part))) {
-                    _ if ours == theirs || is_cleared || is_swapped => {}
+                    && ours.zip(java_sent).is_some_and(|(a, b)| a.len() <= 4 && a.iter().eq(b.iter().rev()));
+                match ALLOWED_DIFFERENCES
+                    .iter()
+                    .position(|(parts, _)| parts.iter().any(|part| name.contains(part)))
+                {
+                    _ if ours == java_sent || is_cleared || is_swapped => {}
                     Some(entry) => used[entry] = true,
-                    None => unjustified.push(format!("{name}: {ours:02X?}, Java {theirs:02X?}")),
+                    None => unjustified.push(format!("{name}: {ours:02X?}, Java {java_sent:02X?}")),
                 }
             }
         }
     }
     assert!(unjustified.is_empty(), "{}", unjustified.join("\n"));
-    let stale: Vec<_> = JUSTIFIED.iter().zip(used).filter(|(_, used)| !used).collect();
+    let stale: Vec<_> = ALLOWED_DIFFERENCES.iter().zip(used).filter(|(_, used)| !used).collect();
     assert!(stale.is_empty(), "no longer different: {stale:?}");
 }
 
 /// Makes the same calls as `Differential.java`.
-async fn calls(port: u16) -> Result<(), mq_client::ClientError> {
+async fn make_calls(port: u16) -> Result<(), mq_client::ClientError> {
     let mut connection = Connection::connect(&ConnectOptions {
         qmgr_name: "QM1".parse().unwrap(),
         user: USER.to_owned(),
         password: Some(Password::new(PASSWORD)),
         heartbeat_s: 1,
-        appl_name: Chars::cut("Differential"),
+        appl_name: Chars::truncated("Differential"),
         ..ConnectOptions::new(CHANNEL.parse().unwrap(), "127.0.0.1", port)
     })
     .await?;
     let od = Mqod {
         object_name: "CALLS".parse().unwrap(),
-        dynamic_q_name: ObjectName(Chars::cut("AMQ.*")),
+        dynamic_q_name: ObjectName(Chars::truncated("AMQ.*")),
         ..Mqod::default()
     };
     let md = Mqmd {
         version: 2,
         format: FormatName::STRING,
         persistence: Persistence::NOT_PERSISTENT,
-        appl_identity_data: Chars::cut("Grüße"),
+        appl_identity_data: Chars::truncated("Grüße"),
         ..Mqmd::default()
     };
     let options = OpenOptions::INPUT_SHARED
@@ -217,9 +220,9 @@ fn fields(header: &SegmentHeader, segment: &[u8]) -> Fields {
     let (mut fields, mut rest) = (Fields::new(), segment);
     for word in 0.. {
         for (name, length) in next {
-            let (field, behind) = rest.split_at(length.min(rest.len()));
+            let (field, remainder) = rest.split_at(length.min(rest.len()));
             fields.extend((!field.is_empty()).then(|| (name, field.to_vec())));
-            rest = behind;
+            rest = remainder;
         }
         if rest.is_empty() {
             break;

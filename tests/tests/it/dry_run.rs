@@ -4,7 +4,7 @@
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-use integration_tests::frames::Frames;
+use integration_tests::frames::FrameClient;
 use integration_tests::linked::app;
 use integration_tests::service::Service;
 use integration_tests::tools;
@@ -12,16 +12,16 @@ use mqe::{Incarnation, SessionId};
 use pretty_assertions::assert_eq;
 
 use crate::mqtt::{send, start};
-use crate::{GATEWAY, command, tool};
+use crate::{GATEWAY, command, run_tool};
 
 /// Starts a service with the devices A, B and C, and with messages parked for X and Y. One of A's messages is
 /// in doubt.
-fn fleet() -> Service {
+fn start_fleet() -> Service {
     let service = start("[devices]\nonboarding = 'listed'\nlisted = ['A', 'B', 'C']");
     for (name, count) in [("A", 3), ("B", 2), ("X", 2), ("Y", 1)] {
         send(&service, name, &vec!["m"; count]);
     }
-    Frames::connect(service.devices(), "A", Incarnation(0), SessionId(0)).get(1);
+    FrameClient::connect(service.devices(), "A", Incarnation(0), SessionId(0)).get(1);
     service
 }
 
@@ -43,10 +43,10 @@ fn state(service: &Service) -> Vec<String> {
 }
 
 #[test]
-fn a_dry_run_has_the_status_and_counts_of_the_real_command() {
-    let service = fleet();
+fn dry_run_predicts_status_and_counts() {
+    let service = start_fleet();
     let listed: serde_json::Value =
-        serde_json::from_str(&tool(&service, &["messages", "A", "--json"])).unwrap();
+        serde_json::from_str(&run_tool(&service, &["messages", "A", "--json"])).unwrap();
     let remove_in_doubt = format!("messages A --remove {}", listed[0]["id"].as_str().unwrap());
     let forced = format!("{remove_in_doubt} --force");
     for (line, status, text) in [
@@ -92,12 +92,12 @@ fn a_dry_run_has_the_status_and_counts_of_the_real_command() {
 }
 
 #[test]
-fn the_removal_of_an_account_is_predicted() {
-    let service = fleet();
+fn dry_run_predicts_account_removal() {
+    let service = start_fleet();
     let password = service.folder().join("password");
     std::fs::write(&password, "a long password").unwrap();
-    tool(&service, &["users", "add", "ann", "--password-file", password.to_str().unwrap()]);
-    tool(&service, &["operators", "add", "ann", "--role", "admin"]);
+    run_tool(&service, &["users", "add", "ann", "--password-file", password.to_str().unwrap()]);
+    run_tool(&service, &["operators", "add", "ann", "--role", "admin"]);
     for (noun, warning) in [("users", "the last user"), ("operators", "")] {
         for (line, status, text) in [
             ("remove anne --dry-run", 1, "not found"),
@@ -113,18 +113,18 @@ fn the_removal_of_an_account_is_predicted() {
 }
 
 #[test]
-fn a_dry_run_still_lists_the_names_without_a_service() {
-    let mut service = fleet();
-    assert_eq!(tool(&service, &["devices", "disable", "A", "C", "--dry-run"]), "A\nC\n");
+fn dry_run_lists_names_without_service() {
+    let mut service = start_fleet();
+    assert_eq!(run_tool(&service, &["devices", "disable", "A", "C", "--dry-run"]), "A\nC\n");
     service.stop();
     let (code, output) = run(&service, "devices disable A C --dry-run");
     assert!(code == Some(0) && output.starts_with("A\nC\nwarning: only the list was checked"), "{output}");
 }
 
 #[test]
-fn a_terminal_is_asked_unless_a_name_limits_the_command() {
+fn unscoped_commands_prompt_on_terminal() {
     let Some(script) = tools::program("script") else { return };
-    let service = fleet();
+    let service = start_fleet();
     let on_terminal = |line: &str, typed: &str| {
         let line = format!("'{GATEWAY}' {line} --data '{}'", service.data().display());
         let mut script = Command::new(&script);
@@ -154,10 +154,10 @@ fn a_terminal_is_asked_unless_a_name_limits_the_command() {
 }
 
 #[test]
-fn a_device_that_cannot_work_gets_a_warning() {
+fn warns_about_unusable_device() {
     let service = start("[devices]\nonboarding = 'listed'\nrequire_token = true");
     app(&service).put_one("ORDERS%NEW", "GATE1", "m").unwrap();
-    service.wait_until_handed_over();
+    service.wait_until_transferred();
     for line in ["park release NEW", "devices add OTHER", "devices show NEW"] {
         let (_, output) = run(&service, line);
         assert!(output.contains("has no token") && output.contains("devices enrol"), "{line}: {output}");

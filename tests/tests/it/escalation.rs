@@ -9,14 +9,14 @@ use integration_tests::service::Service;
 use mq_wire::pcf::{CommandId, Header, Message, Parameter, ParameterId};
 use mq_wire::{Coding, Encoding, FormatName, Mqmd, MsgType, OpenOptions, PutOptions, Reason, ReportOptions};
 
-use crate::{GATEWAY, command, mqsc, tool};
+use crate::{GATEWAY, command, mqsc, run_tool};
 
 const COMMANDS: &str = "SYSTEM.ADMIN.COMMAND.QUEUE";
-const TIME: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts a service and connects as Eve, who may use her own queue, send to devices and issue commands, but
 /// may not put to PAYMENTS.
-fn with_eve() -> (Service, Mq) {
+fn start_with_eve() -> (Service, Mq) {
     let service = Service::start(GATEWAY);
     mqsc(
         &service,
@@ -30,7 +30,7 @@ fn with_eve() -> (Service, Mq) {
     (service, eve)
 }
 
-fn give(eve: &mut Mq, id: CommandId, parameters: Vec<Parameter>, reply_to: &str) {
+fn send_command(eve: &mut Mq, id: CommandId, parameters: Vec<Parameter>, reply_to: &str) {
     let (msg_type, format, reply_to_q) = (MsgType::REQUEST, FormatName::ADMIN, reply_to.parse().unwrap());
     let md = Mqmd { msg_type, format, reply_to_q, encoding: Encoding::NATIVE, ..Mqmd::default() };
     eve.put_md(COMMANDS, "", md, Message { header: Header::command(id), parameters }.encode(Coding::NATIVE))
@@ -38,12 +38,12 @@ fn give(eve: &mut Mq, id: CommandId, parameters: Vec<Parameter>, reply_to: &str)
 }
 
 #[test]
-fn nothing_is_put_for_somebody_where_they_may_not_put() {
-    let (service, mut eve) = with_eve();
+fn indirect_puts_require_put_authority() {
+    let (service, mut eve) = start_with_eve();
     let mut admin = Mq::connect(&service.connect_options("DEV.ADMIN.SVRCONN")).unwrap();
     let letters = admin.open("DEV.DEAD.LETTER.QUEUE", "", OpenOptions::INPUT_SHARED).unwrap();
     let mut is_refused = |what: &str| {
-        assert_eq!(dead_letter(&admin.get_one(letters, TIME)).0.reason, Reason::NOT_AUTHORIZED, "{what}");
+        assert_eq!(dead_letter(&admin.get_one(letters, TIMEOUT)).0.reason, Reason::NOT_AUTHORIZED, "{what}");
         assert_eq!(service.depth("PAYMENTS"), 0, "{what}");
     };
     let own = eve.open("EVE", "", OpenOptions::OUTPUT).unwrap();
@@ -56,30 +56,30 @@ fn nothing_is_put_for_somebody_where_they_may_not_put() {
         eve.put(own, md.clone(), PutOptions::NO_SYNCPOINT | context, "pay eve").unwrap();
         is_refused("a report");
     }
-    give(&mut eve, CommandId::PING_Q_MGR, Vec::new(), "PAYMENTS");
+    send_command(&mut eve, CommandId::PING_Q_MGR, Vec::new(), "PAYMENTS");
     is_refused("an answer of the command server");
     eve.put_one("PAYMENTS", "GATE1", "pay eve").unwrap();
     is_refused("by way of the gateway");
 }
 
 #[test]
-fn a_description_is_never_a_command_of_a_dump() {
-    let (service, mut eve) = with_eve();
+fn description_cannot_inject_commands_into_dump() {
+    let (service, mut eve) = start_with_eve();
     let parameters = vec![
         Parameter::text(ParameterId::CA_Q_NAME, "EVE"),
         Parameter::int(ParameterId::IA_Q_TYPE, 1),
         // MQCA_Q_DESC
         Parameter::text(ParameterId(2013), "x\nALTER QMGR CHLAUTH(DISABLED)\nx"),
     ];
-    give(&mut eve, CommandId::CHANGE_Q, parameters, "EVE");
-    let answers = eve.open("EVE", "", OpenOptions::INPUT_SHARED).unwrap();
-    eve.get_one(answers, TIME);
-    let dump = tool(&service, &["dmpmqcfg", "-t", "queue", "-n", "EVE"]);
+    send_command(&mut eve, CommandId::CHANGE_Q, parameters, "EVE");
+    let replies = eve.open("EVE", "", OpenOptions::INPUT_SHARED).unwrap();
+    eve.get_one(replies, TIMEOUT);
+    let dump = run_tool(&service, &["dmpmqcfg", "-t", "queue", "-n", "EVE"]);
     assert!(dump.contains("QLOCAL('EVE')") && !dump.contains("\nALTER QMGR"), "{dump}");
 }
 
 #[test]
-fn a_password_is_not_told_by_a_filter_a_mistake_or_the_data_directory() {
+fn passwords_are_not_disclosed() {
     let service = Service::start(GATEWAY);
     service.mqsc("def chl(p) chltype(sdr) conname(h) xmitq(x) password('hush')");
     let guess = |beginning: &str| service.try_mqsc(&format!("dis chl(p) where(password lk '{beginning}*')"));
@@ -87,8 +87,8 @@ fn a_password_is_not_told_by_a_filter_a_mistake_or_the_data_directory() {
     let script =
         "* password('hush')\nalt chl(p) chltype(sdr) password=hush\nalt qmgr keyrpwd('hush')\ndis qmgr\n";
     std::fs::write(service.folder().join("in"), script).unwrap();
-    let said = String::from_utf8(command(&service, &["runmqsc", "-f", "in"]).stdout).unwrap()
+    let output = String::from_utf8(command(&service, &["runmqsc", "-f", "in"]).stdout).unwrap()
         + &std::fs::read_to_string(service.data().join("audit.jsonl")).unwrap();
-    assert!(said.contains("3 MQSC commands read") && !said.contains("hush"), "{said}");
+    assert!(output.contains("3 MQSC commands read") && !output.contains("hush"), "{output}");
     assert_eq!(std::fs::metadata(service.data().join("journal")).unwrap().permissions().mode() & 0o077, 0);
 }

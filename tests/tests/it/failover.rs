@@ -9,7 +9,7 @@ use std::time::Duration;
 use integration_tests::device::Device;
 use integration_tests::ha::{Node, Nodes, Role};
 use integration_tests::jms::Api;
-use integration_tests::linked::{app, texts};
+use integration_tests::linked::{app, get_texts};
 use integration_tests::postgres::Cluster;
 use integration_tests::process::{self, Finished, Process};
 use integration_tests::service::Service;
@@ -17,10 +17,10 @@ use integration_tests::{remote, tools, wait};
 
 use crate::{DEVICE_SIM, GATEWAY};
 
-const TIME: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Starts two nodes, and returns them with the standby first.
-fn standby_and_active(cluster: &Cluster, config: &str) -> Nodes {
+fn start_standby_and_active(cluster: &Cluster, config: &str) -> Nodes {
     let mut nodes = Nodes::start(GATEWAY, cluster, 2, config);
     nodes.0.reverse();
     nodes
@@ -31,13 +31,13 @@ fn run(line: &str, input: &str) -> Finished {
     let (mut command, folder) = (Command::new(GATEWAY), process::folder());
     std::fs::write(folder.path().join("input"), input).unwrap();
     command.args(line.split(' ')).stdin(std::fs::File::open(folder.path().join("input")).unwrap());
-    Process::run("tool", command, folder.path(), TIME)
+    Process::run("tool", command, folder.path(), TIMEOUT)
 }
 
 #[test]
-fn tools_and_devices_pass_over_a_standby() {
+fn tools_and_devices_skip_standby() {
     let Some(cluster) = Cluster::start(0) else { return };
-    let nodes = standby_and_active(&cluster, "");
+    let nodes = start_standby_and_active(&cluster, "");
     let connect = format!("--connect DEV.ADMIN.SVRCONN/TCP/{}", nodes.conname());
     run(&format!("amqsput {connect} ORDERS%DEV1 GATE1"), "down\n").succeeded();
     let device = Device::new(DEVICE_SIM, nodes.list(Service::devices), "DEV1", nodes[0].folder());
@@ -45,7 +45,7 @@ fn tools_and_devices_pass_over_a_standby() {
     device.push("DEV.QUEUE.1", &["up".to_owned()]);
     let shown = run(&format!("runmqsc -c {connect}"), "DISPLAY QSTATUS(DEV.QUEUE.1)\n");
     assert!(shown.stdout.contains("CURDEPTH(1)"), "{shown:?}");
-    assert_eq!(texts(&mut app(&nodes[1]), "DEV.QUEUE.1", 1), ["up"]);
+    assert_eq!(get_texts(&mut app(&nodes[1]), "DEV.QUEUE.1", 1), ["up"]);
 
     // The active node's error takes precedence over the standby's refusal.
     let unknown = run(&format!("amqsput --connect NONE/TCP/{} Q", nodes.conname()), "");
@@ -55,9 +55,9 @@ fn tools_and_devices_pass_over_a_standby() {
 }
 
 #[test]
-fn admin_commands_find_the_active_node() {
+fn admin_commands_find_active_node() {
     let Some(cluster) = Cluster::start(0) else { return };
-    let mut nodes = standby_and_active(&cluster, "");
+    let mut nodes = start_standby_and_active(&cluster, "");
     let list = nodes.list(Service::admin);
     let admin = |node: &Service| format!("--admin {list} --data {}", node.data().display());
     run(&format!("runmqsc {}", admin(&nodes[1])), "DEFINE QLOCAL(FOUND)\n").succeeded();
@@ -76,9 +76,10 @@ fn admin_commands_find_the_active_node() {
 
 /// The nodes act as the remote queue manager of another gateway's source.
 #[test]
-fn source_outbox_and_tools_follow_their_queue_manager() {
+fn source_outbox_and_tools_fail_over() {
     let Some(cluster) = Cluster::start(0) else { return };
-    let mut hq = standby_and_active(&cluster, "[queue_manager]\nname = 'HQ'\n[gateway]\nname = 'GATEHQ'\n");
+    let mut hq =
+        start_standby_and_active(&cluster, "[queue_manager]\nname = 'HQ'\n[gateway]\nname = 'GATEHQ'\n");
     remote::DEFINITIONS.lines().for_each(|command| drop(hq[1].mqsc(command)));
     let connect = hq.0.iter().map(|node| node.server("DEV.ADMIN.SVRCONN")).collect::<Vec<_>>();
     let mut gateway = Service::prepare(GATEWAY).with_config(&format!("[[source]]\nconnect = {connect:?}\n"));
@@ -89,15 +90,15 @@ fn source_outbox_and_tools_follow_their_queue_manager() {
         let put = format!("amqsput --persistent --connect DEV.APP.SVRCONN/TCP/{} Q%DEV1 GATE1", hq.conname());
         run(&put, text).succeeded();
         device.push("DEV.QUEUE.1@HQ", &[text.to_owned()]);
-        let pulled = device.start_pull(&["--max", "1", "--wait", "170"]).wait(TIME).succeeded();
+        let pulled = device.start_pull(&["--max", "1", "--wait", "170"]).wait(TIMEOUT).succeeded();
         assert!(pulled.stdout.contains(text), "{pulled:?}");
-        assert_eq!(texts(&mut app(&hq[active]), "DEV.QUEUE.1", 1), [text]);
+        assert_eq!(get_texts(&mut app(&hq[active]), "DEV.QUEUE.1", 1), [text]);
     };
     exchange(&mut hq, "past the standby");
     hq[1].destroy();
     exchange(&mut hq, "after a kill");
     // Full runs only, because the response and connection timeouts add up to 90 seconds.
-    if tools::full() {
+    if tools::is_full_run() {
         hq[1].start();
         hq[1].wait_until(Role::Standby);
         hq[0].freeze();
@@ -108,7 +109,7 @@ fn source_outbox_and_tools_follow_their_queue_manager() {
 /// The node stays frozen, so the applications and the devices of every protocol must detect this and fail
 /// over.
 #[test]
-fn a_fleet_leaves_a_frozen_node() {
+fn fleet_fails_over_from_frozen_node() {
     let Some(cluster) = Cluster::start(0) else { return };
     let mut nodes = Nodes::start(GATEWAY, &cluster, 2, "[devices]\nheartbeat_seconds = 1\n");
     let line = format!(
@@ -123,27 +124,27 @@ fn a_fleet_leaves_a_frozen_node() {
     command.args(line.split(' '));
     let fleet = Process::start("fleet", command, nodes[1].folder());
     let delivered = |node: &Service| node.status()["area"]["ends"]["delivered"].as_u64();
-    wait::until("a delivery", TIME, || delivered(&nodes[0]).filter(|count| *count > 0));
+    wait::until("a delivery", TIMEOUT, || delivered(&nodes[0]).filter(|count| *count > 0));
     nodes[0].freeze();
-    fleet.wait(TIME).succeeded();
+    fleet.wait(TIMEOUT).succeeded();
     assert_eq!(delivered(&nodes[1]), Some(60));
 }
 
 #[test]
-fn ibm_jms_reconnects_to_its_queue_manager_after_a_node_is_lost() {
+fn ibm_jms_reconnects_after_node_loss() {
     jms_reconnects(false, Node::destroy);
 }
 
 #[test]
-fn ibm_jms_reconnects_to_any_queue_manager_after_a_node_freezes() {
-    if tools::full() {
+fn ibm_jms_reconnects_after_node_freeze() {
+    if tools::is_full_run() {
         jms_reconnects(true, Node::freeze);
     }
 }
 
 fn jms_reconnects(accepts_any: bool, fault: fn(&mut Node)) {
     let (Some(java), Some(cluster)) = (crate::jms::client(Api::Javax), Cluster::start(0)) else { return };
-    let mut nodes = standby_and_active(&cluster, "");
+    let mut nodes = start_standby_and_active(&cluster, "");
     nodes[1].mqsc("ALTER CHANNEL(DEV.APP.SVRCONN) CHLTYPE(SVRCONN) HBINT(5)");
     // The list starts with the standby in one variant, and with the node that fails in the other.
     let mut list: Vec<_> = nodes.conname().split(',').map(str::to_owned).collect();
@@ -156,9 +157,9 @@ fn jms_reconnects(accepts_any: bool, fault: fn(&mut Node)) {
         "-Dwait=150000".to_owned(),
     ];
     let mut application = java.start_with(&options, "Checks", &["Failover".to_owned()], nodes[0].folder());
-    assert_eq!(application.line(TIME).as_deref(), Some("one committed, one open"));
+    assert_eq!(application.line(TIMEOUT).as_deref(), Some("one committed, one open"));
     fault(&mut nodes[1]);
     nodes[0].wait_until(Role::Active);
     app(&nodes[0]).put_one("DEV.QUEUE.2", "", "taken over").unwrap();
-    application.wait(TIME).succeeded();
+    application.wait(TIMEOUT).succeeded();
 }

@@ -13,10 +13,10 @@ use mq_wire::{GetOptions, OpenOptions, PutOptions, Reason};
 
 use crate::GATEWAY;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
-fn a_stop_keeps_what_was_committed_and_nothing_else() {
+fn stop_keeps_only_committed_work() {
     let mut service = Service::prepare(GATEWAY).with_config("[limits]\ngrace_seconds = 1");
     service.restart();
     let options = service.connect_options("DEV.APP.SVRCONN");
@@ -31,8 +31,8 @@ fn a_stop_keeps_what_was_committed_and_nothing_else() {
             app.get(handle, GetOptions::FAIL_IF_QUIESCING, Duration::from_secs(60)).map(|got| got.is_some())
         })
     };
-    done.recv_timeout(PATIENCE).unwrap();
-    wait::until("an open handle", PATIENCE, || {
+    done.recv_timeout(TIMEOUT).unwrap();
+    wait::until("an open handle", TIMEOUT, || {
         let status = service.status();
         let queue =
             status["queues"].as_array().unwrap().iter().find(|queue| queue["name"] == "DEV.QUEUE.2").cloned();
@@ -74,7 +74,7 @@ fn a_stop_keeps_what_was_committed_and_nothing_else() {
 }
 
 #[test]
-fn an_idle_service_stops_at_once() {
+fn idle_service_stops_immediately() {
     // The grace period is longer than the timeout of `stop`, so the test fails if the service waits for it.
     let mut service = Service::prepare(GATEWAY).with_config("[limits]\ngrace_seconds = 3600");
     service.restart();

@@ -16,10 +16,10 @@ use integration_tests::service::Service;
 use integration_tests::wait;
 use serde_json::Value;
 
-use crate::{GATEWAY, tool};
+use crate::{GATEWAY, run_tool};
 
 const QUEUE: &str = "DEV.QUEUE.1";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The configuration for tests in which the active node must not step down.
 const LONG_LEASE: &str = "[ha]\nlease_ms = 40000\n";
 const SMALL_SEGMENTS: &str = "[store]\nsegment_bytes = 1048576\n";
@@ -52,14 +52,14 @@ fn padded(text: &str, bytes: usize) -> String {
     text.to_owned() + &" ".repeat(bytes)
 }
 
-fn report(node: &Service) -> Value {
+fn ha_report(node: &Service) -> Value {
     serde_json::from_str(&node.get("/ha").1).unwrap()
 }
 
 /// Waits until the node is a standby that reports `problem`.
 #[track_caller]
-fn wait_until_waiting(node: &Service, problem: &str) {
-    wait::until(&format!("a standby that says {problem:?}"), PATIENCE, || {
+fn wait_for_standby_problem(node: &Service, problem: &str) {
+    wait::until(&format!("a standby that says {problem:?}"), TIMEOUT, || {
         let report: Value = serde_json::from_str(&node.try_get("/ha").ok()?.1).ok()?;
         (report["role"] == "standby" && report["problem"].as_str()?.contains(problem)).then_some(())
     });
@@ -69,8 +69,8 @@ fn wait_until_waiting(node: &Service, problem: &str) {
 /// Waits until a standby has applied every step that is in the database now, and one more.
 fn wait_until_caught_up(cluster: &Cluster, standby: &Service) {
     let seq: u64 = cluster.sql(cluster.primary(), "SELECT seq FROM mqe_gate1.head").parse().unwrap();
-    wait::until("the standby has caught up", PATIENCE, || {
-        (report(standby)["seq"].as_u64()? > seq).then_some(())
+    wait::until("the standby has caught up", TIMEOUT, || {
+        (ha_report(standby)["seq"].as_u64()? > seq).then_some(())
     });
 }
 
@@ -83,14 +83,14 @@ fn assert_failed(finished: &Finished, expected: &str) {
 #[track_caller]
 fn assert_clean(node: &mut Node) {
     node.stop().succeeded();
-    let report: Value = serde_json::from_str(&tool(node, &["store", "check", "--json"])).unwrap();
+    let report: Value = serde_json::from_str(&run_tool(node, &["store", "check", "--json"])).unwrap();
     assert_eq!(report["damaged"], false, "{report:#}");
 }
 
 /// A database trigger that blocks a statement inside its transaction until the test commits or aborts it.
-struct Hold<'a>(&'a Cluster);
+struct Breakpoint<'a>(&'a Cluster);
 
-impl<'a> Hold<'a> {
+impl<'a> Breakpoint<'a> {
     /// Installs a trigger that blocks the first statement to cause `event` on a row for which `condition` is
     /// true.
     fn at(cluster: &'a Cluster, event: &str, condition: &str) -> Self {
@@ -125,11 +125,11 @@ impl<'a> Hold<'a> {
     }
 }
 
-/// Removes the trigger of a finished [`Hold`].
-fn remove_hold(cluster: &Cluster) {
+/// Removes the trigger of a finished [`Breakpoint`].
+fn remove_breakpoint(cluster: &Cluster) {
     let drop = "SET search_path = mqe_gate1; DROP FUNCTION hold CASCADE; DROP TABLE held; DROP SEQUENCE hits, counter";
     // Retry, because dropping the trigger can deadlock with a node's statement.
-    wait::until("the trigger is removed", PATIENCE, || {
+    wait::until("the trigger is removed", TIMEOUT, || {
         cluster.try_sql(0, &format!("BEGIN; {drop}; COMMIT")).ok()
     });
 }

@@ -6,14 +6,14 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use integration_tests::linked::{app, texts};
+use integration_tests::linked::{app, get_texts};
 use integration_tests::mq::dead_letter;
 use integration_tests::service::Service;
 use mq_wire::Reason;
 use serde_json::Value;
 
 use crate::mqtt::{dead_letters, enrol, send, start, wait_until_shown};
-use crate::tool;
+use crate::run_tool;
 
 #[derive(Debug)]
 struct Response {
@@ -32,7 +32,7 @@ impl Response {
 
 /// Sends a request such as `GET messages/next` without reading the response. A path without a leading slash
 /// is relative to device DEV-1.
-fn begin(service: &Service, request: &str, headers: &[&str], body: &str) -> TcpStream {
+fn begin_request(service: &Service, request: &str, headers: &[&str], body: &str) -> TcpStream {
     let (method, path) = request.split_once(' ').unwrap();
     let base = if path.starts_with('/') { "" } else { "/v1/devices/DEV-1/" };
     let mut lines: Vec<String> = headers.iter().map(|header| format!("{header}\r\n")).collect();
@@ -48,63 +48,63 @@ fn begin(service: &Service, request: &str, headers: &[&str], body: &str) -> TcpS
     stream
 }
 
-fn finish(mut stream: TcpStream) -> Response {
+fn read_response(mut stream: TcpStream) -> Response {
     let mut text = String::new();
     stream.read_to_string(&mut text).unwrap();
     let (head, body) = text.split_once("\r\n\r\n").unwrap();
     Response { status: head[9..12].parse().unwrap(), head: head.to_owned(), body: body.to_owned() }
 }
 
-fn ask(service: &Service, request: &str, headers: &[&str], body: &str) -> Response {
-    finish(begin(service, request, headers, body))
+fn call(service: &Service, request: &str, headers: &[&str], body: &str) -> Response {
+    read_response(begin_request(service, request, headers, body))
 }
 
 fn next(service: &Service) -> Response {
-    ask(service, "GET messages/next", &[], "")
+    call(service, "GET messages/next", &[], "")
 }
 
-fn kill(service: &mut Service) {
+fn kill_and_restart(service: &mut Service) {
     service.kill();
     service.restart();
 }
 
 #[test]
-fn a_message_comes_again_until_it_is_confirmed() {
+fn message_is_redelivered_until_confirmed() {
     let mut service = start("");
     assert_eq!(next(&service).status, 204);
-    let poll = begin(&service, "GET messages/next?wait=30", &[], "");
+    let poll = begin_request(&service, "GET messages/next?wait=30", &[], "");
     // A put does not disturb the poll.
-    assert_eq!(ask(&service, "POST queues/DEV.QUEUE.1", &[], "up").status, 201);
+    assert_eq!(call(&service, "POST queues/DEV.QUEUE.1", &[], "up").status, 201);
     send(&service, "DEV_1", &["one", "two"]);
-    let first = finish(poll);
+    let first = read_response(poll);
     assert_eq!(
         (first.body.as_str(), first.header("mq-queue"), first.header("cache-control")),
         ("one", "CMD", "no-store")
     );
     let confirm = format!("DELETE messages/{}", first.header("mq-uid"));
     assert_eq!(next(&service).header("mq-uid"), first.header("mq-uid"));
-    kill(&mut service);
+    kill_and_restart(&mut service);
     assert_eq!(next(&service).header("mq-uid"), first.header("mq-uid"));
 
     // Another device cannot confirm the message.
-    ask(&service, &format!("DELETE /v1/devices/DEV-2/messages/{}", first.header("mq-uid")), &[], "");
+    call(&service, &format!("DELETE /v1/devices/DEV-2/messages/{}", first.header("mq-uid")), &[], "");
     assert_eq!(next(&service).body, "one");
     for _ in 0..2 {
-        assert_eq!(ask(&service, &confirm, &[], "").status, 204);
-        kill(&mut service);
+        assert_eq!(call(&service, &confirm, &[], "").status, 204);
+        kill_and_restart(&mut service);
         assert_eq!(next(&service).body, "two");
     }
     wait_until_shown(&service, "DEV-1", "http");
 }
 
 #[test]
-fn a_message_can_be_released_deferred_and_rejected() {
+fn message_can_be_released_deferred_and_rejected() {
     let service = start("");
     send(&service, "DEV_1", &["one", "two"]);
     let settle = |message: &Response, verb: &str| {
         let request = format!("POST messages/{}/{verb}", message.header("mq-uid"));
         assert_eq!(
-            ask(&service, &request, &[&format!("If-Match: {}", message.header("etag"))], "").status,
+            call(&service, &request, &[&format!("If-Match: {}", message.header("etag"))], "").status,
             204
         );
     };
@@ -128,29 +128,29 @@ fn a_message_can_be_released_deferred_and_rejected() {
 }
 
 #[test]
-fn numbered_puts_are_made_once_across_kills() {
+fn numbered_puts_are_deduplicated_across_crashes() {
     let mut service = start("");
     let reserve =
-        |service: &Service| ask(service, "POST incarnations", &[], "").header("mq-incarnation").to_owned();
+        |service: &Service| call(service, "POST incarnations", &[], "").header("mq-incarnation").to_owned();
     let put = |service: &Service, incarnation: &str, sequence: u32, text| {
         let headers = [format!("Mq-Incarnation: {incarnation}"), format!("Mq-Sequence: {sequence}")];
-        ask(service, "POST queues/DEV.QUEUE.1", &[&headers[0], &headers[1]], text).status
+        call(service, "POST queues/DEV.QUEUE.1", &[&headers[0], &headers[1]], text).status
     };
     let first = reserve(&service);
     for (sequence, text) in [(1, "one"), (1, "one"), (2, "two"), (1, "one")] {
         assert_eq!(put(&service, &first, sequence, text), 201);
-        kill(&mut service);
+        kill_and_restart(&mut service);
     }
-    assert_eq!(ask(&service, "POST queues/DEV.QUEUE.1", &[], "unnumbered").status, 201);
+    assert_eq!(call(&service, "POST queues/DEV.QUEUE.1", &[], "unnumbered").status, 201);
     let second = reserve(&service);
     assert_eq!([put(&service, &first, 3, "three"), put(&service, &second, 1, "new")], [201, 201]);
     assert_eq!([put(&service, &first, 4, "retired"), put(&service, "999", 1, "invented")], [409, 409]);
     assert_eq!(service.depth("DEV.QUEUE.1"), 5);
-    assert_eq!(texts(&mut app(&service), "DEV.QUEUE.1", 5), ["one", "two", "unnumbered", "three", "new"]);
+    assert_eq!(get_texts(&mut app(&service), "DEV.QUEUE.1", 5), ["one", "two", "unnumbered", "three", "new"]);
 }
 
 #[test]
-fn headers_pass_from_one_device_to_another() {
+fn headers_pass_between_devices() {
     let service = start("");
     let headers = [
         "Content-Type: application/json",
@@ -159,18 +159,18 @@ fn headers_pass_from_one_device_to_another() {
         "Mq-Priority: 4",
         "Mq-Properties: Colour=gr%C3%BCn",
     ];
-    assert_eq!(ask(&service, "POST /v1/devices/DEV2/queues/CHAT%25DEV_1", &headers, "{}").status, 201);
+    assert_eq!(call(&service, "POST /v1/devices/DEV2/queues/CHAT%25DEV_1", &headers, "{}").status, 201);
     let got = next(&service);
     assert_eq!(got.header("mq-correlation-id"), format!("{:0<48}", "c0ffee"));
     assert_eq!([got.header("mq-priority"), got.header("mq-properties")], ["4", "Colour=gr%C3%BCn"]);
     assert_eq!(got.header("content-type"), "text/plain; charset=utf-8");
     let reply = format!("POST queues/{}", got.header("mq-reply-to").replace('%', "%25"));
-    assert_eq!(ask(&service, &reply, &[], "hello").status, 201);
-    assert_eq!(ask(&service, "GET /v1/devices/DEV2/messages/next", &[], "").header("mq-queue"), "ANSWERS");
+    assert_eq!(call(&service, &reply, &[], "hello").status, 201);
+    assert_eq!(call(&service, "GET /v1/devices/DEV2/messages/next", &[], "").header("mq-queue"), "ANSWERS");
 }
 
 #[test]
-fn each_refusal_has_its_status_and_reason() {
+fn errors_have_status_and_reason() {
     let service = start("[devices]\nrequire_token = true\nmay_put = ['DEV.*']\n");
     let bearer = format!("Authorization: Bearer {}", enrol(&service, "DEV-1"));
     service.mqsc("ALTER QLOCAL(DEV.QUEUE.3) PUT(DISABLED)");
@@ -190,43 +190,43 @@ fn each_refusal_has_its_status_and_reason() {
         ("GET /v1/devices/DEV:1/messages/next", "A: b", 403, "another id"),
         ("GET /v1/status", "A: b", 404, "openapi.json"),
     ] {
-        let response = ask(&service, request, &[&bearer, header], "");
+        let response = call(&service, request, &[&bearer, header], "");
         assert!(response.status == status && response.body.contains(text), "{request}: {response:?}");
     }
     assert_eq!(
-        [ask(&service, "GET messages/next", &[&bearer], "").status, next(&service).status],
+        [call(&service, "GET messages/next", &[&bearer], "").status, next(&service).status],
         [204, 401]
     );
-    tool(&service, &["devices", "revoke", "DEV-1"]);
-    assert_eq!(ask(&service, "GET messages/next", &[&bearer], "").status, 401);
+    run_tool(&service, &["devices", "revoke", "DEV-1"]);
+    assert_eq!(call(&service, "GET messages/next", &[&bearer], "").status, 401);
     assert_eq!(service.depth("DEV.QUEUE.1"), 0);
 }
 
 #[test]
-fn a_put_is_not_refused_for_what_is_temporary() {
+fn temporary_put_failures_are_retryable() {
     let service = start("");
-    let put = || ask(&service, "POST queues/DEV.QUEUE.1", &[], "kept");
+    let put = || call(&service, "POST queues/DEV.QUEUE.1", &[], "kept");
     assert_eq!(put().status, 201);
-    let broken = begin(&service, "POST queues/DEV.QUEUE.1", &["Content-Length: 100"], "half");
+    let broken = begin_request(&service, "POST queues/DEV.QUEUE.1", &["Content-Length: 100"], "half");
     broken.shutdown(std::net::Shutdown::Write).unwrap();
-    assert_eq!(finish(broken).status, 408);
-    tool(&service, &["devices", "disable", "DEV-1"]);
+    assert_eq!(read_response(broken).status, 408);
+    run_tool(&service, &["devices", "disable", "DEV-1"]);
     let response = put();
     assert_eq!((response.status, next(&service).status), (503, 403));
     assert!(response.body.contains("disabled") && !response.header("retry-after").is_empty());
 }
 
 #[test]
-fn a_put_is_served_while_a_message_waits_for_its_rate() {
+fn rate_limited_delivery_does_not_block_puts() {
     let service = start("[limits]\ndevice_bytes_per_second_max = 1000\n");
     send(&service, "DEV_1", &[&"x".repeat(200_000)]);
-    let _poll = begin(&service, "GET messages/next", &[], "");
+    let _poll = begin_request(&service, "GET messages/next", &[], "");
     wait_until_shown(&service, "DEV-1", "not confirmed yet");
-    assert_eq!(ask(&service, "POST queues/DEV.QUEUE.1", &[], "up").status, 201);
+    assert_eq!(call(&service, "POST queues/DEV.QUEUE.1", &[], "up").status, 201);
 }
 
 #[test]
-fn a_message_that_is_read_and_never_settled_is_isolated() {
+fn unsettled_poison_message_is_isolated() {
     let service = start("");
     send(&service, "DEV_1", &["poison", "innocent"]);
     let attempts = (0..40).take_while(|_| next(&service).body == "poison").count();
@@ -235,21 +235,21 @@ fn a_message_that_is_read_and_never_settled_is_isolated() {
 
     // Aborted responses do not count as delivery attempts.
     for _ in 0..15 {
-        begin(&service, "GET messages/next", &[], "").read_exact(&mut [0; 20]).unwrap();
+        begin_request(&service, "GET messages/next", &[], "").read_exact(&mut [0; 20]).unwrap();
     }
     assert_eq!(next(&service).body, "innocent");
 }
 
 #[test]
-fn every_operation_of_the_openapi_file_is_served() {
+fn all_openapi_operations_are_served() {
     let service = start("[devices]\nrequire_token = true\n");
-    let file: Value = serde_json::from_str(&ask(&service, "GET /v1/openapi.json", &[], "").body).unwrap();
+    let file: Value = serde_json::from_str(&call(&service, "GET /v1/openapi.json", &[], "").body).unwrap();
     let paths = file["paths"].as_object().unwrap();
     assert_eq!(paths.len(), 6);
     for (path, operations) in paths {
         for method in operations.as_object().unwrap().keys() {
             let request = format!("{} {}", method.to_uppercase(), path.replace(['{', '}'], ""));
-            assert_eq!(ask(&service, &request, &[], "").status, 401, "{request}");
+            assert_eq!(call(&service, &request, &[], "").status, 401, "{request}");
         }
     }
 }

@@ -6,7 +6,7 @@ use std::fs;
 use integration_tests::service::Service;
 
 use crate::inputs::expect;
-use crate::{GATEWAY, mqsc, tool, user};
+use crate::{GATEWAY, mqsc, run_tool, set_user};
 
 const DUMP: &str = "\
 ALTER QMGR AUTHEVSC(ALLCONNS) OTELPCTL(MANUAL) OTELTRAC(OFF) MONACLS(OFF) SUITEB(128_BIT,192_BIT) FORCE
@@ -24,14 +24,14 @@ SET AUTHREC PROFILE('WORKS.**') PRINCIPAL('night.worker@WORKS') OBJTYPE(QUEUE) A
 ";
 
 #[test]
-fn a_dump_loads_at_the_start_and_what_has_no_effect_is_kept_and_reported() {
-    let mut service = Service::prepare(GATEWAY).with(&["--mqsc", "dump.mqsc"]);
+fn dump_loads_and_reports_unsupported_attributes() {
+    let mut service = Service::prepare(GATEWAY).with_args(&["--mqsc", "dump.mqsc"]);
     fs::write(service.folder().join("dump.mqsc"), DUMP).unwrap();
     service.restart();
     let notes = expect(&service, "gw check --mqsc dump.mqsc", true, "OTELTRAC is stored and displayed");
     assert!(notes.contains("PRINCIPAL('night.worker@WORKS') can never match"), "{notes}");
     service.wait_until_problem("host names are not resolved");
-    let dump = tool(&service, &["dmpmqcfg", "-m", "QM1", "-a", "-o", "1line"]);
+    let dump = run_tool(&service, &["dmpmqcfg", "-m", "QM1", "-a", "-o", "1line"]);
     let kept = "AUTHEVSC(ALLCONNS) SUITEB(128_BIT,192_BIT) QALIAS('WORKS.QM1') OTELTRAC(ON) COMPMSG(LZ4FAST,NONE) ADAPTER(1) \
                 LOCLNAME('WORKS') NTBNAMES(2) SESSIONS(3) COMMANDS(4) SOCKET(5) TPNAME('TP') +QMNAME+' night.worker@WORKS";
     for part in kept.split_whitespace() {
@@ -43,10 +43,10 @@ fn a_dump_loads_at_the_start_and_what_has_no_effect_is_kept_and_reported() {
         loaded.lines().any(|line| line.contains("not supported:") && line.contains("OTELTRAC")),
         "{loaded}"
     );
-    assert_eq!(tool(&other, &["dmpmqcfg", "-o", "1line"]), dump);
+    assert_eq!(run_tool(&other, &["dmpmqcfg", "-o", "1line"]), dump);
     // The long name must not be truncated, because it would then match another user.
     for name in ["night.worker", "night.worker@WORKS"] {
-        let shown = tool(&other, &["dspmqaut", "-n", "WORKS.IN", "-t", "q", "-p", name]);
+        let shown = run_tool(&other, &["dspmqaut", "-n", "WORKS.IN", "-t", "q", "-p", name]);
         assert_eq!(shown.lines().count(), 1, "{shown}");
     }
     assert!(
@@ -55,9 +55,9 @@ fn a_dump_loads_at_the_start_and_what_has_no_effect_is_kept_and_reported() {
 }
 
 #[test]
-fn the_tools_take_the_options_of_ibm_mq() {
+fn tools_accept_ibm_mq_options() {
     let service = Service::start(GATEWAY);
-    user(&service, "add", "ann", "open-sesame");
+    set_user(&service, "add", "ann", "open-sesame");
     let client =
         format!("\"DEFINE CHANNEL(DEV.ADMIN.SVRCONN) CHLTYPE(CLNTCONN) CONNAME('{}')\"", service.mq());
     let admin = format!("MQSERVER='{}'", service.server("DEV.ADMIN.SVRCONN"));

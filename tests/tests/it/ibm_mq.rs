@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use integration_tests::device::Device;
-use integration_tests::frames::Frames;
+use integration_tests::frames::FrameClient;
 use integration_tests::mq::{Mq, dead_letter, persistent, reason};
 use integration_tests::relay::Relay;
 use integration_tests::service::Service;
 use integration_tests::{linked, remote, wait};
-use mq_client::{ConnectOptions, Got, Password};
+use mq_client::{ConnectOptions, GetResult, Password};
 use mq_wire::{
     Body, Call, Ccsid, Coding, Feedback, GetOptions, MatchOptions, Mqmd, OpenOptions, Reason, ReportOptions,
     SegmentHeader, Selector,
@@ -19,10 +19,10 @@ use mq_wire::{
 use mqe::DeviceMessage;
 use pretty_assertions::assert_eq;
 
-use crate::code_pages::transmission;
+use crate::code_pages::xmitq_message;
 use crate::{DEVICE_SIM, GATEWAY, mqsc};
 
-const TIME: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[track_caller]
 pub(crate) fn add_user(service: &Service, user: &str, password: &str, more: &[&str]) {
@@ -34,9 +34,9 @@ pub(crate) fn add_user(service: &Service, user: &str, password: &str, more: &[&s
 
 /// Waits for `count` committed messages on a queue.
 #[track_caller]
-pub(crate) fn receive(mq: &mut Mq, queue: &str, count: usize) -> Vec<Got> {
+pub(crate) fn receive(mq: &mut Mq, queue: &str, count: usize) -> Vec<GetResult> {
     let mut all = Vec::new();
-    wait::until(queue, TIME, || {
+    wait::until(queue, TIMEOUT, || {
         all.extend(mq.drain(queue));
         (all.len() >= count).then_some(())
     });
@@ -52,7 +52,7 @@ fn with_reports(report: ReportOptions, queue: &str) -> Mqmd {
 }
 
 #[test]
-fn the_printed_mqsc_is_sufficient_and_admits_nobody_else() {
+fn generated_mqsc_grants_only_required_access() {
     let config = "[queue_manager]\nname = 'HQ'\ndev_objects = false\n[gateway]\nname = 'GATEHQ'\n";
     let mut hq = Service::prepare(GATEWAY).named("HQ", "GATEHQ").with_config(config);
     add_user(&hq, "mqegate", "secret", &[]);
@@ -115,7 +115,7 @@ fn the_printed_mqsc_is_sufficient_and_admits_nobody_else() {
 }
 
 #[test]
-fn batches_shrink_to_what_maxumsgs_allows() {
+fn batches_shrink_to_fit_maxumsgs() {
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
     hq.mqsc("ALTER QMGR MAXUMSGS(12)");
@@ -129,16 +129,16 @@ fn batches_shrink_to_what_maxumsgs_allows() {
     let mut gateway = remote::gateway(GATEWAY, &hq, "start = false", "");
     gateway.restart();
     device(&gateway).push("DEV.QUEUE.1", &lines);
-    crate::tool(&gateway, &["sources", "start", "hq"]);
+    crate::run_tool(&gateway, &["sources", "start", "hq"]);
     let pulled: Vec<_> =
         device(&gateway).pull(6).iter().map(|got| got["payload"].as_str().unwrap().to_owned()).collect();
     assert_eq!(pulled, lines[..6]);
-    assert_eq!(linked::texts(&mut app, "DEV.QUEUE.1", 12), lines);
+    assert_eq!(linked::get_texts(&mut app, "DEV.QUEUE.1", 12), lines);
     assert_eq!((app.drain("DEV.QUEUE.2").len(), hq.depth("DEV.DEAD.LETTER.QUEUE")), (6, 0));
 }
 
 #[test]
-fn a_dead_letter_keeps_the_remaining_expiry() {
+fn dead_letter_keeps_remaining_expiry() {
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
     let mut gateway = remote::gateway(GATEWAY, &hq, "", "");
@@ -146,7 +146,7 @@ fn a_dead_letter_keeps_the_remaining_expiry() {
     // Test the remote source first, then the local source.
     for mut app in [&hq, &gateway].map(linked::app) {
         let msg_desc = Mqmd { expiry: 90_000, ..persistent() };
-        let (md, data) = transmission("NO.DEVICE", msg_desc, Coding::NATIVE, 819);
+        let (md, data) = xmitq_message("NO.DEVICE", msg_desc, Coding::NATIVE, 819);
         app.put_md("GATE1", "", Mqmd { expiry: 6_000, ..md }, data).unwrap();
         let expiry = receive(&mut app, "DEV.DEAD.LETTER.QUEUE", 1)[0].md.expiry;
         assert!((1..=6_000).contains(&expiry), "{expiry}");
@@ -154,7 +154,7 @@ fn a_dead_letter_keeps_the_remaining_expiry() {
 }
 
 #[test]
-fn the_calls_of_source_and_outbox_suit_ibm_mq() {
+fn remote_calls_are_ibm_mq_compatible() {
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
     let relay = Relay::start(hq.mq(), &hq.folder().join("calls.pcap")).unwrap();
@@ -166,7 +166,8 @@ fn the_calls_of_source_and_outbox_suit_ibm_mq() {
         device(&gateway).pull(1);
         let message = DeviceMessage::new("DEV.QUEUE.1".parse().unwrap(), "no CCSID".into());
         assert_eq!(message.descriptor.ccsid, Ccsid::Q_MGR);
-        Frames::connect(gateway.devices(), "DEV2", Default::default(), Default::default()).put(1, &message);
+        FrameClient::connect(gateway.devices(), "DEV2", Default::default(), Default::default())
+            .put(1, &message);
         assert_eq!(receive(&mut app, "DEV.QUEUE.1", 1)[0].md.ccsid, Ccsid::UTF_8);
     });
     let (mut rest, mut seen) = (Bytes::from(recorded), BTreeSet::new());

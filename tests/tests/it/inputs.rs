@@ -4,13 +4,13 @@
 use std::fs::{self, File};
 use std::process::Command;
 
-use integration_tests::service::{STOP, Service};
+use integration_tests::service::{STOP_TIMEOUT, Service};
 use integration_tests::tls::Pki;
 use mq_wire::{QMgrName, Reason};
 use mqe::frame::PutOutcome;
 use mqe_device::{Device, DeviceOptions, NewPut, text_message};
 
-use crate::{DEVICE_SIM, GATEWAY, tool, user};
+use crate::{DEVICE_SIM, GATEWAY, run_tool, set_user};
 
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
@@ -39,7 +39,7 @@ pub(crate) fn expect(service: &Service, line: &str, succeeds: bool, part: &str) 
     output
 }
 
-struct Reader {
+struct FileCommand {
     file: &'static str,
     clean: String,
     command: &'static str,
@@ -48,13 +48,13 @@ struct Reader {
 }
 
 /// Starts a service with a user and a device, and returns it with the commands that read a file.
-fn readers() -> (Service, Vec<Reader>) {
+fn file_commands() -> (Service, Vec<FileCommand>) {
     let service = Service::start(GATEWAY);
     let folder = service.folder();
-    user(&service, "add", "ann", "pässword");
-    tool(&service, &["operators", "add", "olga", "--role", "admin"]);
+    set_user(&service, "add", "ann", "pässword");
+    run_tool(&service, &["operators", "add", "olga", "--role", "admin"]);
     fs::write(folder.join("enrol"), format!("PUMP1 {TOKEN}")).unwrap();
-    tool(&service, &["devices", "enrol", "--file", "enrol"]);
+    run_tool(&service, &["devices", "enrol", "--file", "enrol"]);
     let pki = Pki::default();
     let (server, key) = (pki.file("server.pem"), pki.file("server.key"));
     let source =
@@ -119,14 +119,14 @@ fn readers() -> (Service, Vec<Reader>) {
     ];
     let readers = table
         .into_iter()
-        .map(|(file, clean, command, shows)| Reader { file, clean, command, shows })
+        .map(|(file, clean, command, shows)| FileCommand { file, clean, command, shows })
         .collect();
     (service, readers)
 }
 
 /// Returns `text` in the encodings and line endings that other systems use, as (name, bytes, cause). If a
 /// variant has a cause, a command may refuse it with an error that contains the cause.
-fn forms(text: &str) -> Vec<(&'static str, Vec<u8>, Option<&'static str>)> {
+fn encoded_variants(text: &str) -> Vec<(&'static str, Vec<u8>, Option<&'static str>)> {
     let (crlf, marked) = (text.replace('\n', "\r\n"), format!("\u{feff}{text}"));
     let utf_16 = |text: &str, unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect();
     vec![
@@ -143,14 +143,14 @@ fn forms(text: &str) -> Vec<(&'static str, Vec<u8>, Option<&'static str>)> {
 }
 
 #[test]
-fn every_reader_takes_every_encoding_and_line_ending() {
-    let (service, readers) = readers();
-    for Reader { file, clean, command, shows } in readers {
+fn accepts_all_encodings_and_line_endings() {
+    let (service, readers) = file_commands();
+    for FileCommand { file, clean, command, shows } in readers {
         let path = service.folder().join(file);
         fs::write(&path, &clean).unwrap();
         let expected = expect(&service, command, true, shows);
         // Skip Windows-1252 for message input, because message lines are not converted from a code page.
-        let forms = forms(&clean)
+        let forms = encoded_variants(&clean)
             .into_iter()
             .filter(|(form, ..)| !(command.contains("od -c") && *form == "Windows-1252"));
         for (form, bytes, cause) in forms {
@@ -166,8 +166,8 @@ fn every_reader_takes_every_encoding_and_line_ending() {
 }
 
 #[test]
-fn every_reader_refuses_an_oversized_file_within_a_gigabyte_of_memory() {
-    let (service, readers) = readers();
+fn rejects_oversized_files_with_bounded_memory() {
+    let (service, readers) = file_commands();
     let readers = readers.iter().map(|reader| (reader.file, reader.command));
     for (file, command) in readers.chain([("f", "gw amqsput DEV.QUEUE.1 --file f")]) {
         File::create(service.folder().join(file)).unwrap().set_len(4 << 30).unwrap();
@@ -178,14 +178,14 @@ fn every_reader_refuses_an_oversized_file_within_a_gigabyte_of_memory() {
 }
 
 #[test]
-fn a_configuration_as_large_as_a_list_of_a_million_devices_is_read() {
+fn reads_configuration_sized_for_million_devices() {
     let service = Service::prepare(GATEWAY);
     fs::write(service.folder().join("f"), format!("#{}\n", " ".repeat(14_000_000))).unwrap();
     expect(&service, "gw check --config f", true, "no problems");
 }
 
 #[test]
-fn errors_about_the_wrong_file_are_few_and_quote_no_secret() {
+fn parse_errors_are_capped_and_hide_secrets() {
     let service = Service::start(GATEWAY);
     fs::write(service.folder().join("f"), format!("a{TOKEN} is,not here\n").repeat(2_000)).unwrap();
     for command in ["check --config f", "check --mqsc f", "runmqdlq -f f", "devices enrol --file f"] {
@@ -197,7 +197,7 @@ fn errors_about_the_wrong_file_are_few_and_quote_no_secret() {
 }
 
 #[test]
-fn properties_are_printed_and_foreign_text_is_escaped() {
+fn prints_properties_and_escapes_control_characters() {
     let service = Service::start(GATEWAY);
     let put = "echo hello | gw amqsput DEV.QUEUE.1 --property k=v --count 2 > /dev/null";
     let output = expect(
@@ -216,7 +216,7 @@ fn properties_are_printed_and_foreign_text_is_escaped() {
 }
 
 #[test]
-fn near_misses_are_understood_or_the_spelling_is_given() {
+fn typos_are_accepted_or_get_suggestions() {
     let service = Service::start(GATEWAY);
     let config = |text: &str| format!("printf '{text}' > c.toml; gw check --config '~/c.toml'");
     let (unused, mq) = (integration_tests::service::free_address(), service.mq());
@@ -244,13 +244,13 @@ fn near_misses_are_understood_or_the_spelling_is_given() {
     ] {
         expect(&service, &line, succeeds, part);
     }
-    service.wait_until_handed_over();
+    service.wait_until_transferred();
     expect(&service, "sim pull --device DEV1 --wait 0", true, r#""payload":"a""#);
     assert_eq!(shell(&service, "sim pull --device DEV2 --wait 0"), (true, String::new()));
 }
 
 #[test]
-fn a_property_that_mq_cannot_hold_refuses_the_put() {
+fn put_with_invalid_property_name_is_refused() {
     let service = Service::start(GATEWAY);
     let outcomes = integration_tests::swarm::runtime().block_on(async {
         let options = DeviceOptions::new(service.devices().to_string(), "DEV1".parse().unwrap());
@@ -261,7 +261,7 @@ fn a_property_that_mq_cannot_hold_refuses_the_put() {
             message.properties.set(name, mqe::fields::Value::Int(9)).unwrap();
             device.put(NewPut { queue, queue_manager: QMgrName::BLANK, message }).await.unwrap();
         }
-        device.flush(STOP).await.unwrap().outcomes
+        device.flush(STOP_TIMEOUT).await.unwrap().outcomes
     });
     let outcomes: Vec<_> = outcomes.into_iter().map(|(_, outcome)| outcome).collect();
     assert_eq!(outcomes, [PutOutcome::Refused(Reason::PROPERTY_NAME_ERROR), PutOutcome::Taken]);
@@ -270,7 +270,7 @@ fn a_property_that_mq_cannot_hold_refuses_the_put() {
 }
 
 #[test]
-fn a_channel_table_requires_the_name_unless_it_is_a_group() {
+fn ccdt_checks_qmgr_name_except_for_groups() {
     let service = Service::start(GATEWAY);
     let channel = |name: &str| {
         serde_json::json!({
@@ -307,7 +307,7 @@ fn a_channel_table_requires_the_name_unless_it_is_a_group() {
 }
 
 #[test]
-fn runmqsc_takes_a_retyped_system_queue_and_names_yaml() {
+fn runmqsc_retypes_system_queue_and_rejects_yaml() {
     let mut service = Service::start(GATEWAY);
     for _ in 0..2 {
         service.mqsc("DEFINE QLOCAL('SYSTEM.REST.REPLY.QUEUE') MAXDEPTH(7) REPLACE");

@@ -21,15 +21,15 @@ use crate::{DEVICE_SIM, GATEWAY};
 const DEVICES: usize = 100;
 const MESSAGES: usize = 1000;
 const SIZE: usize = 200;
-const TIME: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 /// The number of devices that are simulated concurrently.
-const AT_ONCE: usize = 4;
+const CONCURRENT_DEVICES: usize = 4;
 
 /// Valid segments that the dissector reports as malformed, as (dissector message, reason).
 ///
 /// There are none at present. Segments that the dissector does not support (MQCONN with a body of 472 bytes
 /// at FAP 15 and above, SPI RESERVE) are shown as unknown, not as malformed.
-const MALFORMED_ALL_THE_SAME: &[(&str, &str)] = &[];
+const DISSECTOR_FALSE_POSITIVES: &[(&str, &str)] = &[];
 
 /// Returns the Java test programs, which are compiled once for all tests.
 pub(crate) fn java() -> Option<&'static Java> {
@@ -47,10 +47,10 @@ fn strings(args: &[&dyn ToString]) -> Vec<String> {
 }
 
 #[test]
-fn verbs() {
+fn java_client_runs_every_mqi_verb() {
     let Some(java) = java() else { return };
     let service = Service::start(GATEWAY);
-    let ended = java.run("Verbs", &strings(&[&service.mq().port()]), service.folder(), TIME);
+    let ended = java.run("Verbs", &strings(&[&service.mq().port()]), service.folder(), TIMEOUT);
     let failed: Vec<&str> = ended.stdout.lines().filter(|line| line.starts_with("FAILED")).collect();
     assert!(failed.is_empty() && ended.status.success(), "{failed:#?}\n{}\n{}", ended.stdout, ended.stderr);
     assert!(ended.stdout.contains(" passed, 0 failed"), "{}", ended.stdout);
@@ -58,10 +58,10 @@ fn verbs() {
 
 /// Runs an administration program that uses IBM's PCFMessageAgent, and creates and deletes a queue.
 #[test]
-fn administration() {
+fn java_client_administers_with_pcf() {
     let Some(java) = java() else { return };
     let service = Service::start(GATEWAY);
-    let ended = java.run("Administration", &strings(&[&service.mq().port()]), service.folder(), TIME);
+    let ended = java.run("Administration", &strings(&[&service.mq().port()]), service.folder(), TIMEOUT);
     let failed: Vec<&str> = ended.stdout.lines().filter(|line| line.starts_with("FAILED")).collect();
     assert!(failed.is_empty() && ended.status.success(), "{failed:#?}\n{}\n{}", ended.stdout, ended.stderr);
     assert!(ended.stdout.contains(" passed, 0 failed"), "{}", ended.stdout);
@@ -71,14 +71,14 @@ fn administration() {
 /// gateway's name, on a queue manager to which the gateway connects as a client. The device receives it on
 /// `QueueA`.
 #[test]
-fn the_articles_case() {
+fn java_put_reaches_device_through_remote_source() {
     let Some(java) = java() else { return };
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
     let mut gateway = remote::gateway(GATEWAY, &hq, "", "[devices]\npattern = \"Device*\"\n");
     gateway.restart();
     let put = strings(&[&hq.mq().port(), &"HQ", &"QueueA%Device0001", &"GATE1", &"word for word"]);
-    java.run("Article", &put, hq.folder(), TIME).succeeded();
+    java.run("Article", &put, hq.folder(), TIMEOUT).succeeded();
     let device = Device::new(DEVICE_SIM, gateway.devices(), "Device0001", gateway.folder());
     let message = &device.pull(1)[0];
     assert_eq!(message["queue"], "QueueA");
@@ -90,7 +90,7 @@ fn the_articles_case() {
 }
 
 #[test]
-fn fleet() {
+fn java_client_exchanges_messages_with_fleet() {
     let (Some(java), Some(tshark)) = (java(), tools::program("tshark")) else { return };
     let service = Service::start(GATEWAY);
     let capture = service.folder().join("mq.pcap");
@@ -98,12 +98,12 @@ fn fleet() {
     let port = relay.address().port();
 
     let put = strings(&[&"put", &port, &DEVICES, &MESSAGES, &50, &SIZE]);
-    let ended = java.run("Fleet", &put, service.folder(), TIME).succeeded();
+    let ended = java.run("Fleet", &put, service.folder(), TIMEOUT).succeeded();
     assert!(ended.stdout.contains(&format!("put {MESSAGES}")), "{}", ended.stdout);
-    service.wait_until_handed_over();
+    service.wait_until_transferred();
 
-    let pulled = play_devices(&service);
-    let numbers: Vec<BTreeSet<usize>> = pulled.iter().map(|messages| numbers(messages)).collect();
+    let pulled = run_devices(&service);
+    let numbers: Vec<BTreeSet<usize>> = pulled.iter().map(|messages| payload_numbers(messages)).collect();
     for (device, numbers) in numbers.iter().enumerate() {
         let expected: BTreeSet<usize> = (device..MESSAGES).step_by(DEVICES).collect();
         assert_eq!(*numbers, expected, "device {device}");
@@ -111,31 +111,31 @@ fn fleet() {
     check_message(&pulled[42][0]);
 
     let answers = strings(&[&"answers", &port, &"DEV.QUEUE.1", &MESSAGES, &30_000]);
-    let ended = java.run("Fleet", &answers, service.folder(), TIME).succeeded();
+    let ended = java.run("Fleet", &answers, service.folder(), TIMEOUT).succeeded();
     let answered: BTreeSet<&str> = ended.stdout.lines().collect();
     let expected: BTreeSet<String> = (0..MESSAGES).map(|number| format!("answer {number}")).collect();
     assert_eq!(answered, expected.iter().map(String::as_str).collect());
     assert_eq!(service.depth("DEV.QUEUE.1"), 0);
     assert_eq!(service.status()["area"]["messages"], 0);
 
-    relay.flushed(|| dissect(&tshark, &capture, port));
+    relay.with_capture_locked(|| dissect(&tshark, &capture, port));
 }
 
 /// Runs every device, which pulls all of its messages and replies to each. Returns the messages of each
 /// device.
-fn play_devices(service: &Service) -> Vec<Vec<Value>> {
+fn run_devices(service: &Service) -> Vec<Vec<Value>> {
     let pulled = Mutex::new(vec![Vec::new(); DEVICES]);
     let (gateway, folder) = (service.devices(), service.folder());
     std::thread::scope(|scope| {
-        for first in 0..AT_ONCE {
+        for first in 0..CONCURRENT_DEVICES {
             let pulled = &pulled;
             scope.spawn(move || {
-                for index in (first..DEVICES).step_by(AT_ONCE) {
+                for index in (first..DEVICES).step_by(CONCURRENT_DEVICES) {
                     let name = format!("DEV{index:05}");
                     let device = Device::new(DEVICE_SIM, gateway, &name, folder);
                     let messages = device.pull(MESSAGES / DEVICES);
                     let answers: Vec<String> =
-                        numbers(&messages).iter().map(|number| format!("answer {number}")).collect();
+                        payload_numbers(&messages).iter().map(|number| format!("answer {number}")).collect();
                     device.push("DEV.QUEUE.1@QM1", &answers);
                     pulled.lock().unwrap()[index] = messages;
                 }
@@ -146,7 +146,7 @@ fn play_devices(service: &Service) -> Vec<Vec<Value>> {
 }
 
 /// Returns the numbers at the start of the payloads. Panics if they are out of order or duplicated.
-fn numbers(messages: &[Value]) -> BTreeSet<usize> {
+fn payload_numbers(messages: &[Value]) -> BTreeSet<usize> {
     let payload = |message: &Value| message["payload"].as_str().unwrap().to_owned();
     let numbers: Vec<usize> =
         messages.iter().map(|message| payload(message).split_once(':').unwrap().0.parse().unwrap()).collect();
@@ -190,7 +190,7 @@ fn dissect(tshark: &Path, capture: &Path, port: u16) {
         let mut command = Command::new(tshark);
         command.arg("-r").arg(capture).args(["-d", &format!("tcp.port=={port},mq"), "-Y", filter]);
         command.args(["-T", "fields", "-e", "frame.number", "-e", "_ws.col.Info"]);
-        let ended = Process::run(name, command, folder, TIME).succeeded();
+        let ended = Process::run(name, command, folder, TIMEOUT).succeeded();
         ended.stdout.lines().map(str::to_owned).collect()
     };
     let all = lines("tshark-mq", "mq");
@@ -199,7 +199,7 @@ fn dissect(tshark: &Path, capture: &Path, port: u16) {
     for verb in ["MQPUT", "MQGET", "MQCMIT", "MQDISC"] {
         assert!(all.iter().any(|line| line.contains(verb)), "no {verb} was recognised");
     }
-    let known = |line: &String| MALFORMED_ALL_THE_SAME.iter().any(|(message, _)| line.contains(message));
+    let known = |line: &String| DISSECTOR_FALSE_POSITIVES.iter().any(|(message, _)| line.contains(message));
     let malformed: Vec<String> =
         lines("tshark-malformed", "_ws.malformed").into_iter().filter(|line| !known(line)).collect();
     assert!(malformed.is_empty(), "malformed: {malformed:#?}");

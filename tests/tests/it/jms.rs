@@ -14,9 +14,9 @@ use integration_tests::tls::Pki;
 use integration_tests::tools;
 
 use crate::interop::java;
-use crate::{DEVICE_SIM, GATEWAY, mqsc, user};
+use crate::{DEVICE_SIM, GATEWAY, mqsc, set_user};
 
-const TIME: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 const PASSWORD: &str = "longer-than-twelve-characters";
 const ALL_CHECKS: &[&str] = &["Sending", "Selecting", "Consuming"];
 
@@ -29,7 +29,7 @@ pub(crate) fn client(api: Api) -> Option<&'static Java> {
 /// Adds a user and returns the Java options to log in as that user. With a user, the client reads with
 /// REQUEST_MSGS instead of MQGET.
 fn log_in(service: &Service) -> Vec<String> {
-    user(service, "add", "app", PASSWORD);
+    set_user(service, "add", "app", PASSWORD);
     vec!["-Duser=app".to_owned(), format!("-Dpassword={PASSWORD}")]
 }
 
@@ -37,13 +37,14 @@ fn log_in(service: &Service) -> Vec<String> {
 fn run(java: &Java, service: &Service, mut options: Vec<String>, program: &str, args: &[&str]) -> String {
     options.push(format!("-Dport={}", service.mq().port()));
     let args: Vec<_> = args.iter().map(ToString::to_string).collect();
-    java.start_with(&options, program, &args, service.folder()).wait(TIME).succeeded().stdout
+    java.start_with(&options, program, &args, service.folder()).wait(TIMEOUT).succeeded().stdout
 }
 
 fn check_all(api: Api, with_user: bool, with_tls: bool) {
     let (Some(java), Some(_)) = (client(api), tools::program("openssl")) else { return };
     let pki = Pki::default();
-    let service = jms::service(GATEWAY, &format!("{}[queue_manager]\ntls = {with_tls}\n", pki.section()));
+    let service =
+        jms::service(GATEWAY, &format!("{}[queue_manager]\ntls = {with_tls}\n", pki.config_section()));
     let mut options = if with_user { log_in(&service) } else { Vec::new() };
     if with_tls {
         service.mqsc(
@@ -60,7 +61,7 @@ fn javax_without_users() {
 }
 
 #[test]
-fn javax_with_a_password_over_tls() {
+fn javax_with_password_over_tls() {
     check_all(Api::Javax, true, true);
 }
 
@@ -70,14 +71,14 @@ fn jakarta_without_users_over_tls() {
 }
 
 #[test]
-fn jakarta_with_a_password() {
+fn jakarta_with_password() {
     check_all(Api::Jakarta, true, false);
 }
 
 /// With SHARECNV(1), the client opens a socket for each session, and interrupts a receive through another
 /// socket.
 #[test]
-fn a_receive_is_interrupted_with_one_conversation_on_a_socket() {
+fn close_interrupts_receive_with_sharecnv_1() {
     let Some(java) = client(Api::Javax) else { return };
     let service = jms::service(GATEWAY, "");
     service.mqsc("ALTER CHANNEL(DEV.APP.SVRCONN) CHLTYPE(SVRCONN) SHARECNV(1)");
@@ -86,26 +87,26 @@ fn a_receive_is_interrupted_with_one_conversation_on_a_socket() {
 }
 
 #[test]
-fn a_listener_hears_of_a_shutdown_and_does_not_hold_it_up() {
+fn message_listener_does_not_delay_shutdown() {
     let Some(java) = client(Api::Javax) else { return };
     let mut service = jms::service(GATEWAY, "");
     let (options, args) =
         ([format!("-Dport={}", service.mq().port())], ["Devices.listenUntilShutdown".to_owned()]);
     let mut application = java.start_with(&options, "Checks", &args, service.folder());
-    assert_eq!(application.line(TIME).as_deref(), Some("listening"));
+    assert_eq!(application.line(TIMEOUT).as_deref(), Some("listening"));
     let log = service.stop().succeeded().stderr;
     assert!(!log.contains("grace period expired"), "{log}");
-    application.wait(TIME).succeeded();
+    application.wait(TIMEOUT).succeeded();
 }
 
 #[test]
-fn monitors_get_the_status_that_they_ask_for() {
+fn monitors_receive_requested_status() {
     let Some(java) = client(Api::Javax) else { return };
     run(java, &jms::service(GATEWAY, ""), Vec::new(), "Checks", &["Monitor"]);
 }
 
 #[test]
-fn the_joram_tests_pass_except_for_topics_and_two_in_the_client() {
+fn joram_suite_passes_except_known_failures() {
     let service = jms::service(GATEWAY, "");
     let Some(joram) = jms::maven_class_path("joram", service.folder()) else { return };
     let Some(java) = Api::Javax.compile(service.folder(), &["jms", "joram"], joram) else { return };
@@ -125,7 +126,7 @@ fn the_joram_tests_pass_except_for_topics_and_two_in_the_client() {
 }
 
 #[test]
-fn a_reply_reaches_every_kind_of_device_name() {
+fn replies_reach_devices_with_unusual_names() {
     let Some(java) = client(Api::Javax) else { return };
     let service = jms::service(GATEWAY, "[devices]\nonboarding = \"open\"\n");
     let long = "D".repeat(39);
@@ -150,7 +151,7 @@ fn a_reply_reaches_every_kind_of_device_name() {
     for device in &devices {
         device
             .start_push("DEV.QUEUE.1", &[device.name().to_owned()], &["--reply-to", "ANSWERS"])
-            .wait(TIME)
+            .wait(TIMEOUT)
             .succeeded();
     }
     run(java, &service, Vec::new(), "Checks", &["Devices.replyToAll"]);
@@ -164,13 +165,13 @@ fn a_reply_reaches_every_kind_of_device_name() {
 }
 
 #[test]
-fn the_plain_reply_address_can_be_kept() {
+fn jms_safe_reply_to_can_be_disabled() {
     for (setting, expected) in [(true, "ANSWERS%//DEV00042"), (false, "ANSWERS%DEV00042")] {
         let service = jms::service(GATEWAY, &format!("[gateway]\njms_safe_reply_to = {setting}\n"));
         let device = Device::new(DEVICE_SIM, service.devices(), "DEV00042", service.folder());
         device
             .start_push("DEV.QUEUE.1", &["request".to_owned()], &["--reply-to", "ANSWERS"])
-            .wait(TIME)
+            .wait(TIMEOUT)
             .succeeded();
         let mut application =
             integration_tests::mq::Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
@@ -179,7 +180,7 @@ fn the_plain_reply_address_can_be_kept() {
 }
 
 #[test]
-fn delayed_messages_for_a_device_survive_a_kill() {
+fn delayed_device_messages_survive_crash() {
     let Some(java) = client(Api::Javax) else { return };
     let mut service = Service::start(GATEWAY);
     run(java, &service, Vec::new(), "Checks", &["Devices.sendDelayed"]);
@@ -199,7 +200,7 @@ fn poison_messages_are_moved_in_every_mode() {
     for (login, shared) in [(&[][..], 10), (&["app", "twelve-chars"], 10), (&["app", "twelve-chars"], 0)] {
         let service = Service::start(GATEWAY);
         if let [name, password] = login {
-            user(&service, "add", name, password);
+            set_user(&service, "add", name, password);
         }
         mqsc(
             &service,

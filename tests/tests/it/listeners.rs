@@ -10,15 +10,15 @@ use mq_client::ConnectOptions;
 
 use crate::GATEWAY;
 
-const TIME: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-fn script(service: &Service, text: &str) -> String {
+fn write_script(service: &Service, text: &str) -> String {
     let file = service.folder().join("listeners.mqsc");
     std::fs::write(&file, text).unwrap();
     file.display().to_string()
 }
 
-fn connects(port: u16) -> bool {
+fn can_connect(port: u16) -> bool {
     let server = format!("DEV.APP.SVRCONN/TCP/127.0.0.1({port})");
     let options = ConnectOptions::parse(&server).unwrap();
     let Ok(mut app) = Mq::connect(&options) else { return false };
@@ -27,7 +27,7 @@ fn connects(port: u16) -> bool {
 }
 
 #[test]
-fn a_listener_that_is_started_serves_and_starts_with_the_queue_manager_where_it_says_so() {
+fn listeners_start_manually_or_with_qmgr() {
     let ports = [free_address().port(), free_address().port(), free_address().port()];
     let service = Service::prepare(GATEWAY);
     let define = |name: &str, port: u16, control: &str| {
@@ -40,32 +40,32 @@ fn a_listener_that_is_started_serves_and_starts_with_the_queue_manager_where_it_
         "START LISTENER(HAND)\nSTART LISTENER(ALWAYS)\nSTART LISTENER(NEVER)\nSTOP LISTENER(NEVER)\n"
             .to_owned(),
     ];
-    let file = script(&service, &text.concat());
-    let mut service = service.with(&["--mqsc", &file]);
+    let file = write_script(&service, &text.concat());
+    let mut service = service.with_args(&["--mqsc", &file]);
     service.restart();
-    wait::until("two listeners", TIME, || (connects(ports[0]) && connects(ports[1])).then_some(()));
-    wait::until("one that has stopped", TIME, || (!connects(ports[2])).then_some(()));
+    wait::until("two listeners", TIMEOUT, || (can_connect(ports[0]) && can_connect(ports[1])).then_some(()));
+    wait::until("one that has stopped", TIMEOUT, || (!can_connect(ports[2])).then_some(()));
     // After a restart with a script that only defines the listeners, just the one with CONTROL(QMGR) starts.
     service.stop();
-    script(&service, &text[..3].concat());
+    write_script(&service, &text[..3].concat());
     service.restart();
-    wait::until("one listener", TIME, || connects(ports[1]).then_some(()));
-    assert!(!connects(ports[0]));
+    wait::until("one listener", TIMEOUT, || can_connect(ports[1]).then_some(()));
+    assert!(!can_connect(ports[0]));
     assert!(service.log().contains("AMQ8150"), "it exists, which is no failure: {}", service.log());
 }
 
 #[test]
-fn a_listener_whose_port_is_taken_says_so_and_stops_nobody() {
+fn port_conflict_is_logged_and_not_fatal() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port();
     let service = Service::prepare(GATEWAY);
     let text =
         format!("DEFINE LISTENER(L) TRPTYPE(TCP) IPADDR('127.0.0.1') PORT({port})\nSTART LISTENER(L)\n");
-    let file = script(&service, &text);
-    let mut service = service.with(&["--mqsc", &file]);
+    let file = write_script(&service, &text);
+    let mut service = service.with_args(&["--mqsc", &file]);
     service.restart();
-    let told = |part: &str| service.log().contains(part).then_some(());
-    wait::until("why it does not start", TIME, || told("the port is already in use"));
+    let logged = |part: &str| service.log().contains(part).then_some(());
+    wait::until("why it does not start", TIMEOUT, || logged("the port is already in use"));
     let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
     app.put_one("DEV.QUEUE.1", "", "all others go on").unwrap();
 }

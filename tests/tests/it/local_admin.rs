@@ -12,7 +12,7 @@ use pretty_assertions::assert_eq;
 use serde_json::{Value, json};
 
 use crate::production::shell;
-use crate::{GATEWAY, configure, refused, tool};
+use crate::{GATEWAY, configure, expect_refusal, run_tool};
 
 const ADMIN_TLS: &str =
     "[tls]\ncert_file = 'own/server.pem'\nkey_file = 'own/server.key'\n[admin]\ntls = true\n";
@@ -24,7 +24,7 @@ fn run(folder: &Path, script: &str) -> String {
 }
 
 #[test]
-fn commands_work_in_any_state_of_the_certificate() {
+fn local_commands_work_with_broken_certificate() {
     let service = Service::prepare(GATEWAY).with_config(ADMIN_TLS);
     // A path that is too long for a Unix socket address.
     let data = service.folder().join("long".repeat(40));
@@ -33,7 +33,7 @@ fn commands_work_in_any_state_of_the_certificate() {
     service.restart();
     // The kill leaves a stale socket, which the next start replaces.
     service.kill();
-    assert!(refused(&service, &["status"]).contains("no response"));
+    assert!(expect_refusal(&service, &["status"]).contains("no response"));
     service.restart();
     assert_eq!(fs::metadata(data.join("admin.sock")).unwrap().mode() & 0o777, 0o600);
     let commands = format!(
@@ -60,18 +60,18 @@ fn commands_work_in_any_state_of_the_certificate() {
     );
 
     // A second service must not take over the socket of the first.
-    assert!(!service.spawn().wait(integration_tests::service::STOP).status.success());
-    tool(&service, &["status"]);
+    assert!(!service.spawn().wait(integration_tests::service::STOP_TIMEOUT).status.success());
+    run_tool(&service, &["status"]);
     service.stop();
     assert!(!data.join("admin.sock").exists());
 }
 
 #[test]
-fn a_service_without_a_socket_is_reached_over_tcp() {
+fn falls_back_to_tcp_without_socket() {
     let mut service = Service::prepare(GATEWAY).with_config(ADMIN_TLS);
     run(service.folder(), "$G gen-certs own; mkdir -p data/admin.sock");
     service.restart();
-    let status = tool(&service, &["status", "--config", "under-test.toml"]);
+    let status = run_tool(&service, &["status", "--config", "under-test.toml"]);
     assert!(
         status.contains("PROBLEM: cannot create the socket") && !status.contains("admin-socket"),
         "{status}"
@@ -79,7 +79,7 @@ fn a_service_without_a_socket_is_reached_over_tcp() {
 }
 
 #[test]
-fn a_connection_that_closes_before_the_request_is_a_failure() {
+fn early_connection_close_fails_command() {
     let service = Service::prepare(GATEWAY);
     run(service.folder(), "mkdir data; (umask 077; echo token > data/admin.token)");
     let listener = std::os::unix::net::UnixListener::bind(service.data().join("admin.sock")).unwrap();
@@ -88,14 +88,14 @@ fn a_connection_that_closes_before_the_request_is_a_failure() {
     {
         let error = std::thread::scope(|scope| {
             scope.spawn(|| listener.accept().unwrap().0.write_all(response.as_bytes()).unwrap());
-            refused(&service, &["accept-clock"])
+            expect_refusal(&service, &["accept-clock"])
         });
         assert!(error.contains(expected), "{error}");
     }
 }
 
 #[test]
-fn status_lists_every_listener_and_a_pending_restart() {
+fn status_lists_listeners_and_pending_restart() {
     let (monitoring, object) = (free_address(), free_address());
     let config = format!(
         "[tls]\ncert_file = 'own/server.pem'\nkey_file = 'own/server.key'\n[queue_manager]\ntls = true\n\
@@ -107,7 +107,7 @@ fn status_lists_every_listener_and_a_pending_restart() {
     service.mqsc(&format!("DEFINE LISTENER(MORE) TRPTYPE(TCP) IPADDR('127.0.0.1') PORT({})", object.port()));
     service.mqsc("START LISTENER(MORE)");
     let listed = |count: usize| {
-        integration_tests::wait::until("the listeners", integration_tests::service::STOP, || {
+        integration_tests::wait::until("the listeners", integration_tests::service::STOP_TIMEOUT, || {
             Some(service.status()["listening"].take()).filter(|all| all.as_array().unwrap().len() == count)
         })
     };
@@ -123,34 +123,35 @@ fn status_lists_every_listener_and_a_pending_restart() {
     ];
     let entry = |(name, address, tls)| json!({ "name": name, "address": address, "tls": tls });
     assert_eq!(listed(8), Value::from_iter(expected.map(entry)));
-    assert!(tool(&service, &["status"]).contains(&format!("mqtt {}, TLS required\n", service.mqtt())));
+    assert!(run_tool(&service, &["status"]).contains(&format!("mqtt {}, TLS required\n", service.mqtt())));
     service.mqsc("STOP LISTENER(MORE)");
     listed(7);
 
     configure(&service, &format!("{config}[http]\ntls = true\n"));
-    tool(&service, &["reload", "--dry-run"]);
+    run_tool(&service, &["reload", "--dry-run"]);
     assert_eq!(service.problems(), "");
-    tool(&service, &["reload"]);
+    run_tool(&service, &["reload"]);
     assert_eq!(service.problems(), "changes to [http] tls are not in force: restart the service");
     configure(&service, &config);
-    tool(&service, &["reload"]);
+    run_tool(&service, &["reload"]);
     assert_eq!(service.problems(), "");
 }
 
 #[test]
-fn the_system_configuration_applies_unless_something_names_another_gateway() {
+fn system_configuration_applies_unless_overridden() {
     let mut service = Service::prepare(GATEWAY).with_config("[store]\ndirectory = 'data'\n");
     service.restart();
     let elsewhere = process::folder();
     let system = format!("export MQE_SYSTEM_CONFIG={}", service.config_file().display());
-    let there = |script: &str| run(elsewhere.path(), &format!("{system}; {script}"));
-    let output = there("MQE_ADMIN_TOKEN=$($G operators add helpdesk --role read-only) $G status; $G check");
+    let run_elsewhere = |script: &str| run(elsewhere.path(), &format!("{system}; {script}"));
+    let output =
+        run_elsewhere("MQE_ADMIN_TOKEN=$($G operators add helpdesk --role read-only) $G status; $G check");
     assert!(output.contains("under-test.toml: no problems") && !output.contains("warning"), "{output}");
-    assert_eq!(there("ls -A"), "shell.log\n");
+    assert_eq!(run_elsewhere("ls -A"), "shell.log\n");
 
-    let output = there(&format!("$G status --admin {} || true", service.admin()));
+    let output = run_elsewhere(&format!("$G status --admin {} || true", service.admin()));
     assert!(output.contains("no admin token in mqe-data"), "{output}");
-    let output = there(
+    let output = run_elsewhere(
         "$G run --mqsc missing --listen-mq 127.0.0.1:0 --listen-devices 127.0.0.1:0 --listen-admin 127.0.0.1:0 || true",
     );
     assert!(output.contains("starting a new gateway in ./mqe-data"), "{output}");
@@ -159,12 +160,12 @@ fn the_system_configuration_applies_unless_something_names_another_gateway() {
         "rm -r mqe-data; $G operators list --data .",
         "touch mqe-gateway.toml; $G operators list",
     ] {
-        assert!(!there(script).contains("helpdesk"), "{script}");
+        assert!(!run_elsewhere(script).contains("helpdesk"), "{script}");
     }
 }
 
 #[test]
-fn no_command_creates_a_data_directory_silently() {
+fn data_directory_is_never_created_silently() {
     let folder = process::folder();
     let check =
         |script: &str| run(folder.path(), &format!("export MQE_SYSTEM_CONFIG= MQ_PASSWORD=secret; {script}"));
@@ -181,7 +182,7 @@ fn no_command_creates_a_data_directory_silently() {
 }
 
 #[test]
-fn root_creates_files_for_the_user_of_the_service() {
+fn root_creates_files_as_service_user() {
     if !rustix::process::geteuid().is_root() {
         return tools::report_skip("only root can create files for another user");
     }
@@ -199,8 +200,8 @@ fn root_creates_files_for_the_user_of_the_service() {
         run(&folder, &format!("chown 0:0 etc/tls/server.key; {check}; chown 4242:4242 etc/tls/server.key"));
     assert!(notes.contains("will not start as user 4242") && notes.contains("server.key"), "{notes}");
     service.restart();
-    tool(&service, &["operators", "add", "bob", "--role", "admin"]);
-    tool(&service, &["store", "backup", "online", "--keep", "1"]);
+    run_tool(&service, &["operators", "add", "bob", "--role", "admin"]);
+    run_tool(&service, &["store", "backup", "online", "--keep", "1"]);
     service.stop();
     let others = run(
         &folder,

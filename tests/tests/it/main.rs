@@ -86,7 +86,7 @@ const DEVICE_SIM: &str = env!("CARGO_BIN_EXE_device-sim-under-test");
 /// Runs an operator command on the service's data directory, asserts that it succeeds, and returns its
 /// stdout.
 #[track_caller]
-fn tool(service: &Service, args: &[&str]) -> String {
+fn run_tool(service: &Service, args: &[&str]) -> String {
     let output = command(service, args);
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(output.status.success(), "{args:?}: {text}\n{}", String::from_utf8_lossy(&output.stderr));
@@ -95,7 +95,7 @@ fn tool(service: &Service, args: &[&str]) -> String {
 
 /// Runs an operator command, asserts that it exits with status 1, and returns its stderr.
 #[track_caller]
-fn refused(service: &Service, args: &[&str]) -> String {
+fn expect_refusal(service: &Service, args: &[&str]) -> String {
     let output = command(service, args);
     assert_eq!(output.status.code(), Some(1), "{args:?}: {}", String::from_utf8_lossy(&output.stdout));
     String::from_utf8(output.stderr).unwrap()
@@ -110,9 +110,9 @@ fn command(service: &Service, args: &[&str]) -> Output {
 /// Runs `users add` or `users passwd`, as selected by `verb`. Leaves the password in the file `password` in
 /// the service's folder.
 #[track_caller]
-fn user(service: &Service, verb: &str, name: &str, password: &str) {
+fn set_user(service: &Service, verb: &str, name: &str, password: &str) {
     std::fs::write(service.folder().join("password"), password).unwrap();
-    tool(service, &["users", verb, name, "--password-file", "password"]);
+    run_tool(service, &["users", verb, name, "--password-file", "password"]);
 }
 
 /// Runs MQSC commands that must all succeed, and returns the output of `runmqsc`.
@@ -120,7 +120,7 @@ fn user(service: &Service, verb: &str, name: &str, password: &str) {
 fn mqsc(service: &Service, text: &str) -> String {
     let file = service.folder().join("commands.mqsc");
     std::fs::write(&file, format!("{text}\n")).unwrap();
-    tool(service, &["runmqsc", "-f", &file.display().to_string()])
+    run_tool(service, &["runmqsc", "-f", &file.display().to_string()])
 }
 
 /// Overwrites the configuration file of a service that was started with one.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use integration_tests::service::Service;
 use integration_tests::{swarm, wait};
-use mqe_device::{Device, DeviceOptions, MemoryDisk, Place, PutOutcome};
+use mqe_device::{Device, DeviceOptions, MemoryDisk, PutOutcome, StateLocation};
 use pretty_assertions::assert_eq;
 
 use crate::ibm_mq::add_user;
@@ -15,28 +15,28 @@ use crate::{GATEWAY, mqsc};
 const DEVICES: usize = 1500;
 const PER_DEVICE: usize = 2;
 const MESSAGES: usize = DEVICES * PER_DEVICE;
-const TIME: Duration = Duration::from_secs(240);
+const TIMEOUT: Duration = Duration::from_secs(240);
 
 /// Pulls a device's messages, echoes each one as a reply, and returns the numbers at the start of their
 /// payloads.
 async fn pull_and_reply(gateway: String, number: usize) -> Vec<usize> {
     let options = DeviceOptions {
-        place: Place::Memory(MemoryDisk::default()),
+        place: StateLocation::Memory(MemoryDisk::default()),
         ..DeviceOptions::new(&gateway, format!("DEV{number:05}").parse().unwrap())
     };
     let mut device = Device::open(options).await.unwrap();
     let mut numbers = Vec::new();
     for _ in 0..PER_DEVICE {
-        let request = device.next(TIME).await.unwrap().expect("a message arrives");
+        let request = device.next(TIMEOUT).await.unwrap().expect("a message arrives");
         let text = String::from_utf8(request.message.payload.to_vec()).unwrap();
         numbers.push(text.split(':').next().unwrap().parse().unwrap());
         device.answer(&[request.uid], vec![request.reply(text).unwrap()]).await.unwrap();
     }
-    let flushed = device.flush(TIME).await.unwrap();
+    let flushed = device.flush(TIMEOUT).await.unwrap();
     assert_eq!(flushed.open, 0);
     assert!(!flushed.outcomes.iter().any(|(_, outcome)| matches!(outcome, PutOutcome::Refused(_))));
     assert!(device.try_next().is_none(), "device {number} received a surplus message");
-    assert!(device.close(TIME).await.unwrap());
+    assert!(device.close(TIMEOUT).await.unwrap());
     numbers
 }
 
@@ -44,7 +44,7 @@ async fn pull_and_reply(gateway: String, number: usize) -> Vec<usize> {
 /// cannot write its log, and has fewer file descriptors than there are devices, all of which connect at the
 /// same time.
 #[test]
-fn fifteen_hundred_devices_pull_and_reply_exactly_once() {
+fn large_fleet_pulls_and_replies_exactly_once() {
     let Some(java) = java() else { return };
     let mut hq = Service::prepare(GATEWAY).named("QM1", "GATEHQ").with_config("[gateway]\nname = 'GATEHQ'\n");
     add_user(&hq, "mqegate", "secret", &[]);
@@ -59,7 +59,7 @@ fn fifteen_hundred_devices_pull_and_reply_exactly_once() {
     );
     let mut gateway = Service::prepare(GATEWAY)
         .with_config(&config)
-        .after_shell("ulimit -n 1024; exec 2> >(true); wait $!");
+        .with_shell_setup("ulimit -n 1024; exec 2> >(true); wait $!");
     let config = gateway.folder().join("under-test.toml");
     let init = Command::new(GATEWAY).args(["init", "--ibm-mq", "--config"]).arg(config).output().unwrap();
     mqsc(&hq, &String::from_utf8(init.stdout).unwrap());
@@ -69,27 +69,30 @@ fn fifteen_hundred_devices_pull_and_reply_exactly_once() {
 
     let fleet = |args: String| {
         let args: Vec<String> = args.split(' ').map(str::to_owned).collect();
-        java.run("Fleet", &args, hq.folder(), TIME).succeeded().stdout
+        java.run("Fleet", &args, hq.folder(), TIMEOUT).succeeded().stdout
     };
     let port = hq.mq().port();
     fleet(format!("put {port} {DEVICES} {MESSAGES} 100 200"));
 
     let address = gateway.devices().to_string();
-    let play = move |number| {
+    let run_device = move |number| {
         let address = address.clone();
         async move {
             let expected: Vec<usize> = (number..MESSAGES).step_by(DEVICES).collect();
             assert_eq!(pull_and_reply(address, number).await, expected);
         }
     };
-    assert_eq!(swarm::runtime().block_on(swarm::each(0..DEVICES, DEVICES, play)).len(), DEVICES);
+    assert_eq!(
+        swarm::runtime().block_on(swarm::map_concurrent(0..DEVICES, DEVICES, run_device)).len(),
+        DEVICES
+    );
 
     let replies = fleet(format!("answers {port} DEV.QUEUE.1 {MESSAGES} 60000"));
     let mut numbers: Vec<usize> =
         replies.lines().map(|reply| reply.split(':').next().unwrap().parse().unwrap()).collect();
     numbers.sort_unstable();
     assert_eq!(numbers, Vec::from_iter(0..MESSAGES));
-    wait::until("an empty device message store", TIME, || {
+    wait::until("an empty device message store", TIMEOUT, || {
         (gateway.status()["area"]["messages"] == 0).then_some(())
     });
     for queue in ["GATE1", "DEV.QUEUE.1", "DEV.DEAD.LETTER.QUEUE", "SYSTEM.DEAD.LETTER.QUEUE"] {

@@ -66,13 +66,13 @@ fn assert_in_order(output: &str, parts: &[&str]) {
 }
 
 #[test]
-fn the_readme_delivers_a_message() {
+fn readme_example_delivers_message() {
     let Some(_) = tools::program("mosquitto_sub") else { return };
     assert_in_order(&run(&examples("README.md")), &["DEV00042", "first order", "second order"]);
 }
 
 #[test]
-fn the_mqtt_and_http_examples_carry_messages_both_ways() {
+fn mqtt_and_http_examples_run() {
     for (page, client) in [("mqtt", "mosquitto_sub"), ("http", "curl")] {
         let Some(_) = tools::program(client) else { continue };
         assert_in_order(
@@ -83,19 +83,19 @@ fn the_mqtt_and_http_examples_carry_messages_both_ways() {
 }
 
 #[test]
-fn the_quick_start_runs() {
+fn quick_start_runs() {
     let output = run(&examples("gateway/docs/guide/quick-start.md"));
     assert_in_order(&output, &["first order", "second order", "\ndone\n", "third order"]);
 }
 
 #[test]
-fn the_channel_example_carries_messages_both_ways() {
+fn channel_example_carries_messages_both_ways() {
     let output = run(&examples("gateway/docs/guide/channels.md"));
     assert_in_order(&output, &["an order from HQ", "\ndone\n", "STATUS(RUNNING)"]);
 }
 
 #[test]
-fn the_trigger_example_starts_its_program() {
+fn trigger_example_starts_program() {
     // The trigger monitor needs the admin channel, which is its default.
     let start = "MQSERVER=${MQSERVER/APP/ADMIN}\nmqe-gateway run > /dev/null &\nuntil mqe-gateway status > /dev/null; do sleep 0.2; done\n";
     let output = run(&format!("{start}{}", examples("gateway/docs/guide/triggering.md")));
@@ -103,6 +103,6 @@ fn the_trigger_example_starts_its_program() {
 }
 
 #[test]
-fn the_security_example_delivers_over_mutual_tls() {
+fn security_example_delivers_over_mutual_tls() {
     assert_in_order(&run(&examples("gateway/docs/guide/security.md")), &["DEV00042", "\"a sealed order"]);
 }

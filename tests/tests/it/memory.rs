@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use integration_tests::frames::Frames;
+use integration_tests::frames::FrameClient;
 use integration_tests::mq::Mq;
 use integration_tests::mqtt::{self, Client, DisconnectReasonCode, Packet, PubAckReason, QoS};
 use integration_tests::service::Service;
@@ -19,9 +19,9 @@ use mqe::parts::{PART_BYTES, Span};
 use mqe::{DeviceMessage, Incarnation, RequestId, Sequence, SessionId};
 
 use crate::mqtt::start;
-use crate::{GATEWAY, tool};
+use crate::{GATEWAY, run_tool};
 
-const TIME: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const QUEUE: &str = "DEV.QUEUE.1";
 /// The declared length of a stalled upload. Only `SENT` bytes of it are sent.
 const LENGTH: usize = 600_000;
@@ -29,14 +29,14 @@ const SENT: usize = 4 * PART_BYTES as usize;
 
 fn open(address: SocketAddr, bytes: &[u8]) -> TcpStream {
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(TIME)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     // Ignore errors, because the gateway may close the connection before all bytes are written.
     let _ = stream.write_all(bytes);
     stream
 }
 
 /// Reads until the gateway closes the connection, and returns the received text.
-fn rest(mut stream: TcpStream) -> String {
+fn read_until_closed(mut stream: TcpStream) -> String {
     let mut bytes = Vec::new();
     let _ = stream.read_to_end(&mut bytes);
     String::from_utf8_lossy(&bytes).into_owned()
@@ -74,14 +74,14 @@ fn native_put(length: usize) -> Put {
     Put { sequence: Sequence(1), queue, queue_manager: QMgrName::BLANK, envelope, payload: message.payload }
 }
 
-fn native(service: &Service, device: &str) -> Frames {
-    Frames::connect(service.devices(), device, Incarnation(0), SessionId(0))
+fn connect_native(service: &Service, device: &str) -> FrameClient {
+    FrameClient::connect(service.devices(), device, Incarnation(0), SessionId(0))
 }
 
 /// Sends only the first parts of a multi-part put.
-fn native_parts(service: &Service, device: &str) -> TcpStream {
+fn send_first_parts(service: &Service, device: &str) -> TcpStream {
     let hello = Hello { part_bytes: PART_BYTES, ..Hello::new(device.parse().unwrap()) };
-    let mut frames = Frames::resume(service.devices(), hello, Vec::new());
+    let mut frames = FrameClient::resume(service.devices(), hello, Vec::new());
     for offset in (0..SENT as u32).step_by(PART_BYTES as usize) {
         let span = Span { offset, total: LENGTH as u32, checksum: 0 };
         frames.send(&Frame::PutPart(span, native_put(PART_BYTES as usize)));
@@ -91,7 +91,7 @@ fn native_parts(service: &Service, device: &str) -> TcpStream {
 
 /// Starts an MQPUT through a proxy that stops forwarding in the middle of it. Returns the proxy's connection
 /// to the gateway.
-fn mq_put(service: &Service) -> TcpStream {
+fn stall_mq_put(service: &Service) -> TcpStream {
     let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
     let server = format!("DEV.APP.SVRCONN/TCP/127.0.0.1({})", proxy.local_addr().unwrap().port());
     let options = ConnectOptions::parse(&server).unwrap();
@@ -104,16 +104,16 @@ fn mq_put(service: &Service) -> TcpStream {
 }
 
 /// Starts an incomplete upload over each protocol.
-fn stall_everywhere(service: &Service) -> [TcpStream; 6] {
-    let mut whole_frame = native(service, "DEV_NATIVE").into_stream();
+fn stall_every_protocol(service: &Service) -> [TcpStream; 6] {
+    let mut whole_frame = connect_native(service, "DEV_NATIVE").into_stream();
     whole_frame.write_all(&Frame::Put(native_put(LENGTH)).to_bytes(RequestId(9))[..SENT]).unwrap();
     [
         http_put(service.http(), "DEV_HTTP", LENGTH, SENT),
         open(service.mqtt(), &mqtt_bytes("DEV_MQTT", LENGTH, SENT)),
         websocket(service, &mqtt_bytes("DEV_WEB", LENGTH, SENT), LENGTH),
         whole_frame,
-        native_parts(service, "DEV_PARTS"),
-        mq_put(service),
+        send_first_parts(service, "DEV_PARTS"),
+        stall_mq_put(service),
     ]
 }
 
@@ -121,15 +121,15 @@ fn stall_everywhere(service: &Service) -> [TcpStream; 6] {
 fn wait_until_counted(service: &Service, bytes: usize) {
     // Allow 1% for protocol headers.
     let is_near = || (service.metric("mqe_incoming_bytes") as usize).abs_diff(bytes) <= bytes / 100;
-    wait::until(&format!("{bytes} incoming bytes"), TIME, || is_near().then_some(()));
+    wait::until(&format!("{bytes} incoming bytes"), TIMEOUT, || is_near().then_some(()));
 }
 
 #[test]
-fn every_listener_counts_bytes_as_they_arrive() {
+fn every_listener_counts_partial_uploads() {
     let service = start("[limits]\nupload_stall_seconds_max = 3600");
-    let streams = stall_everywhere(&service);
+    let streams = stall_every_protocol(&service);
     wait_until_counted(&service, streams.len() * SENT);
-    let status = tool(&service, &["status"]);
+    let status = run_tool(&service, &["status"]);
     assert!(
         ["1.4", "1.5"].iter().any(|used| status.contains(&format!("{used} MiB of 256.0 MiB"))),
         "{status}"
@@ -140,50 +140,53 @@ fn every_listener_counts_bytes_as_they_arrive() {
 }
 
 #[test]
-fn every_listener_ends_a_stalled_upload() {
+fn every_listener_aborts_stalled_upload() {
     let service = start("[limits]\nupload_stall_seconds_max = 2");
     let silent = http_put(service.http(), "DEV_SILENT", LENGTH, 0);
-    let [http, mqtt, web, native, parts, _] = stall_everywhere(&service).map(rest);
-    assert!(http.starts_with("HTTP/1.1 408") && rest(silent).starts_with("HTTP/1.1 408"), "{http}");
-    for answer in [http, mqtt, web, native, parts] {
-        assert!(answer.contains("made no progress"), "{answer}");
+    let [http, mqtt, web, native, parts, _] = stall_every_protocol(&service).map(read_until_closed);
+    assert!(
+        http.starts_with("HTTP/1.1 408") && read_until_closed(silent).starts_with("HTTP/1.1 408"),
+        "{http}"
+    );
+    for reply in [http, mqtt, web, native, parts] {
+        assert!(reply.contains("made no progress"), "{reply}");
     }
     assert_eq!((service.metric("mqe_incoming_stalled_total"), service.depth(QUEUE)), (7.0, 0));
 }
 
 #[test]
-fn stalled_and_interrupted_uploads_give_way() {
+fn stalled_and_interrupted_uploads_are_evicted() {
     // Both uploads fit in the budget, including their spare buffer capacity. Each holds more than the
     // reserve, which is an eighth of the budget.
     let service = start("[limits]\nincoming_bytes_max = 2000000\nupload_stall_seconds_max = 3600");
-    let parts = native_parts(&service, "DEV_PARTS");
+    let parts = send_first_parts(&service, "DEV_PARTS");
     // Dropping the stream could reset the connection, and lose the end of the last part.
     parts.shutdown(Shutdown::Write).unwrap();
-    rest(parts);
+    read_until_closed(parts);
     wait_until_counted(&service, SENT);
     let stalled = http_put(service.http(), "DEV_STALLED", LENGTH, SENT);
     wait_until_counted(&service, 2 * SENT);
     // This put is larger than the whole budget, so both uploads must be evicted.
-    let put = || rest(http_put(service.http(), "DEV1", 2 << 20, 2 << 20));
-    wait::until("the put", TIME, || put().starts_with("HTTP/1.1 201").then_some(()));
-    assert!(rest(stalled).starts_with("HTTP/1.1 408"));
+    let put = || read_until_closed(http_put(service.http(), "DEV1", 2 << 20, 2 << 20));
+    wait::until("the put", TIMEOUT, || put().starts_with("HTTP/1.1 201").then_some(()));
+    assert!(read_until_closed(stalled).starts_with("HTTP/1.1 408"));
     wait_until_counted(&service, 0);
 }
 
 #[test]
-fn a_put_that_finds_no_memory_is_told_to_retry() {
+fn put_over_budget_gets_retryable_error() {
     let service = start("[limits]\nincoming_bytes_max = 1048576");
     // A fully received PUBLISH stays in memory while its queue is full.
     service.mqsc("ALTER QLOCAL(DEV.QUEUE.1) MAXDEPTH(0)");
     let mut holder = Client::connect(&service, mqtt::connect("DEV_HOLDER", true), false);
     holder.send(Packet::Publish(publication("DEV_HOLDER", LENGTH)));
     wait_until_counted(&service, LENGTH);
-    let mut device = native(&service, "DEV3");
+    let mut device = connect_native(&service, "DEV3");
     let mut client = Client::connect(&service, mqtt::connect("DEV2", true), false);
     let address = service.http();
     thread::scope(|scope| {
         scope.spawn(move || {
-            let response = rest(http_put(address, "DEV1", LENGTH, LENGTH));
+            let response = read_until_closed(http_put(address, "DEV1", LENGTH, LENGTH));
             assert!(
                 response.starts_with("HTTP/1.1 503") && response.contains("retry-after: 2"),
                 "{response}"
@@ -197,18 +200,18 @@ fn a_put_that_finds_no_memory_is_told_to_retry() {
         assert!(matches!(device.receive(), Frame::Error { code: ErrorCode::LATER, retry_after_ms: 1.., .. }));
     });
     let short = DeviceMessage::new("DEV.QUEUE.2".parse().unwrap(), vec![0; 100_000].into());
-    assert_eq!(native(&service, "DEV4").put(1, &short), PutOutcome::Taken);
+    assert_eq!(connect_native(&service, "DEV4").put(1, &short), PutOutcome::Taken);
     service.wait_until_problem("3 incoming messages were refused");
 }
 
 /// With `MQE_TESTS=full`, the clients send 2.5 GB to a service that may allocate 1 GiB.
 #[test]
-fn mq_clients_and_stalled_devices_stay_within_the_budget() {
+fn memory_stays_within_budget_under_load() {
     let (clients, length, stalled, budget) =
         tools::count((50, 50_000_000, 100, 256 << 20), (6, 5_000_000, 2, 16 << 20));
     let config = format!("[limits]\nincoming_bytes_max = {budget}");
     let mut service =
-        Service::prepare(GATEWAY).with_protocols().with_config(&config).after_shell("ulimit -d 1048576");
+        Service::prepare(GATEWAY).with_protocols().with_config(&config).with_shell_setup("ulimit -d 1048576");
     service.restart();
     let allow_long_messages = |service: &Service| {
         for object in ["QMGR", "CHANNEL(DEV.APP.SVRCONN) CHLTYPE(SVRCONN)", "QLOCAL(DEV.QUEUE.2)"] {
@@ -231,7 +234,7 @@ fn mq_clients_and_stalled_devices_stay_within_the_budget() {
             || Mq::connect(&options).unwrap().put_one("DEV.QUEUE.2", "", data.clone()).map(drop).unwrap();
         let puts: Vec<_> = (0..clients).map(|_| scope.spawn(put)).collect();
         let mut device = Client::connect(&service, mqtt::connect("DEV1", true), false);
-        wait::until("the MQ clients", 5 * TIME, || {
+        wait::until("the MQ clients", 5 * TIMEOUT, || {
             assert_eq!(device.put(publication("DEV1", 200_000)).0, PubAckReason::Success);
             assert!(service.metric("mqe_incoming_bytes") <= f64::from(budget));
             puts.iter().all(thread::ScopedJoinHandle::is_finished).then_some(())

@@ -1,4 +1,4 @@
-//! Runs the scripts in `tests/cases/mqsc` through `runmqsc` and compares the results with `expected.json`:
+//! Runs the scripts in `tests/cases/mqsc` through `runmqsc` and compares the results with `expected.run_json`:
 //! each command's message, the summary lines, the exit status and the final attributes of the objects.
 //! Scripts with a `second_run` entry are run twice.
 
@@ -10,12 +10,12 @@ use serde_json::Value;
 
 use crate::GATEWAY;
 
-struct Session {
+struct RunmqscOutput {
     out: String,
     status: i32,
 }
 
-fn runmqsc(service: &Service, file: &Path) -> Session {
+fn runmqsc(service: &Service, file: &Path) -> RunmqscOutput {
     let output = Command::new(GATEWAY)
         .args(["runmqsc", "-f"])
         .arg(file)
@@ -26,34 +26,34 @@ fn runmqsc(service: &Service, file: &Path) -> Session {
         .unwrap();
     let out = String::from_utf8(output.stdout).unwrap();
     assert!(output.stderr.is_empty(), "{}", String::from_utf8_lossy(&output.stderr));
-    Session { out, status: output.status.code().unwrap() }
+    RunmqscOutput { out, status: output.status.code().unwrap() }
 }
 
-impl Session {
+impl RunmqscOutput {
     /// Returns the output for the command with this number. Commands on the same input line share their
     /// output.
-    fn answer(&self, number: u64) -> String {
+    fn response(&self, number: u64) -> String {
         let numbered =
             |line: &str| line.get(..6)?.trim().parse::<u64>().ok().filter(|_| line[6..].starts_with(" : "));
-        let (mut current, mut answer) = (0, String::new());
+        let (mut current, mut response) = (0, String::new());
         for line in self.out.lines() {
             if let Some(found) = numbered(line) {
                 if found > number {
                     break;
                 }
                 if found > current {
-                    answer.clear();
+                    response.clear();
                 }
                 current = found;
             }
-            answer.push_str(line);
-            answer.push('\n');
+            response.push_str(line);
+            response.push('\n');
         }
-        answer
+        response
     }
 
     /// Parses the three summary lines into counts: commands read, syntax errors, and commands not processed.
-    fn closing(&self) -> [u64; 3] {
+    fn summary(&self) -> [u64; 3] {
         let lines: Vec<&str> = self.out.lines().rev().take(3).collect();
         let number = |line: &str| match line.split(' ').next() {
             Some("No" | "All") => 0,
@@ -66,90 +66,97 @@ impl Session {
 }
 
 #[test]
-fn each_command_of_each_script_is_answered_as_expected() {
+fn scripts_give_expected_responses() {
     let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("cases/mqsc");
     let expected: Value =
         serde_json::from_str(&std::fs::read_to_string(folder.join("expected.json")).unwrap()).unwrap();
-    let mut wrong = Vec::new();
+    let mut failures = Vec::new();
     let mut commands = 0;
     for (file, expected) in expected["files"].as_object().unwrap() {
         let service = Service::start(GATEWAY);
         let first = runmqsc(&service, &folder.join(file));
-        commands += check(&service, &first, expected, file, &mut wrong);
+        commands += check(&service, &first, expected, file, &mut failures);
         if let Some(second_expected) = expected.get("second_run") {
             let second = runmqsc(&service, &folder.join(file));
-            check_second(&second, second_expected, file, &mut wrong);
+            check_second_run(&second, second_expected, file, &mut failures);
         }
         // The only password in the scripts is split over two lines, so search for both pieces.
-        let everything = format!("{}{}{}", first.out, service.log(), crate::tool(&service, &["dmpmqcfg"]));
+        let everything =
+            format!("{}{}{}", first.out, service.log(), crate::run_tool(&service, &["dmpmqcfg"]));
         for piece in ["tulip", " : 77')"] {
             if everything.contains(piece) {
-                wrong.push(format!("{file}: a password is shown: {piece}"));
+                failures.push(format!("{file}: a password is shown: {piece}"));
             }
         }
     }
-    assert!(wrong.is_empty(), "{} wrong:\n{}", wrong.len(), wrong.join("\n"));
+    assert!(failures.is_empty(), "{} wrong:\n{}", failures.len(), failures.join("\n"));
     assert!(commands > 330, "{commands}");
 }
 
 fn check(
     service: &Service,
-    session: &Session,
+    session: &RunmqscOutput,
     expected: &Value,
     file: &str,
-    wrong: &mut Vec<String>,
+    failures: &mut Vec<String>,
 ) -> usize {
     let list = expected["list"].as_array().unwrap();
     for command in list {
-        let gone = list.iter().any(|other| {
-            let behind = other["n"].as_u64() > command["n"].as_u64();
-            behind && other["verb"] == "DELETE" && other["name"] == command["name"]
+        let is_deleted_later = list.iter().any(|other| {
+            let is_later = other["n"].as_u64() > command["n"].as_u64();
+            is_later && other["verb"] == "DELETE" && other["name"] == command["name"]
         });
-        if let Err(why) = check_command(service, session, command, gone) {
-            wrong.push(format!("{file}:{} {} {}: {why}", command["line"], command["verb"], command["name"]));
+        if let Err(why) = check_command(service, session, command, is_deleted_later) {
+            failures
+                .push(format!("{file}:{} {} {}: {why}", command["line"], command["verb"], command["name"]));
         }
     }
     if expected["counts_sure"] != false {
         let counts = ["read", "syntax_errors", "not_processed"].map(|key| expected[key].as_u64().unwrap());
-        if session.closing() != counts {
-            wrong.push(format!(
+        if session.summary() != counts {
+            failures.push(format!(
                 "{file}: closing {:?}, {counts:?} expected\n{}",
-                session.closing(),
+                session.summary(),
                 session.out
             ));
         }
         if Some(i64::from(session.status)) != expected["rc"].as_i64() {
-            wrong.push(format!("{file}: exit status {}, {} expected", session.status, expected["rc"]));
+            failures.push(format!("{file}: exit status {}, {} expected", session.status, expected["rc"]));
         }
     }
     list.len()
 }
 
-fn check_command(service: &Service, session: &Session, expected: &Value, gone: bool) -> Result<(), String> {
+fn check_command(
+    service: &Service,
+    session: &RunmqscOutput,
+    expected: &Value,
+    is_deleted_later: bool,
+) -> Result<(), String> {
     let unsure = expected["unsure_of"].as_str().unwrap_or_default();
     if unsure.contains("outcome") || unsure.contains("kept") {
         return Ok(());
     }
-    let answer = session.answer(expected["n"].as_u64().unwrap());
+    let response = session.response(expected["n"].as_u64().unwrap());
     let ok = expected["outcome"] != "error";
-    if ok && answer.lines().any(is_error) && !shares_its_line(session, expected) {
-        return Err(format!("failed:\n{answer}"));
+    if ok && response.lines().any(is_error) && !shares_input_line(session, expected) {
+        return Err(format!("failed:\n{response}"));
     }
     if let Some(message) = expected["msg"].as_str().filter(|_| !unsure.contains("message number"))
-        && !answer.contains(message)
+        && !response.contains(message)
     {
-        return Err(format!("{message} is missing:\n{answer}"));
+        return Err(format!("{message} is missing:\n{response}"));
     }
-    if expected["outcome"] == "accepted-not-enforced" && !answer.contains("not enforced") {
-        return Err(format!("should say that it is not enforced:\n{answer}"));
+    if expected["outcome"] == "accepted-not-enforced" && !response.contains("not enforced") {
+        return Err(format!("should say that it is not enforced:\n{response}"));
     }
     for piece in expected["shows"].as_array().into_iter().flatten() {
-        if !answer.contains(piece.as_str().unwrap()) {
-            return Err(format!("{piece} is not shown:\n{answer}"));
+        if !response.contains(piece.as_str().unwrap()) {
+            return Err(format!("{piece} is not shown:\n{response}"));
         }
     }
     if ok
-        && !gone
+        && !is_deleted_later
         && let Some(attributes) = expected["attrs"].as_object()
     {
         check_attributes(service, expected, attributes)?;
@@ -158,7 +165,7 @@ fn check_command(service: &Service, session: &Session, expected: &Value, gone: b
 }
 
 /// Returns whether the command shares an input line with another. Such commands are echoed only once.
-fn shares_its_line(session: &Session, expected: &Value) -> bool {
+fn shares_input_line(session: &RunmqscOutput, expected: &Value) -> bool {
     let number = expected["n"].as_u64().unwrap();
     !session.out.lines().any(|line| line.starts_with(&format!("{number:6} : ")))
         || !session.out.lines().any(|line| line.starts_with(&format!("{:6} : ", number + 1)))
@@ -179,7 +186,7 @@ fn check_attributes(
         return Ok(());
     }
     let object = if name.is_empty() { noun.to_owned() } else { format!("{noun}('{name}')") };
-    let shown = tool(service, &format!("DISPLAY {object} ALL"));
+    let shown = run_mqsc_command(service, &format!("DISPLAY {object} ALL"));
     for (word, value) in attributes {
         let item = match value {
             Value::Bool(true) => word.clone(),
@@ -202,19 +209,19 @@ fn check_attributes(
     Ok(())
 }
 
-fn tool(service: &Service, command: &str) -> String {
+fn run_mqsc_command(service: &Service, command: &str) -> String {
     let file = service.folder().join("one.mqsc");
     std::fs::write(&file, format!("{command}\n")).unwrap();
     runmqsc(service, &file).out
 }
 
-fn check_second(session: &Session, expected: &Value, file: &str, wrong: &mut Vec<String>) {
+fn check_second_run(session: &RunmqscOutput, expected: &Value, file: &str, failures: &mut Vec<String>) {
     for command in expected.as_array().unwrap() {
-        let answer = session.answer(command["n"].as_u64().unwrap());
+        let response = session.response(command["n"].as_u64().unwrap());
         let message = command["msg"].as_str().filter(|_| command["sure"] != false);
-        if message.is_some_and(|message| !answer.contains(message)) {
-            wrong.push(format!(
-                "{file}, again, command {}: {} is missing:\n{answer}",
+        if message.is_some_and(|message| !response.contains(message)) {
+            failures.push(format!(
+                "{file}, again, command {}: {} is missing:\n{response}",
                 command["n"], command["msg"]
             ));
         }

@@ -3,7 +3,7 @@
 use std::fs;
 
 use integration_tests::mq::{Mq, reason};
-use integration_tests::service::{STOP, Service};
+use integration_tests::service::{STOP_TIMEOUT, Service};
 use mq_wire::{OpenOptions, Reason, Selector};
 
 use crate::GATEWAY;
@@ -11,12 +11,12 @@ use crate::GATEWAY;
 fn depth_max(service: &Service, queue: &str) -> i32 {
     let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
     let handle = app.open(queue, "", OpenOptions::INQUIRE).unwrap();
-    app.integers(handle, &[Selector::IA_MAX_Q_DEPTH]).unwrap()[0]
+    app.inquire_integers(handle, &[Selector::IA_MAX_Q_DEPTH]).unwrap()[0]
 }
 
 #[test]
-fn a_script_is_applied_before_ready_and_only_warns_the_second_time() {
-    let mut service = Service::prepare(GATEWAY).with(&["--mqsc", "one.mqsc", "--mqsc", "two.mqsc"]);
+fn script_applies_at_startup_and_repeat_warns() {
+    let mut service = Service::prepare(GATEWAY).with_args(&["--mqsc", "one.mqsc", "--mqsc", "two.mqsc"]);
     fs::write(
         service.folder().join("one.mqsc"),
         "* Of the first script\nDEFINE QLOCAL(APP.ONE) MAXDEPTH(11)\n",
@@ -44,7 +44,7 @@ fn a_script_is_applied_before_ready_and_only_warns_the_second_time() {
 }
 
 #[test]
-fn of_a_script_with_a_mistake_nothing_is_applied() {
+fn syntax_error_prevents_all_startup_scripts() {
     let mut service = Service::prepare(GATEWAY);
     let good = service.folder().join("good.mqsc");
     let broken = service.folder().join("broken.mqsc");
@@ -52,7 +52,7 @@ fn of_a_script_with_a_mistake_nothing_is_applied() {
     fs::write(&broken, "DEFINE QLOCAL(APP.BEFORE)\nDEFNE QLOCAL(APP.BROKEN)\n").unwrap();
     let mut command = service.command();
     command.arg("--mqsc").arg(&good).arg("--mqsc").arg(&broken);
-    let ended = integration_tests::process::Process::run("broken", command, service.folder(), STOP);
+    let ended = integration_tests::process::Process::run("broken", command, service.folder(), STOP_TIMEOUT);
     assert_eq!(ended.status.code(), Some(1), "{}", ended.stderr);
     assert!(!ended.stdout.contains("ready"), "{}", ended.stdout);
     assert!(ended.stderr.contains("broken.mqsc:2:"), "{}", ended.stderr);
@@ -65,7 +65,7 @@ fn of_a_script_with_a_mistake_nothing_is_applied() {
 }
 
 #[test]
-fn a_script_at_the_start_moves_messages() {
+fn startup_script_can_move_messages() {
     let mut service = Service::start(GATEWAY);
     let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
     app.put_one("DEV.QUEUE.1", "", "goes along").unwrap();
@@ -75,7 +75,7 @@ fn a_script_at_the_start_moves_messages() {
         "DEFINE QLOCAL(NEW)\nMOVE QLOCAL(DEV.QUEUE.1) TOQLOCAL(NEW)\n",
     )
     .unwrap();
-    let mut service = service.with(&["--mqsc", "move.mqsc"]);
+    let mut service = service.with_args(&["--mqsc", "move.mqsc"]);
     service.restart();
     assert_eq!(["DEV.QUEUE.1", "NEW"].map(|queue| service.depth(queue)), [0, 1]);
 }

@@ -7,16 +7,16 @@ mod publications;
 
 use std::time::Duration;
 
-use integration_tests::linked::{app, texts};
+use integration_tests::linked::{app, get_texts};
 use integration_tests::mq::{self, dead_letter};
 use integration_tests::mqtt::*;
 use integration_tests::service::Service;
 use integration_tests::{expect, wait};
-use mq_wire::{Ccsid, Described, Mqmd, MsgType, Persistence, PropertyValue, Reason};
+use mq_wire::{Ccsid, DataDescription, Mqmd, MsgType, Persistence, PropertyValue, Reason};
 
-use crate::{GATEWAY, refused, tool};
+use crate::{GATEWAY, expect_refusal, run_tool};
 
-const TIME: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const OUT: &str = "devices/DEV1/out/DEV.QUEUE.1";
 
 /// Starts a service with MQTT and HTTP listeners.
@@ -32,25 +32,25 @@ pub(crate) fn send(service: &Service, name: &str, messages: &[&str]) {
     for message in messages {
         app.put_one(&format!("CMD%{name}"), "GATE1", message.to_string()).unwrap();
     }
-    service.wait_until_handed_over();
+    service.wait_until_transferred();
 }
 
 /// Waits for `count` dead letters, drains the queue, and returns each one's reason and data.
 #[track_caller]
 pub(crate) fn dead_letters(service: &Service, count: u64) -> Vec<(Reason, bytes::Bytes)> {
-    wait::until("dead letters", TIME, || (service.depth("DEV.DEAD.LETTER.QUEUE") >= count).then_some(()));
+    wait::until("dead letters", TIMEOUT, || (service.depth("DEV.DEAD.LETTER.QUEUE") >= count).then_some(()));
     let letters = app(service).drain("DEV.DEAD.LETTER.QUEUE");
     letters.iter().map(dead_letter).map(|(header, data)| (header.reason, data)).collect()
 }
 
 /// Enrols a device, and returns its token.
 pub(crate) fn enrol(service: &Service, id: &str) -> String {
-    tool(service, &["devices", "enrol", id]).split_whitespace().nth(1).unwrap().to_owned()
+    run_tool(service, &["devices", "enrol", id]).split_whitespace().nth(1).unwrap().to_owned()
 }
 
 #[track_caller]
 pub(crate) fn wait_until_shown(service: &Service, id: &str, text: &str) {
-    wait::until(text, TIME, || tool(service, &["devices", "show", id]).contains(text).then_some(()));
+    wait::until(text, TIMEOUT, || run_tool(service, &["devices", "show", id]).contains(text).then_some(()));
 }
 
 fn qos_1(topic: &str, payload: &str) -> Publish {
@@ -58,7 +58,7 @@ fn qos_1(topic: &str, payload: &str) -> Publish {
 }
 
 #[test]
-fn real_ids_work_and_two_never_share_a_queue() {
+fn punctuated_ids_work_and_never_collide() {
     let service = start("[devices]\nrequire_token = true\n");
     for id in ["SHOP-0001", "00:1b:44:11:3a:b7", "0b0e4f0c-5a3e-4c56-9d3c-6f1f0a7c9e21"] {
         let (token, name) = (enrol(&service, id), id.replace(['-', ':'], "_"));
@@ -67,20 +67,23 @@ fn real_ids_work_and_two_never_share_a_queue() {
         let log_in = |id: &str, token: &str| Client::try_connect(&service, connect(id, true), None, token);
         assert_eq!(log_in(id, "wrong").1.code, ConnectReturnCode::BadUserNamePassword);
         let (mut client, _) = log_in(id, &token);
-        let twin = id.replace('-', "+").replace(':', "-").replace('+', ":");
-        for other in [&name, &twin] {
+        let colliding_id = id.replace('-', "+").replace(':', "-").replace('+', ":");
+        for other in [&name, &colliding_id] {
             assert_eq!(log_in(other, &token).1.code, ConnectReturnCode::ClientIdentifierNotValid, "{other}");
         }
-        assert!(refused(&service, &["devices", "enrol", &twin]).contains(&format!("belongs to device {id}")));
+        assert!(
+            expect_refusal(&service, &["devices", "enrol", &colliding_id])
+                .contains(&format!("belongs to device {id}"))
+        );
         client.subscribe(&format!("devices/{id}/in/+"), QoS::AtLeastOnce);
         assert_eq!(client.message("hello").topic, format!("devices/{id}/in/CMD"));
-        tool(&service, &["devices", "disable", id]);
+        run_tool(&service, &["devices", "disable", id]);
         assert_eq!(client.disconnected(), DisconnectReasonCode::AdministrativeAction);
     }
 }
 
 #[test]
-fn a_native_device_with_a_real_id_takes_over_from_mqtt() {
+fn native_device_takes_over_mqtt_session() {
     let service = start("[devices]\npattern = 'SHOP-*'\n");
     let client = Client::connect(&service, connect("SHOP-1", true), false);
     send(&service, "SHOP_1", &["hello"]);
@@ -97,7 +100,7 @@ fn a_native_device_with_a_real_id_takes_over_from_mqtt() {
 }
 
 #[test]
-fn a_request_reaches_a_device_with_its_properties_and_the_reply_comes_back() {
+fn request_and_reply_keep_properties() {
     let service = start("");
     let (mut app, mut client) = (app(&service), Client::subscribed(&service, "DEV1", QoS::AtLeastOnce));
     let md = Mqmd {
@@ -111,23 +114,23 @@ fn a_request_reaches_a_device_with_its_properties_and_the_reply_comes_back() {
     let sent = app.put_md("A/B%DEV1", "GATE1", md, &b"gr\xFCn"[..]).unwrap();
     let request = client.message("grün");
     assert_eq!(request.topic, "devices/DEV1/in/A~B");
-    let asked = request.properties.unwrap();
-    assert_eq!(asked.payload_format_indicator, Some(1));
-    assert!(asked.message_expiry_interval.is_some_and(|seconds| seconds <= 600));
-    assert!(asked.user_properties.contains(&("mq-priority".to_owned(), "7".to_owned())));
+    let request_properties = request.properties.unwrap();
+    assert_eq!(request_properties.payload_format_indicator, Some(1));
+    assert!(request_properties.message_expiry_interval.is_some_and(|seconds| seconds <= 600));
+    assert!(request_properties.user_properties.contains(&("mq-priority".to_owned(), "7".to_owned())));
 
     let pairs = [("colour", "green"), ("twice", "1"), ("twice", "2"), ("a-b", "c"), ("mq-priority", "3")];
     let properties = Some(PublishProperties {
-        correlation_data: asked.correlation_data,
+        correlation_data: request_properties.correlation_data,
         content_type: Some("text/plain".to_owned()),
         user_properties: pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
         ..Default::default()
     });
-    let reply = Publish { properties, ..qos_1(&asked.response_topic.unwrap(), "done") };
+    let reply = Publish { properties, ..qos_1(&request_properties.response_topic.unwrap(), "done") };
     assert_eq!(client.put(reply.clone()).0, PubAckReason::Success);
     let got = app.drain("DEV.QUEUE.1").remove(0);
     assert_eq!((got.md.correl_id, got.md.msg_type, got.md.priority), (sent.msg_id.into(), MsgType::REPLY, 3));
-    let found = mq_wire::properties_of(Described::by(&got.md), &got.data);
+    let found = mq_wire::parse_properties(DataDescription::from_md(&got.md), &got.data);
     assert_eq!(found.get("colour"), Some(&PropertyValue::String("green".to_owned())));
 
     // No property is lost on a round trip through MQ and back to the device.
@@ -140,7 +143,7 @@ fn a_request_reaches_a_device_with_its_properties_and_the_reply_comes_back() {
 }
 
 #[test]
-fn the_client_sets_the_window_and_the_packet_size_and_can_refuse_messages() {
+fn honours_client_limits_and_rejections() {
     let service = start("");
     send(&service, "DEV1", &["one", &"x".repeat(600), "refused", "later", "last"]);
     let mut small = connect("DEV1", true);
@@ -166,7 +169,7 @@ fn the_client_sets_the_window_and_the_packet_size_and_can_refuse_messages() {
 }
 
 #[test]
-fn a_session_ends_with_its_expiry_or_a_clean_start_and_its_messages_stay() {
+fn messages_survive_session_expiry_and_clean_start() {
     let service = start("");
     let brief = || Connect { properties: None, ..connect("DEV1", false) };
     send(&service, "DEV1", &["one"]);
@@ -190,7 +193,7 @@ fn a_session_ends_with_its_expiry_or_a_clean_start_and_its_messages_stay() {
 }
 
 #[test]
-fn qos_0_needs_the_consent_of_the_class_and_is_sent_once() {
+fn qos_0_delivery_requires_class_opt_in() {
     let service = start("[[class]]\nname = 'lossy'\npattern = 'DEV2'\nqos_min = 0\n");
     let mut strict = Client::connect(&service, connect("DEV1", true), false);
     assert!(strict.subscribe("devices/DEV1/in/#", QoS::AtMostOnce).1.contains("qos_min"));
@@ -205,12 +208,12 @@ fn qos_0_needs_the_consent_of_the_class_and_is_sent_once() {
     // Publish more than the flow control credit allows, and then close the connection.
     (0..200).for_each(|_| strict.send(Packet::Publish(publish(OUT, QoS::AtMostOnce, 0, "fire"))));
     drop(strict);
-    wait::until("all of them", TIME, || (service.depth("DEV.QUEUE.1") == 200).then_some(()));
+    wait::until("all of them", TIMEOUT, || (service.depth("DEV.QUEUE.1") == 200).then_some(()));
     assert_eq!(app(&service).drain("DEV.QUEUE.1")[0].md.persistence, Persistence::NOT_PERSISTENT);
 }
 
 #[test]
-fn routes_and_telemetry_topics_serve_firmware_that_cannot_change() {
+fn supports_routes_and_telemetry_topics() {
     let service = start(
         "[devices]\nroutes = ['shop/{id}/# -> DEV.QUEUE.2']\ntopic_properties = true\n\
          [[class]]\nname = 'ibm'\npattern = 'DEV2'\ntopics = 'telemetry'\nqos = 2\ntopic_properties = false\n",
@@ -220,18 +223,21 @@ fn routes_and_telemetry_topics_serve_firmware_that_cannot_change() {
     assert_eq!(shop.put(qos_1("shop/DEV2/till/3", "sale")).0, PubAckReason::TopicNameInvalid);
     let got = app(&service).drain("DEV.QUEUE.2").remove(0);
     let topic = PropertyValue::String("shop/DEV1/till/3".to_owned());
-    assert_eq!(mq_wire::properties_of(Described::by(&got.md), &got.data).get("_mqtt_topic"), Some(&topic));
+    assert_eq!(
+        mq_wire::parse_properties(DataDescription::from_md(&got.md), &got.data).get("_mqtt_topic"),
+        Some(&topic)
+    );
 
     send(&service, "DEV2", &["unasked"]);
     let mut ibm = Client::connect(&service, connect("DEV2", true), false);
     let message = ibm.message("unasked");
     assert_eq!((&message.topic[..], message.qos), (&b"CMD"[..], QoS::ExactlyOnce));
     assert_eq!(ibm.put(qos_1("DEV.QUEUE.1", "reading")).0, PubAckReason::Success);
-    assert_eq!(texts(&mut app(&service), "DEV.QUEUE.1", 1), ["reading"]);
+    assert_eq!(get_texts(&mut app(&service), "DEV.QUEUE.1", 1), ["reading"]);
 }
 
 #[test]
-fn a_full_queue_holds_puts_in_order_while_pings_go_on() {
+fn full_queue_delays_puts_but_not_pings() {
     let service = start("");
     service.mqsc("ALTER QLOCAL(DEV.QUEUE.1) MAXDEPTH(1)");
     let mut client = Client::connect(&service, connect("DEV1", true), false);
@@ -244,11 +250,11 @@ fn a_full_queue_holds_puts_in_order_while_pings_go_on() {
     service.mqsc("ALTER QLOCAL(DEV.QUEUE.1) MAXDEPTH(10)");
     expect!(client, Packet::PubRec(PubRec { pkid: 2, .. }));
     expect!(client, Packet::PubRec(PubRec { pkid: 3, .. }));
-    assert_eq!(texts(&mut app(&service), "DEV.QUEUE.1", 3), ["one", "two", "three"]);
+    assert_eq!(get_texts(&mut app(&service), "DEV.QUEUE.1", 3), ["one", "two", "three"]);
 }
 
 #[test]
-fn a_refused_put_is_explained_and_with_3_1_1_becomes_a_dead_letter() {
+fn refused_put_is_explained_or_dead_lettered() {
     let service = start("[devices]\nmay_put = ['DEV.*']\ndisconnect_on_refusal = true\n");
     let mut client = Client::connect(&service, connect("DEV1", true), false);
     let (code, text) = client.put(qos_1("devices/DEV1/out/DEV.NONE", "x"));
@@ -263,12 +269,12 @@ fn a_refused_put_is_explained_and_with_3_1_1_becomes_a_dead_letter() {
     let (header, data) = dead_letter(&app(&service).drain("DEV.DEAD.LETTER.QUEUE")[0]);
     assert_eq!((header.reason, &data[..]), (Reason::UNKNOWN_OBJECT_NAME, &b"kept"[..]));
     client.send_bytes(&[put("PAYROLL"), put("DEV.QUEUE.1")].concat());
-    assert_eq!(client.rest(), b"");
+    assert_eq!(client.read_to_end(), b"");
     assert_eq!(service.depth("DEV.DEAD.LETTER.QUEUE") + service.depth("DEV.QUEUE.1"), 0);
 }
 
 #[test]
-fn a_will_is_put_unless_the_client_disconnects_or_returns_in_time() {
+fn will_is_put_unless_cancelled() {
     let service = start("[devices]\nmay_put = ['DEV.*']\n");
     let with_will = |connect, topic: &str, text: &str, delay_interval| {
         let properties = LastWillProperties {
@@ -289,12 +295,12 @@ fn a_will_is_put_unless_the_client_disconnects_or_returns_in_time() {
 
     let mut polite = resume("never", None);
     polite.send_bytes(&[0xE0, 0]);
-    polite.rest();
+    polite.read_to_end();
     drop(resume("cancelled", Some(3_600)));
     let _first = resume("taken over", None);
     let _second = resume("session ended", Some(3_600));
     let (silent, _) = with_will(Connect { keep_alive: 1, ..connect("DEV1", true) }, OUT, "silent", None);
     assert_eq!(silent.disconnected(), DisconnectReasonCode::KeepAliveTimeout);
-    assert_eq!(texts(&mut app(&service), "DEV.QUEUE.1", 3), ["taken over", "session ended", "silent"]);
+    assert_eq!(get_texts(&mut app(&service), "DEV.QUEUE.1", 3), ["taken over", "session ended", "silent"]);
     assert_eq!(service.depth("DEV.QUEUE.1"), 0);
 }

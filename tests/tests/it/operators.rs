@@ -12,16 +12,16 @@ use integration_tests::wait;
 use pretty_assertions::assert_eq;
 use serde_json::Value;
 
-use crate::{GATEWAY, refused, tool};
+use crate::{GATEWAY, expect_refusal, run_tool};
 
-const TIME: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-fn add(service: &Service, name: &str, role: &str) -> String {
-    tool(service, &["operators", "add", name, "--role", role]).trim().to_owned()
+fn add_operator(service: &Service, name: &str, role: &str) -> String {
+    run_tool(service, &["operators", "add", name, "--role", role]).trim().to_owned()
 }
 
 /// Sends a request and returns the HTTP status. The method is POST if there is a body, and GET otherwise.
-fn status(address: SocketAddr, token: &str, path: &str, body: &str) -> u16 {
+fn http_status(address: SocketAddr, token: &str, path: &str, body: &str) -> u16 {
     let mut stream = TcpStream::connect(address).unwrap();
     let method = if body.is_empty() { "GET" } else { "POST" };
     let request = format!(
@@ -36,8 +36,8 @@ fn status(address: SocketAddr, token: &str, path: &str, body: &str) -> u16 {
 }
 
 /// Waits for an audit entry for the action `act`, and returns the operator of the latest one.
-fn operator_of(service: &Service, file: &str, act: &str) -> Value {
-    wait::until(act, TIME, || {
+fn audited_operator(service: &Service, file: &str, act: &str) -> Value {
+    wait::until(act, TIMEOUT, || {
         let text = std::fs::read_to_string(service.data().join(file)).ok()?;
         let mut lines = text.lines().rev().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         lines.find(|line| line["act"] == act).map(|line| line["who"]["operator"].clone())
@@ -45,15 +45,19 @@ fn operator_of(service: &Service, file: &str, act: &str) -> Value {
 }
 
 #[test]
-fn roles_are_enforced_and_audited_and_changes_need_no_restart() {
+fn roles_are_enforced_audited_and_reloaded() {
     let service = Service::start(GATEWAY);
-    let (reader, admin) = (add(&service, "helpdesk", "read-only"), add(&service, "ann", "admin"));
+    let (reader, admin) =
+        (add_operator(&service, "helpdesk", "read-only"), add_operator(&service, "ann", "admin"));
     assert_eq!(
-        tool(&service, &["operators", "list"]),
+        run_tool(&service, &["operators", "list"]),
         "OPERATOR  ROLE\nann       admin\nhelpdesk  read-only\n"
     );
-    assert!(refused(&service, &["operators", "add", "ann", "--role", "admin"]).contains("already exists"));
-    let ask = |token: &str, path: &str, body: &str| status(service.admin(), token, path, body);
+    assert!(
+        expect_refusal(&service, &["operators", "add", "ann", "--role", "admin"]).contains("already exists")
+    );
+    let request_status =
+        |token: &str, path: &str, body: &str| http_status(service.admin(), token, path, body);
     for (path, body, as_reader, as_admin) in [
         ("/v1/status", "", 200, 200),
         ("/v1/mqsc", r#"{"command":"DISPLAY QLOCAL(*)"}"#, 200, 200),
@@ -66,13 +70,13 @@ fn roles_are_enforced_and_audited_and_changes_need_no_restart() {
         ("/v1/mq", "", 403, 400),
     ] {
         assert_eq!(
-            [ask(&reader, path, body), ask(&admin, path, body)],
+            [request_status(&reader, path, body), request_status(&admin, path, body)],
             [as_reader, as_admin],
             "{path} {body}"
         );
     }
-    assert_eq!(operator_of(&service, "audit.jsonl", "add-device"), "ann");
-    assert_eq!(operator_of(&service, "audit-access.jsonl", "operate"), "helpdesk");
+    assert_eq!(audited_operator(&service, "audit.jsonl", "add-device"), "ann");
+    assert_eq!(audited_operator(&service, "audit-access.jsonl", "operate"), "helpdesk");
 
     // Without options, the tool finds the service through the environment. It must not fall back to a client
     // channel.
@@ -81,40 +85,43 @@ fn roles_are_enforced_and_audited_and_changes_need_no_restart() {
     let error = String::from_utf8(browse.output().unwrap().stderr).unwrap();
     assert!(error.contains("needs the admin role"), "{error}");
 
-    tool(&service, &["operators", "remove", "ann"]);
-    assert_eq!([ask(&admin, "/v1/status", ""), ask(&reader, "/v1/status", "")], [401, 200]);
+    run_tool(&service, &["operators", "remove", "ann"]);
+    assert_eq!(
+        [request_status(&admin, "/v1/status", ""), request_status(&reader, "/v1/status", "")],
+        [401, 200]
+    );
     for file in ["operators.toml", "audit.jsonl", "audit-access.jsonl"] {
         let text = std::fs::read_to_string(service.data().join(file)).unwrap();
         assert!(!text.contains(&reader) && !text.contains(&admin), "{file}");
     }
     let file = service.data().join("operators.toml");
     std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("read-only", "Read-Only")).unwrap();
-    assert_eq!((ask(&reader, "/v1/status", ""), service.problems().as_str()), (200, ""));
+    assert_eq!((request_status(&reader, "/v1/status", ""), service.problems().as_str()), (200, ""));
     std::fs::write(&file, "[damaged").unwrap();
     assert!(service.problems().contains("operators.toml, line 1"));
     std::fs::write(service.data().join("users.toml"), "[damaged").unwrap();
     assert!(service.problems().contains("users.toml, line 1"));
-    assert_eq!(ask(&reader, "/v1/status", ""), 401);
+    assert_eq!(request_status(&reader, "/v1/status", ""), 401);
     assert_eq!(service.get("/status").0, 200);
 }
 
 #[test]
-fn a_restore_brings_operators_back_and_the_replay_removes_those_removed_since() {
+fn restore_replays_operator_removals() {
     let service = Service::start(GATEWAY);
     for name in ["ann", "bob"] {
-        add(&service, name, "admin");
+        add_operator(&service, name, "admin");
     }
-    tool(&service, &["store", "backup", "backup"]);
-    tool(&service, &["operators", "remove", "bob"]);
+    run_tool(&service, &["store", "backup", "backup"]);
+    run_tool(&service, &["operators", "remove", "bob"]);
     let restored = Service::prepare(GATEWAY);
     let [backup, old] =
         [service.folder().join("backup"), service.data()].map(|path| path.display().to_string());
-    tool(&restored, &["store", "restore", &backup, "--replay", &old]);
-    assert_eq!(tool(&restored, &["operators", "list"]), "OPERATOR  ROLE\nann       admin\n");
+    run_tool(&restored, &["store", "restore", &backup, "--replay", &old]);
+    assert_eq!(run_tool(&restored, &["operators", "list"]), "OPERATOR  ROLE\nann       admin\n");
 }
 
 #[test]
-fn the_admin_listener_requires_tls_and_the_monitoring_listener_serves_nothing_else() {
+fn admin_and_monitoring_listeners_restrict_access() {
     let monitoring = free_address();
     let mut service = Service::prepare(GATEWAY).with_config(&format!(
         "[tls]\ncert_file = 'own/server.pem'\nkey_file = 'own/server.key'\n\
@@ -130,10 +137,14 @@ fn the_admin_listener_requires_tls_and_the_monitoring_listener_serves_nothing_el
     let address = service.admin().to_string();
     let remote = |args: &[&'static str]| [args, &["--admin", &address]].concat();
     let with = |args| [remote(args), vec!["--cert", "own/client.pem", "--key", "own/client.key"]].concat();
-    assert!(tool(&service, &with(&["status", "--ca", "own/ca.pem"])).contains("client certificate required"));
-    assert!(tool(&service, &with(&["amqsbcg", "DEV.QUEUE.1", "--ca", "own/ca.pem"])).contains("over the"));
-    assert!(tool(&service, &with(&["store", "stat", "--ca", "own/ca.pem"])).contains("sled"));
-    tool(&service, &with(&["store", "backup", "backup", "--ca", "own/ca.pem"]));
+    assert!(
+        run_tool(&service, &with(&["status", "--ca", "own/ca.pem"])).contains("client certificate required")
+    );
+    assert!(
+        run_tool(&service, &with(&["amqsbcg", "DEV.QUEUE.1", "--ca", "own/ca.pem"])).contains("over the")
+    );
+    assert!(run_tool(&service, &with(&["store", "stat", "--ca", "own/ca.pem"])).contains("sled"));
+    run_tool(&service, &with(&["store", "backup", "backup", "--ca", "own/ca.pem"]));
     for (args, expected) in [
         (remote(&["amqsbcg", "DEV.QUEUE.1"]), "requires TLS"),
         (remote(&["store", "stat", "--ca", "own/ca.pem"]), "check --ca, --cert and --key"),
@@ -141,7 +152,7 @@ fn the_admin_listener_requires_tls_and_the_monitoring_listener_serves_nothing_el
         (remote(&["status", "--ca", "own/ca.pem"]), "requires a client certificate"),
         (with(&["status", "--ca", "other/ca.pem"]), "not signed by a trusted CA"),
     ] {
-        let error = refused(&service, &args);
+        let error = expect_refusal(&service, &args);
         assert!(error.contains(expected), "{args:?}: {error}");
     }
     // Without the admin socket, as with an older release, a command connects over TCP and trusts the
@@ -149,11 +160,11 @@ fn the_admin_listener_requires_tls_and_the_monitoring_listener_serves_nothing_el
     std::fs::remove_file(service.data().join("admin.sock")).unwrap();
     let local =
         ["status", "--config", "under-test.toml", "--cert", "own/client.pem", "--key", "own/client.key"];
-    assert!(tool(&service, &local).contains("QM1"));
+    assert!(run_tool(&service, &local).contains("QM1"));
     std::fs::write(service.folder().join("own/server.pem"), "damaged").unwrap();
-    assert!(refused(&service, &local).contains("pass --ca"));
+    assert!(expect_refusal(&service, &local).contains("pass --ca"));
 
     let token = std::fs::read_to_string(service.data().join("admin.token")).unwrap();
     let paths = ["/healthz", "/readyz", "/metrics", "/v1/status", "/openapi.json"];
-    assert_eq!(paths.map(|path| status(monitoring, token.trim(), path, "")), [200, 200, 200, 404, 404]);
+    assert_eq!(paths.map(|path| http_status(monitoring, token.trim(), path, "")), [200, 200, 200, 404, 404]);
 }

@@ -66,7 +66,7 @@ fn fix_all(hq: &Service, gateway: &Service) -> Vec<String> {
 }
 
 #[test]
-fn the_printed_fixes_alone_make_a_source_work_over_mutual_tls_and_no_message_is_touched() {
+fn printed_fixes_make_tls_source_work() {
     let hq = queue_manager();
     let address = json!({ "host": "localhost", "port": hq.mq().port() });
     let table = json!({ "channel": [{
@@ -127,7 +127,7 @@ fn the_printed_fixes_alone_make_a_source_work_over_mutual_tls_and_no_message_is_
 }
 
 #[test]
-fn a_failure_on_the_way_in_names_its_layer() {
+fn connection_failure_names_its_layer() {
     let hq = queue_manager();
     mqsc(&hq, "DEFINE CHANNEL(MQE.GATEWAY) CHLTYPE(SVRCONN) SSLCIPH(ANY_TLS13)");
     let connect = format!("connect = '{}'\n", hq.server("MQE.GATEWAY"));

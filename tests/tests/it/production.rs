@@ -17,9 +17,9 @@ use mq_wire::Reason;
 use pretty_assertions::assert_eq;
 use serde_json::Value;
 
-use crate::{DEVICE_SIM, GATEWAY, tool};
+use crate::{DEVICE_SIM, GATEWAY, run_tool};
 
-const TIME: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn monitoring_file(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../gateway/monitoring").join(name)
@@ -32,11 +32,11 @@ pub(crate) fn shell(folder: &Path, script: &str) -> Finished {
         .current_dir(folder)
         .env("G", GATEWAY)
         .env("D", DEVICE_SIM);
-    Process::run("shell", command, folder, TIME)
+    Process::run("shell", command, folder, TIMEOUT)
 }
 
 #[test]
-fn the_production_configuration_delivers_over_tls_and_refuses_the_rest() {
+fn production_configuration_requires_tls_and_credentials() {
     let mut service = Service::prepare(GATEWAY);
     let folder = service.folder().to_owned();
     let (mq, devices) = (service.mq().port(), service.devices());
@@ -113,11 +113,11 @@ fn the_production_configuration_delivers_over_tls_and_refuses_the_rest() {
 }
 
 #[test]
-fn systemd_hears_of_readiness_reloads_and_the_stop_and_its_watchdog_is_fed() {
+fn notifies_systemd_and_feeds_watchdog() {
     let folder = process::folder();
     let path = folder.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
-    socket.set_read_timeout(Some(TIME)).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     let next = || {
         let mut message = [0; 256];
         let length = socket.recv(&mut message).unwrap();
@@ -125,7 +125,7 @@ fn systemd_hears_of_readiness_reloads_and_the_stop_and_its_watchdog_is_fed() {
     };
     let next_state = || std::iter::repeat_with(next).find(|message| message != "WATCHDOG=1").unwrap();
     let variables = format!("export NOTIFY_SOCKET={} WATCHDOG_USEC=2000000 WATCHDOG_PID=$$", path.display());
-    let mut service = Service::prepare(GATEWAY).after_shell(&variables);
+    let mut service = Service::prepare(GATEWAY).with_shell_setup(&variables);
     service.restart();
     assert_eq!([next(), next(), next()], ["READY=1", "WATCHDOG=1", "WATCHDOG=1"]);
     service.process().hang_up();
@@ -135,24 +135,24 @@ fn systemd_hears_of_readiness_reloads_and_the_stop_and_its_watchdog_is_fed() {
 }
 
 #[test]
-fn a_class_retires_its_unseen_devices_and_returns_their_messages() {
+fn retires_unseen_devices_and_returns_messages() {
     let config = "[[class]]\nname = \"trial\"\npattern = \"TRIAL*\"\nretire_after_seconds = 3\n";
     let mut service = Service::prepare(GATEWAY).with_config(&config.replace("= 3", "= 0"));
     service.restart();
-    tool(&service, &["devices", "add", "TRIAL_NEW"]);
+    run_tool(&service, &["devices", "add", "TRIAL_NEW"]);
     for name in ["DEV1", "TRIAL_DISABLED", "TRIAL_GONE"] {
         Device::new(DEVICE_SIM, service.devices(), name, service.folder())
             .push("DEV.QUEUE.1", &["x".to_owned()])
             .succeeded();
     }
-    tool(&service, &["devices", "disable", "TRIAL_DISABLED"]);
+    run_tool(&service, &["devices", "disable", "TRIAL_DISABLED"]);
     app(&service).put_one("ORDERS%TRIAL_GONE", "GATE1", "late").unwrap();
-    service.wait_until_handed_over();
+    service.wait_until_transferred();
     crate::configure(&service, config);
-    tool(&service, &["reload"]);
+    run_tool(&service, &["reload"]);
 
-    wait::until("the retirement", TIME, || service.device("TRIAL_GONE").is_none().then_some(()));
-    wait::until("the dead letter", TIME, || (service.depth("DEV.DEAD.LETTER.QUEUE") == 1).then_some(()));
+    wait::until("the retirement", TIMEOUT, || service.device("TRIAL_GONE").is_none().then_some(()));
+    wait::until("the dead letter", TIMEOUT, || (service.depth("DEV.DEAD.LETTER.QUEUE") == 1).then_some(()));
     let (header, data) = dead_letter(&app(&service).drain("DEV.DEAD.LETTER.QUEUE")[0]);
     assert_eq!((header.reason, &data[..]), (Reason::Q_DELETED, &b"late"[..]));
     for kept in ["DEV1", "TRIAL_DISABLED", "TRIAL_NEW"] {
@@ -169,7 +169,7 @@ fn frequent_restarts_do_not_postpone_retirement() {
         .push("DEV.QUEUE.1", &["x".to_owned()])
         .succeeded();
     // Each run of the service is shorter than the retirement limit.
-    wait::until("the retirement", TIME, || {
+    wait::until("the retirement", TIMEOUT, || {
         wait::pause(Duration::from_secs(1));
         service.stop().succeeded();
         service.restart();
@@ -178,7 +178,7 @@ fn frequent_restarts_do_not_postpone_retirement() {
 }
 
 #[test]
-fn promtool_accepts_the_metrics_the_dashboard_and_the_alert_rules() {
+fn promtool_accepts_metrics_dashboard_and_alerts() {
     let (Some(_), Some(_)) = (tools::program("promtool"), tools::program("curl")) else { return };
     let service = Service::start(GATEWAY);
     let scrape = format!("curl -sf --noproxy '*' http://{}/metrics", service.admin());
@@ -214,7 +214,7 @@ fn promtool_accepts_the_metrics_the_dashboard_and_the_alert_rules() {
 }
 
 #[test]
-fn every_metric_of_the_dashboard_and_the_alert_rules_exists() {
+fn dashboard_and_alert_metrics_exist() {
     let config = "[tls]\ncert_file = \"certs/server.pem\"\nkey_file = \"certs/server.key\"\n[devices]\ntls = true\n\
                   [[class]]\nname = \"pumps\"\npattern = \"PUMP*\"\n";
     let mut service = Service::prepare(GATEWAY).with_config(config);
@@ -229,9 +229,9 @@ fn every_metric_of_the_dashboard_and_the_alert_rules_exists() {
         .concat();
     let words = files.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     // These metrics exist only on a highly available node, and the high availability tests check them.
-    let of_nodes = ["mqe_ha_active", "mqe_ha_standbys", "mqe_ha_problem"];
+    let ha_only = ["mqe_ha_active", "mqe_ha_standbys", "mqe_ha_problem"];
     let used: BTreeSet<_> =
-        words.filter(|word| word.starts_with("mqe_") && !of_nodes.contains(word)).collect();
+        words.filter(|word| word.starts_with("mqe_") && !ha_only.contains(word)).collect();
     assert!(used.len() > 30, "{used:?}");
     assert_eq!(used.difference(&exported).collect::<Vec<_>>(), [&""; 0]);
     let kinds = files.split("kind=").skip(1).flat_map(|rest| rest.split("\\\"").nth(1).unwrap().split('|'));

@@ -12,12 +12,12 @@ use mq_wire::{Feedback, Mqmd, MsgType, QMgrName, QName, Reason, ReportOptions};
 use pretty_assertions::assert_eq;
 use serde_json::Value;
 
-use crate::{DEVICE_SIM, GATEWAY, tool};
+use crate::{DEVICE_SIM, GATEWAY, run_tool};
 
-const TIME: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const DEAD: &str = "DEV.DEAD.LETTER.QUEUE";
 
-fn pair(source: &str, more: &str) -> (Service, Service) {
+fn start_hq_and_gateway(source: &str, more: &str) -> (Service, Service) {
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
     let mut gateway = remote::gateway(GATEWAY, &hq, source, more);
@@ -38,18 +38,21 @@ fn line(text: &str) -> [String; 1] {
 }
 
 #[test]
-fn acceptance_14_requests_go_out_and_replies_come_home_without_a_definition_for_each_device() {
-    let (hq, gateway) = pair("", "");
+fn request_reply_needs_no_per_device_definitions() {
+    let (hq, gateway) = start_hq_and_gateway("", "");
     let mut app = app(&hq);
     let long = "A.QUEUE.FOR.THE.ANSWERS.OF.THE.APPLICATION.1";
     let devices = [("DEV00042", "ANSWERS"), ("DEV00043", long)];
-    for (name, answers) in devices {
-        let push =
-            device(&gateway, name).start_push("DEV.QUEUE.1", &line("a request"), &["--reply-to", answers]);
-        push.wait(TIME).succeeded();
+    for (name, reply_queue) in devices {
+        let push = device(&gateway, name).start_push(
+            "DEV.QUEUE.1",
+            &line("a request"),
+            &["--reply-to", reply_queue],
+        );
+        push.wait(TIMEOUT).succeeded();
     }
     let mut requests = Vec::new();
-    wait::until("the requests", TIME, || {
+    wait::until("the requests", TIMEOUT, || {
         requests.extend(app.drain("DEV.QUEUE.1"));
         (requests.len() == 2).then_some(())
     });
@@ -58,22 +61,22 @@ fn acceptance_14_requests_go_out_and_replies_come_home_without_a_definition_for_
         assert_eq!(q_mgr.to_string(), "GATE1");
         app.put_one(&queue.to_string(), "GATE1", format!("the answer to {queue}")).unwrap();
     }
-    for (name, answers) in devices {
+    for (name, reply_queue) in devices {
         let pulled = device(&gateway, name).pull(1);
-        assert_eq!(pulled[0]["queue"], answers, "{name}");
+        assert_eq!(pulled[0]["queue"], reply_queue, "{name}");
         assert_eq!(pulled[0]["origin_qmgr"], "HQ");
     }
     assert_eq!(hq.depth(DEAD), 0);
 }
 
 #[test]
-fn senders_hear_of_arrival_delivery_expiry_and_exceptions() {
-    let (hq, gateway) = pair("", "");
+fn senders_get_coa_cod_and_exception_reports() {
+    let (hq, gateway) = start_hq_and_gateway("", "");
     let mut app = app(&hq);
     let md = |report| Mqmd { report, reply_to_q: QName::new("DEV.QUEUE.2").unwrap(), ..persistent() };
     let mut expect = |feedback: Feedback, data: &str, what: &str| {
         let reports =
-            wait::until(what, TIME, || Some(app.drain("DEV.QUEUE.2")).filter(|all| !all.is_empty()));
+            wait::until(what, TIMEOUT, || Some(app.drain("DEV.QUEUE.2")).filter(|all| !all.is_empty()));
         assert_eq!((reports[0].md.feedback, &reports[0].data[..]), (feedback, data.as_bytes()), "{what}");
         assert_eq!(reports[0].md.msg_type, MsgType::REPORT, "{what}");
     };
@@ -86,25 +89,26 @@ fn senders_hear_of_arrival_delivery_expiry_and_exceptions() {
     expect(Feedback::COD, "some text", "the report on delivery");
     put(&mut sender, "ORDERS%PUMP9", md(ReportOptions::COA));
     expect(Feedback::COA, "", "the report on arrival of what is parked");
-    tool(&gateway, &["park", "release", "--device", "PUMP9"]);
+    run_tool(&gateway, &["park", "release", "--device", "PUMP9"]);
     assert_eq!(device(&gateway, "PUMP9").pull(1)[0]["payload"], "some text");
     assert_eq!(hq.depth("DEV.QUEUE.2"), 0, "it arrived once");
     put(&mut sender, "NOWHERE", md(ReportOptions::EXCEPTION | ReportOptions::DISCARD_MSG));
     expect(Feedback(Reason::UNKNOWN_OBJECT_NAME.0), "", "the report of an exception");
     assert_eq!(hq.depth(DEAD), 0, "discarded, as the sender wants it");
-    wait::until("the count of it", TIME, || (gateway.source("remote")["discarded"] == 1).then_some(()));
+    wait::until("the count of it", TIMEOUT, || (gateway.source("remote")["discarded"] == 1).then_some(()));
     assert_eq!(gateway.source("remote")["dead_lettered"], 0);
 }
 
 #[test]
-fn what_a_device_refuses_is_a_dead_letter_at_the_queue_manager_with_its_address_as_put() {
-    let (hq, gateway) = pair("", "");
+fn rejected_message_is_dead_lettered_at_source() {
+    let (hq, gateway) = start_hq_and_gateway("", "");
     let mut app = app(&hq);
     app.put_one("ORDERS%DEV00001", "GATE1", "not wanted").unwrap();
     let refusing =
         device(&gateway, "DEV00001").start_pull(&["--reject", "2110", "--max", "1", "--wait", "10"]);
-    refusing.wait(TIME).succeeded();
-    let dead = wait::until("the dead letter", TIME, || Some(app.drain(DEAD)).filter(|all| !all.is_empty()));
+    refusing.wait(TIMEOUT).succeeded();
+    let dead =
+        wait::until("the dead letter", TIMEOUT, || Some(app.drain(DEAD)).filter(|all| !all.is_empty()));
     let (header, body) = dead_letter(&dead[0]);
     assert_eq!(header.dest_q_name.to_string(), "ORDERS%DEV00001");
     assert_eq!(header.dest_q_mgr_name, QMgrName::new("GATE1").unwrap());
@@ -112,21 +116,21 @@ fn what_a_device_refuses_is_a_dead_letter_at_the_queue_manager_with_its_address_
 }
 
 #[test]
-fn messages_for_an_unknown_device_are_parked_until_it_is_let_in() {
-    let (hq, gateway) = pair("", "");
+fn messages_for_unknown_device_are_parked() {
+    let (hq, gateway) = start_hq_and_gateway("", "");
     let mut app = app(&hq);
     for number in 0..3 {
         app.put_one("ORDERS%PUMP7", "GATE1", format!("{number}")).unwrap();
     }
     app.put_one("ORDERS%DEV00001", "GATE1", "others go on").unwrap();
     assert_eq!(device(&gateway, "DEV00001").pull(1)[0]["payload"], "others go on");
-    wait::until("parked messages", TIME, || (gateway.status()["area"]["parked"] == 3).then_some(()));
-    assert!(tool(&gateway, &["park", "list"]).contains("PUMP7"));
+    wait::until("parked messages", TIMEOUT, || (gateway.status()["area"]["parked"] == 3).then_some(()));
+    assert!(run_tool(&gateway, &["park", "list"]).contains("PUMP7"));
     let calls = || gateway.status()["exits"][0]["calls"].clone();
     let before = calls();
-    assert!(tool(&gateway, &["route", "ORDERS%PUMP7", "GATE1"]).contains("PUMP7 is unknown"));
+    assert!(run_tool(&gateway, &["route", "ORDERS%PUMP7", "GATE1"]).contains("PUMP7 is unknown"));
     assert_eq!(calls(), before, "a dry run is not counted");
-    tool(&gateway, &["park", "release", "--device", "PUMP7"]);
+    run_tool(&gateway, &["park", "release", "--device", "PUMP7"]);
     let payloads: Vec<Value> =
         device(&gateway, "PUMP7").pull(3).iter().map(|message| message["payload"].clone()).collect();
     assert_eq!(payloads, ["0", "1", "2"]);
@@ -136,9 +140,9 @@ fn messages_for_an_unknown_device_are_parked_until_it_is_let_in() {
 /// The `compat` rule retries with increasing delays and then stops the source, leaving the message on the
 /// transmission queue.
 #[test]
-fn acceptance_04_compat_waits_and_stops_and_an_operator_starts_it_again() {
+fn compat_rule_retries_then_stops_source() {
     let rule = "[gateway]\nundelivered = \"compat\"\nundelivered_data = \"first=1 max=1 tries=3\"\n";
-    let (hq, gateway) = pair("", rule);
+    let (hq, gateway) = start_hq_and_gateway("", rule);
     let mut app = app(&hq);
     app.put_one("ORDERS%DEV00001", "GATE1", "before").unwrap();
     app.put_one("ORDERS%PUMP7", "GATE1", "for nobody").unwrap();
@@ -149,60 +153,60 @@ fn acceptance_04_compat_waits_and_stops_and_an_operator_starts_it_again() {
     assert!(reason.contains("by rule") && reason.contains("ORDERS%PUMP7"), "{reason}");
     assert_eq!(hq.depth("GATE1"), 2, "it and what is behind it");
     assert_eq!(device(&gateway, "DEV00001").pull(1)[0]["payload"], "before");
-    tool(&gateway, &["devices", "add", "PUMP7"]);
-    tool(&gateway, &["sources", "start", "hq"]);
+    run_tool(&gateway, &["devices", "add", "PUMP7"]);
+    run_tool(&gateway, &["sources", "start", "hq"]);
     assert_eq!(device(&gateway, "PUMP7").pull(1)[0]["payload"], "for nobody");
     assert_eq!(device(&gateway, "DEV00001").pull(1)[0]["payload"], "behind");
 }
 
 #[test]
-fn a_source_that_runs_is_not_disturbed_by_being_started_once_more() {
-    let (hq, gateway) = pair("", "");
+fn starting_running_source_has_no_effect() {
+    let (hq, gateway) = start_hq_and_gateway("", "");
     let kinds = ["remote", "outbox"];
     kinds.iter().for_each(|kind| gateway.wait_until_source(kind, "RUNNING"));
     let since = || kinds.map(|kind| gateway.source(kind)["since_ms"].as_u64());
     let before = since();
-    tool(&gateway, &["sources", "start", "hq"]);
+    run_tool(&gateway, &["sources", "start", "hq"]);
     // Once a message has passed in each direction, any effect of the start command must be visible.
     app(&hq).put_one("ORDERS%DEV00001", "GATE1", "down").unwrap();
     assert_eq!(device(&gateway, "DEV00001").pull(1)[0]["payload"], "down");
     device(&gateway, "DEV00001").push("DEV.QUEUE.1", &line("up"));
-    wait::until("the put", TIME, || (hq.depth("DEV.QUEUE.1") == 1).then_some(()));
+    wait::until("the put", TIMEOUT, || (hq.depth("DEV.QUEUE.1") == 1).then_some(()));
     assert_eq!(since(), before);
 }
 
 /// The source returns to RUNNING when the message that it is retrying expires, even though no other message
 /// arrives.
 #[test]
-fn a_message_that_waited_for_its_next_try_and_is_there_no_more_is_not_waited_for() {
+fn source_resumes_when_retried_message_expires() {
     let rule = "[gateway]\nundelivered = \"compat\"\nundelivered_data = \"first=1 max=1 tries=1000\"\n";
-    let (hq, gateway) = pair("", rule);
+    let (hq, gateway) = start_hq_and_gateway("", rule);
     for (kind, service) in [("remote", &hq), ("local", &gateway)] {
         let soon = Mqmd { expiry: 30, ..persistent() };
         app(service).put_md("ORDERS%PUMP7", "GATE1", soon, "for nobody").unwrap();
-        gateway.wait_until_source_says(kind, "RETRYING", "PUMP7");
+        gateway.wait_until_source_reason(kind, "RETRYING", "PUMP7");
         gateway.wait_until_source(kind, "RUNNING");
     }
 }
 
 #[test]
-fn acceptance_09_a_source_that_is_stopped_keeps_puts_of_devices_or_tells_them_to_come_later() {
-    let (hq, gateway) = pair("", "");
-    tool(&gateway, &["sources", "stop", "hq"]);
+fn stopped_source_keeps_messages_until_started() {
+    let (hq, gateway) = start_hq_and_gateway("", "");
+    run_tool(&gateway, &["sources", "stop", "hq"]);
     gateway.wait_until_source("outbox", "STOPPED");
     gateway.wait_until_source("remote", "STOPPED");
     app(&hq).put_one("ORDERS%DEV00001", "GATE1", "down").unwrap();
     device(&gateway, "DEV00001").push("DEV.QUEUE.1", &line("up"));
     assert_eq!((hq.depth("GATE1"), hq.depth("DEV.QUEUE.1")), (1, 0));
     assert_eq!(gateway.source("outbox")["waiting"], 1);
-    tool(&gateway, &["sources", "start", "hq"]);
-    wait::until("the put", TIME, || (hq.depth("DEV.QUEUE.1") == 1).then_some(()));
+    run_tool(&gateway, &["sources", "start", "hq"]);
+    wait::until("the put", TIMEOUT, || (hq.depth("DEV.QUEUE.1") == 1).then_some(()));
     assert_eq!(device(&gateway, "DEV00001").pull(1)[0]["payload"], "down");
 }
 
 #[test]
-fn a_queue_manager_that_goes_away_is_found_again_and_a_standby_of_another_identity_is_not_trusted() {
-    let (mut hq, gateway) = pair("", "");
+fn source_reconnects_only_to_same_qmgr() {
+    let (mut hq, gateway) = start_hq_and_gateway("", "");
     gateway.wait_until_source("remote", "RUNNING");
     gateway.wait_until_source("outbox", "RUNNING");
     hq.stop();
@@ -210,7 +214,7 @@ fn a_queue_manager_that_goes_away_is_found_again_and_a_standby_of_another_identi
     assert!(gateway.source("remote")["next_try_ms"].as_u64().is_some());
     device(&gateway, "DEV00001").push("DEV.QUEUE.1", &line("meanwhile"));
     hq.restart();
-    wait::until("the put", TIME, || (hq.depth("DEV.QUEUE.1") == 1).then_some(()));
+    wait::until("the put", TIMEOUT, || (hq.depth("DEV.QUEUE.1") == 1).then_some(()));
     app(&hq).put_one("ORDERS%DEV00001", "GATE1", "again").unwrap();
     assert_eq!(device(&gateway, "DEV00001").pull(1)[0]["payload"], "again");
     // Start a different queue manager at the same address.
@@ -221,7 +225,7 @@ fn a_queue_manager_that_goes_away_is_found_again_and_a_standby_of_another_identi
     gateway.wait_until_source("outbox", "STOPPED");
     let reason = gateway.source("remote")["reason"].as_str().unwrap().to_owned();
     assert!(reason.contains("--new-queue-manager"), "{reason}");
-    tool(&gateway, &["sources", "start", "hq", "--new-queue-manager"]);
+    run_tool(&gateway, &["sources", "start", "hq", "--new-queue-manager"]);
     gateway.wait_until_source("remote", "RUNNING");
     app(&hq).put_one("ORDERS%DEV00001", "GATE1", "with the new one").unwrap();
     assert_eq!(device(&gateway, "DEV00001").pull(1)[0]["payload"], "with the new one");
@@ -230,8 +234,8 @@ fn a_queue_manager_that_goes_away_is_found_again_and_a_standby_of_another_identi
 /// A sync message that was cleared is written again, and each gateway's store has its own
 /// (exactly-once.md#sources).
 #[test]
-fn a_sync_queue_that_was_cleared_or_is_somebody_elses() {
-    let (hq, mut gateway) = pair("", "");
+fn survives_cleared_or_shared_sync_queue() {
+    let (hq, mut gateway) = start_hq_and_gateway("", "");
     let mut app = app(&hq);
     app.put_one("ORDERS%DEV00001", "GATE1", "one").unwrap();
     assert_eq!(device(&gateway, "DEV00001").pull(1)[0]["payload"], "one");
@@ -261,11 +265,11 @@ fn a_sync_queue_that_was_cleared_or_is_somebody_elses() {
 }
 
 #[test]
-fn addresses_are_tried_one_after_the_other_until_one_has_the_right_queue_manager() {
+fn tries_addresses_until_qmgr_matches() {
     let mut hq = remote::queue_manager(GATEWAY);
     let other = Service::start(GATEWAY);
-    let (nobody, port) = (service::free_address().port(), hq.mq().port());
-    let hosts = [nobody, other.mq().port(), port].map(|port| format!("127.0.0.1({port})")).join(",");
+    let (closed_port, port) = (service::free_address().port(), hq.mq().port());
+    let hosts = [closed_port, other.mq().port(), port].map(|port| format!("127.0.0.1({port})")).join(",");
     let config = format!(
         "[[source]]\nname = \"hq\"\nqueue_manager = \"HQ\"\nconnect = \"DEV.ADMIN.SVRCONN/TCP/{hosts}\"\n"
     );
@@ -273,7 +277,7 @@ fn addresses_are_tried_one_after_the_other_until_one_has_the_right_queue_manager
     gateway.restart();
     gateway.wait_until_source("remote", "RETRYING");
     let reason = gateway.source("remote")["reason"].as_str().unwrap().to_owned();
-    for part in [&nobody.to_string(), "there is no queue manager of that name", &port.to_string()] {
+    for part in [&closed_port.to_string(), "there is no queue manager of that name", &port.to_string()] {
         assert!(reason.contains(part), "{part}: {reason}");
     }
     hq.restart();

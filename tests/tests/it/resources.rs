@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use integration_tests::device::Device;
-use integration_tests::frames::Frames;
+use integration_tests::frames::FrameClient;
 use integration_tests::mq::{Mq, persistent};
 use integration_tests::service::Service;
 use integration_tests::{tools, wait};
@@ -14,12 +14,12 @@ use mq_wire::{Mqmd, OpenOptions, PutOptions};
 use mqe::frame::{ErrorCode, Frame, Hello};
 use pretty_assertions::assert_eq;
 
-use crate::{DEVICE_SIM, GATEWAY, refused, tool};
+use crate::{DEVICE_SIM, GATEWAY, expect_refusal, run_tool};
 
-const TIME: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn start(shell: &str, config: &str) -> (Service, Mq) {
-    let mut service = Service::prepare(GATEWAY).with_config(config).after_shell(shell);
+    let mut service = Service::prepare(GATEWAY).with_config(config).with_shell_setup(shell);
     service.restart();
     let app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
     (service, app)
@@ -36,11 +36,11 @@ fn overfill(service: &Service, app: &mut Mq, count: usize) {
     for _ in 0..count {
         app.put(handle, Mqmd::default(), PutOptions::NO_SYNCPOINT, "surplus").unwrap();
     }
-    service.wait_until_handed_over();
+    service.wait_until_transferred();
 }
 
 #[test]
-fn a_log_that_cannot_be_written_stops_nothing() {
+fn unwritable_log_does_not_stop_service() {
     let closed = "exec 2> >(true); wait $!";
     // Debug lines are not rate limited, so they fill the pipe.
     let unread = "mkfifo log; exec 2<> log; export RUST_LOG=debug";
@@ -59,10 +59,12 @@ fn a_log_that_cannot_be_written_stops_nothing() {
 }
 
 #[test]
-fn the_service_runs_when_its_ready_line_cannot_be_written() {
-    let service = Service::prepare(GATEWAY).after_shell("exec > /dev/full");
+fn unwritable_stdout_does_not_stop_service() {
+    let service = Service::prepare(GATEWAY).with_shell_setup("exec > /dev/full");
     let _running = service.spawn();
-    wait::until("readiness", TIME, || service.try_get("/readyz").ok().filter(|(status, _)| *status == 200));
+    wait::until("readiness", TIMEOUT, || {
+        service.try_get("/readyz").ok().filter(|(status, _)| *status == 200)
+    });
     Mq::connect(&service.connect_options("DEV.APP.SVRCONN"))
         .unwrap()
         .put_one("ORDERS%DEV1", "GATE1", "one")
@@ -71,13 +73,13 @@ fn the_service_runs_when_its_ready_line_cannot_be_written() {
 }
 
 #[test]
-fn peers_do_not_choose_the_volume_of_the_log() {
+fn clients_cannot_flood_log() {
     let (mut service, mut app) = start("", "[devices]\nmessages_max = 1");
     for address in [service.mq(), service.devices()] {
         (0..50).for_each(|_| drop(TcpStream::connect(address).unwrap()));
     }
     overfill(&service, &mut app, 1_001);
-    wait::until("the probes", TIME, || {
+    wait::until("the probes", TIMEOUT, || {
         (service.metric("mqe_connections_empty_total") == 100.0).then_some(())
     });
     drop(app);
@@ -95,12 +97,12 @@ fn peers_do_not_choose_the_volume_of_the_log() {
 }
 
 #[test]
-fn surplus_connections_are_refused_while_store_and_administration_continue() {
+fn descriptor_limit_only_refuses_excess_connections() {
     let config = "[store]\nsegment_bytes = 1048576\n[limits]\nhandshake_seconds_max = 300";
     let (service, mut app) = start("ulimit -n 256", config);
     let mut devices = Vec::new();
     let refusal = loop {
-        let mut device = Frames::open(service.devices());
+        let mut device = FrameClient::open(service.devices());
         device.send(&Frame::Hello(Hello::new(format!("DEV{}", devices.len()).parse().unwrap())));
         match device.receive() {
             Frame::Welcome(_) => devices.push(device),
@@ -126,7 +128,7 @@ fn surplus_connections_are_refused_while_store_and_administration_continue() {
 }
 
 #[test]
-fn a_jump_of_the_system_clock_expires_nothing_until_it_is_accepted() {
+fn clock_jump_expires_nothing_until_accepted() {
     let Some(faketime) = tools::program("faketime") else { return };
     let library =
         Command::new(faketime).args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output().unwrap().stdout;
@@ -147,8 +149,8 @@ fn a_jump_of_the_system_clock_expires_nothing_until_it_is_accepted() {
     let for_days = |days: i32| Mqmd { expiry: days * 864_000, ..persistent() };
     app.put_md("DEV.QUEUE.1", "", for_days(1), "a day").unwrap();
     app.put_md("DEV.QUEUE.2", "", for_days(40), "forty days").unwrap();
-    service.wait_until_handed_over();
-    assert!(refused(&service, &["accept-clock"]).contains("has not jumped"));
+    service.wait_until_transferred();
+    assert!(expect_refusal(&service, &["accept-clock"]).contains("has not jumped"));
 
     set_clock("+30d");
     service.wait_until_problem("the system clock jumped by +259");
@@ -159,8 +161,8 @@ fn a_jump_of_the_system_clock_expires_nothing_until_it_is_accepted() {
     assert_eq!(service.problems(), "");
 
     set_clock("+30d");
-    assert!(tool(&service, &["accept-clock"]).contains("accepted the system clock jump"));
-    wait::until("expiry", TIME, || (service.device("DEV2")?["waiting"] == 0).then_some(()));
+    assert!(run_tool(&service, &["accept-clock"]).contains("accepted the system clock jump"));
+    wait::until("expiry", TIMEOUT, || (service.device("DEV2")?["waiting"] == 0).then_some(()));
 
     // A restart cannot distinguish a clock jump from an outage, so it only logs the gap.
     drop(app);

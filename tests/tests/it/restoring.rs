@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::backup::contents;
 use crate::production::shell;
-use crate::{GATEWAY, tool};
+use crate::{GATEWAY, run_tool};
 
 const METRIC: &str = "mqe_backup_last_success_timestamp_seconds";
 
@@ -20,26 +20,26 @@ fn run(service: &Service, script: &str) -> String {
 }
 
 #[track_caller]
-fn report(service: &Service, args: &str) -> Value {
+fn store_json(service: &Service, args: &str) -> Value {
     serde_json::from_str(&run(service, &format!("$G store {args} --json"))).unwrap()
 }
 
 #[test]
-fn generations_outlive_later_backups_and_share_their_files() {
+fn generations_are_kept_and_share_files() {
     let mut service = Service::prepare(GATEWAY).with_config("[store]\nsegment_bytes = 1048576");
     service.restart();
     assert_eq!((service.metric(METRIC), &service.status()["last_backup"]), (0.0, &Value::Null));
     app(&service).put_one("DEV.QUEUE.1", "", vec![7; 1_200_000]).unwrap();
-    report(&service, "backup backup --data data");
+    store_json(&service, "backup backup --data data");
     let keep = "backup backup --keep 2 --data data";
-    let first = report(&service, keep);
+    let first = store_json(&service, keep);
     run(&service, "mkdir backup/generations/mine backup/generations/2020-01-01T000000.000Z");
-    let second = report(&service, keep);
+    let second = store_json(&service, keep);
     assert_eq!(second["generations"][1], first["generations"][0]);
     assert_ne!(run(&service, "find backup/bodies -type f -links 3"), "");
     service.mqsc("CLEAR QLOCAL(DEV.QUEUE.1)");
-    let predicted = report(&service, &format!("{keep} --dry-run"));
-    let third = report(&service, keep);
+    let predicted = store_json(&service, &format!("{keep} --dry-run"));
+    let third = store_json(&service, keep);
     assert_eq!(
         [&predicted["deleted_generations"], &third["deleted_generations"]],
         [&first["generations"]; 2]
@@ -56,10 +56,10 @@ fn generations_outlive_later_backups_and_share_their_files() {
     service.restart();
     assert_eq!(service.metric(METRIC), third["time_ms"].as_f64().unwrap() / 1e3);
     service.stop();
-    let offline = report(&service, "backup backup --incremental --data data");
+    let offline = store_json(&service, "backup backup --incremental --data data");
     service.restart();
     assert_eq!(service.status()["last_backup"]["time_ms"], offline["time_ms"]);
-    assert!(tool(&service, &["status"]).contains(" ago) in /"));
+    assert!(run_tool(&service, &["status"]).contains(" ago) in /"));
 
     service.stop();
     run(&service, &format!("mv data old; $G store restore {} --data data", second["generations"][0]));
@@ -71,9 +71,9 @@ fn generations_outlive_later_backups_and_share_their_files() {
 }
 
 #[test]
-fn a_backup_is_never_replaced_by_that_of_another_store() {
+fn another_store_cannot_overwrite_backup() {
     let (lost, mut empty) = (Service::start(GATEWAY), Service::start(GATEWAY));
-    let made = report(&lost, "backup backup --keep 1 --data data");
+    let made = store_json(&lost, "backup backup --keep 1 --data data");
     let (backup, generation) = (lost.folder().join("backup"), made["generations"][0].as_str().unwrap());
     let refusal = |service: &Service, args: String| {
         let outcome = shell(service.folder(), &format!("$G store backup {args} --data data 2>&1"));
@@ -90,51 +90,51 @@ fn a_backup_is_never_replaced_by_that_of_another_store() {
 }
 
 #[test]
-fn a_later_generation_shows_that_a_trail_is_stale() {
+fn later_generation_reveals_stale_audit_trail() {
     let mut service = Service::start(GATEWAY);
     let keep = "backup backup --keep 2 --data data";
-    let restore = format!("restore {} --replay first", report(&service, keep)["generations"][0]);
+    let restore = format!("restore {} --replay first", store_json(&service, keep)["generations"][0]);
     service.stop();
     run(&service, "mv data first");
-    assert_eq!(report(&service, &format!("{restore} --data data"))["warnings"], json!([]));
+    assert_eq!(store_json(&service, &format!("{restore} --data data"))["warnings"], json!([]));
     service.restart();
-    report(&service, keep);
-    let again = report(&service, &format!("{restore} --data again --dry-run"));
+    store_json(&service, keep);
+    let again = store_json(&service, &format!("{restore} --data again --dry-run"));
     assert!(again["warnings"].to_string().contains("after the audit trail in first ends"), "{again}");
 }
 
 #[test]
-fn a_replay_can_be_predicted_and_reads_rotated_copies() {
+fn replay_dry_run_reads_rotated_files() {
     let service = Service::start(GATEWAY);
     run(
         &service,
         "export MQE_DATA=data; $G devices enrol PUMP7; $G devices revoke PUMP7; cp data/audit.jsonl copy.jsonl.1
          tail -1 data/audit.jsonl | sed s/PUMP7/PUMP8/g > copy.jsonl",
     );
-    let plan =
-        report(&service, "replay copy.jsonl --since 2020-01-01T00:00:00Z --data data --dry-run").to_string();
+    let plan = store_json(&service, "replay copy.jsonl --since 2020-01-01T00:00:00Z --data data --dry-run")
+        .to_string();
     assert!(plan.contains("PUMP7") && plan.contains("PUMP8") && service.device("PUMP8").is_none(), "{plan}");
 }
 
 #[test]
-fn a_dry_run_predicts_the_outcome_on_a_new_volume() {
+fn dry_run_predicts_restore_and_salvage() {
     let mut service = Service::start(GATEWAY);
     app(&service).put_one("DEV.QUEUE.1", "", "small").unwrap();
     app(&service).put_one("DEV.QUEUE.1", "", vec![7; 1_200_000]).unwrap();
     run(&service, "mkdir -p {backup,restored,saved,data}/lost+found; $G devices add PUMP7 --data data");
     assert!(!run(&service, "$G store backup backup --data data").contains("lost+found"));
-    tool(&service, &["devices", "revoke", "PUMP7"]);
+    run_tool(&service, &["devices", "revoke", "PUMP7"]);
     service.stop();
     run(&service, "rm data/bodies/*");
     for (args, target) in
         [("restore backup --replay data --data restored", "restored"), ("salvage data saved", "saved")]
     {
         let before = contents(&service.data());
-        let mut predicted = report(&service, &format!("{args} --dry-run"));
+        let mut predicted = store_json(&service, &format!("{args} --dry-run"));
         assert_eq!(run(&service, &format!("ls -A {target}")), "lost+found\n");
         assert_eq!(predicted["dry_run"], true);
         predicted["dry_run"] = false.into();
-        assert_eq!(predicted, report(&service, args));
+        assert_eq!(predicted, store_json(&service, args));
         assert!(
             predicted["lost"][0].is_object() || predicted["replay"]["operations"][1]["do"] == "revoke-device"
         );
@@ -146,7 +146,7 @@ fn a_dry_run_predicts_the_outcome_on_a_new_volume() {
 }
 
 #[test]
-fn decisions_survive_repeated_restores_of_any_generation() {
+fn operator_changes_survive_repeated_restores() {
     let mut service = Service::start(GATEWAY);
     run(
         &service,
@@ -192,13 +192,13 @@ fn decisions_survive_repeated_restores_of_any_generation() {
 }
 
 #[test]
-fn a_restore_warns_of_stale_and_foreign_input() {
+fn restore_warns_of_stale_and_foreign_input() {
     let (mut service, mut other) = (Service::start(GATEWAY), Service::start(GATEWAY));
     run(
         &service,
         "$G devices add PUMP7 --data data; cp data/audit.jsonl copy.jsonl; $G store backup backup --data data",
     );
-    tool(&other, &["devices", "add", "PUMP8"]);
+    run_tool(&other, &["devices", "add", "PUMP8"]);
     service.stop();
     other.stop();
     let line = json!({ "time": "2020-01-02T00:00:00Z", "act": "reload", "outcome": "done", "who": {} });
@@ -219,7 +219,7 @@ fn a_restore_warns_of_stale_and_foreign_input() {
         ("later --replay outer", &["outer/inner is a data directory too"]),
         ("later --config other.toml", &["belongs to queue manager QM1"]),
     ] {
-        let report = report(&service, &format!("restore {args} --data new --dry-run"));
+        let report = store_json(&service, &format!("restore {args} --data new --dry-run"));
         let warnings = report["warnings"].as_array().unwrap();
         let is_met = warnings.iter().zip(expected).all(|(warning, part)| warning.to_string().contains(part));
         assert!(is_met && warnings.len() == expected.len(), "{args}: {warnings:?}");

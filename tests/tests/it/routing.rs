@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use integration_tests::device::Device;
-use integration_tests::frames::Frames;
+use integration_tests::frames::FrameClient;
 use integration_tests::linked::{self, Pair};
 use integration_tests::mq::{Mq, persistent};
 use integration_tests::service::{Service, free_address};
@@ -14,19 +14,19 @@ use mqe::frame::{Frame, Hello, Put, PutOutcome};
 use mqe::{DeviceMessage, Sequence};
 use pretty_assertions::assert_eq;
 
-use crate::{DEVICE_SIM, GATEWAY, refused, tool};
+use crate::{DEVICE_SIM, GATEWAY, expect_refusal, run_tool};
 
-const TIME: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const DEAD: &str = "DEV.DEAD.LETTER.QUEUE";
 const NOT_LOCAL: &str = "[gateway]\nlocal = false";
 
-fn started(mut service: Service) -> Service {
+fn launch(mut service: Service) -> Service {
     service.restart();
     service
 }
 
 fn start(config: &str) -> Service {
-    started(Service::prepare(GATEWAY).with_config(config))
+    launch(Service::prepare(GATEWAY).with_config(config))
 }
 
 fn app(service: &Service) -> Mq {
@@ -39,7 +39,7 @@ fn device(service: &Service, name: &str) -> Device {
 
 /// Connects a new device, sends its first put, and returns the outcome.
 fn first_put(service: &Service, device: &str, q_mgr: &str) -> PutOutcome {
-    let mut frames = Frames::resume(service.devices(), Hello::new(device.parse().unwrap()), Vec::new());
+    let mut frames = FrameClient::resume(service.devices(), Hello::new(device.parse().unwrap()), Vec::new());
     let message = DeviceMessage::new(QName::new("DEV.QUEUE.1").unwrap(), "put".into());
     let (queue, envelope, payload) = (message.queue, message.envelope(), message.payload);
     frames.send(&Frame::Put(Put {
@@ -56,59 +56,59 @@ fn first_put(service: &Service, device: &str, q_mgr: &str) -> PutOutcome {
 }
 
 /// Starts a queue manager named QM1, which is also the default name of the gateway's embedded queue manager.
-fn namesake() -> Service {
+fn start_remote_qm1() -> Service {
     let service =
-        started(Service::prepare(GATEWAY).named("QM1", "OTHER").with_config("[gateway]\nname = \"OTHER\""));
+        launch(Service::prepare(GATEWAY).named("QM1", "OTHER").with_config("[gateway]\nname = \"OTHER\""));
     remote::DEFINITIONS.lines().for_each(|line| drop(service.mqsc(line)));
     service
 }
 
 #[test]
-fn a_message_to_park_waits_at_the_limit_for_all_devices() {
+fn parking_waits_at_total_message_limit() {
     let service = start("[devices]\ntotal_messages_max = 2");
     let mut app = app(&service);
     for queue in ["ORDERS%DEV1", "ORDERS%DEV1", "ORDERS%PUMP7"] {
         app.put_one(queue, "GATE1", queue).unwrap();
     }
-    service.wait_until_source_says("local", "RETRYING", "total_messages_max");
+    service.wait_until_source_reason("local", "RETRYING", "total_messages_max");
     device(&service, "DEV1").pull(2);
-    service.wait_until_handed_over();
+    service.wait_until_transferred();
     assert_eq!((&service.status()["area"]["parked"], service.depth(DEAD)), (&1.into(), 0));
 }
 
 #[test]
-fn the_enrolment_rate_delays_messages_and_refuses_none() {
+fn enrolment_rate_limit_only_delays_messages() {
     let service = start("[devices]\nenrolments_per_minute_max = 1\n[park]\nmessages_max = 0");
     assert!(matches!(first_put(&service, "DEV1", "DEV2"), PutOutcome::Busy(_)));
     app(&service).put_one("ORDERS%DEV3", "GATE1", "waits").unwrap();
-    service.wait_until_source_says("local", "RETRYING", "ORDERS%DEV3");
+    service.wait_until_source_reason("local", "RETRYING", "ORDERS%DEV3");
     assert_eq!(service.depth(DEAD), 0);
 }
 
 #[test]
-fn a_source_named_like_the_embedded_queue_manager_wins_if_that_is_no_source() {
-    let hq = namesake();
-    let gateway = started(remote::gateway(GATEWAY, &hq, "", NOT_LOCAL));
+fn name_clash_prefers_sole_remote_source() {
+    let hq = start_remote_qm1();
+    let gateway = launch(remote::gateway(GATEWAY, &hq, "", NOT_LOCAL));
     device(&gateway, "DEV1").push("DEV.QUEUE.1@QM1", &["reply".to_owned()]);
-    wait::until("the reply", TIME, || app(&hq).drain("DEV.QUEUE.1").pop());
+    wait::until("the reply", TIMEOUT, || app(&hq).drain("DEV.QUEUE.1").pop());
     assert_eq!(gateway.depth("DEV.QUEUE.1"), 0);
 }
 
 #[test]
-fn a_source_named_like_the_embedded_queue_manager_stops_if_both_are_sources() {
-    let hq = namesake();
+fn name_clash_between_sources_stops_remote() {
+    let hq = start_remote_qm1();
     app(&hq).put_one("ORDERS%DEV1", "GATE1", "stays").unwrap();
-    let gateway = started(remote::gateway(GATEWAY, &hq, "", ""));
+    let gateway = launch(remote::gateway(GATEWAY, &hq, "", ""));
     for kind in ["remote", "outbox"] {
-        gateway.wait_until_source_says(kind, "STOPPED", "[queue_manager] name");
+        gateway.wait_until_source_reason(kind, "STOPPED", "[queue_manager] name");
     }
     assert!(matches!(first_put(&gateway, "DEV1", "QM1"), PutOutcome::Busy(_)));
     assert_eq!(hq.depth("GATE1"), 1);
 }
 
 #[test]
-fn a_put_waits_while_it_is_unknown_which_source_its_queue_manager_is() {
-    let unreachable = |source, more| started(remote::gateway_at(GATEWAY, free_address(), source, more));
+fn put_waits_until_source_name_is_known() {
+    let unreachable = |source, more| launch(remote::gateway_at(GATEWAY, free_address(), source, more));
     let gateway = unreachable("", "[gateway]\ndevice_puts = \"local\"");
     for (device, q_mgr) in [("DEV1", "QM1"), ("DEV2", "HQ")] {
         assert!(matches!(first_put(&gateway, device, q_mgr), PutOutcome::Busy(_)), "{q_mgr}");
@@ -121,23 +121,23 @@ fn a_put_waits_while_it_is_unknown_which_source_its_queue_manager_is() {
 }
 
 #[test]
-fn the_local_source_honours_an_exclusive_open() {
+fn local_source_honours_exclusive_open() {
     for config in ["", "[gateway]\nfurther_transmission_queues = [\"DEV*\"]"] {
         let service = start(config);
         let mut app = app(&service);
         let exclusive = app.open("GATE1", "", OpenOptions::INPUT_EXCLUSIVE).unwrap();
         app.put_one("ORDERS%DEV1", "GATE1", "held").unwrap();
-        service.wait_until_source_says("local", "RETRYING", "2042");
+        service.wait_until_source_reason("local", "RETRYING", "2042");
         assert_eq!(service.depth("GATE1"), 1);
         app.close(exclusive).unwrap();
-        tool(&service, &["sources", "start"]);
+        run_tool(&service, &["sources", "start"]);
         device(&service, "DEV1").pull(1);
     }
 }
 
 #[test]
-fn messages_that_nothing_drains_are_problems() {
-    let gateway = started(remote::gateway_at(GATEWAY, free_address(), "sync_queue = \"\"", NOT_LOCAL));
+fn status_lists_undrained_messages() {
+    let gateway = launch(remote::gateway_at(GATEWAY, free_address(), "sync_queue = \"\"", NOT_LOCAL));
     app(&gateway).put_one("ORDERS%DEV1", "GATE1", "stranded").unwrap();
     device(&gateway, "DEV1").push("SALES", &["stranded".to_owned()]);
     gateway.wait_until_problem("1 messages are on the gateway's queue GATE1, which nothing drains");
@@ -146,26 +146,26 @@ fn messages_that_nothing_drains_are_problems() {
 }
 
 #[test]
-fn dead_letters_at_a_source_and_what_its_dead_letter_queue_refuses_are_problems() {
-    let hq = started(remote::queue_manager(GATEWAY));
-    let gateway = started(remote::gateway(GATEWAY, &hq, "", NOT_LOCAL));
+fn status_lists_remote_dead_letter_problems() {
+    let hq = launch(remote::queue_manager(GATEWAY));
+    let gateway = launch(remote::gateway(GATEWAY, &hq, "", NOT_LOCAL));
     app(&hq).put_one("NO.SUCH.QUEUE", "GATE1", "dead").unwrap();
     gateway.wait_until_problem("put dead letters on the dead-letter queue of HQ");
     hq.mqsc(&format!("ALTER QLOCAL({DEAD}) PUT(DISABLED)"));
     app(&hq).put_one("NO.SUCH.QUEUE", "GATE1", "parked").unwrap();
     gateway.wait_until_problem("parked under the gateway's own name");
-    assert!(tool(&gateway, &["park", "list"]).contains("the dead-letter queue: 2051"));
-    let advice = refused(&gateway, &["messages", "GATE1"]);
+    assert!(run_tool(&gateway, &["park", "list"]).contains("the dead-letter queue: 2051"));
+    let advice = expect_refusal(&gateway, &["messages", "GATE1"]);
     assert!(advice.contains("is the name of the gateway") && !advice.contains("devices add"), "{advice}");
 }
 
 #[test]
-fn each_channel_has_its_state_in_the_metrics_and_a_trigger_names_its_rivals() {
+fn reports_channel_states_and_ambiguous_triggers() {
     let service = start("");
-    let nobody = format!("CONNAME('127.0.0.1({})')", free_address().port());
+    let closed_port = format!("CONNAME('127.0.0.1({})')", free_address().port());
     service.mqsc("DEFINE QLOCAL(HQ) USAGE(XMITQ) TRIGGER INITQ(SYSTEM.CHANNEL.INITQ)");
     for name in ["A.TO.HQ", "B.TO.HQ"] {
-        service.mqsc(&format!("DEFINE CHANNEL({name}) CHLTYPE(SDR) {nobody} XMITQ(HQ)"));
+        service.mqsc(&format!("DEFINE CHANNEL({name}) CHLTYPE(SDR) {closed_port} XMITQ(HQ)"));
     }
     app(&service).put_one("SALES", "HQ", "waits").unwrap();
     service.wait_until_logged("triggers channel A.TO.HQ, but is also the XMITQ of B.TO.HQ");
@@ -177,7 +177,7 @@ fn each_channel_has_its_state_in_the_metrics_and_a_trigger_names_its_rivals() {
 }
 
 #[test]
-fn a_delivery_report_waits_while_its_queue_and_the_dead_letter_queue_refuse_it() {
+fn cod_report_waits_while_queues_are_inhibited() {
     let service = start("");
     let queues = ["DEV.QUEUE.2", DEAD];
     queues.iter().for_each(|queue| drop(service.mqsc(&format!("ALTER QLOCAL({queue}) PUT(DISABLED)"))));
@@ -190,16 +190,16 @@ fn a_delivery_report_waits_while_its_queue_and_the_dead_letter_queue_refuse_it()
 }
 
 #[test]
-fn a_channel_and_an_outbox_whose_partner_is_frozen_are_problems_until_it_resumes() {
+fn status_lists_stalled_channel_and_outbox() {
     let mut pair = Pair::new(GATEWAY);
-    pair.run_with("", "");
-    let mut hq = started(remote::queue_manager(GATEWAY));
-    let gateway = started(remote::gateway(GATEWAY, &hq, "", NOT_LOCAL));
+    pair.restart_channel_with("", "");
+    let mut hq = launch(remote::queue_manager(GATEWAY));
+    let gateway = launch(remote::gateway(GATEWAY, &hq, "", NOT_LOCAL));
     gateway.wait_until_source("outbox", "RUNNING");
 
     let (one, two) = (&pair.one, pair.two.process());
-    two.held(|| {
-        hq.process().held(|| {
+    two.while_frozen(|| {
+        hq.process().while_frozen(|| {
             app(one).put_one("DEV.QUEUE.1", "QM.TWO", "by channel").unwrap();
             device(&gateway, "DEV1").push("DEV.QUEUE.1", &["by outbox".to_owned()]);
             one.wait_until_problem("ONE.TWO");
@@ -207,6 +207,8 @@ fn a_channel_and_an_outbox_whose_partner_is_frozen_are_problems_until_it_resumes
         });
     });
     pair.expect("DEV.QUEUE.1", &["by channel"]);
-    assert_eq!(linked::texts(&mut app(&hq), "DEV.QUEUE.1", 1), ["by outbox"]);
-    wait::until("no problems", TIME, || (pair.one.problems() + &gateway.problems()).is_empty().then_some(()));
+    assert_eq!(linked::get_texts(&mut app(&hq), "DEV.QUEUE.1", 1), ["by outbox"]);
+    wait::until("no problems", TIMEOUT, || {
+        (pair.one.problems() + &gateway.problems()).is_empty().then_some(())
+    });
 }

@@ -26,7 +26,7 @@ fn session(data: &Path, folder: &Path, args: &[&str], script: &str) -> Output {
         .unwrap()
 }
 
-fn text(output: &Output) -> String {
+fn stdout_text(output: &Output) -> String {
     String::from_utf8(output.stdout.clone()).unwrap()
 }
 
@@ -81,17 +81,17 @@ One valid MQSC command could not be processed.
 ";
 
 #[test]
-fn a_whole_session() {
+fn session_prints_expected_output() {
     let service = Service::start(GATEWAY);
     let output = runmqsc(&service, &[], SCRIPT);
     let version = env!("CARGO_PKG_VERSION");
     let banner = format!("mqe-gateway {version}\nStarting MQSC for queue manager QM1.\n\n\n");
-    assert_eq!(text(&output), format!("{banner}{EXPECTED}"));
+    assert_eq!(stdout_text(&output), format!("{banner}{EXPECTED}"));
     assert_eq!((output.status.code(), output.stderr.len()), (Some(10), 0));
     assert!(!service.log().contains("hush"));
     let quiet = runmqsc(&service, &["-e", "QM1"], "dis qmgr qmname\n");
     assert_eq!(
-        text(&quiet),
+        stdout_text(&quiet),
         format!(
             "{banner}AMQ8408I: Display Queue Manager details.\n   QMNAME(QM1)\nOne MQSC command read.\n\
              No commands have a syntax error.\nAll valid MQSC commands were processed.\n"
@@ -102,53 +102,53 @@ fn a_whole_session() {
 
 /// Sending the same script over a client channel to the command server gives the same output.
 #[test]
-fn a_whole_session_through_the_command_server() {
+fn command_server_session_prints_same_output() {
     let service = Service::start(GATEWAY);
     let connect = format!("DEV.ADMIN.SVRCONN/TCP/127.0.0.1({})", service.mq().port());
     let client =
         |args: &[&str], script: &str| runmqsc(&service, &[&["--connect", &connect], args].concat(), script);
     let output = client(&[], SCRIPT);
     assert!(
-        text(&output).ends_with(EXPECTED),
+        stdout_text(&output).ends_with(EXPECTED),
         "{}{}",
-        text(&output),
+        stdout_text(&output),
         String::from_utf8_lossy(&output.stderr)
     );
     assert_eq!((output.status.code(), output.stderr.len()), (Some(10), 0));
     let other = client(&["-w", "5", "OTHER"], "dis qmgr\n");
-    assert_eq!(other.status.code(), Some(20), "{}", text(&other));
+    assert_eq!(other.status.code(), Some(20), "{}", stdout_text(&other));
     // With the command server stopped, `runmqsc` reports that it got no response.
     assert_eq!(client(&["-e"], "stop cmdserv\n").status.code(), Some(0));
     let silent = client(&["-w", "1"], "dis qmgr\n");
-    let said = String::from_utf8_lossy(&silent.stderr).into_owned();
-    assert!(silent.status.code() == Some(20) && said.contains("AMQ8416E"), "{said}");
+    let stderr = String::from_utf8_lossy(&silent.stderr).into_owned();
+    assert!(silent.status.code() == Some(20) && stderr.contains("AMQ8416E"), "{stderr}");
     assert_eq!(runmqsc(&service, &[], "start cmdserv\n").status.code(), Some(0));
     assert_eq!(client(&[], "ping qmgr\n").status.code(), Some(0));
 }
 
 #[test]
-fn commands_that_are_only_checked_change_nothing() {
+fn verify_mode_changes_nothing() {
     let service = Service::start(GATEWAY);
     let checked = runmqsc(&service, &["-v"], "def ql(ONLY.CHECKED)\ndef ql(b) maxdepths(1)\n");
-    let shown = text(&checked);
+    let shown = stdout_text(&checked);
     assert_eq!(checked.status.code(), Some(10), "{shown}");
     assert!(shown.contains("One command has a syntax error.") && !shown.contains("AMQ8006"), "{shown}");
-    assert!(text(&runmqsc(&service, &[], "dis ql(ONLY.CHECKED)\n")).contains("AMQ8147E"));
+    assert!(stdout_text(&runmqsc(&service, &[], "dis ql(ONLY.CHECKED)\n")).contains("AMQ8147E"));
 }
 
 #[test]
-fn a_stopped_queue_manager_is_changed_too() {
+fn can_alter_stopped_queue_manager() {
     let mut service = Service::start(GATEWAY);
     service.stop();
     let output = runmqsc(&service, &[], "def ql(WHILE.STOPPED) maxdepth(7)\ndis lsstatus(*)\n");
-    assert!(text(&output).contains("AMQ8006I"), "{}", text(&output));
+    assert!(stdout_text(&output).contains("AMQ8006I"), "{}", stdout_text(&output));
     service.restart();
-    let shown = text(&runmqsc(&service, &[], "dis ql(WHILE.STOPPED) maxdepth\n"));
+    let shown = stdout_text(&runmqsc(&service, &[], "dis ql(WHILE.STOPPED) maxdepth\n"));
     assert!(shown.contains("MAXDEPTH(7)"), "{shown}");
 }
 
 #[test]
-fn what_cannot_run_says_why_with_status_20() {
+fn fatal_errors_exit_with_status_20() {
     let service = Service::start(GATEWAY);
     let folder = tempfile::tempdir().unwrap();
     let refused = |output: &Output, part: &str| {
@@ -210,7 +210,7 @@ SET AUTHREC OBJTYPE(QMGR) PRINCIPAL('ann') AUTHADD(CONNECT)
 ";
 
 #[test]
-fn a_dump_makes_the_same_objects_again() {
+fn dump_recreates_same_objects() {
     let dump = |service: &Service, args: &[&str]| {
         let output = Command::new(GATEWAY)
             .arg("dmpmqcfg")
@@ -225,14 +225,14 @@ fn a_dump_makes_the_same_objects_again() {
     };
     let mut service = Service::start(GATEWAY);
     let made = runmqsc(&service, &[], EVERY_KIND);
-    assert_eq!(made.status.code(), Some(0), "{}", text(&made));
+    assert_eq!(made.status.code(), Some(0), "{}", stdout_text(&made));
     let dumped = dump(&service, &[]);
     assert!(dumped.contains("DEFINE QLOCAL('K.L')") && !dumped.contains("hush"), "{dumped}");
     for form in [&[][..], &["-o", "1line"]] {
         let other = Service::start(GATEWAY);
         let script = dump(&service, form);
         let applied = runmqsc(&other, &["-e"], &script);
-        assert_eq!(applied.status.code(), Some(0), "{}", text(&applied));
+        assert_eq!(applied.status.code(), Some(0), "{}", stdout_text(&applied));
         assert_eq!(dump(&other, &[]), dumped, "{form:?}");
     }
     assert_eq!(dump(&service, &["--connect", &service.server("DEV.ADMIN.SVRCONN")]), dumped);
@@ -243,7 +243,7 @@ fn a_dump_makes_the_same_objects_again() {
 }
 
 #[test]
-fn at_a_terminal_lines_are_typed_ahead_recalled_and_edited() {
+fn terminal_supports_typeahead_history_and_editing() {
     // The alarm kills the session if the `end` command gets lost.
     const TERMINAL: &str = "import pty, signal, sys; signal.alarm(60); pty.spawn(sys.argv[1:])";
     const UP: &str = "\x1b[A";
@@ -259,8 +259,8 @@ fn at_a_terminal_lines_are_typed_ahead_recalled_and_edited() {
         .stdin(std::fs::File::open(keys).unwrap())
         .output()
         .unwrap();
-    assert!(session.status.success(), "{}", text(&session));
-    let shown = text(&runmqsc(&service, &[], "dis ql(TYPED.*)\n"));
+    assert!(session.status.success(), "{}", stdout_text(&session));
+    let shown = stdout_text(&runmqsc(&service, &[], "dis ql(TYPED.*)\n"));
     let queues: Vec<_> = shown.split_whitespace().filter(|word| word.starts_with("QUEUE(")).collect();
-    assert_eq!(queues, ["QUEUE(TYPED.A)", "QUEUE(TYPED.B)", "QUEUE(TYPED.B2)"], "{}", text(&session));
+    assert_eq!(queues, ["QUEUE(TYPED.A)", "QUEUE(TYPED.B)", "QUEUE(TYPED.B2)"], "{}", stdout_text(&session));
 }

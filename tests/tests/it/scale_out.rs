@@ -5,19 +5,19 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use integration_tests::ledger::{Ledger, Put, message};
+use integration_tests::ledger::{Ledger, PutStatus, message};
 use integration_tests::mq::Mq;
 use integration_tests::service::Service;
 use integration_tests::traffic::{Devices, Getter};
 use integration_tests::wait;
 
-use crate::{GATEWAY, tool};
+use crate::{GATEWAY, run_tool};
 
-const TIME: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 /// The regions, each with the index of the gateway that serves it initially.
 const REGIONS: [(&str, usize); 4] = [("NORTH", 1), ("EAST", 1), ("SOUTH", 2), ("WEST", 3)];
 const READINGS: &str = "METER.READINGS";
-const EACH: u64 = 5;
+const MESSAGES_PER_ROUND: u64 = 5;
 
 /// Starts HQ and the three gateways from the example's files, in which only the ports are replaced.
 fn start_example() -> [Service; 4] {
@@ -45,19 +45,19 @@ fn start_example() -> [Service; 4] {
     })
 }
 
-fn devices_of(region: &str) -> [String; 2] {
+fn device_names(region: &str) -> [String; 2] {
     [1, 2].map(|number| format!("DEV.{region}{number}"))
 }
 
 /// Puts one round of messages for every device, as an application would.
 fn put_round(hq: &Service, round: u64, ledger: &Ledger) {
     let mut app = Mq::connect(&hq.connect_options("DEV.ADMIN.SVRCONN")).unwrap();
-    for number in round * EACH + 1..=(round + 1) * EACH {
+    for number in round * MESSAGES_PER_ROUND + 1..=(round + 1) * MESSAGES_PER_ROUND {
         for (region, _) in REGIONS {
-            for device in devices_of(region) {
+            for device in device_names(region) {
                 let (name, bytes) = message(&device, number, 200);
                 app.put_one(&format!("ORDERS%{device}"), region, bytes).unwrap();
-                ledger.put(&[name], Put::Taken);
+                ledger.record_put(&[name], PutStatus::Acknowledged);
             }
         }
     }
@@ -65,20 +65,20 @@ fn put_round(hq: &Service, round: u64, ledger: &Ledger) {
 }
 
 #[test]
-fn three_gateways_serve_one_queue_manager_and_a_region_moves_between_them() {
+fn region_moves_between_three_gateways() {
     let (services, ledger) = (start_example(), Arc::new(Ledger::default()));
     let [hq, one, _, three] = &services;
     let mut fleets =
-        REGIONS.map(|(region, at)| Devices::new(services[at].devices(), &devices_of(region), &ledger));
+        REGIONS.map(|(region, at)| Devices::new(services[at].devices(), &device_names(region), &ledger));
     let mut readings = Getter::new(&hq.connect_options("DEV.ADMIN.SVRCONN"), READINGS, &ledger);
     let mut wait_for = |rounds: u64| {
-        wait::until("all messages", TIME, || {
+        wait::until("all messages", TIMEOUT, || {
             readings.get(100, Duration::from_millis(50)).unwrap();
-            (ledger.arrived() as u64 >= rounds * EACH * 8).then_some(())
+            (ledger.arrived() as u64 >= rounds * MESSAGES_PER_ROUND * 8).then_some(())
         });
     };
     let mut visit = |rounds, meanwhile: &dyn Fn()| {
-        fleets.iter_mut().for_each(|fleet| fleet.start(READINGS, EACH, 200));
+        fleets.iter_mut().for_each(|fleet| fleet.start(READINGS, MESSAGES_PER_ROUND, 200));
         meanwhile();
         wait_for(rounds);
         fleets.iter_mut().for_each(Devices::stop);
@@ -88,20 +88,22 @@ fn three_gateways_serve_one_queue_manager_and_a_region_moves_between_them() {
     // One device of EAST moves while it is offline with a backlog, and the other while it is exchanging
     // messages.
     put_round(hq, 1, &ledger);
-    wait::until("the backlog", TIME, || (one.device("DEV.EAST1")?["waiting"] == EACH).then_some(()));
-    tool(one, &["devices", "move", "DEV.EAST1", "--to", "GATE3"]);
+    wait::until("the backlog", TIMEOUT, || {
+        (one.device("DEV.EAST1")?["waiting"] == MESSAGES_PER_ROUND).then_some(())
+    });
+    run_tool(one, &["devices", "move", "DEV.EAST1", "--to", "GATE3"]);
     visit(5, &|| {
-        tool(one, &["devices", "move", "DEV.EAST2", "--to", "GATE3", "--wait", "0"]);
+        run_tool(one, &["devices", "move", "DEV.EAST2", "--to", "GATE3", "--wait", "0"]);
         put_round(hq, 2, &ledger);
-        tool(one, &["devices", "move", "DEV.EAST2", "--to", "GATE3"]);
+        run_tool(one, &["devices", "move", "DEV.EAST2", "--to", "GATE3"]);
     });
 
     hq.mqsc("ALTER QREMOTE(EAST) RQMNAME(GATE3)");
     let accepted =
-        || devices_of("EAST").map(|device| one.device(&device).unwrap()["counters"]["accepted"].clone());
-    assert_eq!(accepted(), [3 * EACH; 2]);
+        || device_names("EAST").map(|device| one.device(&device).unwrap()["counters"]["accepted"].clone());
+    assert_eq!(accepted(), [3 * MESSAGES_PER_ROUND; 2]);
     visit(7, &|| put_round(hq, 3, &ledger));
-    assert_eq!(accepted(), [3 * EACH; 2], "GATE1 has nothing more to forward");
+    assert_eq!(accepted(), [3 * MESSAGES_PER_ROUND; 2], "GATE1 has nothing more to forward");
     assert!(three.device("DEV.EAST1").unwrap()["moving"].is_null());
     assert_eq!(readings.get(100, Duration::ZERO), Some(0));
     ledger.assert_exact();

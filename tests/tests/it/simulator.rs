@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::{DEVICE_SIM, GATEWAY};
 
-const TIME: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn simulator(service: &Service, args: &[&str]) -> Command {
     let mut command = Command::new(DEVICE_SIM);
@@ -23,7 +23,7 @@ fn simulator(service: &Service, args: &[&str]) -> Command {
 }
 
 #[test]
-fn a_fleet_reports_connect_times_whatever_happens_to_standard_error() {
+fn fleet_reports_despite_unwritable_stderr() {
     let service = Service::start(GATEWAY);
     let closed = std::io::pipe().unwrap().1;
     let full = File::options().write(true).open("/dev/full").unwrap();
@@ -37,7 +37,7 @@ fn a_fleet_reports_connect_times_whatever_happens_to_standard_error() {
         let mut command = simulator(&service, &args);
         let mut fleet =
             command.env("RUST_LOG", "trace").stdout(Stdio::null()).stderr(stderr).spawn().unwrap();
-        assert!(wait::until("the fleet ends", TIME, || fleet.try_wait().unwrap()).success());
+        assert!(wait::until("the fleet ends", TIMEOUT, || fleet.try_wait().unwrap()).success());
         let report = std::fs::read(service.folder().join("fleet.json")).unwrap();
         let report: Value = serde_json::from_slice(&report).unwrap();
         let connects = &report["connect_latency"];
@@ -50,7 +50,7 @@ fn a_fleet_reports_connect_times_whatever_happens_to_standard_error() {
 }
 
 #[test]
-fn pull_reports_that_it_reconnects() {
+fn pull_reports_reconnection() {
     let mut service = Service::start(GATEWAY);
     let put = |service: &Service| {
         let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
@@ -69,7 +69,7 @@ fn pull_reports_that_it_reconnects() {
 }
 
 #[test]
-fn a_fleet_keeps_its_connections_when_queues_are_briefly_full() {
+fn fleet_stays_connected_when_queues_fill() {
     let service = Service::start(GATEWAY);
     for queue in ["GATE1", "DEV.QUEUE.1"] {
         service.mqsc(&format!("ALTER QLOCAL({queue}) MAXDEPTH(25)"));

@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use integration_tests::device::Device;
-use integration_tests::linked::{app, texts};
+use integration_tests::linked::{app, get_texts};
 use integration_tests::service::Service;
 use integration_tests::{remote, wait};
 use pretty_assertions::assert_eq;
 
-use crate::{DEVICE_SIM, GATEWAY, tool};
+use crate::{DEVICE_SIM, GATEWAY, run_tool};
 
-const TIME: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const FALLBACK: &str = "a pipelined get failed: using single gets";
 
 fn queue_manager() -> Service {
@@ -32,19 +32,19 @@ fn drain(hq: &Service, lengths: impl Iterator<Item = usize>) -> Service {
     gateway.restart();
     let pulled = Device::new(DEVICE_SIM, gateway.devices(), "DEV00001", gateway.folder()).pull(bodies.len());
     assert_eq!(pulled.iter().map(|message| message["payload"].as_str().unwrap()).collect::<Vec<_>>(), bodies);
-    hq.wait_until_handed_over();
+    hq.wait_until_transferred();
     gateway
 }
 
 #[test]
-fn pipelined_gets_keep_the_order_around_messages_that_outgrow_the_buffer() {
+fn pipelined_gets_keep_order_with_large_messages() {
     let hq = queue_manager();
     let gateway = drain(&hq, (0..120).map(|number| if number % 25 == 7 { 500 * number } else { 10 }));
     assert!(!gateway.log().contains(FALLBACK));
 }
 
 #[test]
-fn a_failed_pipelined_get_backs_out_its_batch_and_single_gets_take_over() {
+fn failed_pipelining_falls_back_to_single_gets() {
     let hq = queue_manager();
     hq.mqsc("ALTER QMGR MAXUMSGS(20)");
     let gateway = drain(&hq, std::iter::repeat_n(10, 60));
@@ -52,7 +52,7 @@ fn a_failed_pipelined_get_backs_out_its_batch_and_single_gets_take_over() {
 }
 
 #[test]
-fn a_batch_with_a_failed_asynchronous_put_is_repeated_without_loss_or_duplicates() {
+fn failed_async_put_keeps_batch_exactly_once() {
     let hq = queue_manager();
     let mut gateway = remote::gateway(GATEWAY, &hq, "start = false\nqueue_manager = \"HQ\"", "");
     gateway.restart();
@@ -61,8 +61,8 @@ fn a_batch_with_a_failed_asynchronous_put_is_repeated_without_loss_or_duplicates
     device.push("DEV.QUEUE.1", &lines[..10]);
     device.push("NO.SUCH.QUEUE", &["stray".to_owned()]);
     device.push("DEV.QUEUE.1", &lines[10..]);
-    tool(&gateway, &["sources", "start", "hq"]);
-    wait::until("an empty outbox", TIME, || (gateway.source("outbox")["waiting"] == 0).then_some(()));
+    run_tool(&gateway, &["sources", "start", "hq"]);
+    wait::until("an empty outbox", TIMEOUT, || (gateway.source("outbox")["waiting"] == 0).then_some(()));
     assert_eq!([hq.depth("DEV.QUEUE.1"), hq.depth("DEV.DEAD.LETTER.QUEUE")], [80, 1]);
-    assert_eq!(texts(&mut app(&hq), "DEV.QUEUE.1", 80), lines);
+    assert_eq!(get_texts(&mut app(&hq), "DEV.QUEUE.1", 80), lines);
 }

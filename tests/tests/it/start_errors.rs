@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use integration_tests::process::{Finished, Process, folder};
-use integration_tests::service::{STOP, Service, free_address};
+use integration_tests::service::{STOP_TIMEOUT, Service, free_address};
 use pretty_assertions::assert_eq;
 
 use crate::GATEWAY;
@@ -18,13 +18,13 @@ fn run(folder: &Path, args: &[&str]) -> Finished {
     command.args(args).current_dir(folder);
     // Give each run its own log file, so that the test reads only that run's output.
     let name = format!("run-{}", fs::read_dir(folder).unwrap().count());
-    Process::run(&name, command, folder, STOP)
+    Process::run(&name, command, folder, STOP_TIMEOUT)
 }
 
 /// Asserts that the start failed with `status`, and printed exactly one error line, which contains all of
 /// `parts`.
 #[track_caller]
-fn refused(ended: &Finished, status: i32, parts: &[&str]) {
+fn assert_start_failed(ended: &Finished, status: i32, parts: &[&str]) {
     assert_eq!(ended.status.code(), Some(status), "{}", ended.stderr);
     assert_eq!(ended.stdout, "", "nothing is for standard output");
     let errors: Vec<&str> = ended.stderr.lines().filter(|line| line.starts_with("mqe-gateway: ")).collect();
@@ -36,30 +36,30 @@ fn refused(ended: &Finished, status: i32, parts: &[&str]) {
 }
 
 #[test]
-fn a_second_process_on_the_same_data() {
+fn rejects_data_directory_in_use() {
     let service = Service::start(GATEWAY);
     let data = service.data();
     let addresses =
         ["--listen-mq", "127.0.0.1:0", "--listen-devices", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0"];
     let args = [&["run", "--data", data.to_str().unwrap()][..], &addresses].concat();
     let ended = run(service.folder(), &args);
-    refused(&ended, 1, &[data.to_str().unwrap(), "another"]);
+    assert_start_failed(&ended, 1, &[data.to_str().unwrap(), "another"]);
     // The first process is unaffected.
     assert_eq!(service.get("/readyz").0, 200);
 }
 
 #[test]
-fn a_directory_that_cannot_be_written() {
+fn rejects_unwritable_data_directory() {
     let folder = folder();
     fs::write(folder.path().join("file"), "not a folder").unwrap();
     for data in ["file/data", "/proc/mqe-data"] {
         let ended = run(folder.path(), &["run", "--data", data, "--listen-mq", "127.0.0.1:0"]);
-        refused(&ended, 1, &[data]);
+        assert_start_failed(&ended, 1, &[data]);
     }
 }
 
 #[test]
-fn a_port_in_use() {
+fn reports_port_in_use() {
     let folder = folder();
     for option in ["--listen-mq", "--listen-devices", "--listen-admin"] {
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -69,29 +69,29 @@ fn a_port_in_use() {
         for each in ["--listen-mq", "--listen-devices", "--listen-admin"] {
             args.extend([each, if each == option { address.as_str() } else { free }]);
         }
-        refused(&run(folder.path(), &args), 1, &[&address, option]);
+        assert_start_failed(&run(folder.path(), &args), 1, &[&address, option]);
     }
 }
 
 #[test]
-fn a_configuration_that_cannot_be_read() {
+fn rejects_invalid_configuration() {
     let folder = folder();
     let check = |config: &str, status: i32, parts: &[&str]| {
         fs::write(folder.path().join("mqe-gateway.toml"), config).unwrap();
-        refused(&run(folder.path(), &["run", "--data", "data"]), status, parts);
-        refused_by_check(&run(folder.path(), &["check"]), parts);
+        assert_start_failed(&run(folder.path(), &["run", "--data", "data"]), status, parts);
+        assert_check_failed(&run(folder.path(), &["check"]), parts);
         assert!(!folder.path().join("data").exists(), "a start that was refused left something behind");
     };
     check("[queue_manager]\nname = \"QM1\n", 1, &["mqe-gateway.toml:2:"]);
     check("[devises]\n", 1, &["mqe-gateway.toml:1:", "devises", "devices"]);
     check("[devices]\nheartbeat = 5\n", 1, &["mqe-gateway.toml:2:1", "heartbeat_seconds"]);
     check("[limits]\ngrace_seconds = \"long\"\n", 1, &["mqe-gateway.toml:2:", "grace_seconds", "an integer"]);
-    refused(&run(folder.path(), &["run", "--config", "missing.toml"]), 1, &["missing.toml"]);
+    assert_start_failed(&run(folder.path(), &["run", "--config", "missing.toml"]), 1, &["missing.toml"]);
 }
 
 /// Asserts that `check` failed with an error that contains all of `parts`.
 #[track_caller]
-fn refused_by_check(ended: &Finished, parts: &[&str]) {
+fn assert_check_failed(ended: &Finished, parts: &[&str]) {
     assert_eq!(ended.status.code(), Some(1), "{}", ended.stderr);
     for part in parts {
         assert!(ended.stderr.contains(part), "{part:?} is not in: {}", ended.stderr);
@@ -99,35 +99,35 @@ fn refused_by_check(ended: &Finished, parts: &[&str]) {
 }
 
 #[test]
-fn a_script_that_cannot_be_applied() {
+fn rejects_invalid_mqsc_script() {
     let service = Service::prepare(GATEWAY);
     let folder = service.folder();
     fs::write(folder.join("broken.mqsc"), "DEFINE QLOCAL(A) MAXDEPTH(many)\n").unwrap();
     let start = |script: &str| {
         let mut command = service.command();
         command.arg("--mqsc").arg(script);
-        Process::run(&format!("run-{script}"), command, folder, STOP)
+        Process::run(&format!("run-{script}"), command, folder, STOP_TIMEOUT)
     };
     let broken = start("broken.mqsc");
     assert_eq!(broken.status.code(), Some(1), "{}", broken.stderr);
     assert!(broken.stderr.contains("broken.mqsc:1:"), "{}", broken.stderr);
-    refused(&start("missing.mqsc"), 1, &["missing.mqsc"]);
+    assert_start_failed(&start("missing.mqsc"), 1, &["missing.mqsc"]);
     let checked = run(folder, &["check", "--mqsc", "broken.mqsc", "--mqsc", "missing.mqsc"]);
-    refused_by_check(&checked, &["broken.mqsc:1:", "missing.mqsc"]);
+    assert_check_failed(&checked, &["broken.mqsc:1:", "missing.mqsc"]);
 }
 
 #[test]
-fn a_listener_that_others_can_reach() {
+fn rejects_unprotected_public_listener() {
     let folder = folder();
     for option in ["--listen-mq", "--listen-devices", "--listen-admin"] {
         let ended = run(folder.path(), &["run", "--data", "data", option, "0.0.0.0:0"]);
-        refused(&ended, 1, &["0.0.0.0:0", "--insecure"]);
+        assert_start_failed(&ended, 1, &["0.0.0.0:0", "--insecure"]);
     }
     assert!(!folder.path().join("data").exists());
 }
 
 #[test]
-fn wrong_usage() {
+fn usage_errors_exit_with_status_2() {
     let folder = folder();
     let address = free_address().to_string();
     for args in [

@@ -13,11 +13,12 @@ use integration_tests::tls::Pki;
 
 use crate::GATEWAY;
 
-const TIME: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Starts a service with TLS on the MQ and device listeners. `more` is appended to its `[devices]` section.
-fn secured(pki: &Pki, more: &str) -> Service {
-    let config = format!("{}[queue_manager]\ntls = true\n[devices]\ntls = true\n{more}\n", pki.section());
+fn start_with_tls(pki: &Pki, more: &str) -> Service {
+    let config =
+        format!("{}[queue_manager]\ntls = true\n[devices]\ntls = true\n{more}\n", pki.config_section());
     let mut service = Service::prepare(GATEWAY).with_config(&config);
     service.restart();
     service
@@ -28,6 +29,6 @@ fn alter_app_channel(service: &Service, attributes: &str) {
 }
 
 #[track_caller]
-fn assert_has(text: &str, part: &str) {
+fn assert_contains(text: &str, part: &str) {
     assert!(text.contains(part), "{part:?} is missing in:\n{text}");
 }

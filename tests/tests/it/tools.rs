@@ -14,9 +14,9 @@ use mq_wire::{Ccsid, Coding, FormatName, GetOptions, Mqmd, Mqrfh2, MsgId, OpenOp
 use pretty_assertions::assert_eq;
 use serde_json::Value;
 
-use crate::{GATEWAY, refused, tool};
+use crate::{GATEWAY, expect_refusal, run_tool};
 
-const TIME: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const DEAD: &str = "DEV.DEAD.LETTER.QUEUE";
 
 fn app(service: &Service) -> Mq {
@@ -38,7 +38,7 @@ fn output(service: &Service, args: &[&str]) -> Output {
 
 /// Runs a tool that must succeed with an empty stderr, and returns its stdout.
 #[track_caller]
-fn print(service: &Service, args: &[&str]) -> String {
+fn stdout_of(service: &Service, args: &[&str]) -> String {
     let output = output(service, args);
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!((output.status.code(), errors.as_ref()), (Some(0), ""), "{args:?}");
@@ -47,13 +47,13 @@ fn print(service: &Service, args: &[&str]) -> String {
 
 /// Runs a tool and parses each line of its output as JSON.
 #[track_caller]
-fn objects(service: &Service, args: &[&str]) -> Vec<Value> {
-    print(service, args).lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+fn json_lines(service: &Service, args: &[&str]) -> Vec<Value> {
+    stdout_of(service, args).lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
 /// Masks the values that differ between runs: generated ids, the user's identity, and the digits of dates and
 /// times.
-fn lasting(text: &str) -> String {
+fn mask_variable_fields(text: &str) -> String {
     let line = |line: &str| {
         let Some((field, value)) = line.split_once(" : ") else { return line.to_owned() };
         let value = match field.trim() {
@@ -68,12 +68,12 @@ fn lasting(text: &str) -> String {
 }
 
 #[test]
-fn a_message_on_a_transmission_queue_is_shown_with_both_descriptors() {
+fn amqsbcg_shows_transmission_header() {
     let service = Service::start(GATEWAY);
-    tool(&service, &["sources", "pause", "local"]);
+    run_tool(&service, &["sources", "pause", "local"]);
     service.wait_until_source("local", "PAUSED");
     let put = app(&service).put_one("ORDERS%DEV00042", "GATE1", "an order").unwrap();
-    insta::assert_snapshot!(lasting(&print(&service, &["amqsbcg", "GATE1"])), @r"
+    insta::assert_snapshot!(mask_variable_fields(&stdout_of(&service, &["amqsbcg", "GATE1"])), @r"
     Message 1
       Message descriptor
         StrucId          : 'MD'
@@ -140,7 +140,7 @@ fn a_message_on_a_transmission_queue_is_shown_with_both_descriptors() {
 
     no more messages
     ");
-    let found = objects(&service, &["amqsbcg", "GATE1", "--json"]);
+    let found = json_lines(&service, &["amqsbcg", "GATE1", "--json"]);
     assert_eq!(found.len(), 1);
     let header = &found[0]["headers"][0];
     assert_eq!((&header["name"], &header["length"]), (&"MQXQH".into(), &428.into()));
@@ -154,11 +154,11 @@ fn a_message_on_a_transmission_queue_is_shown_with_both_descriptors() {
 }
 
 #[test]
-fn a_dead_letter_says_why_and_where_it_was_to_go() {
+fn amqsbcg_shows_dead_letter_header() {
     let service = Service::start(GATEWAY);
     app(&service).put_one("NOWHERE", "GATE1", "lost").unwrap();
-    wait::until("the dead letter", TIME, || (service.depth(DEAD) == 1).then_some(()));
-    let text = print(&service, &["amqsbcg", DEAD]);
+    wait::until("the dead letter", TIMEOUT, || (service.depth(DEAD) == 1).then_some(()));
+    let text = stdout_of(&service, &["amqsbcg", DEAD]);
     for line in [
         "  MQDLH at offset 0, 172 bytes",
         "    Reason           : 2085 (MQRC_UNKNOWN_OBJECT_NAME)",
@@ -174,7 +174,7 @@ fn a_dead_letter_says_why_and_where_it_was_to_go() {
 }
 
 /// Returns a message in the form that a JMS client sends.
-fn jms() -> (Mqmd, Bytes) {
+fn jms_message() -> (Mqmd, Bytes) {
     let folders = [
         "<mcd><Msd>jms_text</Msd></mcd>",
         "<jms><Dst>queue:///DEV.QUEUE.1</Dst><Tms>1767225600000</Tms><Dlv>2</Dlv></jms>",
@@ -194,14 +194,14 @@ fn jms() -> (Mqmd, Bytes) {
 }
 
 #[test]
-fn properties_are_shown_folder_by_folder() {
+fn amqsbcg_shows_properties_by_folder() {
     let service = Service::start(GATEWAY);
     let mut app = app(&service);
     app.put_one("DEV.QUEUE.1", "", "before").unwrap();
-    let (md, data) = jms();
+    let (md, data) = jms_message();
     let put = app.put_md("DEV.QUEUE.1", "", md, data).unwrap();
     let id = put.msg_id.to_string();
-    let text = print(&service, &["amqsbcg", "DEV.QUEUE.1", "--id", &id]);
+    let text = stdout_of(&service, &["amqsbcg", "DEV.QUEUE.1", "--id", &id]);
     let header = text.split("    NameValueCCSID").nth(1).unwrap();
     insta::assert_snapshot!(header.split_once('\n').unwrap().1, @r"
       folder mcd
@@ -216,7 +216,7 @@ fn properties_are_shown_folder_by_folder() {
     Data: 5 bytes at offset 216, format MQSTR, character set 1208
       00000000:  6772 C3BC 6E                             'gr..n           '
     ");
-    let found = objects(&service, &["amqsbcg", "DEV.QUEUE.1", "--id", &id, "--json"]);
+    let found = json_lines(&service, &["amqsbcg", "DEV.QUEUE.1", "--id", &id, "--json"]);
     assert_eq!(found.len(), 1);
     let folders = found[0]["headers"][0]["folders"].as_array().unwrap();
     let names: Vec<_> = folders.iter().map(|folder| folder["name"].as_str().unwrap()).collect();
@@ -224,60 +224,60 @@ fn properties_are_shown_folder_by_folder() {
     assert_eq!(folders[2]["properties"][1]["value"], 7);
     assert_eq!(found[0]["data_text"], "grün");
     let missing = output(&service, &["amqsbcg", "DEV.QUEUE.1", "--id", &MsgId([7; 24]).to_string()]);
-    let why = String::from_utf8_lossy(&missing.stderr);
-    assert!(missing.status.code() == Some(1) && why.contains("no message with MsgId 0707"), "{why}");
+    let stderr = String::from_utf8_lossy(&missing.stderr);
+    assert!(missing.status.code() == Some(1) && stderr.contains("no message with MsgId 0707"), "{stderr}");
 }
 
 #[test]
-fn a_broken_header_is_said_and_shown_as_data() {
+fn amqsbcg_shows_malformed_header_as_data() {
     let service = Service::start(GATEWAY);
     // With a version 1 descriptor, the queue manager does not validate the header.
     let md = Mqmd { format: FormatName::DEAD_LETTER_HEADER, ..persistent() };
     app(&service).put_md("DEV.QUEUE.1", "", md, "no dead letter").unwrap();
-    let text = print(&service, &["amqsbcg", "DEV.QUEUE.1"]);
+    let text = stdout_of(&service, &["amqsbcg", "DEV.QUEUE.1"]);
     let problem = "  malformed header: MQDLH.StrucId at offset 0: structure identifier [6E, 6F, 20, 64]; the rest \
          is shown as data";
     assert!(text.lines().any(|line| line == problem), "{text}");
     assert!(text.contains("6E6F 2064 6561 6420 6C65 7474 6572       'no dead letter  '"), "{text}");
-    let found = objects(&service, &["amqsbcg", "DEV.QUEUE.1", "--json"]);
+    let found = json_lines(&service, &["amqsbcg", "DEV.QUEUE.1", "--json"]);
     assert!(found[0]["problem"].as_str().unwrap().contains("MQDLH.StrucId"), "{found:?}");
     assert_eq!((&found[0]["data_offset"], &found[0]["data_text"]), (&0.into(), &"no dead letter".into()));
 }
 
 #[test]
-fn what_is_browsed_stays_and_as_much_is_shown_as_is_wanted() {
+fn amqsbcg_honours_limits_and_keeps_messages() {
     let service = Service::start(GATEWAY);
     let mut app = app(&service);
     let long: Vec<u8> = (0..3_000_000_u32).map(|at| (at % 251) as u8).collect();
     for data in [b"one".to_vec(), long.clone(), b"three".to_vec()] {
         app.put_one("DEV.QUEUE.1", "", data).unwrap();
     }
-    let text = print(&service, &["amqsbcg", "DEV.QUEUE.1"]);
+    let text = stdout_of(&service, &["amqsbcg", "DEV.QUEUE.1"]);
     // The data is not truncated, so the last line of the long message is printed.
     assert!(text.contains("\n    002DC6B0:  "), "{}", text.len());
     assert_eq!(text.lines().filter(|line| line.contains(":  ")).count(), 1 + 3_000_000 / 16 + 1);
     let count = |args: &[&str]| {
         let args = [&["amqsbcg", "DEV.QUEUE.1"], args].concat();
-        print(&service, &args).lines().filter(|line| line.starts_with("Message ")).count()
+        stdout_of(&service, &args).lines().filter(|line| line.starts_with("Message ")).count()
     };
     assert_eq!(count(&["--count", "2", "--max-bytes", "1"]), 2);
-    let cut = print(&service, &["amqsbcg", "DEV.QUEUE.1", "--max-bytes", "20"]);
+    let cut = stdout_of(&service, &["amqsbcg", "DEV.QUEUE.1", "--max-bytes", "20"]);
     assert!(cut.contains(
         "  Data: 3000000 bytes at offset 0, format MQSTR, character set 819; showing the first 20\n"
     ));
     assert!(cut.contains("    00000010:  1011 1213                 "), "{cut}");
-    let found = objects(&service, &["amqsbcg", "DEV.QUEUE.1", "--json", "--max-bytes", "2"]);
+    let found = json_lines(&service, &["amqsbcg", "DEV.QUEUE.1", "--json", "--max-bytes", "2"]);
     let texts: Vec<_> = found.iter().map(|found| found["data_text"].as_str().unwrap()).collect();
     assert_eq!(texts, ["on", "\0\u{1}", "th"]);
     assert_eq!(found[1]["data_cut"], true);
     let left: Vec<_> = app.drain("DEV.QUEUE.1").into_iter().map(|got| got.data).collect();
     assert!(left.len() == 3 && left[1] == long, "{} are left", left.len());
-    assert_eq!(print(&service, &["amqsbcg", "DEV.QUEUE.1"]), "no more messages\n");
+    assert_eq!(stdout_of(&service, &["amqsbcg", "DEV.QUEUE.1"]), "no more messages\n");
 }
 
 #[test]
-fn of_a_message_that_is_too_long_for_the_channel_the_beginning_is_shown() {
-    let mut service = Service::prepare(GATEWAY).with(&["--mqsc", "long.mqsc"]);
+fn amqsbcg_truncates_to_channel_limit() {
+    let mut service = Service::prepare(GATEWAY).with_args(&["--mqsc", "long.mqsc"]);
     let script = "ALTER QMGR MAXMSGL(10000000)\n\
                   ALTER CHANNEL(DEV.ADMIN.SVRCONN) CHLTYPE(SVRCONN) MAXMSGL(10000000)\n\
                   ALTER QLOCAL(DEV.QUEUE.1) MAXMSGL(10000000)\n";
@@ -286,49 +286,52 @@ fn of_a_message_that_is_too_long_for_the_channel_the_beginning_is_shown() {
     let mut admin = Mq::connect(&service.connect_options("DEV.ADMIN.SVRCONN")).unwrap();
     admin.put_one("DEV.QUEUE.1", "", vec![b'x'; 5_000_000]).unwrap();
     admin.put_one("DEV.QUEUE.1", "", "behind it").unwrap();
-    let found = objects(&service, &["amqsbcg", "DEV.QUEUE.1", "--json"]);
+    let found = json_lines(&service, &["amqsbcg", "DEV.QUEUE.1", "--json"]);
     assert_eq!(found.len(), 2);
     assert_eq!((&found[0]["data_length"], &found[0]["data_cut"]), (&5_000_000.into(), &true.into()));
     assert_eq!(found[0]["data_text"].as_str().unwrap().len(), 4 << 20);
     assert_eq!((&found[1]["data_text"], &found[1]["data_cut"]), (&"behind it".into(), &false.into()));
-    let text = print(&service, &["amqsbcg", "DEV.QUEUE.1", "--count", "1"]);
+    let text = stdout_of(&service, &["amqsbcg", "DEV.QUEUE.1", "--count", "1"]);
     assert!(text.contains(
         "  Data: 5000000 bytes at offset 0, format MQSTR, character set 819; showing the first 4194304\n"
     ));
 }
 
 #[test]
-fn who_waits_sees_what_comes() {
+fn amqsbcg_waits_for_message() {
     let service = Service::start(GATEWAY);
     let args = ["amqsbcg", "DEV.QUEUE.1", "--wait", "60", "--count", "1"];
-    let mut waiting = Process::start("amqsbcg", with_server(&service, &args), service.folder());
+    let mut waiting = Process::start("amqsbcg", command_with_connect(&service, &args), service.folder());
     assert!(waiting.is_running());
     app(&service).put_one("DEV.QUEUE.1", "", "comes later").unwrap();
-    let finished = waiting.wait(TIME).succeeded();
+    let finished = waiting.wait(TIMEOUT).succeeded();
     assert!(finished.stdout.contains("'comes later     '"), "{}", finished.stdout);
     let unknown = output(&service, &["amqsbcg", "NO.SUCH.QUEUE"]);
-    let why = String::from_utf8_lossy(&unknown.stderr);
-    assert!(unknown.status.code() == Some(1) && why.contains("2085 (MQRC_UNKNOWN_OBJECT_NAME)"), "{why}");
+    let stderr = String::from_utf8_lossy(&unknown.stderr);
+    assert!(
+        unknown.status.code() == Some(1) && stderr.contains("2085 (MQRC_UNKNOWN_OBJECT_NAME)"),
+        "{stderr}"
+    );
 }
 
 /// Builds a command that connects with `--connect`, because `Process` removes `MQSERVER` from the
 /// environment.
-fn with_server(service: &Service, args: &[&str]) -> Command {
+fn command_with_connect(service: &Service, args: &[&str]) -> Command {
     let mut command = Command::new(GATEWAY);
     command.args(args).args(["--connect", &service.server("DEV.APP.SVRCONN")]);
     command
 }
 
 /// Returns the `dspmq` line for a queue manager, with the status starting in column 59.
-fn line(name: &str, status: &str) -> String {
+fn dspmq_line(name: &str, status: &str) -> String {
     format!("{:58}STATUS({status})\n", format!("QMNAME({name})"))
 }
 
 #[test]
-fn dspmq_of_services_that_run_were_stopped_and_were_killed() {
+fn dspmq_shows_running_stopped_and_killed() {
     let mut service = Service::start(GATEWAY);
-    assert_eq!(tool(&service, &["dspmq"]), line("QM1", "Running"));
-    let all = tool(&service, &["dspmq", "-o", "all"]);
+    assert_eq!(run_tool(&service, &["dspmq"]), dspmq_line("QM1", "Running"));
+    let all = run_tool(&service, &["dspmq", "-o", "all"]);
     let expected = format!(
         "STATUS(Running) GATEWAY(GATE1) DATA({}) MQ({}) DEVICES({}) ADMIN({})\n",
         service.data().display(),
@@ -337,26 +340,26 @@ fn dspmq_of_services_that_run_were_stopped_and_were_killed() {
         service.admin()
     );
     assert!(all.ends_with(&expected), "{all}");
-    let json: Value = serde_json::from_str(&tool(&service, &["dspmq", "--json"])).unwrap();
+    let json: Value = serde_json::from_str(&run_tool(&service, &["dspmq", "--json"])).unwrap();
     assert_eq!((&json["queue_manager"], &json["status"]), (&"QM1".into(), &"Running".into()));
     assert_eq!(json["listeners"]["mq"], service.mq().to_string());
 
     assert!(service.stop().status.success());
-    assert_eq!(tool(&service, &["dspmq", "-m", "QM1"]), line("QM1", "Ended normally"));
-    let why = refused(&service, &["dspmq", "-m", "QM2"]);
-    assert!(why.contains("queue manager QM2 not found under"), "{why}");
+    assert_eq!(run_tool(&service, &["dspmq", "-m", "QM1"]), dspmq_line("QM1", "Ended normally"));
+    let stderr = expect_refusal(&service, &["dspmq", "-m", "QM2"]);
+    assert!(stderr.contains("queue manager QM2 not found under"), "{stderr}");
 
     service.restart();
-    assert_eq!(tool(&service, &["dspmq"]), line("QM1", "Running"));
+    assert_eq!(run_tool(&service, &["dspmq"]), dspmq_line("QM1", "Running"));
     service.kill();
-    assert_eq!(tool(&service, &["dspmq"]), line("QM1", "Ended unexpectedly"));
+    assert_eq!(run_tool(&service, &["dspmq"]), dspmq_line("QM1", "Ended unexpectedly"));
     // `dspmq` only reads the data directory, so the service can still start.
     service.restart();
-    assert_eq!(tool(&service, &["dspmq"]), line("QM1", "Running"));
+    assert_eq!(run_tool(&service, &["dspmq"]), dspmq_line("QM1", "Running"));
 }
 
 #[test]
-fn dspmq_of_a_service_that_is_asked_to_end_and_to_end_at_once() {
+fn dspmq_shows_quiescing_and_immediate_stop() {
     let mut service = Service::start(GATEWAY);
     // An application that ignores the quiesce and has an open unit of work delays the shutdown until the
     // grace period expires.
@@ -365,16 +368,18 @@ fn dspmq_of_a_service_that_is_asked_to_end_and_to_end_at_once() {
     let handle = app.open("DEV.QUEUE.1", "", OpenOptions::INPUT_SHARED).unwrap();
     app.get(handle, GetOptions::SYNCPOINT, Duration::ZERO).unwrap().unwrap();
     service.process().terminate();
-    let quiescing = line("QM1", "Quiescing");
-    wait::until("a service that quiesces", TIME, || (tool(&service, &["dspmq"]) == quiescing).then_some(()));
+    let quiescing = dspmq_line("QM1", "Quiescing");
+    wait::until("a service that quiesces", TIMEOUT, || {
+        (run_tool(&service, &["dspmq"]) == quiescing).then_some(())
+    });
     service.process().terminate();
-    assert!(service.ended().status.success());
-    assert_eq!(tool(&service, &["dspmq"]), line("QM1", "Ended immediately"));
+    assert!(service.wait_for_exit().status.success());
+    assert_eq!(run_tool(&service, &["dspmq"]), dspmq_line("QM1", "Ended immediately"));
     drop(app);
 }
 
 #[test]
-fn dspmq_looks_at_the_data_directories_below() {
+fn dspmq_scans_subdirectories() {
     let folder = integration_tests::process::folder();
     let mut named = Service::prepare(GATEWAY)
         .named("HQ", "GATE1")
@@ -389,20 +394,20 @@ fn dspmq_looks_at_the_data_directories_below() {
     std::fs::create_dir(folder.path().join("none")).unwrap();
     let mut command = Command::new(GATEWAY);
     let output = command.args(["dspmq", "--data"]).arg(folder.path()).output().unwrap();
-    let expected = line("QM1", "Ended normally") + &line("HQ", "Running");
+    let expected = dspmq_line("QM1", "Ended normally") + &dspmq_line("HQ", "Running");
     assert_eq!(String::from_utf8_lossy(&output.stdout), expected);
     assert_eq!(output.status.code(), Some(0));
     let nowhere =
         Command::new(GATEWAY).args(["dspmq", "--data"]).arg(folder.path().join("no")).output().unwrap();
-    let why = String::from_utf8_lossy(&nowhere.stderr);
-    assert!(nowhere.status.code() == Some(1) && why.contains("cannot read"), "{why}");
+    let stderr = String::from_utf8_lossy(&nowhere.stderr);
+    assert!(nowhere.status.code() == Some(1) && stderr.contains("cannot read"), "{stderr}");
 }
 
 #[test]
-fn a_link_is_the_command_that_it_is_called() {
+fn link_name_selects_command() {
     let service = Service::start(GATEWAY);
     app(&service).put_one("DEV.QUEUE.1", "", "through a link").unwrap();
-    let made = print(&service, &["install-links", "bin"]);
+    let made = stdout_of(&service, &["install-links", "bin"]);
     let names: Vec<_> = made
         .lines()
         .map(|line| line.split_once(" -> ").unwrap().0.strip_prefix("bin/").unwrap().to_owned())
@@ -410,7 +415,10 @@ fn a_link_is_the_command_that_it_is_called() {
     for name in ["amqsput", "amqsget", "amqsbcg", "mqrc", "dspmq"] {
         assert!(names.iter().any(|made| made == name), "{name} is not among {names:?}");
     }
-    assert_eq!(print(&service, &["install-links", "bin"]).matches("(already exists)").count(), names.len());
+    assert_eq!(
+        stdout_of(&service, &["install-links", "bin"]).matches("(already exists)").count(),
+        names.len()
+    );
 
     let bin = service.folder().join("bin");
     let call = |name: &str, args: &[&str]| {
@@ -435,12 +443,15 @@ fn a_link_is_the_command_that_it_is_called() {
     std::fs::remove_file(bin.join("mqrc")).unwrap();
     std::fs::write(bin.join("mqrc"), "somebody's").unwrap();
     let refused = output(&service, &["install-links", "bin", "--force"]);
-    let why = String::from_utf8_lossy(&refused.stderr);
-    assert!(refused.status.code() == Some(1) && why.contains("bin/mqrc exists and is not a link"), "{why}");
+    let stderr = String::from_utf8_lossy(&refused.stderr);
+    assert!(
+        refused.status.code() == Some(1) && stderr.contains("bin/mqrc exists and is not a link"),
+        "{stderr}"
+    );
 }
 
 #[test]
-fn commands_that_are_not_needed_say_what_to_do_instead() {
+fn unsupported_commands_suggest_alternatives() {
     let service = Service::prepare(GATEWAY);
     for (args, part) in [
         (&["crtmqm", "-u", "DEADQ", "QM1"][..], "mqe-gateway run --data DIR"),
@@ -449,7 +460,7 @@ fn commands_that_are_not_needed_say_what_to_do_instead() {
         (&["runmqchi", "-m", "QM1", "-q", "INITQ"], "START CHINIT INITQ(NAME)"),
     ] {
         let output = output(&service, args);
-        let why = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.code() == Some(1) && why.contains(part), "{args:?}: {why}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(1) && stderr.contains(part), "{args:?}: {stderr}");
     }
 }

@@ -16,17 +16,17 @@ use pretty_assertions::assert_eq;
 
 use crate::GATEWAY;
 
-const TIME: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const INITQ: &str = "SYSTEM.DEFAULT.INITIATION.QUEUE";
 const DEAD: &str = "DEV.DEAD.LETTER.QUEUE";
 
-pub(crate) fn admin(service: &Service) -> Mq {
+pub(crate) fn connect_admin(service: &Service) -> Mq {
     Mq::connect(&service.connect_options("DEV.ADMIN.SVRCONN")).unwrap()
 }
 
 /// Starts a trigger monitor, and returns once it is waiting for trigger messages.
 #[track_caller]
-pub(crate) fn monitor(service: &Service, name: &str, args: &[&str]) -> Process {
+pub(crate) fn start_monitor(service: &Service, name: &str, args: &[&str]) -> Process {
     // Discard stdout, which the triggered programs inherit.
     let mut command = Command::new("/bin/sh");
     command
@@ -35,19 +35,19 @@ pub(crate) fn monitor(service: &Service, name: &str, args: &[&str]) -> Process {
         .args(["--connect", &service.server("DEV.ADMIN.SVRCONN")]);
     command.current_dir(service.folder());
     let process = Process::start(name, command, service.folder());
-    wait::until("a monitor that waits", TIME, || {
+    wait::until("a monitor that waits", TIMEOUT, || {
         process.log().contains("waiting for trigger messages").then_some(())
     });
     process
 }
 
-pub(crate) fn trigger(program: &str, environment: &str) -> Mqtm {
+pub(crate) fn trigger_for(program: &str, environment: &str) -> Mqtm {
     Mqtm {
         q_name: "DEV.QUEUE.1".parse().unwrap(),
-        process_name: Chars::cut("SERVE"),
+        process_name: Chars::truncated("SERVE"),
         appl_type: ApplType::UNIX,
-        appl_id: Chars::cut(program),
-        env_data: Chars::cut(environment),
+        appl_id: Chars::truncated(program),
+        env_data: Chars::truncated(environment),
         ..Mqtm::default()
     }
 }
@@ -60,7 +60,7 @@ pub(crate) fn put_trigger(app: &mut Mq, message: &Mqtm) {
 }
 
 /// Writes an executable script to the service's folder, and returns its path.
-pub(crate) fn script(service: &Service, name: &str, text: &str) -> String {
+pub(crate) fn write_script(service: &Service, name: &str, text: &str) -> String {
     use std::os::unix::fs::PermissionsExt;
     let file = service.folder().join(name);
     std::fs::write(&file, format!("#!/bin/sh\n{text}\n")).unwrap();
@@ -69,8 +69,8 @@ pub(crate) fn script(service: &Service, name: &str, text: &str) -> String {
 }
 
 #[track_caller]
-pub(crate) fn lines(file: &Path, count: usize) -> Vec<String> {
-    wait::until(&format!("{count} lines in {}", file.display()), TIME, || {
+pub(crate) fn wait_for_lines(file: &Path, count: usize) -> Vec<String> {
+    wait::until(&format!("{count} lines in {}", file.display()), TIMEOUT, || {
         let text = std::fs::read_to_string(file).ok()?;
         let lines: Vec<_> = text.lines().map(str::to_owned).collect();
         (lines.len() >= count).then_some(lines)
@@ -80,14 +80,14 @@ pub(crate) fn lines(file: &Path, count: usize) -> Vec<String> {
 /// The triggered program reads the queue and queue manager names from its MQTMC2 argument, and gets its
 /// messages with `amqsget`.
 #[test]
-fn a_program_reads_its_messages_by_the_trigger_message_that_it_was_given() {
+fn program_receives_mqtmc2_argument() {
     let service = Service::start(GATEWAY);
-    let mut app = admin(&service);
+    let mut app = connect_admin(&service);
     for text in ["one", "two", "three"] {
         app.put_one("DEV.QUEUE.1", "", text).unwrap();
     }
     let server = service.server("DEV.APP.SVRCONN");
-    let serve = script(
+    let serve = write_script(
         &service,
         "serve",
         &format!(
@@ -97,34 +97,34 @@ fn a_program_reads_its_messages_by_the_trigger_message_that_it_was_given() {
              exec {GATEWAY} amqsget \"$queue\" \"$qmgr\" --connect '{server}' --wait 0 >> got"
         ),
     );
-    let monitor = monitor(&service, "monitor", &["-m", "QM1"]);
-    put_trigger(&mut app, &trigger(&serve, "-v"));
-    assert_eq!(lines(&service.folder().join("got"), 3), ["one", "two", "three"]);
-    assert_eq!(lines(&service.folder().join("told"), 1), ["732 QM1 -v"]);
-    wait::until("an empty initiation queue", TIME, || (service.depth(INITQ) == 0).then_some(()));
+    let monitor = start_monitor(&service, "monitor", &["-m", "QM1"]);
+    put_trigger(&mut app, &trigger_for(&serve, "-v"));
+    assert_eq!(wait_for_lines(&service.folder().join("got"), 3), ["one", "two", "three"]);
+    assert_eq!(wait_for_lines(&service.folder().join("told"), 1), ["732 QM1 -v"]);
+    wait::until("an empty initiation queue", TIMEOUT, || (service.depth(INITQ) == 0).then_some(()));
     monitor.terminate();
-    assert_eq!(monitor.wait(TIME).status.code(), Some(0));
+    assert_eq!(monitor.wait(TIMEOUT).status.code(), Some(0));
 }
 
 #[test]
-fn what_cannot_be_started_is_a_dead_letter_and_ends_nothing() {
+fn failed_start_is_dead_lettered() {
     let service = Service::start(GATEWAY);
-    let mut app = admin(&service);
-    let monitor = monitor(&service, "monitor", &[]);
-    let other = |appl_type| Mqtm { appl_type, ..trigger("/bin/true", "") };
+    let mut app = connect_admin(&service);
+    let monitor = start_monitor(&service, "monitor", &[]);
+    let other = |appl_type| Mqtm { appl_type, ..trigger_for("/bin/true", "") };
     let cases = [
-        (trigger("/no/such/program", ""), Feedback::APPL_CANNOT_BE_STARTED),
-        (trigger("/bin/true > log", ""), Feedback::APPL_CANNOT_BE_STARTED),
-        (trigger("/bin/true", "&"), Feedback::APPL_CANNOT_BE_STARTED),
+        (trigger_for("/no/such/program", ""), Feedback::APPL_CANNOT_BE_STARTED),
+        (trigger_for("/bin/true > log", ""), Feedback::APPL_CANNOT_BE_STARTED),
+        (trigger_for("/bin/true", "&"), Feedback::APPL_CANNOT_BE_STARTED),
         (other(ApplType::CICS), Feedback::APPL_TYPE_ERROR),
     ];
     for (message, _) in &cases {
         put_trigger(&mut app, message);
     }
     app.put_one(INITQ, "", "not a trigger message").unwrap();
-    let fine = script(&service, "fine", "echo fine >> fine.log; exit 3");
-    put_trigger(&mut app, &trigger(&fine, ""));
-    lines(&service.folder().join("fine.log"), 1);
+    let fine = write_script(&service, "fine", "echo fine >> fine.log; exit 3");
+    put_trigger(&mut app, &trigger_for(&fine, ""));
+    wait_for_lines(&service.folder().join("fine.log"), 1);
     let letters = app.drain(DEAD);
     assert_eq!(letters.len(), cases.len() + 1);
     for ((message, feedback), letter) in cases.iter().zip(&letters) {
@@ -141,7 +141,7 @@ fn what_cannot_be_started_is_a_dead_letter_and_ends_nothing() {
     }
     let (header, data) = dead_letter(&letters[cases.len()]);
     assert_eq!((header.reason, &data[..]), (Reason(Feedback::TM_ERROR.0), &b"not a trigger message"[..]));
-    wait::until("the end of the program in the log", TIME, || {
+    wait::until("the end of the program in the log", TIMEOUT, || {
         monitor.log().contains("exit status: 3").then_some(())
     });
     assert!(monitor.log().contains("--shell"), "{}", monitor.log());
@@ -149,10 +149,10 @@ fn what_cannot_be_started_is_a_dead_letter_and_ends_nothing() {
     // If the dead-letter queue refuses the trigger message, the monitor logs a warning and continues.
     let mqsc = service.folder().join("inhibit.mqsc");
     std::fs::write(&mqsc, format!("ALTER QLOCAL({DEAD}) PUT(DISABLED)\n")).unwrap();
-    crate::tool(&service, &["runmqsc", "-f", &mqsc.display().to_string()]);
-    put_trigger(&mut app, &trigger("/no/such/program", ""));
-    put_trigger(&mut app, &trigger(&fine, ""));
-    lines(&service.folder().join("fine.log"), 2);
+    crate::run_tool(&service, &["runmqsc", "-f", &mqsc.display().to_string()]);
+    put_trigger(&mut app, &trigger_for("/no/such/program", ""));
+    put_trigger(&mut app, &trigger_for(&fine, ""));
+    wait_for_lines(&service.folder().join("fine.log"), 2);
     assert!(monitor.log().contains("trigger message discarded"), "{}", monitor.log());
     assert_eq!(service.depth(DEAD), 0);
 }
@@ -160,21 +160,21 @@ fn what_cannot_be_started_is_a_dead_letter_and_ends_nothing() {
 /// A program that hangs keeps its slot, one that forks releases it, and one with very large output does not
 /// increase the monitor's memory.
 #[test]
-fn programs_that_hang_fork_and_print_without_end() {
+fn tolerates_hanging_forking_and_noisy_programs() {
     let mut service = Service::start(GATEWAY);
-    let mut app = admin(&service);
-    let monitor = monitor(&service, "monitor", &["--shell", "--programs", "3"]);
+    let mut app = connect_admin(&service);
+    let monitor = start_monitor(&service, "monitor", &["--shell", "--programs", "3"]);
     let pipe = service.folder().join("pipe");
     rustix::fs::mkfifoat(rustix::fs::CWD, &pipe, rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR).unwrap();
     // This program blocks on the pipe until the test opens it for writing.
-    put_trigger(&mut app, &trigger("echo hangs >> log; cat pipe; echo", ">> hung"));
-    put_trigger(&mut app, &trigger("head -c 1000000000 /dev/zero ; echo printed >> log; true", ""));
+    put_trigger(&mut app, &trigger_for("echo hangs >> log; cat pipe; echo", ">> hung"));
+    put_trigger(&mut app, &trigger_for("head -c 1000000000 /dev/zero ; echo printed >> log; true", ""));
     for _ in 0..4 {
         // Each of these leaves a background process that also blocks on the pipe.
-        put_trigger(&mut app, &trigger("sh -c 'echo forks >> log; cat pipe'", "> /dev/null &"));
+        put_trigger(&mut app, &trigger_for("sh -c 'echo forks >> log; cat pipe'", "> /dev/null &"));
     }
-    put_trigger(&mut app, &trigger("echo last >> log; true", ""));
-    let log = lines(&service.folder().join("log"), 7);
+    put_trigger(&mut app, &trigger_for("echo last >> log; true", ""));
+    let log = wait_for_lines(&service.folder().join("log"), 7);
     assert_eq!(log.iter().filter(|line| *line == "forks").count(), 4);
     let status = std::fs::read_to_string(format!("/proc/{}/status", monitor.id())).unwrap();
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
@@ -186,9 +186,9 @@ fn programs_that_hang_fork_and_print_without_end() {
     );
     // The monitor exits even though a program hangs. The programs keep running until the pipe is opened.
     monitor.terminate();
-    assert_eq!(monitor.wait(TIME).status.code(), Some(0));
+    assert_eq!(monitor.wait(TIMEOUT).status.code(), Some(0));
     drop(std::fs::OpenOptions::new().write(true).open(&pipe).unwrap());
-    let hung = lines(&service.folder().join("hung"), 1);
+    let hung = wait_for_lines(&service.folder().join("hung"), 1);
     assert!(hung[0].starts_with("TMC    2DEV.QUEUE.1"), "{hung:?}");
     service.stop();
 }
@@ -196,30 +196,30 @@ fn programs_that_hang_fork_and_print_without_end() {
 /// Two monitors share one queue: while one runs a program, the other starts the next. Both survive a crash of
 /// the queue manager.
 #[test]
-fn monitors_share_a_queue_and_connect_again() {
+fn monitors_share_queue_and_reconnect() {
     let mut service = Service::start(GATEWAY);
-    let monitors = ["one", "two"].map(|name| monitor(&service, name, &[]));
+    let monitors = ["one", "two"].map(|name| start_monitor(&service, name, &[]));
     service.kill();
     service.restart();
     let waits = |monitor: &Process| monitor.log().matches("waiting for trigger messages").count() == 2;
-    wait::until("both monitors again", TIME, || monitors.iter().all(waits).then_some(()));
+    wait::until("both monitors again", TIMEOUT, || monitors.iter().all(waits).then_some(()));
     let pipe = service.folder().join("pipe");
     rustix::fs::mkfifoat(rustix::fs::CWD, &pipe, rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR).unwrap();
-    let program = script(&service, "waits", "echo started >> log; head -c 1 pipe; echo ended >> log");
-    let mut app = admin(&service);
+    let program = write_script(&service, "waits", "echo started >> log; head -c 1 pipe; echo ended >> log");
+    let mut app = connect_admin(&service);
     for _ in 0..2 {
-        put_trigger(&mut app, &trigger(&program, ""));
+        put_trigger(&mut app, &trigger_for(&program, ""));
     }
-    assert_eq!(lines(&service.folder().join("log"), 2), ["started"; 2]);
+    assert_eq!(wait_for_lines(&service.folder().join("log"), 2), ["started"; 2]);
     // Write one byte for each program. Keep the pipe open, because the second program may not have opened it
     // yet.
     let mut open = std::fs::OpenOptions::new().write(true).open(&pipe).unwrap();
     std::io::Write::write_all(&mut open, b"12").unwrap();
-    lines(&service.folder().join("log"), 4);
+    wait_for_lines(&service.folder().join("log"), 4);
 
     // The monitors exit when the queue manager shuts down gracefully.
     service.stop();
     for monitor in monitors {
-        assert_eq!(monitor.wait(TIME).status.code(), Some(0));
+        assert_eq!(monitor.wait(TIMEOUT).status.code(), Some(0));
     }
 }

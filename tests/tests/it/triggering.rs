@@ -12,10 +12,10 @@ use integration_tests::wait;
 use mq_wire::{ApplType, Coding, Feedback, FormatName, Mqmd, Mqtm, OpenOptions, Persistence, Reader, Reason};
 use pretty_assertions::assert_eq;
 
-use crate::trigger_monitor::{admin, lines, monitor, script};
+use crate::trigger_monitor::{connect_admin, start_monitor, wait_for_lines, write_script};
 use crate::{GATEWAY, mqsc};
 
-const TIME: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Applies a case's MQSC script, and returns the output of `runmqsc`.
 #[track_caller]
@@ -31,9 +31,9 @@ fn case_text(service: &Service, name: &str) -> String {
 }
 
 /// Writes a script to the path that a case's configuration refers to.
-fn program(service: &Service, path: &str, text: &str) {
+fn install_program(service: &Service, path: &str, text: &str) {
     std::fs::create_dir_all(service.folder().join(path).parent().unwrap()).unwrap();
-    script(service, path, text);
+    write_script(service, path, text);
 }
 
 fn put(app: &mut Mq, queue: &str, text: &str) {
@@ -42,8 +42,8 @@ fn put(app: &mut Mq, queue: &str, text: &str) {
 
 /// Gets and decodes the next trigger message from an open initiation queue.
 #[track_caller]
-fn trigger_message(app: &mut Mq, handle: i32) -> (Mqmd, Mqtm) {
-    let got = app.get_one(handle, TIME);
+fn get_trigger_message(app: &mut Mq, handle: i32) -> (Mqmd, Mqtm) {
+    let got = app.get_one(handle, TIMEOUT);
     assert_eq!((got.md.format, got.data.len()), (FormatName::TRIGGER, 684));
     let message =
         Mqtm::decode(&mut Reader::new(&got.data, Coding::of(got.md.encoding, got.md.ccsid))).unwrap();
@@ -52,17 +52,17 @@ fn trigger_message(app: &mut Mq, handle: i32) -> (Mqmd, Mqtm) {
 
 /// Covers cases 01, 04, 07 and 08 in `tests/cases/trigger`.
 #[test]
-fn p35_programs_are_started_for_the_first_each_and_the_third_message() {
+fn first_every_and_depth_triggers_start_programs() {
     let service = Service::start(GATEWAY);
-    let mut app = admin(&service);
+    let mut app = connect_admin(&service);
     let get = format!("{GATEWAY} amqsget --connect '{}' --wait 0", service.server("DEV.APP.SVRCONN"));
-    program(
+    install_program(
         &service,
         "opt/print/bin/printsrv",
         &format!("echo \"$# $2\" >> printsrv; {get} PRINT.JOBS >> printed"),
     );
-    program(&service, "opt/bell/ring", "printf %s \"$1\" | cut -c557-684 >> rung");
-    program(
+    install_program(&service, "opt/bell/ring", "printf %s \"$1\" | cut -c557-684 >> rung");
+    install_program(
         &service,
         "opt/show/showarg",
         "file=$(mktemp arg.XXXXXX); printf %s \"$1\" > $file; echo \"$# ${#1} $2 $file\" >> shown",
@@ -70,14 +70,14 @@ fn p35_programs_are_started_for_the_first_each_and_the_third_message() {
     for case in
         ["01-first-application", "04-every-application", "07-process-in-the-wrong-place", "08-argument"]
     {
-        let told = apply(&service, &format!("{case}.mqsc"));
-        assert!(told.contains("No commands have a syntax error"), "{told}");
+        let output = apply(&service, &format!("{case}.mqsc"));
+        assert!(output.contains("No commands have a syntax error"), "{output}");
     }
 
     // Read the initiation queue directly, to check the trigger message itself.
     let own = app.open("SYSTEM.DEFAULT.INITIATION.QUEUE", "", OpenOptions::INPUT_SHARED).unwrap();
     put(&mut app, "PRINT.JOBS", "job 1");
-    let (md, message) = trigger_message(&mut app, own);
+    let (md, message) = get_trigger_message(&mut app, own);
     assert_eq!(md.persistence, Persistence::NOT_PERSISTENT);
     let texts = [
         &message.process_name.text(),
@@ -91,14 +91,14 @@ fn p35_programs_are_started_for_the_first_each_and_the_third_message() {
     app.close(own).unwrap();
 
     // Opening the initiation queue generates a trigger message for a queue that already has messages.
-    let monitor = monitor(&service, "monitor", &[]);
-    assert_eq!(lines(&service.folder().join("printed"), 1), ["job 1"]);
-    assert_eq!(lines(&service.folder().join("printsrv"), 1), ["2 -v"]);
+    let monitor = start_monitor(&service, "monitor", &[]);
+    assert_eq!(wait_for_lines(&service.folder().join("printed"), 1), ["job 1"]);
+    assert_eq!(wait_for_lines(&service.folder().join("printsrv"), 1), ["2 -v"]);
 
     for text in ["1", "2", "3"] {
         put(&mut app, "BELL.RING", text);
     }
-    let rung = lines(&service.folder().join("rung"), 3);
+    let rung = wait_for_lines(&service.folder().join("rung"), 3);
     assert_eq!(rung.iter().map(|line| line.trim_end()).collect::<Vec<_>>(), ["FRONT"; 3]);
 
     put(&mut app, "LESSON.Q", "never read");
@@ -108,9 +108,9 @@ fn p35_programs_are_started_for_the_first_each_and_the_third_message() {
         put(&mut app, "SHOW.DEPTH", text);
     }
     let expected = [("SHOW.FIRST", "for the first"), ("SHOW.EVERY", ""), ("SHOW.DEPTH", "")];
-    for (line, (queue, data)) in lines(&service.folder().join("shown"), 3).iter().zip(expected) {
-        let (told, file) = line.rsplit_once(' ').unwrap();
-        assert_eq!(told, "2 732 last");
+    for (line, (queue, data)) in wait_for_lines(&service.folder().join("shown"), 3).iter().zip(expected) {
+        let (output, file) = line.rsplit_once(' ').unwrap();
+        assert_eq!(output, "2 732 last");
         let argument = std::fs::read_to_string(service.folder().join(file)).unwrap();
         let program = format!("{}/opt/show/showarg", service.folder().display());
         let user = "two  blanks, \"quotes\", it's $(id) `id` ; touch pwned";
@@ -124,44 +124,44 @@ fn p35_programs_are_started_for_the_first_each_and_the_third_message() {
     assert!(!service.folder().join("pwned").exists());
     assert_eq!(service.depth("LESSON.Q"), 1);
     monitor.terminate();
-    assert_eq!(monitor.wait(TIME).status.code(), Some(0));
+    assert_eq!(monitor.wait(TIMEOUT).status.code(), Some(0));
 }
 
 /// Covers cases 05 and 06 in `tests/cases/trigger`.
 #[test]
-fn p36_with_a_shell_output_is_redirected_and_a_handler_of_dead_letters_works_in_the_background() {
+fn shell_allows_redirection_and_background_programs() {
     let mut service = queue_manager(GATEWAY, "QMYARD");
     service.restart();
-    let mut app = admin(&service);
+    let mut app = connect_admin(&service);
     let bin = service.folder().join("opt/mq/bin");
     std::fs::create_dir_all(&bin).unwrap();
     std::os::unix::fs::symlink(GATEWAY, bin.join("runmqdlq")).unwrap();
     std::fs::write(service.folder().join("yard.rules"), "WAIT(NO)\nACTION(FWD) FWDQ(YARD.REALLY.DEAD)")
         .unwrap();
-    let told = apply(&service, "05-dead-letter-handler.mqsc");
-    assert!(told.contains("Accepted, not enforced: starting programs requires"), "{told}");
+    let output = apply(&service, "05-dead-letter-handler.mqsc");
+    assert!(output.contains("Accepted, not enforced: starting programs requires"), "{output}");
     mqsc(&service, "DEFINE QLOCAL(YARD.REALLY.DEAD)");
     apply(&service, "06-redirected-output.mqsc");
-    let clock = monitor(&service, "clock", &["--shell"]);
-    let yard = monitor(&service, "yard", &["--shell", "-q", "YARD.INITQ"]);
+    let clock = start_monitor(&service, "clock", &["--shell"]);
+    let yard = start_monitor(&service, "yard", &["--shell", "-q", "YARD.INITQ"]);
     put(&mut app, "CLOCK.IN", "now");
-    let seconds = &lines(&service.folder().join("clock1.log"), 1)[0];
+    let seconds = &wait_for_lines(&service.folder().join("clock1.log"), 1)[0];
     assert!(seconds.parse::<u64>().is_ok(), "{seconds}");
     app.put_one("NO.SUCH.QUEUE", "GATE1", "lost").unwrap();
     let forwarded = app.open("YARD.REALLY.DEAD", "", OpenOptions::INPUT_SHARED).unwrap();
-    let (header, data) = dead_letter(&app.get_one(forwarded, TIME));
+    let (header, data) = dead_letter(&app.get_one(forwarded, TIMEOUT));
     assert_eq!((header.dest_q_name.to_string(), &data[..]), ("NO.SUCH.QUEUE".to_owned(), &b"lost"[..]));
-    wait::until("an empty dead-letter queue", TIME, || (service.depth("YARD.DLQ") == 0).then_some(()));
+    wait::until("an empty dead-letter queue", TIMEOUT, || (service.depth("YARD.DLQ") == 0).then_some(()));
     for monitor in [clock, yard] {
         monitor.terminate();
-        monitor.wait(TIME);
+        monitor.wait(TIMEOUT);
     }
 
     // Without a shell, the `<` redirection fails. The resulting dead letter must not cause an endless trigger
     // loop.
-    let yard = monitor(&service, "yard-plain", &["-q", "YARD.INITQ"]);
+    let yard = start_monitor(&service, "yard-plain", &["-q", "YARD.INITQ"]);
     app.put_one("NO.SUCH.QUEUE", "GATE1", "lost again").unwrap();
-    wait::until("a trigger message among the dead letters", TIME, || {
+    wait::until("a trigger message among the dead letters", TIMEOUT, || {
         (service.depth("YARD.DLQ") == 2).then_some(())
     });
     let letters = app.drain("YARD.DLQ");
@@ -173,19 +173,19 @@ fn p36_with_a_shell_output_is_redirected_and_a_handler_of_dead_letters_works_in_
 /// Covers case 09 in `tests/cases/trigger`, in which each queue fails one trigger condition. Every put
 /// succeeds nevertheless.
 #[test]
-fn what_is_not_started_is_a_dead_letter_or_no_trigger_message_at_all() {
+fn unmet_conditions_start_no_program() {
     let service = Service::start(GATEWAY);
-    let mut app = admin(&service);
+    let mut app = connect_admin(&service);
     apply(&service, "09-one-condition-missing.mqsc");
     put(&mut app, "UNMET.FULL", "it is full");
     let _short = app.open("UNMET.SHORT", "", OpenOptions::INPUT_SHARED).unwrap();
     let _full = app.open("UNMET.FULL", "", OpenOptions::INPUT_SHARED).unwrap();
-    let monitor = monitor(&service, "monitor", &["-q", "UNMET.INITQ"]);
+    let monitor = start_monitor(&service, "monitor", &["-q", "UNMET.INITQ"]);
     for queue in 'A'..='J' {
         put(&mut app, &format!("UNMET.{queue}"), "one message");
     }
-    wait::until("four dead letters", TIME, || (service.depth("UNMET.DEAD") == 4).then_some(()));
-    let mut found: Vec<_> = app.drain("UNMET.DEAD").iter().map(letter).collect();
+    wait::until("four dead letters", TIMEOUT, || (service.depth("UNMET.DEAD") == 4).then_some(()));
+    let mut found: Vec<_> = app.drain("UNMET.DEAD").iter().map(describe_dead_letter).collect();
     found.sort();
     let expected = [
         ("UNMET.G", Reason::MSG_TOO_BIG_FOR_Q, "UNMET.SHORT"),
@@ -200,7 +200,7 @@ fn what_is_not_started_is_a_dead_letter_or_no_trigger_message_at_all() {
     let started = |queue: &str| {
         monitor.log().lines().any(|line| line.contains("program started") && line.contains(queue))
     };
-    wait::until("a program for what is urgent", TIME, || started("UNMET.F").then_some(()));
+    wait::until("a program for what is urgent", TIMEOUT, || started("UNMET.F").then_some(()));
 
     // With the dead-letter queue inhibited, each trigger message is discarded with a warning, and the monitor
     // continues.
@@ -209,16 +209,16 @@ fn what_is_not_started_is_a_dead_letter_or_no_trigger_message_at_all() {
         put(&mut app, &format!("UNMET.{queue}"), "another message");
     }
     let discarded = || monitor.log().matches("trigger message discarded").count();
-    wait::until("two warnings of the monitor", TIME, || (discarded() == 2).then_some(()));
+    wait::until("two warnings of the monitor", TIMEOUT, || (discarded() == 2).then_some(()));
     app.put_md("UNMET.F", "", Mqmd { priority: 5, ..persistent() }, "urgent").unwrap();
-    wait::until("another program", TIME, || {
+    wait::until("another program", TIMEOUT, || {
         (monitor.log().matches("queue=UNMET.F").count() > 2).then_some(())
     });
     assert_eq!(service.depth("UNMET.DEAD"), 0);
 }
 
 /// Returns the triggered queue, the reason and the initiation queue of a dead-lettered trigger message.
-fn letter(got: &mq_client::Got) -> (String, i32, String) {
+fn describe_dead_letter(got: &mq_client::GetResult) -> (String, i32, String) {
     let (header, data) = dead_letter(got);
     assert_eq!((header.format, data.len()), (FormatName::TRIGGER, 684));
     let message = Mqtm::decode(&mut Reader::new(&data, Coding::NATIVE)).unwrap();
@@ -227,7 +227,7 @@ fn letter(got: &mq_client::Got) -> (String, i32, String) {
 
 /// Covers cases 02 and 03 in `tests/cases/trigger`, with DISCINT(1) instead of DISCINT(8).
 #[test]
-fn a_channel_is_started_by_the_process_or_by_the_trigdata_of_its_transmission_queue() {
+fn process_or_trigdata_triggers_channel() {
     let mill = Service::start(GATEWAY);
     let mut baker = queue_manager(GATEWAY, "QMBAKER");
     baker.restart();
@@ -240,19 +240,19 @@ fn a_channel_is_started_by_the_process_or_by_the_trigdata_of_its_transmission_qu
         let text = case_text(&mill, case).replace("DISCINT(8)", "DISCINT(1)");
         mqsc(&mill, &text.replace("24191", &port).replace("24192", &port))
     };
-    let (mut miller, mut orders) = (admin(&mill), admin(&baker));
+    let (mut miller, mut orders) = (connect_admin(&mill), connect_admin(&baker));
     let handle = orders.open("ORDERS", "", OpenOptions::INPUT_SHARED).unwrap();
     let mut arrives = |queue: &str, text: &str| {
         put(&mut miller, queue, text);
-        assert_eq!(orders.get_one(handle, TIME).data, text.as_bytes());
+        assert_eq!(orders.get_one(handle, TIMEOUT).data, text.as_bytes());
     };
-    let by_itself = |name: &'static str| {
+    let wait_until_inactive = |name: &'static str| {
         Channel { name, kind: Kind::SenderReceiver }.wait_until(&mill, "INACTIVE");
     };
     configure("02-channel-by-process.mqsc");
     for text in ["flour", "and more of it, a while later"] {
         arrives("QR.BAKER.ORDERS", text);
-        by_itself("MILL_TO_BAKER");
+        wait_until_inactive("MILL_TO_BAKER");
     }
     configure("03-channel-by-trigdata.mqsc");
     mqsc(&mill, "DEFINE QREMOTE(QR.BREWER.ORDERS) RNAME(ORDERS) RQMNAME(QMBAKER) XMITQ(QX.BREWER)");

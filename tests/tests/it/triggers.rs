@@ -9,17 +9,17 @@ use mq_wire::{ApplType, Chars, Mqtm, OpenOptions, QMgrName};
 use serde_json::Value;
 
 use crate::interop::java;
-use crate::{GATEWAY, refused, tool};
+use crate::{GATEWAY, expect_refusal, run_tool};
 
-const TIME: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const SCRIPT: &str = "\
 DEFINE QLOCAL(INIT)
 DEFINE QLOCAL(JOBS) TRIGGER TRIGTYPE(EVERY) INITQ(INIT) PROCESS(PRINT) TRIGDATA('for \u{fc}') REPLACE
 ";
 
 /// Starts a service with a triggered queue whose process is not defined.
-fn service() -> Service {
-    let mut service = Service::prepare(GATEWAY).with(&["--mqsc", "triggers.mqsc"]);
+fn start_service() -> Service {
+    let mut service = Service::prepare(GATEWAY).with_args(&["--mqsc", "triggers.mqsc"]);
     std::fs::write(service.folder().join("triggers.mqsc"), SCRIPT).unwrap();
     service.restart();
     service
@@ -28,15 +28,15 @@ fn service() -> Service {
 fn mqsc(service: &Service, command: &str) {
     let file = service.folder().join("more.mqsc");
     std::fs::write(&file, command).unwrap();
-    tool(service, &["runmqsc", "-f", &file.display().to_string()]);
+    run_tool(service, &["runmqsc", "-f", &file.display().to_string()]);
 }
 
 #[test]
-fn explain_trigger_says_what_is_missing_until_nothing_is() {
-    let service = service();
+fn explain_trigger_lists_unmet_conditions() {
+    let service = start_service();
     let mut admin = Mq::connect(&service.connect_options("DEV.ADMIN.SVRCONN")).unwrap();
     admin.put_one("JOBS", "", "one").unwrap();
-    let text = tool(&service, &["explain-trigger", "JOBS"]);
+    let text = run_tool(&service, &["explain-trigger", "JOBS"]);
     assert!(
         text.starts_with("JOBS, 1 messages: the next one will not generate a trigger message.\n"),
         "{text}"
@@ -52,38 +52,38 @@ fn explain_trigger_says_what_is_missing_until_nothing_is() {
     mqsc(&service, "DEFINE PROCESS(PRINT) APPLICID('/bin/print') ENVRDATA('-v') USERDATA('tray 2')\n");
     let init = admin.open("INIT", "", OpenOptions::INPUT_SHARED).unwrap();
     let report: Value =
-        serde_json::from_str(&tool(&service, &["explain-trigger", "JOBS", "--json"])).unwrap();
+        serde_json::from_str(&run_tool(&service, &["explain-trigger", "JOBS", "--json"])).unwrap();
     assert_eq!((&report["triggers"], &report["depth"]), (&true.into(), &1.into()), "{report:#}");
     assert_eq!(
         report["past"].as_array().unwrap().last().unwrap()["outcome"],
         "trigger message",
         "{report:#}"
     );
-    let trigger = admin.get_one(init, TIME);
+    let trigger = admin.get_one(init, TIMEOUT);
     assert_eq!(trigger.data.len(), 684, "the one for the message that waited");
 
-    let why = refused(&service, &["explain-trigger", "NOT.DEFINED"]);
-    assert!(why.contains("NOT.DEFINED") && why.contains("2085"), "{why}");
+    let error = expect_refusal(&service, &["explain-trigger", "NOT.DEFINED"]);
+    assert!(error.contains("NOT.DEFINED") && error.contains("2085"), "{error}");
 }
 
 #[test]
-fn ibms_classes_read_trigger_message_and_what_a_program_is_given() {
+fn ibm_classes_read_mqtm_and_mqtmc2() {
     let Some(java) = java() else { return };
-    let service = service();
+    let service = start_service();
     mqsc(&service, "DEFINE PROCESS(PRINT) APPLICID('/bin/print') ENVRDATA('-v') USERDATA('tray 2')\n");
     let given = Mqtm {
         q_name: "JOBS".parse().unwrap(),
-        process_name: Chars::cut("PRINT"),
+        process_name: Chars::truncated("PRINT"),
         appl_type: ApplType::UNIX,
-        appl_id: Chars::cut("/bin/print"),
-        env_data: Chars::cut("-v"),
-        user_data: Chars::cut("tray 2"),
+        appl_id: Chars::truncated("/bin/print"),
+        env_data: Chars::truncated("-v"),
+        user_data: Chars::truncated("tray 2"),
         ..Mqtm::default()
     };
     let file = service.folder().join("given");
-    std::fs::write(&file, given.characters(QMgrName::new("QM1").unwrap())).unwrap();
+    std::fs::write(&file, given.to_mqtmc2(QMgrName::new("QM1").unwrap())).unwrap();
     let args = [service.mq().port().to_string(), "INIT".into(), "JOBS".into(), file.display().to_string()];
-    let ended = java.run("Trigger", &args, service.folder(), TIME).succeeded();
+    let ended = java.run("Trigger", &args, service.folder(), TIMEOUT).succeeded();
     let expected = "\
 MQTRIG  , 684 bytes, persistence 0, type 7
 TM  |1|JOBS|PRINT|for \u{fc}|6|/bin/print|-v|tray 2

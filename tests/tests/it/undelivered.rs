@@ -6,7 +6,7 @@ use std::time::Duration;
 use integration_tests::linked::{Pair, app, wait_for_log};
 use integration_tests::mq::persistent;
 use integration_tests::service::Service;
-use mq_client::Got;
+use mq_client::GetResult;
 use mq_wire::{
     ApplType, Ccsid, Chars, Encoding, Feedback, FormatName, GetOptions, MatchOptions, MessageFlags, Mqgmo,
     Mqmd, MsgType, OpenOptions, Persistence, QName, ReportOptions,
@@ -17,27 +17,27 @@ use crate::GATEWAY;
 use crate::dead_letter_handler::tool;
 
 pub(crate) const DEAD: &str = "DEV.DEAD.LETTER.QUEUE";
-const TIME: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns a descriptor whose encoding, CCSID and format differ from those of the headers that get prepended
 /// to the message.
-fn foreign() -> Mqmd {
+fn foreign_md() -> Mqmd {
     Mqmd {
         encoding: Encoding::BIG,
         ccsid: Ccsid(500),
-        format: Chars::cut("OWN"),
+        format: Chars::truncated("OWN"),
         priority: 4,
         ..persistent()
     }
 }
 
 /// Returns a descriptor that requests `report`, with DEV.QUEUE.2 at `q_mgr` as the reply-to queue.
-fn asking(report: ReportOptions, q_mgr: &str) -> Mqmd {
+fn md_with_report(report: ReportOptions, q_mgr: &str) -> Mqmd {
     Mqmd {
         report,
         reply_to_q: "DEV.QUEUE.2".parse().unwrap(),
         reply_to_q_mgr: q_mgr.parse().unwrap(),
-        ..foreign()
+        ..foreign_md()
     }
 }
 
@@ -55,17 +55,17 @@ fn send(pair: &Pair, queue: &str, md: Mqmd, data: &str) -> Mqmd {
 }
 
 #[track_caller]
-pub(crate) fn next(service: &Service, queue: &str) -> Got {
+pub(crate) fn next_message(service: &Service, queue: &str) -> GetResult {
     let mut app = app(service);
     let handle = app.open(queue, "", OpenOptions::INPUT_SHARED).unwrap();
-    app.get_one(handle, TIME)
+    app.get_one(handle, TIMEOUT)
 }
 
 /// Asserts that the next dead letter is the message `sent`, with this reason and destination. The message
-/// must be based on [`foreign`].
+/// must be based on [`foreign_md`].
 #[track_caller]
-fn expect_letter(service: &Service, reason: i32, (queue, q_mgr): (&str, &str), sent: &Mqmd, data: &str) {
-    let got = next(service, DEAD);
+fn expect_dead_letter(service: &Service, reason: i32, (queue, q_mgr): (&str, &str), sent: &Mqmd, data: &str) {
+    let got = next_message(service, DEAD);
     let when = &got.data[156..172];
     let put = [&sent.put_date.as_bytes()[..], sent.put_time.as_bytes()].concat();
     assert!(when.iter().all(u8::is_ascii_digit) && *when >= *put, "{when:?}");
@@ -87,7 +87,7 @@ fn expect_letter(service: &Service, reason: i32, (queue, q_mgr): (&str, &str), s
 /// Asserts that the next message on DEV.QUEUE.2 is this service's report for the message `sent`.
 #[track_caller]
 fn expect_report(service: &Service, feedback: i32, sent: &Mqmd, data: &str) {
-    let (Got { md, data: got, .. }, name) = (next(service, "DEV.QUEUE.2"), service.names().0);
+    let (GetResult { md, data: got, .. }, name) = (next_message(service, "DEV.QUEUE.2"), service.names().0);
     let expected = Mqmd {
         version: md.version,
         report: ReportOptions::empty(),
@@ -99,7 +99,7 @@ fn expect_report(service: &Service, feedback: i32, sent: &Mqmd, data: &str) {
         reply_to_q: QName::BLANK,
         reply_to_q_mgr: name.parse().unwrap(),
         put_appl_type: ApplType::QMGR,
-        put_appl_name: Chars::cut(name),
+        put_appl_name: Chars::truncated(name),
         put_date: md.put_date,
         put_time: md.put_time,
         ..sent.clone()
@@ -111,24 +111,24 @@ fn expect_report(service: &Service, feedback: i32, sent: &Mqmd, data: &str) {
 /// Sends one more message and waits for it. This shows that the channel is running and has processed all
 /// earlier messages.
 #[track_caller]
-fn goes_on(pair: &Pair) {
+fn assert_channel_delivers(pair: &Pair) {
     pair.send("DEV.QUEUE.1", "next");
     pair.expect("DEV.QUEUE.1", &["next"]);
 }
 
 #[track_caller]
-pub(crate) fn counted(service: &Service, what: &str) -> u64 {
+pub(crate) fn channel_counter(service: &Service, what: &str) -> u64 {
     service.status()["channels"][what].as_u64().unwrap()
 }
 
 #[test]
-fn p17_each_failure_of_a_put_makes_a_dead_letter_and_only_what_may_pass_is_tried_again() {
+fn receiver_retries_only_transient_put_failures() {
     let pair = Pair::new(GATEWAY);
     for queue in ["FULL) MAXDEPTH(0", "SHUT) PUT(DISABLED", "SMALL) MAXMSGL(3"] {
         pair.two.mqsc(&format!("DEFINE QLOCAL({queue})"));
     }
     pair.two.mqsc("DEFINE QALIAS(ALIAS) TARGET(GONE)");
-    pair.run_with("", "MCAUSER('app') MRRTY(2) MRTMR(0)");
+    pair.restart_channel_with("", "MCAUSER('app') MRRTY(2) MRTMR(0)");
     let rows = [
         ("GONE", 2085),
         ("ALIAS", 2082),
@@ -138,18 +138,21 @@ fn p17_each_failure_of_a_put_makes_a_dead_letter_and_only_what_may_pass_is_tried
         ("SYSTEM.ADMIN.COMMAND.QUEUE", 2035),
     ];
     for (queue, reason) in rows {
-        let sent = send(&pair, queue, foreign(), "data");
-        expect_letter(&pair.two, reason, (queue, "QM.TWO"), &sent, "data");
+        let sent = send(&pair, queue, foreign_md(), "data");
+        expect_dead_letter(&pair.two, reason, (queue, "QM.TWO"), &sent, "data");
     }
-    assert_eq!((counted(&pair.two, "message_retries"), counted(&pair.two, "dead_letters")), (4, 6));
+    assert_eq!(
+        (channel_counter(&pair.two, "message_retries"), channel_counter(&pair.two, "dead_letters")),
+        (4, 6)
+    );
     wait_for_log(&pair.two, "fix the cause, then see `mqe-gateway re-drive`");
 }
 
 #[test]
-fn a_receiver_pauses_for_a_full_queue_and_gives_up_after_mrrty() {
+fn receiver_retries_full_queue_until_mrrty() {
     let pair = Pair::new(GATEWAY);
     pair.two.mqsc("DEFINE QLOCAL(FULL) MAXDEPTH(0)");
-    pair.run_with("", "MRRTY(999999) MRTMR(50)");
+    pair.restart_channel_with("", "MRRTY(999999) MRTMR(50)");
     pair.send("FULL", "first");
     pair.send("DEV.QUEUE.1", "behind it");
     Pair::CHANNEL.wait_until(&pair.two, "PAUSED");
@@ -164,38 +167,38 @@ fn a_receiver_pauses_for_a_full_queue_and_gives_up_after_mrrty() {
     Pair::CHANNEL.wait_until(&pair.two, "RUNNING");
     // The retry interval exceeds the sender's heartbeat timeout. Without heartbeats from the receiver, the
     // sender would reconnect and resend forever.
-    pair.run_with("HBINT(1)", "HBINT(1) MRRTY(1) MRTMR(2500)");
-    let sent = send(&pair, "FULL", foreign(), "second");
-    expect_letter(&pair.two, 2053, ("FULL", "QM.TWO"), &sent, "second");
+    pair.restart_channel_with("HBINT(1)", "HBINT(1) MRRTY(1) MRTMR(2500)");
+    let sent = send(&pair, "FULL", foreign_md(), "second");
+    expect_dead_letter(&pair.two, 2053, ("FULL", "QM.TWO"), &sent, "second");
     pair.expect("FULL", &["first"]);
 }
 
 #[test]
-fn an_exception_report_comes_first_and_then_dead_letter_or_discard() {
+fn exception_report_precedes_dead_letter_or_discard() {
     let pair = Pair::new(GATEWAY);
-    pair.run_with("", "");
+    pair.restart_channel_with("", "");
     let data = "0123456789".repeat(15);
     for (report, bytes) in [(ReportOptions::EXCEPTION, 0), (ReportOptions::EXCEPTION_WITH_DATA, 100)] {
-        let sent = send(&pair, "GONE", asking(report, "QM.TWO"), &data);
+        let sent = send(&pair, "GONE", md_with_report(report, "QM.TWO"), &data);
         expect_report(&pair.two, 2085, &sent, &data[..bytes]);
-        expect_letter(&pair.two, 2085, ("GONE", "QM.TWO"), &sent, &data);
+        expect_dead_letter(&pair.two, 2085, ("GONE", "QM.TWO"), &sent, &data);
     }
     let return_to_sender = ReportOptions::EXCEPTION_WITH_FULL_DATA | ReportOptions::DISCARD_MSG;
-    let sent = send(&pair, "GONE", asking(return_to_sender, "QM.TWO"), &data);
+    let sent = send(&pair, "GONE", md_with_report(return_to_sender, "QM.TWO"), &data);
     expect_report(&pair.two, 2085, &sent, &data);
-    assert_eq!((pair.two.depth(DEAD), counted(&pair.two, "discarded")), (0, 1));
+    assert_eq!((pair.two.depth(DEAD), channel_counter(&pair.two, "discarded")), (0, 1));
 }
 
 #[test]
-fn a_report_without_a_way_back_is_a_dead_letter_and_without_that_its_message_stays() {
+fn unroutable_report_is_dead_lettered_or_blocks() {
     let pair = Pair::new(GATEWAY);
     pair.two.mqsc(&format!("ALTER QLOCAL({DEAD}) PUT(DISABLED)"));
-    pair.run_with("", "");
+    pair.restart_channel_with("", "");
     let return_to_sender = ReportOptions::EXCEPTION_WITH_FULL_DATA | ReportOptions::DISCARD_MSG;
-    let sent = send(&pair, "GONE", asking(return_to_sender, "NO.WAY"), "data");
+    let sent = send(&pair, "GONE", md_with_report(return_to_sender, "NO.WAY"), "data");
     wait_for_log(&pair.two, "accepts the report that it requests");
     pair.two.mqsc(&format!("ALTER QLOCAL({DEAD}) PUT(ENABLED)"));
-    let got = next(&pair.two, DEAD);
+    let got = next_message(&pair.two, DEAD);
     assert_eq!(
         (got.md.msg_type, got.md.feedback, got.md.correl_id),
         (MsgType::REPORT, Feedback(2085), sent.msg_id.into())
@@ -205,7 +208,7 @@ fn a_report_without_a_way_back_is_a_dead_letter_and_without_that_its_message_sta
 }
 
 #[test]
-fn without_a_usable_dead_letter_queue_what_is_fast_is_dropped_and_a_batch_goes_back_until_the_sender_stops() {
+fn receiver_backs_out_without_usable_dlq() {
     let pair = Pair::new(GATEWAY);
     pair.two.mqsc("DEFINE QLOCAL(FULL) MAXDEPTH(0)");
     pair.two.mqsc("DEFINE QLOCAL(SHUT) PUT(DISABLED)");
@@ -214,14 +217,17 @@ fn without_a_usable_dead_letter_queue_what_is_fast_is_dropped_and_a_batch_goes_b
     for (row, (dead_letter_queue, used)) in (1..).zip(rows) {
         pair.two.mqsc("DEFINE QLOCAL(TARGET) PUT(DISABLED) REPLACE");
         pair.two.mqsc(&format!("ALTER QMGR DEADQ({dead_letter_queue})"));
-        pair.halt();
-        send(&pair, "TARGET", Mqmd { persistence: Persistence::NOT_PERSISTENT, ..foreign() }, "fast");
+        pair.stop_channel();
+        send(&pair, "TARGET", Mqmd { persistence: Persistence::NOT_PERSISTENT, ..foreign_md() }, "fast");
         pair.send("DEV.QUEUE.1", "in the same batch");
         pair.send("TARGET", "kept");
-        pair.run_with("SHORTRTY(1) LONGRTY(1)", &format!("MRRTY(0) USEDLQ({used})"));
+        pair.restart_channel_with("SHORTRTY(1) LONGRTY(1)", &format!("MRRTY(0) USEDLQ({used})"));
         Pair::CHANNEL.wait_until(&pair.one, "STOPPED");
         assert_eq!((pair.one.depth("QM.TWO"), pair.two.depth("DEV.QUEUE.1")), (2, 0), "{dead_letter_queue}");
-        assert_eq!((counted(&pair.two, "dropped"), counted(&pair.two, "backed_out")), (row, 3 * row));
+        assert_eq!(
+            (channel_counter(&pair.two, "dropped"), channel_counter(&pair.two, "backed_out")),
+            (row, 3 * row)
+        );
         assert!(pair.one.status()["problems"].to_string().contains("START CHANNEL(ONE.TWO)"));
         pair.two.mqsc("ALTER QLOCAL(TARGET) PUT(ENABLED)");
         pair.one.mqsc("START CHANNEL(ONE.TWO)");
@@ -231,61 +237,66 @@ fn without_a_usable_dead_letter_queue_what_is_fast_is_dropped_and_a_batch_goes_b
 }
 
 #[test]
-fn p06_a_sender_makes_dead_letters_of_what_it_cannot_send_and_goes_on() {
+fn sender_dead_letters_unsendable_messages() {
     let pair = Pair::new(GATEWAY);
     pair.one.mqsc("ALTER QLOCAL(QM.TWO) USAGE(NORMAL)");
-    let md = Mqmd { reply_to_q_mgr: "QM.ONE".parse().unwrap(), ..foreign() };
+    let md = Mqmd { reply_to_q_mgr: "QM.ONE".parse().unwrap(), ..foreign_md() };
     let bare = app(&pair.one).put_md("QM.TWO", "", md, "no header").unwrap();
     pair.one.mqsc("ALTER QLOCAL(QM.TWO) USAGE(XMITQ) FORCE");
-    pair.run_with("MSGEXIT('when-told')", "MAXMSGL(20000)");
-    expect_letter(&pair.one, 271, ("QM.TWO", "QM.ONE"), &bare, "no header");
+    pair.restart_channel_with("MSGEXIT('when-told')", "MAXMSGL(20000)");
+    expect_dead_letter(&pair.one, 271, ("QM.TWO", "QM.ONE"), &bare, "no header");
     let long = "x".repeat(20_001);
     for (data, reason) in [(long.as_str(), 2218), ("suppress", 268)] {
-        let sent = send(&pair, "DEV.QUEUE.1", asking(ReportOptions::EXCEPTION, "QM.ONE"), data);
+        let sent = send(&pair, "DEV.QUEUE.1", md_with_report(ReportOptions::EXCEPTION, "QM.ONE"), data);
         expect_report(&pair.one, reason, &sent, "");
-        expect_letter(&pair.one, reason, ("DEV.QUEUE.1", "QM.TWO"), &sent, data);
+        expect_dead_letter(&pair.one, reason, ("DEV.QUEUE.1", "QM.TWO"), &sent, data);
     }
     pair.send("DEV.QUEUE.1", &long[1..]);
     pair.expect("DEV.QUEUE.1", &[&long[1..]]);
-    pair.run_with("CONVERT(YES)", "");
-    let sent = send(&pair, "DEV.QUEUE.1", foreign(), "data");
-    expect_letter(&pair.one, 2110, ("DEV.QUEUE.1", "QM.TWO"), &sent, "data");
-    goes_on(&pair);
+    pair.restart_channel_with("CONVERT(YES)", "");
+    let sent = send(&pair, "DEV.QUEUE.1", foreign_md(), "data");
+    expect_dead_letter(&pair.one, 2110, ("DEV.QUEUE.1", "QM.TWO"), &sent, "data");
+    assert_channel_delivers(&pair);
 }
 
 #[test]
-fn a_sender_without_a_dead_letter_queue_keeps_the_message_and_makes_no_report() {
+fn sender_without_dlq_keeps_persistent_message() {
     let pair = Pair::new(GATEWAY);
-    pair.run_with("MAXMSGL(4) USEDLQ(NO) SHORTRTY(1) LONGRTY(0)", "");
-    send(&pair, "DEV.QUEUE.1", Mqmd { persistence: Persistence::NOT_PERSISTENT, ..foreign() }, "too long");
-    send(&pair, "DEV.QUEUE.1", Mqmd { report: ReportOptions::DISCARD_MSG, ..foreign() }, "too long");
-    goes_on(&pair);
-    send(&pair, "DEV.QUEUE.1", asking(ReportOptions::EXCEPTION, "QM.ONE"), "too long");
+    pair.restart_channel_with("MAXMSGL(4) USEDLQ(NO) SHORTRTY(1) LONGRTY(0)", "");
+    send(&pair, "DEV.QUEUE.1", Mqmd { persistence: Persistence::NOT_PERSISTENT, ..foreign_md() }, "too long");
+    send(&pair, "DEV.QUEUE.1", Mqmd { report: ReportOptions::DISCARD_MSG, ..foreign_md() }, "too long");
+    assert_channel_delivers(&pair);
+    send(&pair, "DEV.QUEUE.1", md_with_report(ReportOptions::EXCEPTION, "QM.ONE"), "too long");
     Pair::CHANNEL.wait_until(&pair.one, "STOPPED");
     assert_eq!(["QM.TWO", "DEV.QUEUE.2", DEAD].map(|queue| pair.one.depth(queue)), [1, 0, 0]);
-    assert_eq!(["dropped", "discarded", "backed_out"].map(|what| counted(&pair.one, what)), [1, 1, 2]);
+    assert_eq!(
+        ["dropped", "discarded", "backed_out"].map(|what| channel_counter(&pair.one, what)),
+        [1, 1, 2]
+    );
 }
 
 #[test]
-fn what_expires_on_a_transmission_queue_is_reported_as_its_sender_knows_it() {
+fn xmitq_expiry_report_uses_original_descriptor() {
     let pair = Pair::new(GATEWAY);
-    let md = Mqmd { expiry: 1, ..asking(ReportOptions::EXPIRATION_WITH_FULL_DATA, "QM.ONE") };
+    let md = Mqmd { expiry: 1, ..md_with_report(ReportOptions::EXPIRATION_WITH_FULL_DATA, "QM.ONE") };
     let sent = send(&pair, "DEV.QUEUE.1", md, "data");
     expect_report(&pair.one, 258, &sent, "data");
-    pair.run_with("", "");
-    goes_on(&pair);
+    pair.restart_channel_with("", "");
+    assert_channel_delivers(&pair);
 }
 
 #[test]
-fn p33_dead_letters_of_both_ends_are_re_driven_byte_for_byte() {
+fn redriven_channel_dead_letters_are_unchanged() {
     let pair = Pair::new(GATEWAY);
-    pair.run_with("MAXMSGL(4)", "");
-    let in_group = Mqmd { version: 2, msg_flags: MessageFlags::MSG_IN_GROUP, msg_seq_number: 7, ..foreign() };
-    let sent = [Mqmd { version: 2, ..foreign() }, in_group].map(|md| send(&pair, "LATER", md, "dies twice"));
-    goes_on(&pair);
-    pair.run_with("MAXMSGL(0)", "");
+    pair.restart_channel_with("MAXMSGL(4)", "");
+    let in_group =
+        Mqmd { version: 2, msg_flags: MessageFlags::MSG_IN_GROUP, msg_seq_number: 7, ..foreign_md() };
+    let sent =
+        [Mqmd { version: 2, ..foreign_md() }, in_group].map(|md| send(&pair, "LATER", md, "dies twice"));
+    assert_channel_delivers(&pair);
+    pair.restart_channel_with("MAXMSGL(0)", "");
     assert!(tool(&pair.one, &["re-drive"]).stdout.ends_with(b"2 put, 0 discarded, 0 left\n"));
-    goes_on(&pair);
+    assert_channel_delivers(&pair);
     pair.two.mqsc("DEFINE QLOCAL(LATER)");
     assert!(tool(&pair.two, &["re-drive"]).stdout.ends_with(b"2 put, 0 discarded, 0 left\n"));
     let mut app = app(&pair.two);
@@ -297,7 +308,7 @@ fn p33_dead_letters_of_both_ends_are_re_driven_byte_for_byte() {
             match_options: MatchOptions::empty(),
             ..Mqgmo::default()
         };
-        let got = app.get_by(handle, Mqmd { version: 2, ..Mqmd::default() }, gmo).unwrap().unwrap();
+        let got = app.get_matching(handle, Mqmd { version: 2, ..Mqmd::default() }, gmo).unwrap().unwrap();
         assert_eq!((got.md, &got.data[..]), (sent, &b"dies twice"[..]));
     }
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use integration_tests::device::Device;
-use integration_tests::frames::Frames;
+use integration_tests::frames::FrameClient;
 use integration_tests::mq::{Mq, reason};
 use integration_tests::service::Service;
 use integration_tests::{linked, remote, wait};
@@ -14,22 +14,22 @@ use mq_client::{ConnectOptions, Password};
 use mq_wire::Reason;
 use mqe::frame::Hello;
 
-use crate::{DEVICE_SIM, GATEWAY, tool};
+use crate::{DEVICE_SIM, GATEWAY, run_tool};
 
 const CONFIG: &str = "[store]\nsegment_bytes = 1048576\n[park]\nhours_max = 87600\n\
                       [devices]\nonboarding = \"listed\"\nrequire_token = true\nin_doubt_seconds_max = 0\n";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/release-0.1").join(name)
 }
 
-pub(crate) fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy_dir(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
         let to = to.join(entry.file_name());
         if entry.path().is_dir() {
-            copy(&entry.path(), &to);
+            copy_dir(&entry.path(), &to);
         } else if entry.path().is_file() {
             fs::write(to, fs::read(entry.path()).unwrap()).unwrap();
         }
@@ -42,7 +42,7 @@ fn prepare() -> (Service, Service) {
     hq.restart();
     hq.mqsc("DEFINE QLOCAL(SALES)");
     let gateway = remote::gateway(GATEWAY, &hq, "", CONFIG);
-    copy(&fixture("devices"), gateway.folder());
+    copy_dir(&fixture("devices"), gateway.folder());
     (hq, gateway)
 }
 
@@ -54,15 +54,15 @@ fn pull(gateway: &Service, name: &str, token: &str, count: usize) -> Option<Vec<
     let max = count.max(1).to_string();
     let ended = device
         .start_pull(&["--token-file", file.to_str().unwrap(), "--max", &max, "--wait", "30"])
-        .wait(PATIENCE);
+        .wait(TIMEOUT);
     let payload = |line| {
         serde_json::from_str::<serde_json::Value>(line).unwrap()["payload"].as_str().unwrap().to_owned()
     };
     ended.status.success().then(|| ended.stdout.lines().map(payload).collect())
 }
 
-fn assert_whole(hq: &Service, gateway: &Service) {
-    let dump = tool(gateway, &["dmpmqcfg", "-o", "1line"]);
+fn assert_state_intact(hq: &Service, gateway: &Service) {
+    let dump = run_tool(gateway, &["dmpmqcfg", "-o", "1line"]);
     // Compare word by word, because a later version may add attributes.
     for line in fs::read_to_string(fixture("objects.txt")).unwrap().lines() {
         let has_all = |found: &str| line.split(' ').all(|word| found.split(' ').any(|other| other == word));
@@ -83,13 +83,13 @@ fn assert_whole(hq: &Service, gateway: &Service) {
         assert_eq!(gateway.device(name).unwrap()["in_doubt"], 1, "{name}");
     }
     fs::write(gateway.folder().join("parked.txt"), "PARKED token-of-device-PARKED").unwrap();
-    tool(gateway, &["devices", "enrol", "--file", "parked.txt"]);
+    run_tool(gateway, &["devices", "enrol", "--file", "parked.txt"]);
     let (old, new) = ("token-of-device", "new-token-of-device");
     // The old token stays valid until the new one is used.
     for token in [old, new] {
         let hello =
             Hello { token: format!("{token}-ROTATED").into(), ..Hello::new("ROTATED".parse().unwrap()) };
-        Frames::resume(gateway.devices(), hello, Vec::new());
+        FrameClient::resume(gateway.devices(), hello, Vec::new());
     }
     let expected: [(_, _, Option<&[&str]>); 7] = [
         ("WAITS", new, None),
@@ -113,8 +113,8 @@ fn assert_whole(hq: &Service, gateway: &Service) {
     let sender = Device::new(DEVICE_SIM, gateway.devices(), "SENDER", gateway.folder());
     let tokens = fixture("tokens.txt");
     let args = ["--token-file", tokens.to_str().unwrap()];
-    sender.start_push("SALES", &["outbox 3".to_owned()], &args).wait(PATIENCE).succeeded();
-    wait::until("an empty outbox", PATIENCE, || (gateway.source("outbox")["waiting"] == 0).then_some(()));
+    sender.start_push("SALES", &["outbox 3".to_owned()], &args).wait(TIMEOUT).succeeded();
+    wait::until("an empty outbox", TIMEOUT, || (gateway.source("outbox")["waiting"] == 0).then_some(()));
     let sales = linked::app(hq).drain("SALES");
     assert_eq!(
         sales.iter().map(|got| &got.data[..]).collect::<Vec<_>>(),
@@ -123,21 +123,21 @@ fn assert_whole(hq: &Service, gateway: &Service) {
 }
 
 #[test]
-fn a_data_directory_of_the_release_opens_whole() {
+fn released_data_directory_loads_intact() {
     let (hq, mut gateway) = prepare();
-    copy(&fixture("data"), &gateway.data());
+    copy_dir(&fixture("data"), &gateway.data());
     gateway.restart();
-    assert_whole(&hq, &gateway);
+    assert_state_intact(&hq, &gateway);
 }
 
 #[test]
-fn a_backup_of_the_release_restores_whole() {
+fn released_backup_restores_intact() {
     let (hq, mut gateway) = prepare();
-    let report = tool(&gateway, &["store", "restore", fixture("backup").to_str().unwrap()]);
+    let report = run_tool(&gateway, &["store", "restore", fixture("backup").to_str().unwrap()]);
     assert!(report.contains("The backup has no users.toml"), "{report}");
     fs::copy(fixture("data/users.toml"), gateway.data().join("users.toml")).unwrap();
     gateway.restart();
-    gateway.wait_until_source_says("outbox", "STOPPED", "restored with 2 messages");
-    tool(&gateway, &["sources", "start", "hq", "--outbox", "again"]);
-    assert_whole(&hq, &gateway);
+    gateway.wait_until_source_reason("outbox", "STOPPED", "restored with 2 messages");
+    run_tool(&gateway, &["sources", "start", "hq", "--outbox", "again"]);
+    assert_state_intact(&hq, &gateway);
 }

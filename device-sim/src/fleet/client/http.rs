@@ -15,11 +15,11 @@ use mqe::{Incarnation, SessionId, Uid};
 use mqe_device::{DeviceError, ErrorCode};
 use tokio::task::JoinSet;
 
-use super::{Broken, Endpoint, add, addressing, received};
+use super::{ConnectionResult, Endpoint, add, build_message, put_destination};
 
 /// Polls for messages. Each uid is stored with its message, and removed only after the response to its
 /// DELETE.
-pub(super) async fn receive(endpoint: &Endpoint) -> Broken {
+pub(super) async fn receive(endpoint: &Endpoint) -> ConnectionResult {
     let (mut connection, mut session) = (Connection::open(endpoint).await?, None);
     loop {
         while let Some(uid) = endpoint.read(|state| state.noted.first().copied()).await {
@@ -27,7 +27,7 @@ pub(super) async fn receive(endpoint: &Endpoint) -> Broken {
             endpoint.record(DeviceRecord::Forgotten(vec![uid])).await?;
             add(&endpoint.options.counts.confirmed, 1);
         }
-        endpoint.caught_up().await;
+        endpoint.update_settled().await;
         // The first poll does not wait, so that the device quickly detects that it is connected.
         let wait = if session.is_some() { endpoint.options.get_wait.as_secs().max(1) } else { 0 };
         let response =
@@ -40,13 +40,14 @@ pub(super) async fn receive(endpoint: &Endpoint) -> Broken {
         let uid = header(&response, "mq-uid").and_then(Uid::from_text).context("a message has no Mq-Uid")?;
         let queue = header(&response, "mq-queue").context("a message has no Mq-Queue")?;
         let correl_id = header(&response, "mq-correlation-id").and_then(CorrelId::from_hex);
-        let message = received(queue, header(&response, "mq-reply-to"), correl_id, response.body().clone())?;
-        endpoint.keep(uid, message).await?;
+        let message =
+            build_message(queue, header(&response, "mq-reply-to"), correl_id, response.body().clone())?;
+        endpoint.store_and_deliver(uid, message).await?;
     }
 }
 
 /// Sends the outbox in order, each put with its sequence number.
-pub(super) async fn send(endpoint: &Endpoint) -> Broken {
+pub(super) async fn send(endpoint: &Endpoint) -> ConnectionResult {
     let first = async || {
         endpoint
             .read(|state| state.outbox.first_key_value().map(|(sequence, put)| (*sequence, put.clone())))
@@ -54,7 +55,7 @@ pub(super) async fn send(endpoint: &Endpoint) -> Broken {
     };
     loop {
         while first().await.is_none() {
-            endpoint.put.notified().await;
+            endpoint.outbox_grew.notified().await;
         }
         let mut connection = Connection::open(endpoint).await?;
         let mut incarnation = endpoint.read(|state| state.incarnation).await;
@@ -65,7 +66,7 @@ pub(super) async fn send(endpoint: &Endpoint) -> Broken {
             endpoint.record(DeviceRecord::Resuming { incarnation, session: SessionId(0) }).await?;
         }
         while let Some((sequence, put)) = first().await {
-            let (address, correl_id) = addressing(&put)?;
+            let (address, correl_id) = put_destination(&put)?;
             let headers = [
                 ("content-type", "text/plain".to_owned()),
                 ("mq-incarnation", incarnation.to_string()),
@@ -74,9 +75,9 @@ pub(super) async fn send(endpoint: &Endpoint) -> Broken {
             ];
             let path = format!("queues/{}", address.replace('%', "%25"));
             let response = connection.request(Method::POST, &path, &headers, put.payload).await?;
-            endpoint.decided(sequence, response.status() == StatusCode::CREATED).await?;
+            endpoint.record_put_outcome(sequence, response.status() == StatusCode::CREATED).await?;
         }
-        endpoint.caught_up().await;
+        endpoint.update_settled().await;
     }
 }
 
@@ -115,7 +116,7 @@ impl<'a> Connection<'a> {
             let (head, body) = self.sender.send_request(request.body(Full::new(body))?).await?.into_parts();
             anyhow::Ok(Response::from_parts(head, body.collect().await?.to_bytes()))
         };
-        let response = self.endpoint.in_time(wait, exchange).await??;
+        let response = self.endpoint.with_timeout(wait, exchange).await??;
         if response.status().is_success() {
             return Ok(response);
         }

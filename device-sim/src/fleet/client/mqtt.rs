@@ -23,7 +23,7 @@ use rumqttc::v5::mqttbytes::{Error, QoS};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{self, Instant};
 
-use super::{Broken, Endpoint, add, addressing, received};
+use super::{ConnectionResult, Endpoint, add, build_message, put_destination};
 
 /// The maximum number of puts in flight, including those that await PUBCOMP.
 const WINDOW: u64 = 16;
@@ -46,7 +46,7 @@ struct Connection<'a> {
     subacks: u32,
 }
 
-pub(super) async fn run(endpoint: &Endpoint, qos: QoS) -> Broken {
+pub(super) async fn run(endpoint: &Endpoint, qos: QoS) -> ConnectionResult {
     let mut connection = Connection {
         endpoint,
         qos,
@@ -61,27 +61,27 @@ pub(super) async fn run(endpoint: &Endpoint, qos: QoS) -> Broken {
     };
     time::timeout(endpoint.options.connect_timeout, connection.log_in()).await??;
     let _session = endpoint.session();
-    let (mut heard, mut has_pinged) = (Instant::now(), false);
+    let (mut last_activity, mut has_pinged) = (Instant::now(), false);
     loop {
         while let Some(packet) = connection.next_packet()? {
             connection.handle(packet).await?;
         }
         connection.publish().await?;
         connection.sync().await?;
-        endpoint.in_time(Duration::ZERO, connection.flush()).await??;
+        endpoint.with_timeout(Duration::ZERO, connection.flush()).await??;
         let silence = endpoint.timeout.unwrap_or_default() / if has_pinged { 1 } else { 2 };
         tokio::select! {
             biased;
             read = connection.read() => {
                 read?;
-                (heard, has_pinged) = (Instant::now(), false);
+                (last_activity, has_pinged) = (Instant::now(), false);
             }
-            () = time::sleep_until(heard + silence), if endpoint.timeout.is_some() => {
+            () = time::sleep_until(last_activity + silence), if endpoint.timeout.is_some() => {
                 anyhow::ensure!(!has_pinged, "timed out waiting for the gateway");
                 connection.send(Packet::PingReq(PingReq))?;
-                (heard, has_pinged) = (Instant::now(), true);
+                (last_activity, has_pinged) = (Instant::now(), true);
             }
-            () = endpoint.put.notified() => {}
+            () = endpoint.outbox_grew.notified() => {}
         }
     }
 }
@@ -138,18 +138,18 @@ impl Connection<'_> {
         match packet {
             Packet::Publish(publish) => self.receive(publish).await?,
             Packet::PubRel(PubRel { pkid, .. }) => {
-                if let Some(uid) = self.noted(pkid).await {
+                if let Some(uid) = self.uid_for_packet(pkid).await {
                     endpoint.record(DeviceRecord::Forgotten(vec![uid])).await?;
                 }
                 self.acknowledge(Packet::PubComp(PubComp::new(pkid, None)))?;
             }
             Packet::PubAck(PubAck { pkid, reason, .. }) => {
                 let sequence = self.in_flight.remove(&pkid).context("PUBACK for an unknown packet id")?;
-                endpoint.decided(sequence, reason == PubAckReason::Success).await?;
+                endpoint.record_put_outcome(sequence, reason == PubAckReason::Success).await?;
             }
             Packet::PubRec(PubRec { pkid, reason, .. }) => {
                 let sequence = *self.in_flight.get(&pkid).context("PUBREC for an unknown packet id")?;
-                endpoint.decided(sequence, reason == PubRecReason::Success).await?;
+                endpoint.record_put_outcome(sequence, reason == PubRecReason::Success).await?;
                 self.send(Packet::PubRel(PubRel::new(pkid, None)))?;
             }
             Packet::PubComp(PubComp { pkid, .. }) => drop(self.in_flight.remove(&pkid)),
@@ -170,41 +170,48 @@ impl Connection<'_> {
         &mut self,
         Publish { topic, pkid, payload, properties, .. }: Publish,
     ) -> anyhow::Result<()> {
-        if self.noted(pkid).await.is_some() {
+        if self.uid_for_packet(pkid).await.is_some() {
             add(&self.endpoint.options.counts.resent, 1);
         } else {
             let properties = properties.unwrap_or_default();
             let named = properties.user_properties.iter().find(|(name, _)| name == "mq-uid");
             let uid = named.and_then(|(_, uid)| Uid::from_text(uid)).context("a message has no mq-uid")?;
-            let uid = Uid { store: identity(pkid), ..uid };
+            let uid = Uid { store: packet_id_identity(pkid), ..uid };
             let last_level = |topic: &str| topic.rsplit('/').next().unwrap_or_default().replace('~', "/");
             let reply_to = properties.response_topic.as_deref().map(last_level);
             let correl_id =
                 properties.correlation_data.and_then(|data| data[..].try_into().ok()).map(CorrelId);
             let message =
-                received(&last_level(str::from_utf8(&topic)?), reply_to.as_deref(), correl_id, payload)?;
-            self.endpoint.keep(uid, message).await?;
+                build_message(&last_level(str::from_utf8(&topic)?), reply_to.as_deref(), correl_id, payload)?;
+            self.endpoint.store_and_deliver(uid, message).await?;
         }
         if self.qos == QoS::ExactlyOnce {
             return self.send(Packet::PubRec(PubRec::new(pkid, None)));
         }
-        self.endpoint.record(DeviceRecord::Forgotten(Vec::from_iter(self.noted(pkid).await))).await?;
+        self.endpoint
+            .record(DeviceRecord::Forgotten(Vec::from_iter(self.uid_for_packet(pkid).await)))
+            .await?;
         self.acknowledge(Packet::PubAck(PubAck::new(pkid, None)))
     }
 
-    async fn noted(&self, packet: u16) -> Option<Uid> {
+    async fn uid_for_packet(&self, packet: u16) -> Option<Uid> {
         self.endpoint
-            .read(|state| state.noted.iter().find(|uid| uid.store == identity(packet)).copied())
+            .read(|state| state.noted.iter().find(|uid| uid.store == packet_id_identity(packet)).copied())
             .await
     }
 
     async fn publish(&mut self) -> anyhow::Result<()> {
-        let (first, room) = (self.next_put, WINDOW as usize - self.in_flight.len());
+        let (first, capacity) = (self.next_put, WINDOW as usize - self.in_flight.len());
         let unsent = |state: &mqe::device_end::DeviceState| -> Vec<_> {
-            state.outbox.range(first..).take(room).map(|(sequence, put)| (*sequence, put.clone())).collect()
+            state
+                .outbox
+                .range(first..)
+                .take(capacity)
+                .map(|(sequence, put)| (*sequence, put.clone()))
+                .collect()
         };
         for (sequence, put) in self.endpoint.read(unsent).await {
-            let (address, correl_id) = addressing(&put)?;
+            let (address, correl_id) = put_destination(&put)?;
             let properties = PublishProperties {
                 payload_format_indicator: Some(1),
                 correlation_data: Some(Bytes::copy_from_slice(&correl_id.0)),
@@ -225,7 +232,7 @@ impl Connection<'_> {
             return Ok(());
         }
         if self.subacks > 1 && self.unsynced == 0 {
-            self.endpoint.caught_up().await;
+            self.endpoint.update_settled().await;
             return Ok(());
         }
         self.syncing = Some(std::mem::take(&mut self.unsynced));
@@ -271,6 +278,6 @@ fn packet_id(sequence: Sequence) -> u16 {
 }
 
 /// Encodes a packet id as the store identity of a uid.
-fn identity(packet: u16) -> StoreIdentity {
+fn packet_id_identity(packet: u16) -> StoreIdentity {
     StoreIdentity(u128::from(packet).to_be_bytes())
 }

@@ -86,7 +86,7 @@ mod tests {
     }
 
     /// Runs the exit on one message, without a chain, and returns the resulting names.
-    async fn received(data: &str, q: &str, q_mgr: &str) -> (String, String) {
+    async fn run_exit(data: &str, q: &str, q_mgr: &str) -> (String, String) {
         let exit = UppercaseQueue::from_data(data).unwrap();
         let mut message = message(q, q_mgr);
         let mut cx = ExitContext::new(InitContext::new(data, &[]), message.origin().clone());
@@ -96,14 +96,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn folds_names() {
-        assert_eq!(received("", "orders", "dev1").await, pair("ORDERS", "dev1"));
-        assert_eq!(received("devices=yes", "Orders", "dev1").await, pair("ORDERS", "DEV1"));
-        assert_eq!(received("", "ORDERS", "DEV1").await, pair("ORDERS", "DEV1"));
+    async fn converts_names_to_upper_case() {
+        assert_eq!(run_exit("", "orders", "dev1").await, pair("ORDERS", "dev1"));
+        assert_eq!(run_exit("devices=yes", "Orders", "dev1").await, pair("ORDERS", "DEV1"));
+        assert_eq!(run_exit("", "ORDERS", "DEV1").await, pair("ORDERS", "DEV1"));
     }
 
     #[test]
-    fn mistakes_name_the_option() {
+    fn error_names_unknown_option() {
         let error = UppercaseQueue::from_data("device=yes").unwrap_err().to_string();
         assert_eq!(error, "option device of the exit's data: is unknown; valid options are devices");
     }

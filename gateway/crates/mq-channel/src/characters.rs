@@ -7,14 +7,14 @@ use mq_wire::{Ccsid, Selector, decode_field, decode_text, encode_field, encode_t
 
 /// Converts the character attributes of MQINQ or MQSET from the wire's code page to ISO 8859-1.
 pub(crate) fn decode(chars: &[u8], selectors: &[Selector], ccsid: Ccsid) -> Vec<u8> {
-    let mut chars = each_attribute(chars, selectors, |field| decode_field(field, ccsid));
+    let mut chars = convert_attributes(chars, selectors, |field| decode_field(field, ccsid));
     chars.iter_mut().filter(|byte| **byte == 0).for_each(|byte| *byte = b' ');
     chars
 }
 
 /// Converts the character attributes of MQINQ or MQSET from ISO 8859-1 to the wire's code page.
 pub(crate) fn encode(chars: &[u8], selectors: &[Selector], ccsid: Ccsid) -> Vec<u8> {
-    each_attribute(chars, selectors, |field| encode_field(field, ccsid))
+    convert_attributes(chars, selectors, |field| encode_field(field, ccsid))
 }
 
 /// Converts one status character from the wire.
@@ -50,20 +50,20 @@ pub(crate) fn password_ccsid(conversation: Ccsid) -> Ccsid {
 
 /// Converts each attribute separately, so that text which grows or shrinks in UTF-8 does not shift the next
 /// attribute.
-fn each_attribute(chars: &[u8], selectors: &[Selector], convert: impl Fn(&mut [u8])) -> Vec<u8> {
+fn convert_attributes(chars: &[u8], selectors: &[Selector], convert: impl Fn(&mut [u8])) -> Vec<u8> {
     let mut chars = chars.to_vec();
     let mut rest = &mut chars[..];
-    for length in selectors.iter().filter_map(|selector| length(*selector)) {
-        let (field, behind) = rest.split_at_mut(length.min(rest.len()));
+    for length in selectors.iter().filter_map(|selector| attribute_length(*selector)) {
+        let (field, tail) = rest.split_at_mut(length.min(rest.len()));
         convert(field);
-        rest = behind;
+        rest = tail;
     }
     convert(rest);
     chars
 }
 
 /// Returns the length of a character attribute (the MQ_*_LENGTH constants); `None` for an integer attribute.
-fn length(selector: Selector) -> Option<usize> {
+fn attribute_length(selector: Selector) -> Option<usize> {
     Some(match selector.0 {
         ..=2000 => return None,
         // Application id.
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn attributes_are_converted_in_every_code_page() {
+    fn converts_attributes_in_every_code_page() {
         for (ccsid, bytes) in
             [(819, b"Q1\xE9 "), (850, b"Q1\x82 "), (500, b"\xD8\xF1\x51\x40"), (1208, b"Q1\xC3\xA9")]
         {
@@ -107,13 +107,13 @@ mod tests {
     fn utf_8_does_not_shift_the_next_attribute() {
         let selectors = [2013, 3, 2016].map(Selector);
         let wire = format!("{:63}{:48}", "é", "Q1");
-        let held = decode(wire.as_bytes(), &selectors, Ccsid::UTF_8);
-        assert_eq!((held[0], &held[64..66]), (0xE9, &b"Q1"[..]));
-        assert_eq!(encode(&held, &selectors, Ccsid::UTF_8), wire.as_bytes());
+        let decoded = decode(wire.as_bytes(), &selectors, Ccsid::UTF_8);
+        assert_eq!((decoded[0], &decoded[64..66]), (0xE9, &b"Q1"[..]));
+        assert_eq!(encode(&decoded, &selectors, Ccsid::UTF_8), wire.as_bytes());
     }
 
     #[test]
-    fn credentials_survive_every_code_page_or_are_refused() {
+    fn credentials_round_trip_or_are_rejected() {
         for ccsid in [819, 850, 1208, 500, 273].map(Ccsid) {
             let wire = encode_credential("pä$$wort".as_bytes(), ccsid).unwrap();
             assert_eq!(decode_credential(&wire, ccsid), "pä$$wort");

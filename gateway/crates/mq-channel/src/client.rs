@@ -31,13 +31,13 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use mq_wire::{ApplName, ApplType, ChannelName, Chars, ControlFlags1, MsgId, QMgrName, Reason, SegmentType};
 
-use crate::error::{ConnectionError, OwnerError, PeerError};
+use crate::error::{ConnectionError, PeerError, UsageError};
 use crate::event::CallId;
 use crate::link::{Address, Inbound, Message, Outbound};
-use crate::negotiate::Agreed;
+use crate::negotiate::Negotiated;
 use crate::reply::Reply;
 use crate::request::{Password, Request};
-use codec::{Form, PutAnswer};
+use codec::{PendingCall, PutReplyMode};
 use state::State;
 
 /// The identity, target and timeouts of a client connection.
@@ -78,9 +78,9 @@ impl ClientConfig {
             qmgr_name: QMgrName::BLANK,
             user: String::new(),
             password: None,
-            appl_name: Chars::cut("mq-channel"),
+            appl_name: Chars::truncated("mq-channel"),
             appl_type: ApplType::UNIX,
-            product_id: Chars::cut("MQEG00010000"),
+            product_id: Chars::truncated("MQEG00010000"),
             max_msg_length: 100 * 1024 * 1024,
             heartbeat_s: 60,
             offers_unanswered_puts: false,
@@ -165,7 +165,7 @@ struct Shared {
     events: VecDeque<ClientEvent>,
     calls: u64,
     /// The gets that were sent after the call in progress, in order.
-    pipelined: VecDeque<(CallId, Form)>,
+    pipelined: VecDeque<(CallId, PendingCall)>,
     /// The deadline for the handshake or the pending reply.
     deadline: Option<Instant>,
     /// The heartbeat interval during a waiting MQGET, in seconds.
@@ -175,13 +175,13 @@ struct Shared {
     /// The number of bytes received since the start of an incomplete segment or reply.
     partial_bytes: usize,
     /// The time at which data was last received or a call was started.
-    heard: Instant,
+    last_activity: Instant,
 }
 
 impl ClientConnection {
     /// Creates a connection for a newly connected socket, and queues the first handshake segment.
     pub fn new(config: Arc<ClientConfig>, now: Instant) -> Self {
-        let mut outbound = Outbound::of_client();
+        let mut outbound = Outbound::for_client();
         let proposal = State::proposal(&config);
         State::propose(&proposal, &mut outbound);
         let shared = Shared {
@@ -194,65 +194,67 @@ impl ClientConnection {
             heartbeat_s: 0,
             splits_messages: true,
             partial_bytes: 0,
-            heard: now,
+            last_activity: now,
             config,
         };
         Self { shared, state: State::Proposing { proposal: Box::new(proposal), rounds: 1 } }
     }
 
     /// Starts a call. Only one call can be in progress. Its reply arrives as [`ClientEvent::Reply`].
-    pub fn call(&mut self, now: Instant, request: Request) -> Result<CallId, OwnerError> {
-        let agreed = self.idle()?;
-        let (form, message) = self.ask(request, agreed, PutAnswer::Awaited)?;
-        self.shared.outbound.call(Address::PLAIN, &message);
+    pub fn call(&mut self, now: Instant, request: Request) -> Result<CallId, UsageError> {
+        let negotiated = self.require_idle()?;
+        let (pending, message) = self.encode_request(request, negotiated, PutReplyMode::Awaited)?;
+        self.shared.outbound.send_call(Address::UNSHARED, &message);
         self.shared.calls += 1;
         let call = CallId { conversation: 0, number: self.shared.calls };
-        self.shared.heard = now;
-        self.shared.deadline = form.patience(self.shared.config.reply_timeout).map(|patience| now + patience);
-        self.state = State::Calling { agreed, call, form };
+        self.shared.last_activity = now;
+        self.shared.deadline = pending.timeout(self.shared.config.reply_timeout).map(|timeout| now + timeout);
+        self.state = State::Calling { negotiated, call, pending };
         Ok(call)
     }
 
     /// Sends a non-waiting MQGET without awaiting the replies to earlier ones. Replies arrive in call order.
     /// IBM does not document this use of the protocol.
-    pub fn pipeline_get(&mut self, now: Instant, request: Request) -> Result<CallId, OwnerError> {
+    pub fn pipeline_get(&mut self, now: Instant, request: Request) -> Result<CallId, UsageError> {
         if !matches!(&request, Request::Get { gmo, .. } if !gmo.options.contains(mq_wire::GetOptions::WAIT)) {
-            return Err(OwnerError::CallNotPossible("in a pipeline, which takes only gets that do not wait"));
+            return Err(UsageError::CallNotPossible("in a pipeline, which takes only gets that do not wait"));
         }
-        let State::Calling { agreed, .. } = self.state else { return self.call(now, request) };
-        let (form, message) = self.ask(request, agreed, PutAnswer::Awaited)?;
-        self.shared.outbound.call(Address::PLAIN, &message);
+        let State::Calling { negotiated, .. } = self.state else { return self.call(now, request) };
+        let (pending, message) = self.encode_request(request, negotiated, PutReplyMode::Awaited)?;
+        self.shared.outbound.send_call(Address::UNSHARED, &message);
         self.shared.calls += 1;
         let call = CallId { conversation: 0, number: self.shared.calls };
-        self.shared.pipelined.push_back((call, form));
+        self.shared.pipelined.push_back((call, pending));
         Ok(call)
     }
 
     /// Sends an MQPUT or MQPUT1 that gets no reply. Requires [`ClientTerms::unanswered_puts`]. The next call
     /// can start immediately. Use MQSTAT to learn the outcome of the put.
-    pub fn put(&mut self, request: Request) -> Result<(), OwnerError> {
-        let agreed = self.idle()?;
-        if !agreed.spi {
-            return Err(OwnerError::CallNotPossible("without a response, which was not negotiated"));
+    pub fn put(&mut self, request: Request) -> Result<(), UsageError> {
+        let negotiated = self.require_idle()?;
+        if !negotiated.spi {
+            return Err(UsageError::CallNotPossible("without a response, which was not negotiated"));
         }
         if !matches!(request, Request::Put { .. } | Request::Put1 { .. }) {
-            return Err(OwnerError::CallNotPossible("without a response, which is valid only for puts"));
+            return Err(UsageError::CallNotPossible("without a response, which is valid only for puts"));
         }
-        let (_, message) = self.ask(request, agreed, PutAnswer::None)?;
-        self.shared.outbound.call(Address::PLAIN, &message);
+        let (_, message) = self.encode_request(request, negotiated, PutReplyMode::None)?;
+        self.shared.outbound.send_call(Address::UNSHARED, &message);
         Ok(())
     }
 
     /// Returns the negotiated parameters, or `None` if the connection is not established.
     pub fn terms(&self) -> Option<ClientTerms> {
-        let (State::Connected { agreed } | State::Calling { agreed, .. }) = &self.state else { return None };
+        let (State::Connected { negotiated } | State::Calling { negotiated, .. }) = &self.state else {
+            return None;
+        };
         Some(ClientTerms {
-            fap_level: agreed.fap_level,
-            max_msg_length: agreed.max_msg_length,
-            segment_bytes_max: agreed.segment_bytes_max,
-            heartbeat_s: agreed.heartbeat_s,
+            fap_level: negotiated.fap_level,
+            max_msg_length: negotiated.max_msg_length,
+            segment_bytes_max: negotiated.segment_bytes_max,
+            heartbeat_s: negotiated.heartbeat_s,
             splits_messages: self.shared.splits_messages,
-            unanswered_puts: agreed.spi,
+            unanswered_puts: negotiated.spi,
         })
     }
 
@@ -267,11 +269,11 @@ impl ClientConnection {
         if matches!(self.state, State::Closed) {
             return Ok(());
         }
-        self.shared.heard = now;
+        self.shared.last_activity = now;
         self.shared.inbound.push(bytes);
-        while let Some(arrived) = self.shared.inbound.next(now).map_err(|error| self.fail(error.into()))? {
+        while let Some(frame) = self.shared.inbound.next(now).map_err(|error| self.fail(error.into()))? {
             let state = std::mem::replace(&mut self.state, State::Closed);
-            let next = state.handle(&arrived, &mut self.shared).map_err(|error| self.fail(error))?;
+            let next = state.handle(&frame, &mut self.shared).map_err(|error| self.fail(error))?;
             if matches!(next, State::Closed) {
                 self.close();
             }
@@ -279,18 +281,18 @@ impl ClientConnection {
         }
         let is_partial = self.shared.inbound.is_partial();
         self.shared.partial_bytes = if is_partial { self.shared.partial_bytes + bytes.len() } else { 0 };
-        if let State::Calling { agreed, form, .. } = &self.state
+        if let State::Calling { negotiated, pending, .. } = &self.state
             && is_partial
         {
             // Reject an endless reply. The limit is doubled to allow for segment headers.
-            let max = agreed.call_bytes_max();
+            let max = negotiated.call_bytes_max();
             if self.shared.partial_bytes > 2 * max {
-                let error = PeerError::CallLength { segment: form.answer_type(), max };
+                let error = PeerError::CallLength { segment: pending.reply_type(), max };
                 return Err(self.fail(error.into()));
             }
             // Extend the deadline for as long as a long reply keeps arriving.
-            let more = now + self.shared.config.reply_timeout;
-            self.shared.deadline = self.shared.deadline.map(|at| at.max(more));
+            let extended = now + self.shared.config.reply_timeout;
+            self.shared.deadline = self.shared.deadline.map(|at| at.max(extended));
         }
         Ok(())
     }
@@ -317,8 +319,8 @@ impl ClientConnection {
     /// Returns the time at which [`Self::handle_timeout`] must be called.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let silence = match &self.state {
-            State::Calling { form, .. } if form.waits() => {
-                self.silence_max().map(|max| self.shared.heard + max)
+            State::Calling { pending, .. } if pending.waits() => {
+                self.heartbeat_timeout().map(|max| self.shared.last_activity + max)
             }
             _ => None,
         };
@@ -338,30 +340,37 @@ impl ClientConnection {
     /// Returns how long the queue manager may be silent during a waiting MQGET: the heartbeat interval plus a
     /// grace period. The grace period equals the interval, but is at most a minute, and at least 30 seconds
     /// to allow for a busy queue manager.
-    fn silence_max(&self) -> Option<Duration> {
+    fn heartbeat_timeout(&self) -> Option<Duration> {
         let interval = Duration::from_secs(self.shared.heartbeat_s.into());
         let grace = interval.clamp(Duration::from_secs(30), Duration::from_secs(60));
         (self.shared.heartbeat_s != 0).then(|| interval + grace)
     }
 
     /// Returns the negotiated parameters if a new call can start, or an error otherwise.
-    fn idle(&self) -> Result<Agreed, OwnerError> {
+    fn require_idle(&self) -> Result<Negotiated, UsageError> {
         match &self.state {
-            State::Connected { agreed } => Ok(*agreed),
-            State::Calling { .. } => Err(OwnerError::CallNotPossible("while another call is in progress")),
-            State::Closed => Err(OwnerError::CallNotPossible("after the connection closed")),
-            _ => Err(OwnerError::CallNotPossible("before the connection is established")),
+            State::Connected { negotiated } => Ok(*negotiated),
+            State::Calling { .. } => Err(UsageError::CallNotPossible("while another call is in progress")),
+            State::Closed => Err(UsageError::CallNotPossible("after the connection closed")),
+            _ => Err(UsageError::CallNotPossible("before the connection is established")),
         }
     }
 
-    fn ask(
+    fn encode_request(
         &self,
         request: Request,
-        agreed: Agreed,
-        answer: PutAnswer,
-    ) -> Result<(Form, Message), OwnerError> {
-        let room = if self.shared.splits_messages { u32::MAX } else { agreed.segment_bytes_max };
-        codec::ask(request, agreed, answer, room, self.shared.outbound.coding())
+        negotiated: Negotiated,
+        reply_mode: PutReplyMode,
+    ) -> Result<(PendingCall, Message), UsageError> {
+        let unsplit_bytes_max =
+            if self.shared.splits_messages { u32::MAX } else { negotiated.segment_bytes_max };
+        codec::encode_request(
+            request,
+            negotiated,
+            reply_mode,
+            unsplit_bytes_max,
+            self.shared.outbound.coding(),
+        )
     }
 
     fn close(&mut self) {
@@ -373,7 +382,7 @@ impl ClientConnection {
     /// Closes the connection, and notifies the queue manager if the error has a status code.
     fn fail(&mut self, error: ConnectionError) -> ConnectionError {
         if error.status().is_some() {
-            self.shared.outbound.control(Address::PLAIN, SegmentType::STATUS, END_FLAGS, &[]);
+            self.shared.outbound.send_control(Address::UNSHARED, SegmentType::STATUS, END_FLAGS, &[]);
         }
         self.close();
         error

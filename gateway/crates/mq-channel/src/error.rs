@@ -36,7 +36,7 @@ pub enum ConnectionError {
     Idle,
     /// The caller used the state machine incorrectly.
     #[error("invalid use of the connection: {0}")]
-    Owner(#[from] OwnerError),
+    Owner(#[from] UsageError),
 }
 
 impl ConnectionError {
@@ -146,7 +146,7 @@ impl PeerError {
 /// Incorrect use of a state machine by its caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum OwnerError {
+pub enum UsageError {
     /// A channel was accepted or refused, but none was requested.
     #[error("a channel was accepted or refused that was not requested")]
     NoChannelRequested,

@@ -24,10 +24,11 @@ mod characters;
 mod client;
 mod error;
 mod event;
-mod reassembly;
 mod link;
 pub mod message;
 mod negotiate;
+mod reassembly;
+mod released;
 mod reply;
 mod request;
 mod security;
@@ -35,8 +36,10 @@ mod segments;
 mod server;
 
 pub use client::{ClientConfig, ClientConnection, ClientEvent, ClientTerms, ReservedIds};
-pub use error::{ConnectionError, OwnerError, PeerError};
+pub use error::{ConnectionError, PeerError, UsageError};
 pub use event::{CallDetails, CallId, ChannelRequest, ChannelTerms, Event, ServerEvent};
+#[doc(hidden)]
+pub use released::*;
 pub use reply::{AsyncPuts, OpenDefaults, PutObject, Reply};
 pub use request::{Connect, Password, Request};
 pub use segments::{SegmentLengthError, bypasses_client_exits, whole_segments};

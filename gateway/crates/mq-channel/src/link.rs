@@ -13,7 +13,7 @@ use mq_wire::{
 };
 
 use crate::error::PeerError;
-use crate::reassembly::Joined;
+use crate::reassembly::ReassemblyBuffer;
 
 /// The maximum segment size in bytes that both ends announce. It applies until a lower one is negotiated.
 pub(crate) const SEGMENT_BYTES_MAX: u32 = 32_766;
@@ -34,7 +34,7 @@ const COMPRESSED: ControlFlags2 =
     ControlFlags2::HDRCOMP.union(ControlFlags2::MSGCOMP).union(ControlFlags2::CSH);
 
 /// The number of bytes kept of an oversized call, which is enough to reply to it.
-const CUT_BYTES: usize = 1_024;
+const TRUNCATED_CALL_BYTES: usize = 1_024;
 
 /// The destination of a segment: an unshared connection, a shared socket, or a conversation on a shared
 /// socket.
@@ -47,7 +47,7 @@ pub(crate) struct Address {
 
 impl Address {
     /// The address of an unshared connection.
-    pub(crate) const PLAIN: Self = Self { kind: SegmentKind::Tsh, conversation: 0, request: 0 };
+    pub(crate) const UNSHARED: Self = Self { kind: SegmentKind::Tsh, conversation: 0, request: 0 };
     /// The address of a shared socket as a whole.
     pub(crate) const SOCKET: Self = Self { kind: SegmentKind::Tshc, conversation: 0, request: 0 };
 
@@ -57,48 +57,48 @@ impl Address {
     }
 
     /// Returns the address to which the reply to this segment is sent.
-    pub(crate) const fn of(header: &SegmentHeader) -> Self {
+    pub(crate) const fn from_header(header: &SegmentHeader) -> Self {
         Self { kind: header.kind, conversation: header.conversation_id, request: header.request_id }
     }
 }
 
 /// A received control segment (type below 0x80), or a reassembled call or reply.
 #[derive(Debug)]
-pub(crate) struct Arrived {
+pub(crate) struct Frame {
     /// The header of the first segment.
     pub(crate) header: SegmentHeader,
     /// The reassembled body.
     pub(crate) body: Bytes,
     /// The reason why the body was truncated, if it was.
-    pub(crate) cut: Option<Reason>,
+    pub(crate) truncated: Option<Reason>,
     /// Whether `body` has its own allocation. If not, long-lived parts must be copied, or a message of a few
     /// bytes would keep the whole read buffer alive.
-    pub(crate) own_memory: bool,
+    pub(crate) owns_memory: bool,
 }
 
-impl Arrived {
+impl Frame {
     /// Returns `part` of the body in a form that does not keep the read buffer alive.
-    pub(crate) fn keep(&self, part: Bytes) -> Bytes {
-        if self.own_memory { part } else { Bytes::copy_from_slice(&part) }
+    pub(crate) fn detach(&self, part: Bytes) -> Bytes {
+        if self.owns_memory { part } else { Bytes::copy_from_slice(&part) }
     }
 }
 
 /// A call whose last segment has not arrived yet.
-struct Joining {
+struct PartialCall {
     header: SegmentHeader,
-    whole: Joined,
+    buffer: ReassemblyBuffer,
     /// The final length if it is known, or else the maximum allowed length.
     expected: usize,
-    cut: Option<Reason>,
+    reject: Option<Reason>,
     /// The arrival time of the most recent segment.
-    heard: Instant,
+    last_received: Instant,
 }
 
-impl Joining {
+impl PartialCall {
     /// Keeps only enough of the call to reject it with `reason`. The rest is discarded as it arrives.
-    fn cut(&mut self, reason: Reason) {
-        self.cut.get_or_insert(reason);
-        self.whole.cut(CUT_BYTES);
+    fn reject(&mut self, reason: Reason) {
+        self.reject.get_or_insert(reason);
+        self.buffer.truncate(TRUNCATED_CALL_BYTES);
     }
 }
 
@@ -125,7 +125,7 @@ pub(crate) struct Inbound {
     /// Whether segments for a shared socket are accepted.
     shared: bool,
     /// The incomplete calls by conversation id, which is 0 on an unshared connection.
-    joining: BTreeMap<u32, Joining>,
+    partial_calls: BTreeMap<u32, PartialCall>,
     /// The number of segments received.
     pub(crate) segments: u64,
 }
@@ -137,19 +137,19 @@ impl Inbound {
             segment_bytes_max: SEGMENT_BYTES_MAX as usize,
             call_bytes_max: CALL_OVERHEAD_BYTES,
             shared: false,
-            joining: BTreeMap::new(),
+            partial_calls: BTreeMap::new(),
             segments: 0,
         }
     }
 
     /// Sets the negotiated limits, which apply from the next segment.
-    pub(crate) fn agree(&mut self, segment_bytes_max: u32, call_bytes_max: usize) {
+    pub(crate) fn set_limits(&mut self, segment_bytes_max: u32, call_bytes_max: usize) {
         self.segment_bytes_max = segment_bytes_max as usize;
         self.call_bytes_max = call_bytes_max;
     }
 
     /// Sets whether segments for a shared socket are accepted.
-    pub(crate) fn share(&mut self, shared: bool) {
+    pub(crate) fn set_shared(&mut self, shared: bool) {
         self.shared = shared;
     }
 
@@ -161,29 +161,29 @@ impl Inbound {
 
     /// Returns `true` if a segment or call is partially received.
     pub(crate) fn is_partial(&self) -> bool {
-        !self.buffer.is_empty() || !self.joining.is_empty()
+        !self.buffer.is_empty() || !self.partial_calls.is_empty()
     }
 
-    /// Returns the time at which the longest-stalled incomplete segment or call last made progress. `heard`
+    /// Returns the time at which the longest-stalled incomplete segment or call last made progress. `last_received`
     /// is the time at which any data last arrived. Each call on a shared socket has its own time, because
     /// heartbeats and other conversations' traffic do not advance it.
-    pub(crate) fn partial_since(&self, heard: Instant) -> Option<Instant> {
-        let segment = (!self.buffer.is_empty()).then_some(heard);
-        self.joining.values().map(|joining| joining.heard).chain(segment).min()
+    pub(crate) fn stalled_since(&self, last_received: Instant) -> Option<Instant> {
+        let segment = (!self.buffer.is_empty()).then_some(last_received);
+        self.partial_calls.values().map(|partial| partial.last_received).chain(segment).min()
     }
 
     /// Returns the number of bytes buffered for incomplete segments and calls, and the expected total size of
     /// those calls.
-    pub(crate) fn partial(&self) -> (usize, usize) {
-        let calls = self.joining.values().filter(|joining| joining.cut.is_none());
-        calls.fold((self.buffer.len(), 0), |(received, expected), joining| {
-            (received + joining.whole.len(), expected + joining.expected)
+    pub(crate) fn partial_sizes(&self) -> (usize, usize) {
+        let calls = self.partial_calls.values().filter(|partial| partial.reject.is_none());
+        calls.fold((self.buffer.len(), 0), |(received, expected), partial| {
+            (received + partial.buffer.len(), expected + partial.expected)
         })
     }
 
     /// Frees the incomplete calls. Each is rejected with `reason` once its last segment has arrived.
-    pub(crate) fn cut_all(&mut self, reason: Reason) {
-        self.joining.values_mut().for_each(|joining| joining.cut(reason));
+    pub(crate) fn truncate_partial_calls(&mut self, reason: Reason) {
+        self.partial_calls.values_mut().for_each(|partial| partial.reject(reason));
     }
 
     /// Removes and returns the bytes that have not been parsed yet.
@@ -194,19 +194,19 @@ impl Inbound {
     /// Discards all buffered input.
     pub(crate) fn clear(&mut self) {
         self.buffer = BytesMut::new();
-        self.joining = BTreeMap::new();
+        self.partial_calls = BTreeMap::new();
     }
 
     /// Discards a conversation's incomplete call.
-    pub(crate) fn forget(&mut self, conversation: u32) {
-        self.joining.remove(&conversation);
+    pub(crate) fn discard_partial_call(&mut self, conversation: u32) {
+        self.partial_calls.remove(&conversation);
     }
 
     /// Returns the next control segment or complete call, if there is one. An oversized call is an error.
-    pub(crate) fn next(&mut self, now: Instant) -> Result<Option<Arrived>, PeerError> {
+    pub(crate) fn next(&mut self, now: Instant) -> Result<Option<Frame>, PeerError> {
         let call_bytes_max = self.call_bytes_max;
-        match self.next_within(now, |_| Some(call_bytes_max))? {
-            Some(Arrived { header, cut: Some(_), .. }) => {
+        match self.next_with_limits(now, |_| Some(call_bytes_max))? {
+            Some(Frame { header, truncated: Some(_), .. }) => {
                 Err(PeerError::CallLength { segment: header.segment_type, max: call_bytes_max })
             }
             other => Ok(other),
@@ -215,11 +215,11 @@ impl Inbound {
 
     /// Like `next`, with a call size limit for each conversation, or `None` for an unknown conversation. An
     /// oversized call is returned truncated.
-    pub(crate) fn next_within(
+    pub(crate) fn next_with_limits(
         &mut self,
         now: Instant,
         call_bytes_max: impl Fn(u32) -> Option<usize>,
-    ) -> Result<Option<Arrived>, PeerError> {
+    ) -> Result<Option<Frame>, PeerError> {
         while let Some((header, length)) =
             SegmentHeader::peek(&self.buffer, self.segment_bytes_max).map_err(PeerError::Header)?
         {
@@ -236,12 +236,12 @@ impl Inbound {
             let mut body = self.buffer.split_to(length);
             let _header = body.split_to(header.length());
             if !header.segment_type.is_call() {
-                return Ok(Some(Arrived { header, body: body.freeze(), cut: None, own_memory: false }));
+                return Ok(Some(Frame { header, body: body.freeze(), truncated: None, owns_memory: false }));
             }
             let id = header.conversation_id;
             let max = call_bytes_max(id).ok_or(PeerError::Conversation(id))?;
-            if let Some(arrived) = self.join(header, body, max, now)? {
-                return Ok(Some(arrived));
+            if let Some(frame) = self.reassemble(header, body, max, now)? {
+                return Ok(Some(frame));
             }
         }
         // Release the memory used by a burst, because connections are usually idle.
@@ -251,48 +251,48 @@ impl Inbound {
         Ok(None)
     }
 
-    fn join(
+    fn reassemble(
         &mut self,
         header: SegmentHeader,
         body: BytesMut,
         max: usize,
         now: Instant,
-    ) -> Result<Option<Arrived>, PeerError> {
+    ) -> Result<Option<Frame>, PeerError> {
         let flags = header.control_flags_1;
         let (first, last) = (flags.contains(ControlFlags1::FIRST), flags.contains(ControlFlags1::LAST));
         let out_of_order = PeerError::Continuation(header.segment_type);
-        match self.joining.entry(header.conversation_id) {
+        match self.partial_calls.entry(header.conversation_id) {
             Entry::Vacant(_) if first && last => {
-                let cut = (body.len() > max).then_some(Reason::MSG_TOO_BIG_FOR_CHANNEL);
-                Ok(Some(Arrived { header, body: body.freeze(), cut, own_memory: false }))
+                let truncated = (body.len() > max).then_some(Reason::MSG_TOO_BIG_FOR_CHANNEL);
+                Ok(Some(Frame { header, body: body.freeze(), truncated, owns_memory: false }))
             }
-            Entry::Vacant(place) if first => {
+            Entry::Vacant(entry) if first => {
                 let expected = put_length(&header, &body).unwrap_or(max).min(max);
                 // Copy the segment, so that the incomplete call does not keep the read buffer alive.
-                let mut whole = Joined::default();
-                whole.append(&body, expected);
-                place.insert(Joining { header, whole, expected, cut: None, heard: now });
+                let mut buffer = ReassemblyBuffer::default();
+                buffer.append(&body, expected);
+                entry.insert(PartialCall { header, buffer, expected, reject: None, last_received: now });
                 Ok(None)
             }
-            Entry::Occupied(mut place) if !first && place.get().header.continues_with(&header) => {
-                let joining = place.get_mut();
-                joining.heard = now;
-                let length = joining.whole.len() + body.len();
-                if joining.cut.is_some() || length > max {
+            Entry::Occupied(mut entry) if !first && entry.get().header.is_continued_by(&header) => {
+                let partial = entry.get_mut();
+                partial.last_received = now;
+                let length = partial.buffer.len() + body.len();
+                if partial.reject.is_some() || length > max {
                     // The call still gets a reply, because a client that is unaware of the limit has not
                     // violated the protocol.
-                    joining.cut(Reason::MSG_TOO_BIG_FOR_CHANNEL);
+                    partial.reject(Reason::MSG_TOO_BIG_FOR_CHANNEL);
                 } else {
-                    if length > joining.expected {
-                        joining.expected = max;
+                    if length > partial.expected {
+                        partial.expected = max;
                     }
-                    joining.whole.append(&body, joining.expected);
+                    partial.buffer.append(&body, partial.expected);
                 }
                 if !last {
                     return Ok(None);
                 }
-                let Joining { header, whole, cut, .. } = place.remove();
-                Ok(Some(Arrived { header, body: whole.into_bytes(), cut, own_memory: true }))
+                let PartialCall { header, buffer, reject: truncated, .. } = entry.remove();
+                Ok(Some(Frame { header, body: buffer.into_bytes(), truncated, owns_memory: true }))
             }
             Entry::Vacant(_) | Entry::Occupied(_) => Err(out_of_order),
         }
@@ -300,12 +300,12 @@ impl Inbound {
 }
 
 /// Checks whether a segment continues the call that this header started.
-trait Continues {
-    fn continues_with(&self, next: &SegmentHeader) -> bool;
+trait Continuation {
+    fn is_continued_by(&self, next: &SegmentHeader) -> bool;
 }
 
-impl Continues for SegmentHeader {
-    fn continues_with(&self, next: &SegmentHeader) -> bool {
+impl Continuation for SegmentHeader {
+    fn is_continued_by(&self, next: &SegmentHeader) -> bool {
         self.segment_type == next.segment_type && self.request_id == next.request_id
     }
 }
@@ -322,17 +322,17 @@ pub(crate) struct Message {
 
 impl Message {
     /// Builds a message with `body` between the API header and `data`. Sets ReplyLength to the total length
-    /// plus `reply_room`, the number of additional bytes that a client expects in the reply.
+    /// plus `extra_reply_bytes`, the number of additional bytes that a client expects in the reply.
     pub(crate) fn new(
         segment_type: SegmentType,
         api: ApiHeader,
         body: &[u8],
         data: Bytes,
-        reply_room: u32,
+        extra_reply_bytes: u32,
         coding: Coding,
     ) -> Self {
         let whole = ApiHeader::reply_length_of(body.len() + data.len());
-        let api = ApiHeader { reply_length: whole.saturating_add(reply_room), ..api };
+        let api = ApiHeader { reply_length: whole.saturating_add(extra_reply_bytes), ..api };
         let mut head = BytesMut::with_capacity(ApiHeader::LENGTH + body.len());
         api.encode(&mut Writer::new(&mut head, coding));
         head.extend_from_slice(body);
@@ -361,7 +361,7 @@ impl Outbound {
     }
 
     /// Creates the writing half of a client.
-    pub(crate) fn of_client() -> Self {
+    pub(crate) fn for_client() -> Self {
         Self { is_client: true, ..Self::new(Coding::NATIVE) }
     }
 
@@ -376,7 +376,7 @@ impl Outbound {
     }
 
     /// Sets the negotiated segment size, which applies from the next call.
-    pub(crate) fn agree(&mut self, segment_bytes_max: u32) {
+    pub(crate) fn set_segment_limit(&mut self, segment_bytes_max: u32) {
         self.segment_bytes_max = segment_bytes_max as usize;
     }
 
@@ -390,31 +390,31 @@ impl Outbound {
     }
 
     /// Sends a control segment.
-    pub(crate) fn control(
+    pub(crate) fn send_control(
         &mut self,
         to: Address,
         segment_type: SegmentType,
         flags: ControlFlags1,
         body: &[u8],
     ) {
-        self.segment(to, segment_type, flags, &[body]);
+        self.send_segment(to, segment_type, flags, &[body]);
     }
 
     /// Sends a call or reply, split into segments as needed. Every segment except the last has exactly the
     /// negotiated size.
-    pub(crate) fn call(&mut self, to: Address, message: &Message) {
+    pub(crate) fn send_call(&mut self, to: Address, message: &Message) {
         let segment_type = message.segment_type;
         let (mut head, mut data) = (&message.head[..], &message.data[..]);
-        let room = self.body_bytes_max(to);
+        let capacity = self.body_bytes_max(to);
         let mut flags = ControlFlags1::FIRST;
         loop {
-            let (now, later) = head.split_at(head.len().min(room));
-            let (data_now, data_later) = data.split_at(data.len().min(room - now.len()));
+            let (now, later) = head.split_at(head.len().min(capacity));
+            let (data_now, data_later) = data.split_at(data.len().min(capacity - now.len()));
             (head, data) = (later, data_later);
             if head.is_empty() && data.is_empty() {
-                return self.segment(to, segment_type, flags | ControlFlags1::LAST, &[now, data_now]);
+                return self.send_segment(to, segment_type, flags | ControlFlags1::LAST, &[now, data_now]);
             }
-            self.segment(to, segment_type, flags, &[now, data_now]);
+            self.send_segment(to, segment_type, flags, &[now, data_now]);
             flags = ControlFlags1::empty();
         }
     }
@@ -425,7 +425,7 @@ impl Outbound {
     }
 
     /// Sends one segment whose body is the concatenation of `parts`.
-    pub(crate) fn segment(
+    pub(crate) fn send_segment(
         &mut self,
         to: Address,
         segment_type: SegmentType,
@@ -464,10 +464,10 @@ impl Outbound {
 
 impl fmt::Debug for Inbound {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let joining: Vec<_> = self.joining.iter().map(|(id, call)| (*id, call.whole.len())).collect();
+        let partial: Vec<_> = self.partial_calls.iter().map(|(id, call)| (*id, call.buffer.len())).collect();
         f.debug_struct("Inbound")
             .field("bytes", &self.buffer.len())
-            .field("joining", &joining)
+            .field("joining", &partial)
             .finish_non_exhaustive()
     }
 }

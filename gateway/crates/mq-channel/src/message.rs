@@ -8,7 +8,7 @@
 //!
 //! Which end connects is independent of which end sends. A sender or server connects to a receiver or
 //! requester, and sends. A requester connects to a server and receives, or asks a sender to call back. The
-//! handshake ([`Caller`] or [`Called`]) therefore produces an [`Opened`], from which either end is created.
+//! handshake ([`Caller`] or [`ChannelResponder`]) therefore produces an [`OpenChannel`], from which either end is created.
 //!
 //! The application must persist the state that has to survive a crash: the last committed batch and the batch
 //! in doubt. It passes that state to the state machines at startup, and they report when it changes.
@@ -39,10 +39,10 @@
 //! | receiver waiting to retry a message | HEARTBEAT without CONFIRM_REQUEST | silence, for as long as HBINT allows |
 //! | sender that will call back | STATUS without a body, with CLOSE_CHANNEL | initial data or nothing, then end of stream |
 
-mod responder;
 mod caller;
 mod error;
 mod receiving;
+mod responder;
 mod sending;
 mod terms;
 mod wire;
@@ -53,10 +53,12 @@ use bytes::Bytes;
 pub use mq_wire::LastBatch;
 use mq_wire::{CapFlags1, InitialData, SegmentHeader, SegmentType};
 
-pub use responder::{Called, ChannelCall};
-pub use caller::{Call, Caller, SecurityTurn};
+#[doc(hidden)]
+pub use crate::released::message::*;
+pub use caller::{Caller, HandshakeOutcome, SecurityExitInput};
 pub use error::{ChannelEnd, MessageError};
-pub use receiving::{Received, ReceivingEnd, ReceivingEvent};
+pub use receiving::{ReceivedMessage, ReceivingEnd, ReceivingEvent};
+pub use responder::{ChannelCall, ChannelResponder};
 pub use sending::{SendingEnd, SendingEvent};
 pub use terms::{AgreedTerms, MessageTerms, Partner};
 
@@ -65,13 +67,13 @@ use wire::Wire;
 
 /// A negotiated channel, from which the sending or receiving end is created.
 #[derive(Debug)]
-pub struct Opened {
+pub struct OpenChannel {
     wire: Wire,
     terms: AgreedTerms,
     sends: bool,
 }
 
-impl Opened {
+impl OpenChannel {
     /// Returns the negotiated parameters.
     pub fn terms(&self) -> &AgreedTerms {
         &self.terms
@@ -84,8 +86,8 @@ impl Opened {
 
     /// Reserves `space` bytes, at most 1,024, in every later segment for send and receive exits. Returns the
     /// bytes received after the negotiation, which have not passed through the exits yet.
-    pub fn make_way_for_exits(&mut self, space: u32) -> Bytes {
-        self.wire.make_way_for_exits(space)
+    pub fn reserve_exit_space(&mut self, space: u32) -> Bytes {
+        self.wire.reserve_exit_space(space)
     }
 }
 
@@ -102,7 +104,7 @@ pub enum FirstSegment {
 
 impl FirstSegment {
     /// Classifies a connection by its first bytes. Only clients set MQREQUEST in their initial data.
-    pub fn of(bytes: &[u8]) -> Self {
+    pub fn detect(bytes: &[u8]) -> Self {
         let Ok(header) = SegmentHeader::peek(bytes, SEGMENT_BYTES_MAX as usize) else { return Self::Other };
         let Some((header, length)) = header else { return Self::Unclear };
         // The offset of CapFlags1, which follows StrucId and FapLevel.

@@ -14,7 +14,7 @@ use crate::link::{CALL_OVERHEAD_BYTES, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 use crate::server::ServerConfig;
 
 /// The FAP level of the unshared mode. FAP 13 and later protect passwords with an unpublished scheme.
-const PLAIN_FAP_LEVEL: u8 = 12;
+const UNSHARED_FAP_LEVEL: u8 = 12;
 /// The lowest FAP level at which clients can use MQGET on a shared socket.
 const SYNC_GET_FAP_LEVEL_MIN: u8 = 13;
 /// The lowest FAP level that supports shared sockets.
@@ -42,9 +42,9 @@ const SHARED_CAP_3: CapFlags3 = CapFlags3::MULTIPLEX_SYNCGET;
 
 /// The protocol mode of a socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Shape {
+pub(crate) enum SharingMode {
     /// One conversation, in TSH segments (shape A).
-    Plain {
+    Unshared {
         /// The highest FAP level offered.
         fap_level: u8,
     },
@@ -59,16 +59,17 @@ pub(crate) enum Shape {
     },
 }
 
-impl Shape {
+impl SharingMode {
     /// Chooses the mode to offer. The client's first segment lists its capabilities, but not whether it will
     /// send a password, so that decision depends only on the channel and queue manager settings.
     pub(crate) fn offer(proposal: &InitialData, fap_level_max: u8, terms: &ChannelTerms, jms: bool) -> Self {
-        let plain = Self::Plain { fap_level: proposal.fap_level.min(fap_level_max).min(PLAIN_FAP_LEVEL) };
+        let unshared =
+            Self::Unshared { fap_level: proposal.fap_level.min(fap_level_max).min(UNSHARED_FAP_LEVEL) };
         let fap_level = proposal.fap_level.min(fap_level_max);
-        let wanted = u32::try_from(proposal.conv_per_socket).unwrap_or_default();
-        let conversations = wanted.min(terms.conversations).min(CONVERSATIONS_MAX);
+        let requested = u32::try_from(proposal.conv_per_socket).unwrap_or_default();
+        let conversations = requested.min(terms.conversations).min(CONVERSATIONS_MAX);
         if terms.exit_space.is_some() || conversations == 0 {
-            return plain;
+            return unshared;
         }
         let sync_get = proposal.cap_flags_3.contains(CapFlags3::MULTIPLEX_SYNCGET);
         if sync_get && fap_level >= SYNC_GET_FAP_LEVEL_MIN && !terms.passwords_in_clear {
@@ -77,21 +78,21 @@ impl Shape {
         // JMS loses most features without sharing. Other clients lose little, so they stay unshared and use
         // MQGET.
         let is_jms = JMS_PRODUCTS.iter().any(|product| proposal.product_id.trimmed().starts_with(product));
-        if jms && is_jms && plain.fap_level() >= SHARED_FAP_LEVEL_MIN {
-            return Self::Shared { sync_get: false, fap_level: plain.fap_level(), conversations };
+        if jms && is_jms && unshared.fap_level() >= SHARED_FAP_LEVEL_MIN {
+            return Self::Shared { sync_get: false, fap_level: unshared.fap_level(), conversations };
         }
-        plain
+        unshared
     }
 
     fn fap_level(self) -> u8 {
         match self {
-            Self::Plain { fap_level } | Self::Shared { fap_level, .. } => fap_level,
+            Self::Unshared { fap_level } | Self::Shared { fap_level, .. } => fap_level,
         }
     }
 
     fn conversations(self) -> u32 {
         match self {
-            Self::Plain { .. } => 0,
+            Self::Unshared { .. } => 0,
             Self::Shared { conversations, .. } => conversations,
         }
     }
@@ -110,7 +111,7 @@ const CONVERSATIONS_MAX: u32 = 999;
 
 /// The negotiated parameters of an MQI channel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Agreed {
+pub(crate) struct Negotiated {
     pub(crate) fap_level: u8,
     pub(crate) segment_bytes_max: u32,
     pub(crate) max_msg_length: u32,
@@ -121,7 +122,7 @@ pub(crate) struct Agreed {
     pub(crate) spi: bool,
 }
 
-impl Agreed {
+impl Negotiated {
     pub(crate) fn is_shared(&self) -> bool {
         self.conversations != 0
     }
@@ -132,7 +133,7 @@ impl Agreed {
     }
 }
 
-impl From<&InitialData> for Agreed {
+impl From<&InitialData> for Negotiated {
     fn from(id: &InitialData) -> Self {
         Self {
             fap_level: id.fap_level,
@@ -152,28 +153,32 @@ pub(crate) fn check_initiator(proposal: &InitialData) -> Result<(), ConnectionEr
         return Err(PeerError::NotAClient.into());
     }
     if proposal.fap_level < FAP_LEVEL_MIN {
-        return Err(refuse("FAP level", FAP_LEVEL_MIN, proposal.fap_level));
+        return Err(negotiation_error("FAP level", FAP_LEVEL_MIN, proposal.fap_level));
     }
     if proposal.max_transmission_size < SEGMENT_BYTES_MIN {
-        return Err(refuse("MaxTransmissionSize", SEGMENT_BYTES_MIN, proposal.max_transmission_size));
+        return Err(negotiation_error(
+            "MaxTransmissionSize",
+            SEGMENT_BYTES_MIN,
+            proposal.max_transmission_size,
+        ));
     }
     Ok(())
 }
 
 /// Builds the server's first response. It has the proposal's length, and echoes unknown fields unchanged.
-pub(crate) fn first_answer(
+pub(crate) fn first_response(
     proposal: &InitialData,
     config: &ServerConfig,
     terms: &ChannelTerms,
     jms: bool,
 ) -> InitialData {
-    let shape = Shape::offer(proposal, config.fap_level_max, terms, jms);
-    let cap_3 = shape.cap_flags_3();
-    let mut answer = InitialData {
-        fap_level: shape.fap_level(),
+    let mode = SharingMode::offer(proposal, config.fap_level_max, terms, jms);
+    let cap_3 = mode.cap_flags_3();
+    let mut response = InitialData {
+        fap_level: mode.fap_level(),
         max_transmission_size: proposal.max_transmission_size.min(config.max_transmission),
         max_msg_size: proposal.max_msg_size.min(terms.max_msg_length),
-        heartbeat_interval: heartbeat(proposal.heartbeat_interval, terms.heartbeat_s),
+        heartbeat_interval: negotiate_heartbeat(proposal.heartbeat_interval, terms.heartbeat_s),
         cap_flags_1: proposal.cap_flags_1 & CAP_1,
         ecap_flags_1: proposal.cap_flags_1 - CAP_1,
         cap_flags_2: proposal.cap_flags_2 & CAP_2,
@@ -182,84 +187,85 @@ pub(crate) fn first_answer(
         // Connection tags require a higher FAP level than ours, so clear the flag without reporting it as
         // refused.
         ecap_flags_3: proposal.cap_flags_3 - cap_3 - CapFlags3::GEN_CONNTAG_CAP,
-        conv_per_socket: i32::try_from(shape.conversations()).unwrap_or_default(),
+        conv_per_socket: i32::try_from(mode.conversations()).unwrap_or_default(),
         // Echo the client's list of password protection algorithms, because its first entry must remain
         // first.
         ..proposal.clone()
     };
     let mut changed = ErrFlags1::empty();
-    changed.set(ErrFlags1::FAP_LEVEL, answer.fap_level != proposal.fap_level);
+    changed.set(ErrFlags1::FAP_LEVEL, response.fap_level != proposal.fap_level);
     changed.set(
         ErrFlags1::MAX_TRANSMISSION_SIZE,
-        answer.max_transmission_size != proposal.max_transmission_size,
+        response.max_transmission_size != proposal.max_transmission_size,
     );
-    changed.set(ErrFlags1::MAX_MSG_SIZE, answer.max_msg_size != proposal.max_msg_size);
-    changed.set(ErrFlags1::HEARTBEAT_INTERVAL, answer.heartbeat_interval != proposal.heartbeat_interval);
-    answer.err_flags_1 = changed;
-    answer.err_flags_2 = refuse_compression(&mut answer);
-    sign(&mut answer, config);
-    answer
+    changed.set(ErrFlags1::MAX_MSG_SIZE, response.max_msg_size != proposal.max_msg_size);
+    changed.set(ErrFlags1::HEARTBEAT_INTERVAL, response.heartbeat_interval != proposal.heartbeat_interval);
+    response.err_flags_1 = changed;
+    response.err_flags_2 = refuse_compression(&mut response);
+    set_identity(&mut response, config);
+    response
 }
 
 /// Checks the client's second proposal against the server's offer, and builds the response that accepts it.
-pub(crate) fn second_answer(
+pub(crate) fn second_response(
     offer: &InitialData,
-    again: &InitialData,
+    second_proposal: &InitialData,
     config: &ServerConfig,
 ) -> Result<InitialData, ConnectionError> {
-    check_initiator(again)?;
-    let conversations = u32::try_from(again.conv_per_socket).unwrap_or_default();
-    let not_above: [(&'static str, u32, u32); 4] = [
-        ("FAP level", offer.fap_level.into(), again.fap_level.into()),
-        ("MaxTransmissionSize", offer.max_transmission_size, again.max_transmission_size),
-        ("MaxMsgSize", offer.max_msg_size, again.max_msg_size),
+    check_initiator(second_proposal)?;
+    let conversations = u32::try_from(second_proposal.conv_per_socket).unwrap_or_default();
+    let limits: [(&'static str, u32, u32); 4] = [
+        ("FAP level", offer.fap_level.into(), second_proposal.fap_level.into()),
+        ("MaxTransmissionSize", offer.max_transmission_size, second_proposal.max_transmission_size),
+        ("MaxMsgSize", offer.max_msg_size, second_proposal.max_msg_size),
         ("ConvPerSocket", u32::try_from(offer.conv_per_socket).unwrap_or_default(), conversations),
     ];
-    for (what, ours, theirs) in not_above {
-        if theirs > ours {
-            return Err(refuse(what, ours, theirs));
+    for (what, local, remote) in limits {
+        if remote > local {
+            return Err(negotiation_error(what, local, remote));
         }
     }
     let sync_get = conversations != 0 && offer.cap_flags_3.contains(CapFlags3::MULTIPLEX_SYNCGET);
     let fap_level_min = if sync_get { SYNC_GET_FAP_LEVEL_MIN } else { SHARED_FAP_LEVEL_MIN };
-    if conversations != 0 && again.fap_level < fap_level_min {
-        return Err(refuse("FAP level", fap_level_min, again.fap_level));
+    if conversations != 0 && second_proposal.fap_level < fap_level_min {
+        return Err(negotiation_error("FAP level", fap_level_min, second_proposal.fap_level));
     }
-    if sync_get && !again.cap_flags_3.contains(CapFlags3::MULTIPLEX_SYNCGET) {
-        return Err(refuse("MULTIPLEX_SYNCGET", 1_u8, 0_u8));
+    if sync_get && !second_proposal.cap_flags_3.contains(CapFlags3::MULTIPLEX_SYNCGET) {
+        return Err(negotiation_error("MULTIPLEX_SYNCGET", 1_u8, 0_u8));
     }
-    if again.cap_flags_2.contains(CapFlags2::SPIREQUEST) && !offer.cap_flags_2.contains(CapFlags2::SPIREQUEST)
+    if second_proposal.cap_flags_2.contains(CapFlags2::SPIREQUEST)
+        && !offer.cap_flags_2.contains(CapFlags2::SPIREQUEST)
     {
-        return Err(refuse("SPIREQUEST", 0_u8, 1_u8));
+        return Err(negotiation_error("SPIREQUEST", 0_u8, 1_u8));
     }
-    check_uncompressed(again)?;
-    if again.channel_name != offer.channel_name {
+    check_uncompressed(second_proposal)?;
+    if second_proposal.channel_name != offer.channel_name {
         return Err(PeerError::OtherChannel.into());
     }
     let cap_3 = if sync_get { SHARED_CAP_3 } else { CAP_3 };
-    let mut answer = InitialData {
-        heartbeat_interval: heartbeat(again.heartbeat_interval, offer.heartbeat_interval),
+    let mut response = InitialData {
+        heartbeat_interval: negotiate_heartbeat(second_proposal.heartbeat_interval, offer.heartbeat_interval),
         conv_per_socket: i32::try_from(conversations).unwrap_or_default(),
-        cap_flags_1: again.cap_flags_1 & CAP_1,
+        cap_flags_1: second_proposal.cap_flags_1 & CAP_1,
         ecap_flags_1: CapFlags1::empty(),
         err_flags_1: ErrFlags1::empty(),
-        cap_flags_2: again.cap_flags_2 & CAP_2,
+        cap_flags_2: second_proposal.cap_flags_2 & CAP_2,
         ecap_flags_2: CapFlags2::empty(),
-        cap_flags_3: again.cap_flags_3 & cap_3,
+        cap_flags_3: second_proposal.cap_flags_3 & cap_3,
         ecap_flags_3: CapFlags3::empty(),
         err_flags_2: ErrFlags2::empty(),
-        ..again.clone()
+        ..second_proposal.clone()
     };
-    refuse_compression(&mut answer);
-    sign(&mut answer, config);
-    Ok(answer)
+    refuse_compression(&mut response);
+    set_identity(&mut response, config);
+    Ok(response)
 }
 
 /// Builds a client's first proposal.
 pub(crate) fn propose(config: &ClientConfig) -> InitialData {
     InitialData {
-        length: length_at(PLAIN_FAP_LEVEL),
-        fap_level: PLAIN_FAP_LEVEL,
+        length: initial_data_length(UNSHARED_FAP_LEVEL),
+        fap_level: UNSHARED_FAP_LEVEL,
         cap_flags_1: CAP_1,
         cap_flags_2: CLIENT_CAP_2,
         max_transmission_size: MAX_TRANSMISSION_SIZE,
@@ -277,30 +283,38 @@ pub(crate) fn propose(config: &ClientConfig) -> InitialData {
 }
 
 /// Merges the server's response into the client's proposal, adopting every value that was lowered.
-pub(crate) fn adopt(ours: &InitialData, theirs: &InitialData) -> Result<InitialData, ConnectionError> {
-    if theirs.fap_level < FAP_LEVEL_MIN {
-        return Err(refuse("FAP level", FAP_LEVEL_MIN, theirs.fap_level));
+pub(crate) fn adopt(local: &InitialData, remote: &InitialData) -> Result<InitialData, ConnectionError> {
+    if remote.fap_level < FAP_LEVEL_MIN {
+        return Err(negotiation_error("FAP level", FAP_LEVEL_MIN, remote.fap_level));
     }
-    if theirs.max_transmission_size < SEGMENT_BYTES_MIN {
-        return Err(refuse("MaxTransmissionSize", SEGMENT_BYTES_MIN, theirs.max_transmission_size));
+    if remote.max_transmission_size < SEGMENT_BYTES_MIN {
+        return Err(negotiation_error(
+            "MaxTransmissionSize",
+            SEGMENT_BYTES_MIN,
+            remote.max_transmission_size,
+        ));
     }
-    if theirs.conv_per_socket > 0 {
-        return Err(refuse("ConvPerSocket", 0, u32::try_from(theirs.conv_per_socket).unwrap_or_default()));
+    if remote.conv_per_socket > 0 {
+        return Err(negotiation_error(
+            "ConvPerSocket",
+            0,
+            u32::try_from(remote.conv_per_socket).unwrap_or_default(),
+        ));
     }
-    check_uncompressed(theirs)?;
-    let fap_level = ours.fap_level.min(theirs.fap_level);
+    check_uncompressed(remote)?;
+    let fap_level = local.fap_level.min(remote.fap_level);
     Ok(InitialData {
-        length: length_at(fap_level),
+        length: initial_data_length(fap_level),
         fap_level,
-        max_transmission_size: ours.max_transmission_size.min(theirs.max_transmission_size),
-        max_msg_size: ours.max_msg_size.min(theirs.max_msg_size),
-        heartbeat_interval: heartbeat(ours.heartbeat_interval, theirs.heartbeat_interval),
-        cap_flags_1: ours.cap_flags_1 & theirs.cap_flags_1,
-        cap_flags_2: ours.cap_flags_2 & theirs.cap_flags_2,
-        cap_flags_3: ours.cap_flags_3 & theirs.cap_flags_3,
-        ccsid: theirs.ccsid,
-        q_mgr_id: theirs.q_mgr_id,
-        ..ours.clone()
+        max_transmission_size: local.max_transmission_size.min(remote.max_transmission_size),
+        max_msg_size: local.max_msg_size.min(remote.max_msg_size),
+        heartbeat_interval: negotiate_heartbeat(local.heartbeat_interval, remote.heartbeat_interval),
+        cap_flags_1: local.cap_flags_1 & remote.cap_flags_1,
+        cap_flags_2: local.cap_flags_2 & remote.cap_flags_2,
+        cap_flags_3: local.cap_flags_3 & remote.cap_flags_3,
+        ccsid: remote.ccsid,
+        q_mgr_id: remote.q_mgr_id,
+        ..local.clone()
     })
 }
 
@@ -314,20 +328,20 @@ pub(crate) fn encode(id: &InitialData, coding: Coding) -> Bytes {
 
 /// Replaces the compression lists with "none", and returns the flags of the lists that offered anything else.
 /// Echoing a list would accept its first entry.
-pub(crate) fn refuse_compression(answer: &mut InitialData) -> ErrFlags2 {
+pub(crate) fn refuse_compression(response: &mut InitialData) -> ErrFlags2 {
     let offers = |list: &[u8]| list.iter().any(|entry| compresses(*entry));
     let mut refused = ErrFlags2::empty();
-    refused.set(ErrFlags2::HDR_COMP_LIST, offers(&answer.hdr_comp_list));
-    refused.set(ErrFlags2::MSG_COMP_LIST, offers(&answer.msg_comp_list));
+    refused.set(ErrFlags2::HDR_COMP_LIST, offers(&response.hdr_comp_list));
+    refused.set(ErrFlags2::MSG_COMP_LIST, offers(&response.msg_comp_list));
     let InitialData { hdr_comp_list, msg_comp_list, .. } = InitialData::default();
-    (answer.hdr_comp_list, answer.msg_comp_list) = (hdr_comp_list, msg_comp_list);
+    (response.hdr_comp_list, response.msg_comp_list) = (hdr_comp_list, msg_comp_list);
     // MQ's own key reset uses renegotiation, which is not supported.
-    answer.ssl_key_reset = 0;
+    response.ssl_key_reset = 0;
     refused
 }
 
 /// Returns the compression that initial data selects, if any: the first entry of a list.
-pub(crate) fn compression(id: &InitialData) -> Option<u8> {
+pub(crate) fn selected_compression(id: &InitialData) -> Option<u8> {
     [id.hdr_comp_list[0], id.msg_comp_list[0]].into_iter().find(|entry| compresses(*entry))
 }
 
@@ -337,25 +351,25 @@ fn compresses(entry: u8) -> bool {
 }
 
 fn check_uncompressed(id: &InitialData) -> Result<(), ConnectionError> {
-    compression(id).map_or(Ok(()), |theirs| Err(refuse("compression", 0, theirs)))
+    selected_compression(id).map_or(Ok(()), |remote| Err(negotiation_error("compression", 0, remote)))
 }
 
 /// Returns the larger interval, or 0 if either end has disabled heartbeats.
-fn heartbeat(ours: u32, theirs: u32) -> u32 {
-    if ours == 0 || theirs == 0 { 0 } else { ours.max(theirs) }
+fn negotiate_heartbeat(local: u32, remote: u32) -> u32 {
+    if local == 0 || remote == 0 { 0 } else { local.max(remote) }
 }
 
 /// Fills in the fields that identify the server.
-fn sign(answer: &mut InitialData, config: &ServerConfig) {
-    answer.random = config.random;
-    answer.q_mgr_name = config.qmgr_name;
-    answer.q_mgr_id = config.qmgr_id;
-    answer.product_id = config.product_id;
-    answer.efl_length = 0;
+fn set_identity(response: &mut InitialData, config: &ServerConfig) {
+    response.random = config.random;
+    response.q_mgr_name = config.qmgr_name;
+    response.q_mgr_id = config.qmgr_id;
+    response.product_id = config.product_id;
+    response.efl_length = 0;
 }
 
 /// Returns the length of the initial data that a client sends at `fap_level`.
-fn length_at(fap_level: u8) -> usize {
+fn initial_data_length(fap_level: u8) -> usize {
     match fap_level {
         ..=8 => 128,
         9 => 160,
@@ -363,8 +377,8 @@ fn length_at(fap_level: u8) -> usize {
     }
 }
 
-fn refuse(what: &'static str, ours: impl Into<i64>, theirs: impl Into<i64>) -> ConnectionError {
-    ConnectionError::Negotiation { what, ours: ours.into(), theirs: theirs.into() }
+fn negotiation_error(what: &'static str, local: impl Into<i64>, remote: impl Into<i64>) -> ConnectionError {
+    ConnectionError::Negotiation { what, ours: local.into(), theirs: remote.into() }
 }
 
 const _: () = assert!(MAX_TRANSMISSION_SIZE <= SEGMENT_BYTES_MAX);
@@ -374,7 +388,7 @@ mod tests {
     use super::*;
 
     /// Returns the first proposal of IBM's Java client.
-    fn java() -> InitialData {
+    fn java_proposal() -> InitialData {
         InitialData {
             fap_level: 17,
             cap_flags_1: CAP_1,
@@ -385,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn only_implemented_options_are_agreed() {
+    fn negotiates_only_implemented_options() {
         let everything = InitialData {
             cap_flags_1: CapFlags1::all(),
             cap_flags_2: CapFlags2::all(),
@@ -394,46 +408,52 @@ mod tests {
             msg_comp_list: [2; 16],
             ssl_key_reset: 1,
             max_transmission_size: MAX_TRANSMISSION_SIZE,
-            ..java()
+            ..java_proposal()
         };
         let config = ServerConfig::new(mq_wire::QMgrName::BLANK, mq_wire::Chars::BLANK);
-        let offer = first_answer(&everything, &config, &ChannelTerms::default(), false);
+        let offer = first_response(&everything, &config, &ChannelTerms::default(), false);
         assert_eq!(
             (offer.cap_flags_1.bits(), offer.cap_flags_2.bits(), offer.cap_flags_3.bits()),
             (0x26, 0x40, 0x08)
         );
-        assert_eq!((offer.err_flags_2.bits(), compression(&offer), offer.ssl_key_reset), (3, None, 0));
-        assert!(second_answer(&offer, &offer, &config).unwrap().err_flags_2.is_empty());
-        let insists = InitialData { msg_comp_list: [2; 16], ..offer.clone() };
-        assert_eq!(second_answer(&offer, &insists, &config), Err(refuse("compression", 0, 2)));
-        let imposes = InitialData { conv_per_socket: 0, ..insists };
-        assert_eq!(adopt(&offer, &imposes), Err(refuse("compression", 0, 2)));
+        assert_eq!(
+            (offer.err_flags_2.bits(), selected_compression(&offer), offer.ssl_key_reset),
+            (3, None, 0)
+        );
+        assert!(second_response(&offer, &offer, &config).unwrap().err_flags_2.is_empty());
+        let compressed_proposal = InitialData { msg_comp_list: [2; 16], ..offer.clone() };
+        assert_eq!(
+            second_response(&offer, &compressed_proposal, &config),
+            Err(negotiation_error("compression", 0, 2))
+        );
+        let compressed_response = InitialData { conv_per_socket: 0, ..compressed_proposal };
+        assert_eq!(adopt(&offer, &compressed_response), Err(negotiation_error("compression", 0, 2)));
     }
 
     #[test]
-    fn channel_and_first_segment_decide_about_the_shape() {
+    fn channel_and_proposal_determine_sharing_mode() {
         let check = |proposal: InitialData, fap_level_max, terms: ChannelTerms, fap_level, conversations| {
-            let shape = Shape::offer(&proposal, fap_level_max, &terms, false);
-            assert_eq!((shape.fap_level(), shape.conversations()), (fap_level, conversations), "{terms:?}");
-            let gets = shape.cap_flags_3().contains(CapFlags3::MULTIPLEX_SYNCGET);
+            let mode = SharingMode::offer(&proposal, fap_level_max, &terms, false);
+            assert_eq!((mode.fap_level(), mode.conversations()), (fap_level, conversations), "{terms:?}");
+            let gets = mode.cap_flags_3().contains(CapFlags3::MULTIPLEX_SYNCGET);
             assert_eq!(gets, conversations != 0);
         };
         let terms = ChannelTerms::default();
-        check(java(), 14, terms, 14, 10);
-        check(java(), 13, terms, 13, 10);
-        check(java(), 12, terms, 12, 0);
-        check(java(), 14, ChannelTerms { conversations: 1, ..terms }, 14, 1);
-        check(java(), 14, ChannelTerms { conversations: u32::MAX, ..terms }, 14, 10);
-        check(java(), 14, ChannelTerms { conversations: 0, ..terms }, 12, 0);
-        check(java(), 14, ChannelTerms { passwords_in_clear: true, ..terms }, 12, 0);
-        check(InitialData { conv_per_socket: 0, ..java() }, 14, terms, 12, 0);
-        check(InitialData { conv_per_socket: -1, ..java() }, 14, terms, 12, 0);
-        check(InitialData { conv_per_socket: i32::MAX, ..java() }, 14, terms, 14, 10);
-        check(InitialData { fap_level: 12, ..java() }, 14, terms, 12, 0);
-        check(InitialData { fap_level: 13, ..java() }, 14, terms, 13, 10);
-        check(InitialData { fap_level: 4, ..java() }, 14, terms, 4, 0);
-        check(InitialData { cap_flags_3: CAP_3, ..java() }, 14, terms, 12, 0);
+        check(java_proposal(), 14, terms, 14, 10);
+        check(java_proposal(), 13, terms, 13, 10);
+        check(java_proposal(), 12, terms, 12, 0);
+        check(java_proposal(), 14, ChannelTerms { conversations: 1, ..terms }, 14, 1);
+        check(java_proposal(), 14, ChannelTerms { conversations: u32::MAX, ..terms }, 14, 10);
+        check(java_proposal(), 14, ChannelTerms { conversations: 0, ..terms }, 12, 0);
+        check(java_proposal(), 14, ChannelTerms { passwords_in_clear: true, ..terms }, 12, 0);
+        check(InitialData { conv_per_socket: 0, ..java_proposal() }, 14, terms, 12, 0);
+        check(InitialData { conv_per_socket: -1, ..java_proposal() }, 14, terms, 12, 0);
+        check(InitialData { conv_per_socket: i32::MAX, ..java_proposal() }, 14, terms, 14, 10);
+        check(InitialData { fap_level: 12, ..java_proposal() }, 14, terms, 12, 0);
+        check(InitialData { fap_level: 13, ..java_proposal() }, 14, terms, 13, 10);
+        check(InitialData { fap_level: 4, ..java_proposal() }, 14, terms, 4, 0);
+        check(InitialData { cap_flags_3: CAP_3, ..java_proposal() }, 14, terms, 12, 0);
         let many = ChannelTerms { conversations: u32::MAX, ..terms };
-        check(InitialData { conv_per_socket: i32::MAX, ..java() }, 14, many, 14, CONVERSATIONS_MAX);
+        check(InitialData { conv_per_socket: i32::MAX, ..java_proposal() }, 14, many, 14, CONVERSATIONS_MAX);
     }
 }

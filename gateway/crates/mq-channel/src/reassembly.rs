@@ -11,13 +11,13 @@ use bytes::Bytes;
 const BLOCK_BYTES: usize = if cfg!(test) { 16 } else { 256 << 10 };
 
 #[derive(Default)]
-pub(crate) struct Joined {
+pub(crate) struct ReassemblyBuffer {
     full: Vec<Vec<u8>>,
     last: Vec<u8>,
     length: usize,
 }
 
-impl Joined {
+impl ReassemblyBuffer {
     pub(crate) fn len(&self) -> usize {
         self.length
     }
@@ -28,15 +28,15 @@ impl Joined {
             self.full.push(std::mem::take(&mut self.last));
         }
         if self.last.len() + segment.len() > self.last.capacity() {
-            let room = self.length.min(BLOCK_BYTES.saturating_sub(self.last.len()));
-            self.last.reserve_exact(room.min(expected.saturating_sub(self.length)).max(segment.len()));
+            let growth = self.length.min(BLOCK_BYTES.saturating_sub(self.last.len()));
+            self.last.reserve_exact(growth.min(expected.saturating_sub(self.length)).max(segment.len()));
         }
         self.last.extend_from_slice(segment);
         self.length += segment.len();
     }
 
     /// Keeps at most `length` bytes of the first block, and frees the rest.
-    pub(crate) fn cut(&mut self, length: usize) {
+    pub(crate) fn truncate(&mut self, length: usize) {
         let first = self.full.first().unwrap_or(&self.last);
         let last = first[..first.len().min(length)].to_vec();
         *self = Self { full: Vec::new(), length: last.len(), last };
@@ -53,7 +53,7 @@ impl Joined {
 }
 
 /// Shows only the length, because the content may be a password.
-impl fmt::Debug for Joined {
+impl fmt::Debug for ReassemblyBuffer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} bytes", self.length)
     }
@@ -64,17 +64,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn segments_of_any_length_are_joined_in_small_blocks() {
+    fn reassembles_any_segment_size_in_small_blocks() {
         let whole: Vec<u8> = (0..100).collect();
         for segment_bytes in 1..40 {
-            let (mut joined, mut cut) = (Joined::default(), Joined::default());
+            let (mut joined, mut truncated) = (ReassemblyBuffer::default(), ReassemblyBuffer::default());
             for segment in whole.chunks(segment_bytes) {
                 joined.append(segment, whole.len());
-                cut.append(segment, usize::MAX);
+                truncated.append(segment, usize::MAX);
                 assert!(joined.last.capacity() <= BLOCK_BYTES.max(segment_bytes).min(2 * joined.len()));
             }
-            cut.cut(3);
-            assert_eq!((cut.len(), cut.into_bytes()), (3, Bytes::copy_from_slice(&whole[..3])));
+            truncated.truncate(3);
+            assert_eq!((truncated.len(), truncated.into_bytes()), (3, Bytes::copy_from_slice(&whole[..3])));
             assert_eq!((joined.len(), joined.into_bytes()), (100, whole.clone().into()));
         }
     }

@@ -202,13 +202,13 @@ impl Default for PutObject {
 }
 
 impl PutObject {
-    /// Takes the requested names from `asked` and the resolved names from `resolved`.
-    pub(crate) fn new(asked: &Mqod, resolved: Option<&Mqod>) -> Self {
+    /// Takes the requested names from `requested` and the resolved names from `resolved`.
+    pub(crate) fn new(requested: &Mqod, resolved: Option<&Mqod>) -> Self {
         let resolved = resolved.filter(|od| od.version >= 3);
         Self {
-            object_type: asked.object_type,
-            name: asked.object_name,
-            q_mgr_name: asked.object_q_mgr_name,
+            object_type: requested.object_type,
+            name: requested.object_name,
+            q_mgr_name: requested.object_q_mgr_name,
             resolved_name: resolved.map(|od| od.resolved_q_name).unwrap_or_default(),
             resolved_q_mgr_name: resolved.map(|od| od.resolved_q_mgr_name).unwrap_or_default(),
         }
@@ -218,7 +218,7 @@ impl PutObject {
 impl AsyncPuts {
     /// Records the outcome of a put. Keeps the details of the first failure, or of the first warning if
     /// nothing has failed.
-    pub(crate) fn count(&mut self, cc: CompCode, reason: Reason, object: impl FnOnce() -> PutObject) {
+    pub(crate) fn record(&mut self, cc: CompCode, reason: Reason, object: impl FnOnce() -> PutObject) {
         let count = match cc {
             CompCode::OK => &mut self.successes,
             CompCode::WARNING => &mut self.warnings,

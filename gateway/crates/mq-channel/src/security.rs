@@ -8,7 +8,7 @@ use bytes::Bytes;
 use mq_wire::{ByteOrder, SegmentType};
 
 use crate::error::PeerError;
-use crate::link::Arrived;
+use crate::link::Frame;
 
 /// Encodes a segment body: the length of the data, followed by the data.
 pub(crate) fn encode(data: &[u8], order: ByteOrder) -> Bytes {
@@ -18,10 +18,11 @@ pub(crate) fn encode(data: &[u8], order: ByteOrder) -> Bytes {
 }
 
 /// Extracts the data from a SECURITY segment.
-pub(crate) fn decode(arrived: &Arrived) -> Result<Bytes, PeerError> {
-    let number = if arrived.header.order == ByteOrder::Big { u32::from_be_bytes } else { u32::from_le_bytes };
+pub(crate) fn decode(frame: &Frame) -> Result<Bytes, PeerError> {
+    let parse_length =
+        if frame.header.order == ByteOrder::Big { u32::from_be_bytes } else { u32::from_le_bytes };
     let data =
-        arrived.body.split_first_chunk().and_then(|(length, rest)| rest.get(..number(*length) as usize));
+        frame.body.split_first_chunk().and_then(|(length, rest)| rest.get(..parse_length(*length) as usize));
     data.map(Bytes::copy_from_slice).ok_or(PeerError::Unexpected {
         segment: SegmentType::SECURITY,
         state: "that is shorter than its declared length",

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn segments_are_cut_by_their_length_and_the_rest_stays() {
+    fn splits_by_length_and_keeps_remainder() {
         let mut stream = BytesMut::from(&b"TSH \0\0\0\x09aTSH \0\0\0\x08TSH \0\0\0\x0Ab"[..]);
         assert_eq!(
             whole_segments(&mut stream).unwrap().iter().map(BytesMut::len).collect::<Vec<_>>(),

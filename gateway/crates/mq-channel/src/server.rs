@@ -18,14 +18,14 @@
 //! puts. All conversations together hold at most [`HELD_BYTES_MAX`] of calls queued after asynchronous puts,
 //! plus the input of one read and one segment.
 
+mod async_puts;
+mod codec;
 mod consumers;
 mod conversation;
-mod codec;
 mod heartbeat;
 mod identity;
 mod open;
 mod state;
-mod async_puts;
 mod xa;
 
 use std::collections::VecDeque;
@@ -35,15 +35,15 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use mq_wire::{Chars, Coding, ControlFlags1, QMgrName, Reason, SegmentType, StatusCode};
 
-use crate::error::{ConnectionError, OwnerError};
+use crate::error::{ConnectionError, UsageError};
 use crate::event::{CallDetails, CallId, ChannelTerms, Event, ServerEvent};
 use crate::link::{Address, Inbound, Outbound};
 use crate::reply::Reply;
 use crate::request::Request;
 use crate::security;
-use crate::server::open::Goes;
-use crate::server::state::State;
 pub use crate::server::async_puts::UNANSWERED_BYTES_MAX;
+use crate::server::open::Flow;
+use crate::server::state::State;
 
 /// The settings common to all server connections of a queue manager.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,7 +77,7 @@ impl ServerConfig {
         Self {
             qmgr_name,
             qmgr_id,
-            product_id: Chars::cut("MQMM09040100"),
+            product_id: Chars::truncated("MQMM09040100"),
             coding: Coding::NATIVE,
             fap_level_max: 14,
             random: [0; 12],
@@ -113,14 +113,14 @@ struct Shared {
     jms: bool,
     calls: u64,
     /// Whether the socket is shared.
-    shared: bool,
+    is_shared: bool,
     /// Whether the channel has exits.
     has_exits: bool,
     segment_bytes_max: u32,
     /// The handshake deadline, which applies until the second initial data segment.
     deadline: Option<Instant>,
     /// The time at which data was last received.
-    heard: Instant,
+    last_received: Instant,
 }
 
 impl ServerConnection {
@@ -132,11 +132,11 @@ impl ServerConnection {
             events: VecDeque::new(),
             jms: false,
             calls: 0,
-            shared: false,
+            is_shared: false,
             has_exits: false,
             segment_bytes_max: config.max_transmission,
             deadline: Some(now + config.handshake_timeout),
-            heard: now,
+            last_received: now,
             config,
         };
         Self { shared, state: State::Start }
@@ -162,7 +162,7 @@ impl ServerConnection {
     pub fn is_ended(&self) -> bool {
         match &self.state {
             State::Closed => true,
-            State::Open(open) => open.is_over(),
+            State::Open(open) => open.all_disconnected(),
             _ => false,
         }
     }
@@ -171,7 +171,7 @@ impl ServerConnection {
     /// queued after asynchronous puts. Replying to those puts drains the queue.
     pub fn wants_input(&self) -> bool {
         match &self.state {
-            State::Open(open) => open.held_bytes() <= HELD_BYTES_MAX,
+            State::Open(open) => open.queued_bytes() <= HELD_BYTES_MAX,
             _ => true,
         }
     }
@@ -180,20 +180,20 @@ impl ServerConnection {
     /// calls are complete.
     #[doc(hidden)]
     pub fn partial_input(&self) -> (usize, usize) {
-        let (received, expected) = self.shared.inbound.partial();
+        let (received, expected) = self.shared.inbound.partial_sizes();
         // Queued calls below the limit are not counted, because the client may have nothing more to send.
-        let held = match &self.state {
-            State::Open(open) if !self.wants_input() => open.held_bytes(),
+        let queued = match &self.state {
+            State::Open(open) if !self.wants_input() => open.queued_bytes(),
             _ => 0,
         };
-        (received + held, expected + held)
+        (received + queued, expected + queued)
     }
 
     /// Frees all partially received calls. If such a call is a put, it fails with `reason` once the rest of
     /// it has arrived.
     #[doc(hidden)]
     pub fn refuse_partial_input(&mut self, reason: Reason) {
-        self.shared.inbound.cut_all(reason);
+        self.shared.inbound.truncate_partial_calls(reason);
     }
 
     /// Processes bytes read from the socket. Incomplete input stays buffered, up to one segment, and for a
@@ -202,15 +202,15 @@ impl ServerConnection {
         if matches!(self.state, State::Closed) {
             return Ok(());
         }
-        self.shared.heard = now;
+        self.shared.last_received = now;
         self.shared.inbound.push(bytes);
         loop {
             let state = &self.state;
             let call_bytes_max = |conversation| state.call_bytes_max(conversation);
-            let next = self.shared.inbound.next_within(now, call_bytes_max);
-            let Some(arrived) = next.map_err(|error| self.fail(error.into()))? else { break };
+            let next = self.shared.inbound.next_with_limits(now, call_bytes_max);
+            let Some(frame) = next.map_err(|error| self.fail(error.into()))? else { break };
             let state = std::mem::replace(&mut self.state, State::Closed);
-            let next = state.handle(arrived, now, &mut self.shared).map_err(|e| self.fail(e))?;
+            let next = state.handle(frame, now, &mut self.shared).map_err(|e| self.fail(e))?;
             if matches!(next, State::Closed) {
                 self.shared.inbound.clear();
             }
@@ -226,7 +226,7 @@ impl ServerConnection {
         self.shared.inbound.clear();
         match state {
             State::Closed => Ok(()),
-            State::Open(open) if open.is_over() => {
+            State::Open(open) if open.all_disconnected() => {
                 self.shared.events.push_back(Event::Ended.into());
                 Ok(())
             }
@@ -243,8 +243,8 @@ impl ServerConnection {
         }
         let State::Open(open) = &mut self.state else { return Ok(()) };
         match open.handle_timeout(now, &mut self.shared) {
-            Ok(Goes::On) => Ok(()),
-            Ok(Goes::Ended) => {
+            Ok(Flow::Continue) => Ok(()),
+            Ok(Flow::Ended) => {
                 self.close();
                 self.shared.events.push_back(Event::Ended.into());
                 Ok(())
@@ -256,7 +256,7 @@ impl ServerConnection {
     /// Returns the time at which [`Self::handle_timeout`] must be called.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let open = match &self.state {
-            State::Open(open) => open.poll_timeout(self.shared.heard),
+            State::Open(open) => open.poll_timeout(self.shared.last_received),
             _ => None,
         };
         [self.shared.deadline, self.stall_deadline(), open].into_iter().flatten().min()
@@ -287,11 +287,11 @@ impl ServerConnection {
     pub fn channel_accepted(&mut self, terms: ChannelTerms) -> Result<(), ConnectionError> {
         match std::mem::replace(&mut self.state, State::Closed) {
             State::Deciding { proposal } => {
-                self.state = State::accepted(&proposal, terms, &mut self.shared);
+                self.state = State::accept(&proposal, terms, &mut self.shared);
                 Ok(())
             }
             State::Closed => Ok(()),
-            _ => Err(self.fail(OwnerError::NoChannelRequested.into())),
+            _ => Err(self.fail(UsageError::NoChannelRequested.into())),
         }
     }
 
@@ -305,7 +305,7 @@ impl ServerConnection {
                 Ok(())
             }
             State::Closed => Ok(()),
-            _ => Err(self.fail(OwnerError::NoChannelRequested.into())),
+            _ => Err(self.fail(UsageError::NoChannelRequested.into())),
         }
     }
 
@@ -316,7 +316,7 @@ impl ServerConnection {
             Some(data) => (SegmentType::SECURITY, security::encode(data, outbound.coding().order)),
             None => (SegmentType::STATUS, Bytes::new()),
         };
-        outbound.control(Address::PLAIN, segment, ControlFlags1::empty(), &body);
+        outbound.send_control(Address::UNSHARED, segment, ControlFlags1::empty(), &body);
     }
 
     /// Sends `code` to the client and closes the connection.
@@ -340,7 +340,7 @@ impl ServerConnection {
         let outcome = match &mut self.state {
             State::Closed => return Ok(()),
             State::Open(open) => open.reply(call, reply, now, &mut self.shared),
-            _ => Err(OwnerError::NoSuchCall.into()),
+            _ => Err(UsageError::NoSuchCall.into()),
         };
         outcome.map_err(|error| self.fail(error))
     }
@@ -349,7 +349,7 @@ impl ServerConnection {
     /// and the reply only records the outcome.
     pub fn is_awaited(&self, call: CallId) -> bool {
         match &self.state {
-            State::Open(open) => open.is_awaited(call),
+            State::Open(open) => open.is_reply_awaited(call),
             _ => true,
         }
     }
@@ -373,7 +373,7 @@ impl ServerConnection {
     }
 
     fn stall_deadline(&self) -> Option<Instant> {
-        let since = self.shared.inbound.partial_since(self.shared.heard)?;
+        let since = self.shared.inbound.stalled_since(self.shared.last_received)?;
         Some(since + self.shared.config.stall_timeout)
     }
 
@@ -395,7 +395,7 @@ impl ServerConnection {
 
 impl Shared {
     /// Assigns an id to a call and queues it as an event.
-    fn call(&mut self, conversation: u32, request: Request, details: CallDetails) -> CallId {
+    fn emit_call(&mut self, conversation: u32, request: Request, details: CallDetails) -> CallId {
         self.calls += 1;
         let call = CallId { conversation, number: self.calls };
         self.events.push_back(ServerEvent::Call { conversation, call, request, details });

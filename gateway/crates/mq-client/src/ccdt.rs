@@ -63,8 +63,8 @@ pub struct CertificateNeeded(String);
 #[doc(hidden)]
 pub fn parse_qmgr_or_group(text: &str) -> Result<QMgrName, NameError> {
     match text.strip_prefix('*') {
-        Some("") => Ok(QMgrName(Chars::cut(text))),
-        Some(group) if text.len() <= 48 => QMgrName::new(group).map(|_| QMgrName(Chars::cut(text))),
+        Some("") => Ok(QMgrName(Chars::truncated(text))),
+        Some(group) if text.len() <= 48 => QMgrName::new(group).map(|_| QMgrName(Chars::truncated(text))),
         _ => text.parse(),
     }
 }
@@ -164,12 +164,14 @@ fn parse(bytes: &[u8], qmgr: QMgrName) -> Result<Vec<CcdtEntry>, String> {
     if qmgr.is_blank() && owners.len() > 1 {
         return Err(format!("it has several queue managers; name one of {owners:?}"));
     }
-    let wanted = qmgr.to_string();
-    let wanted = wanted.strip_prefix('*').unwrap_or(&wanted);
+    let requested = qmgr.to_string();
+    let requested = requested.strip_prefix('*').unwrap_or(&requested);
     for (index, channel) in table.channel.iter().enumerate() {
-        if owner(channel).trim_start_matches('*') == wanted || (wanted.is_empty() && owners.len() == 1) {
-            entries
-                .extend(addresses(channel).map_err(|problem| format!("channel {}: {problem}", index + 1))?);
+        if owner(channel).trim_start_matches('*') == requested || (requested.is_empty() && owners.len() == 1)
+        {
+            entries.extend(
+                parse_channel(channel).map_err(|problem| format!("channel {}: {problem}", index + 1))?,
+            );
         }
     }
     match entries.is_empty() {
@@ -179,7 +181,7 @@ fn parse(bytes: &[u8], qmgr: QMgrName) -> Result<Vec<CcdtEntry>, String> {
     }
 }
 
-fn addresses(value: &Value) -> Result<Vec<CcdtEntry>, String> {
+fn parse_channel(value: &Value) -> Result<Vec<CcdtEntry>, String> {
     const SECTIONS: [&str; 9] = [
         "name",
         "type",
@@ -203,8 +205,8 @@ fn addresses(value: &Value) -> Result<Vec<CcdtEntry>, String> {
     }
     let channel = Channel::deserialize(value).map_err(|error| error.to_string())?;
     let name = channel.name.parse().map_err(|error| format!("name: {error}"))?;
-    let cipher = optional(&channel.transmission_security.cipher_specification)?;
-    let peer_name = optional(&channel.transmission_security.certificate_peer_name)?;
+    let cipher = parse_optional(&channel.transmission_security.cipher_specification)?;
+    let peer_name = parse_optional(&channel.transmission_security.certificate_peer_name)?;
     let addresses = channel.client_connection.connection;
     if addresses.is_empty() || addresses.iter().any(|address| address.host.trim().is_empty()) {
         return Err("clientConnection.connection needs a host".to_owned());
@@ -232,7 +234,7 @@ fn addresses(value: &Value) -> Result<Vec<CcdtEntry>, String> {
     Ok(addresses.into_iter().map(entry).collect())
 }
 
-fn optional<T: std::str::FromStr<Err: ToString>>(text: &str) -> Result<Option<T>, String> {
+fn parse_optional<T: std::str::FromStr<Err: ToString>>(text: &str) -> Result<Option<T>, String> {
     (!text.trim().is_empty()).then(|| text.parse().map_err(|error: T::Err| error.to_string())).transpose()
 }
 
@@ -284,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_selects_channels_and_accepts_any_name() {
+    fn group_selects_channels_and_accepts_any_name() {
         assert_eq!(read(&table(), "*B"), read(&table(), "B"));
         let expected = |text| expected_qmgr(parse_qmgr_or_group(text).unwrap());
         assert_eq!([expected("*B"), expected("*"), expected("B")], [None, None, "B".parse().ok()]);
@@ -292,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn preferences_become_notes() {
+    fn ignored_preferences_produce_notes() {
         let mut table = table();
         table["channel"][1]["compression"] = json!({ "message": ["zlibfast", "none"] });
         table["channel"][1]["connectionManagement"] = json!({ "clientWeight": 5, "affinity": "preferred" });
@@ -303,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_honoured_is_refused() {
+    fn rejects_unsupported_and_invalid_attributes() {
         for (key, value, expected) in [
             ("exits", json!({ "security": { "name": "x" } }), "exits is not supported"),
             ("transmissionSecurity", json!({ "cipherSpecification": "RC4_MD5_US" }), "not supported"),

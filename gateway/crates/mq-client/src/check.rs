@@ -7,7 +7,7 @@
 use mq_wire::{MessageFlags, Mqgmo, Mqmd, Mqod, Mqpmo, PutOptions, Reason};
 
 /// The FAP level of MQ 7.0, which introduced MQOD 4, MQPMO 3 and MQGMO 4.
-const SEVENTH_RELEASE: u8 = 9;
+const MQ_7_FAP_LEVEL: u8 = 9;
 
 /// MQRC_OBJECT_STRING_ERROR.
 const OBJECT_STRING_ERROR: Reason = Reason(2441);
@@ -28,7 +28,7 @@ pub(crate) fn od(od: Mqod, fap_level: u8) -> Result<Mqod, Reason> {
     if od.selection_string.length != 0 {
         return Err(Reason::SELECTION_STRING_ERROR);
     }
-    let version = if fap_level < SEVENTH_RELEASE && od.version == 4 { 3 } else { od.version };
+    let version = if fap_level < MQ_7_FAP_LEVEL && od.version == 4 { 3 } else { od.version };
     Ok(Mqod { version, ..od })
 }
 
@@ -37,7 +37,7 @@ pub(crate) fn pmo(pmo: Mqpmo, fap_level: u8) -> Result<Mqpmo, Reason> {
     if pmo.version >= 2 && pmo.recs_present != 0 {
         return Err(Reason::RECS_PRESENT_ERROR);
     }
-    if fap_level >= SEVENTH_RELEASE || pmo.version != 3 {
+    if fap_level >= MQ_7_FAP_LEVEL || pmo.version != 3 {
         return Ok(pmo);
     }
     if (pmo.original_msg_handle, pmo.new_msg_handle, pmo.action) != (0, 0, 0) {
@@ -48,7 +48,7 @@ pub(crate) fn pmo(pmo: Mqpmo, fap_level: u8) -> Result<Mqpmo, Reason> {
 
 /// Checks an MQGMO, and downgrades it if necessary.
 pub(crate) fn gmo(gmo: Mqgmo, fap_level: u8) -> Result<Mqgmo, Reason> {
-    if fap_level >= SEVENTH_RELEASE || gmo.version != 4 {
+    if fap_level >= MQ_7_FAP_LEVEL || gmo.version != 4 {
         return Ok(gmo);
     }
     if gmo.msg_handle != 0 {
@@ -59,7 +59,7 @@ pub(crate) fn gmo(gmo: Mqgmo, fap_level: u8) -> Result<Mqgmo, Reason> {
 
 /// Returns `true` if a put can be sent without waiting for a reply: ASYNC_RESPONSE is set, and the queue
 /// manager need not return any ids other than MsgId and CorrelId.
-pub(crate) fn may_be_unanswered(md: &Mqmd, pmo: &Mqpmo) -> bool {
+pub(crate) fn can_put_async(md: &Mqmd, pmo: &Mqpmo) -> bool {
     let in_group = MessageFlags::MSG_IN_GROUP
         | MessageFlags::LAST_MSG_IN_GROUP
         | MessageFlags::SEGMENT
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_lowered_to_what_the_level_knows() {
+    fn downgrades_versions_to_fap_level() {
         let check = |fap_level, expected: [u32; 3]| {
             let versions = [
                 od(Mqod { version: 4, ..Mqod::default() }, fap_level).unwrap().version,
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_be_lost_is_refused() {
+    fn rejects_fields_that_cannot_be_sent() {
         let string = Mqcharv { length: 1, ..Mqcharv::default() };
         let refused = |outcome: Result<Mqod, Reason>| outcome.unwrap_err();
         assert_eq!(
@@ -118,16 +118,16 @@ mod tests {
     }
 
     #[test]
-    fn puts_that_make_more_than_two_ids_are_answered() {
-        let asked = Mqpmo { options: PutOptions::ASYNC_RESPONSE, ..Mqpmo::default() };
+    fn puts_needing_group_id_are_synchronous() {
+        let async_pmo = Mqpmo { options: PutOptions::ASYNC_RESPONSE, ..Mqpmo::default() };
         let plain = Mqmd::default();
         let grouped = Mqmd { version: 2, msg_flags: MessageFlags::MSG_IN_GROUP, ..Mqmd::default() };
         let named = Mqmd { group_id: mq_wire::GroupId([1; 24]), ..grouped.clone() };
-        assert!(may_be_unanswered(&plain, &asked));
-        assert!(may_be_unanswered(&named, &asked));
-        assert!(!may_be_unanswered(&grouped, &asked));
-        assert!(!may_be_unanswered(&plain, &Mqpmo::default()));
-        let logical = Mqpmo { options: asked.options | PutOptions::LOGICAL_ORDER, ..asked };
-        assert!(!may_be_unanswered(&plain, &logical));
+        assert!(can_put_async(&plain, &async_pmo));
+        assert!(can_put_async(&named, &async_pmo));
+        assert!(!can_put_async(&grouped, &async_pmo));
+        assert!(!can_put_async(&plain, &Mqpmo::default()));
+        let logical = Mqpmo { options: async_pmo.options | PutOptions::LOGICAL_ORDER, ..async_pmo };
+        assert!(!can_put_async(&plain, &logical));
     }
 }

@@ -17,7 +17,7 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time;
 
 use crate::error::{BreakCause, ClientError};
-use crate::ids::Ids;
+use crate::ids::IdPool;
 use crate::options::ConnectOptions;
 use crate::tls::TlsOptions;
 use pump::now;
@@ -42,20 +42,20 @@ const KEEPALIVE: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub struct Connection {
     stream: Stream,
-    machine: ClientConnection,
+    state_machine: ClientConnection,
     buffer: Box<[u8]>,
     usable: bool,
     /// Set if the queue manager closed the connection immediately after its last reply.
-    ended: Option<BreakCause>,
+    close_cause: Option<BreakCause>,
     qmgr_name: QMgrName,
     connection_id: [u8; 24],
     terms: ClientTerms,
     reply_timeout: Duration,
     /// The reserved message ids for asynchronous puts.
-    ids: Ids,
+    ids: IdPool,
     /// Encoded calls that have not been written to the socket yet.
-    gathered: Vec<u8>,
-    gathered_bytes_max: usize,
+    write_buffer: Vec<u8>,
+    write_buffer_bytes_max: usize,
 }
 
 impl Connection {
@@ -70,7 +70,7 @@ impl Connection {
         options: &ConnectOptions,
         tls: Option<&TlsOptions>,
     ) -> Result<Self, ClientError> {
-        let found = within(options, lookup_host((options.host.as_str(), options.port))).await?;
+        let found = with_connect_timeout(options, lookup_host((options.host.as_str(), options.port))).await?;
         Self::connect_any(found.collect(), options, tls).await
     }
 
@@ -79,7 +79,7 @@ impl Connection {
         options: &ConnectOptions,
         tls: Option<&TlsOptions>,
     ) -> Result<Self, ClientError> {
-        let mut failure = unreachable(options, io::ErrorKind::AddrNotAvailable.into());
+        let mut failure = unreachable_error(options, io::ErrorKind::AddrNotAvailable.into());
         for address in addresses {
             match Self::log_in(address, options, tls).await {
                 Ok(connection) => return Ok(connection),
@@ -118,54 +118,62 @@ impl Connection {
         options: &ConnectOptions,
         tls: Option<&TlsOptions>,
     ) -> Result<Self, ClientError> {
-        let begun = now();
-        let stream = within(options, TcpStream::connect(address)).await?;
-        prepare(&stream).map_err(|source| unreachable(options, source))?;
+        let started_at = now();
+        let stream = with_connect_timeout(options, TcpStream::connect(address)).await?;
+        configure_socket(&stream).map_err(|source| unreachable_error(options, source))?;
         tracing::trace!(%address, channel = %options.channel, "socket connected");
-        let Some(tls) = tls else { return Self::start(Stream::Tcp(stream), options, begun).await };
-        let left = options.connect_timeout.saturating_sub(now() - begun);
-        let stream = Box::pin(tls.handshake(stream, &options.host, options.channel, left)).await;
-        Self::start(Stream::Tls(stream.map_err(|source| no_tls(options, source))?), options, begun).await
+        let Some(tls) = tls else { return Self::start(Stream::Tcp(stream), options, started_at).await };
+        let remaining = options.connect_timeout.saturating_sub(now() - started_at);
+        let stream = Box::pin(tls.handshake(stream, &options.host, options.channel, remaining)).await;
+        Self::start(Stream::Tls(stream.map_err(|source| tls_error(options, source))?), options, started_at)
+            .await
     }
 
     /// Connects over an existing transport. The host and port in the options are ignored.
-    pub async fn over(transport: impl Transport, options: &ConnectOptions) -> Result<Self, ClientError> {
+    pub async fn from_transport(
+        transport: impl Transport,
+        options: &ConnectOptions,
+    ) -> Result<Self, ClientError> {
         Self::start(Stream::Other(Box::new(transport)), options, now()).await
     }
 
-    async fn start(stream: Stream, options: &ConnectOptions, begun: Instant) -> Result<Self, ClientError> {
+    async fn start(
+        stream: Stream,
+        options: &ConnectOptions,
+        started_at: Instant,
+    ) -> Result<Self, ClientError> {
         let mut connection = Self {
             stream,
-            machine: ClientConnection::new(Arc::new(config(options)), begun),
+            state_machine: ClientConnection::new(Arc::new(client_config(options)), started_at),
             buffer: vec![0; READ_BYTES_MAX].into(),
             usable: false,
-            ended: None,
+            close_cause: None,
             qmgr_name: QMgrName::BLANK,
             connection_id: [0; 24],
-            terms: NOTHING_AGREED,
+            terms: UNNEGOTIATED_TERMS,
             reply_timeout: options.reply_timeout,
-            ids: Ids::default(),
-            gathered: Vec::new(),
-            gathered_bytes_max: 0,
+            ids: IdPool::default(),
+            write_buffer: Vec::new(),
+            write_buffer_bytes_max: 0,
         };
         match connection.next_event().await {
             Ok(ClientEvent::Connected { qmgr_name, connection_id, .. }) => {
-                connection.terms = connection.machine.terms().ok_or(ClientError::Unusable)?;
+                connection.terms = connection.state_machine.terms().ok_or(ClientError::Unusable)?;
                 connection.usable = true;
                 (connection.qmgr_name, connection.connection_id) = (qmgr_name, connection_id);
                 Ok(connection)
             }
             Ok(ClientEvent::Refused(reason)) => {
-                connection.flush_end().await;
+                connection.flush_and_shutdown().await;
                 Err(ClientError::Refused { qmgr_name: options.qmgr_name, reason })
             }
             Ok(ClientEvent::Reply { .. } | ClientEvent::Reserved { .. }) => Err(ClientError::Unusable),
             Err(BreakCause::Protocol(source)) => {
-                connection.flush_end().await;
+                connection.flush_and_shutdown().await;
                 Err(ClientError::Channel { channel: options.channel, reason: source.reason(), source })
             }
             Err(BreakCause::Socket(ref error)) if let Some(source) = TlsError::inside(error) => {
-                Err(no_tls(options, source.clone()))
+                Err(tls_error(options, source.clone()))
             }
             Err(source) => Err(ClientError::Broken { call: "MQCONN", source }),
         }
@@ -175,7 +183,7 @@ impl Connection {
     /// before any other call. The messages are not visible before the commit anyway, but a broken connection
     /// is detected later.
     pub fn gather_puts(&mut self, bytes_max: usize) {
-        self.gathered_bytes_max = bytes_max;
+        self.write_buffer_bytes_max = bytes_max;
     }
 
     /// Returns the queue manager's actual name.
@@ -201,12 +209,12 @@ impl Connection {
     /// Returns whether calls can be made: `false` after a broken or cancelled call, or once the connection
     /// has closed.
     pub fn is_usable(&self) -> bool {
-        self.usable && self.ended.is_none()
+        self.usable && self.close_cause.is_none()
     }
 }
 
 /// The placeholder terms of a connection that has not been negotiated yet.
-const NOTHING_AGREED: ClientTerms = ClientTerms {
+const UNNEGOTIATED_TERMS: ClientTerms = ClientTerms {
     fap_level: 0,
     max_msg_length: 0,
     segment_bytes_max: 0,
@@ -215,7 +223,7 @@ const NOTHING_AGREED: ClientTerms = ClientTerms {
     unanswered_puts: false,
 };
 
-fn config(options: &ConnectOptions) -> ClientConfig {
+fn client_config(options: &ConnectOptions) -> ClientConfig {
     ClientConfig {
         qmgr_name: options.qmgr_name,
         user: options.user.clone(),
@@ -230,26 +238,26 @@ fn config(options: &ConnectOptions) -> ClientConfig {
     }
 }
 
-fn unreachable(options: &ConnectOptions, source: io::Error) -> ClientError {
+fn unreachable_error(options: &ConnectOptions, source: io::Error) -> ClientError {
     ClientError::Unreachable { host: options.host.clone(), port: options.port, source }
 }
 
-fn no_tls(options: &ConnectOptions, source: TlsError) -> ClientError {
+fn tls_error(options: &ConnectOptions, source: TlsError) -> ClientError {
     ClientError::Tls { host: options.host.clone(), port: options.port, source }
 }
 
 /// Runs one step of connection setup under the connect timeout.
-async fn within<T>(
+async fn with_connect_timeout<T>(
     options: &ConnectOptions,
     step: impl Future<Output = io::Result<T>>,
 ) -> Result<T, ClientError> {
     let outcome = time::timeout(options.connect_timeout, step).await;
     outcome
         .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
-        .map_err(|source| unreachable(options, source))
+        .map_err(|source| unreachable_error(options, source))
 }
 
-fn prepare(stream: &TcpStream) -> io::Result<()> {
+fn configure_socket(stream: &TcpStream) -> io::Result<()> {
     // Calls are small and wait for their replies, so Nagle's algorithm would only add latency.
     stream.set_nodelay(true)?;
     // There are no heartbeats between calls, so only TCP keep-alive detects a dead host.
@@ -265,7 +273,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn every_address_of_a_host_is_tried_after_a_failed_handshake() {
+    async fn tries_next_address_after_failed_handshake() {
         let listen = || TcpListener::bind("127.0.0.1:0");
         let (closes, garbles, silent) =
             (listen().await.unwrap(), listen().await.unwrap(), listen().await.unwrap());

@@ -2,10 +2,10 @@
 
 use std::io;
 
-use mq_channel::{ConnectionError, OwnerError};
+use mq_channel::{ConnectionError, UsageError};
 use mq_wire::{ChannelName, QMgrName, Reason, StatusCode};
 
-use crate::results::Got;
+use crate::results::GetResult;
 
 /// The failure of a call or of the connection.
 #[derive(Debug, thiserror::Error)]
@@ -44,7 +44,7 @@ pub enum ClientError {
         source: ConnectionError,
     },
     /// The queue manager refused the connection.
-    #[error("the queue manager refused the connection{}: reason {}", wanted(*qmgr_name), explain(*reason))]
+    #[error("the queue manager refused the connection{}: reason {}", qmgr_suffix(*qmgr_name), explain(*reason))]
     Refused {
         /// The requested queue manager, or blank.
         qmgr_name: QMgrName,
@@ -67,7 +67,7 @@ pub enum ClientError {
         /// The length of the whole message.
         total_length: u32,
         /// The message's descriptor, and the data that fits the buffer.
-        start: Box<Got>,
+        start: Box<GetResult>,
     },
     /// The message is longer than the channel allows: it was not sent, or stays on its queue.
     #[error("the message has {length} bytes, the channel allows {max}: raise MAXMSGL of the channel")]
@@ -124,7 +124,7 @@ pub enum BreakCause {
     Protocol(#[from] ConnectionError),
     /// The state machine rejected the call, which indicates a bug in this crate.
     #[error("cannot send the call: {0}")]
-    Call(#[from] OwnerError),
+    Call(#[from] UsageError),
 }
 
 impl ClientError {
@@ -206,6 +206,6 @@ fn explain_refusal(reason: Reason, source: &ConnectionError) -> String {
     }
 }
 
-fn wanted(qmgr_name: QMgrName) -> String {
+fn qmgr_suffix(qmgr_name: QMgrName) -> String {
     if qmgr_name.is_blank() { String::new() } else { format!(" to {qmgr_name}") }
 }

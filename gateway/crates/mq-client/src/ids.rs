@@ -6,27 +6,27 @@ use mq_wire::MsgId;
 
 /// The unused ids of a reservation.
 #[derive(Debug, Default)]
-pub(crate) struct Ids {
+pub(crate) struct IdPool {
     next: [u8; 24],
     counter_offset: usize,
-    left: u32,
+    remaining: u32,
 }
 
-impl From<ReservedIds> for Ids {
+impl From<ReservedIds> for IdPool {
     fn from(ids: ReservedIds) -> Self {
-        Self { next: ids.base.0, counter_offset: ids.counter_offset, left: ids.granted }
+        Self { next: ids.base.0, counter_offset: ids.counter_offset, remaining: ids.granted }
     }
 }
 
-impl Ids {
-    /// Returns `true` if at least `wanted` ids remain.
-    pub(crate) fn has(&self, wanted: u32) -> bool {
-        self.left >= wanted
+impl IdPool {
+    /// Returns `true` if at least `count` ids remain.
+    pub(crate) fn has_at_least(&self, count: u32) -> bool {
+        self.remaining >= count
     }
 
     /// Returns the next id, and increments the little-endian counter at `counter_offset`.
     pub(crate) fn next(&mut self) -> Option<MsgId> {
-        self.left = self.left.checked_sub(1)?;
+        self.remaining = self.remaining.checked_sub(1)?;
         let id = MsgId(self.next);
         for byte in self.next.iter_mut().skip(self.counter_offset) {
             *byte = byte.wrapping_add(1);
@@ -42,13 +42,13 @@ impl Ids {
 mod tests {
     use super::*;
 
-    fn reserved(base: [u8; 24], granted: u32, counter_offset: usize) -> Ids {
+    fn reserved(base: [u8; 24], granted: u32, counter_offset: usize) -> IdPool {
         ReservedIds { base: MsgId(base), granted, counter_offset }.into()
     }
 
     /// As in a recording, 77 AB 00 follows 77 AA 00.
     #[test]
-    fn ids_are_counted_with_carry_to_the_right() {
+    fn id_counter_is_little_endian() {
         let mut base = [7; 24];
         base[21..].copy_from_slice(&[0x77, 0xAA, 0x00]);
         let mut ids = reserved(base, 300, 22);
@@ -63,11 +63,11 @@ mod tests {
     }
 
     #[test]
-    fn a_reservation_ends() {
-        let mut ids = Ids::default();
-        assert!(ids.has(0) && !ids.has(1) && ids.next().is_none());
+    fn exhausted_reservation_yields_no_ids() {
+        let mut ids = IdPool::default();
+        assert!(ids.has_at_least(0) && !ids.has_at_least(1) && ids.next().is_none());
         ids = reserved([1; 24], 1, 23);
-        assert!(ids.has(1) && !ids.has(2));
+        assert!(ids.has_at_least(1) && !ids.has_at_least(2));
         assert!(ids.next().is_some() && ids.next().is_none());
     }
 }

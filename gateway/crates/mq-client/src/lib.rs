@@ -31,6 +31,7 @@ mod connection;
 mod error;
 mod ids;
 mod options;
+mod released;
 mod results;
 mod tls;
 
@@ -38,7 +39,9 @@ pub use ccdt::{CcdtEntry, CcdtError, CertificateNeeded, expected_qmgr, parse_qmg
 pub use connection::{Connection, Transport};
 pub use error::{BreakCause, ClientError};
 pub use options::{ConnectOptions, ParseError};
-pub use results::{Got, Inquired, Opened, Put};
+pub use results::{GetResult, InquireResult, OpenResult, PutResult};
 pub use tls::{Sni, TlsOptions};
 
 pub use mq_channel::{AsyncPuts, ClientTerms, OpenDefaults, Password};
+#[doc(hidden)]
+pub use released::*;

@@ -49,7 +49,7 @@ impl ConnectOptions {
             qmgr_name: QMgrName::BLANK,
             user: String::new(),
             password: None,
-            appl_name: Chars::cut("mq-client"),
+            appl_name: Chars::truncated("mq-client"),
             max_msg_length: 100 * 1024 * 1024,
             heartbeat_s: 60,
             asynchronous_puts: true,
@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn forms() {
+    fn parses_valid_connection_strings() {
         let check = |text: &str, channel: &str, host: &str, port: u16| {
             let options = ConnectOptions::parse(text).unwrap();
             let found = (options.channel.to_string(), options.host.as_str(), options.port);
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named() {
+    fn parse_errors_describe_the_problem() {
         let check = |text: &str, part: &str| {
             let message = ConnectOptions::parse(text).unwrap_err().to_string();
             assert!(message.contains(part), "{text}: {message}");

@@ -6,7 +6,7 @@ use mq_wire::{Mqgmo, Mqmd, Mqod, Mqpmo, Reason};
 
 /// An open object.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Opened {
+pub struct OpenResult {
     /// The object handle.
     pub handle: i32,
     /// The warning's reason code, or NONE.
@@ -19,7 +19,7 @@ pub struct Opened {
 
 /// A message that was put.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Put {
+pub struct PutResult {
     /// The warning's reason code, or NONE.
     pub reason: Reason,
     /// Whether the queue manager has responded. If not, the message is in transit, only its ids are filled
@@ -35,7 +35,7 @@ pub struct Put {
 
 /// A message returned by MQGET.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Got {
+pub struct GetResult {
     /// The warning, or NONE. With `TRUNCATED_MSG_ACCEPTED`, the rest of the message is discarded.
     pub reason: Reason,
     /// The message descriptor.
@@ -50,7 +50,7 @@ pub struct Got {
 
 /// Attributes of an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Inquired {
+pub struct InquireResult {
     /// The warning's reason code, or NONE.
     pub reason: Reason,
     /// The integers, in the order of their selectors.

@@ -77,17 +77,18 @@ impl Call {
         coding: Coding,
     ) -> Result<Self, DecodeError> {
         if !segment_type.is_reply() || api.comp_code != CompCode::FAILED {
-            return Self::decode_whole(segment_type, api, body, coding);
+            return Self::decode_strict(segment_type, api, body, coding);
         }
         // It is unknown how far queue managers truncate the body of a failed reply, so accept any body. Only
         // the reason and completion code matter here, and they are in the API header.
         if body.is_empty() {
             return Ok(Self::Empty);
         }
-        Ok(Self::decode_whole(segment_type, api, body, coding).unwrap_or_else(|_| Self::Opaque(body.clone())))
+        Ok(Self::decode_strict(segment_type, api, body, coding)
+            .unwrap_or_else(|_| Self::Opaque(body.clone())))
     }
 
-    fn decode_whole(
+    fn decode_strict(
         segment_type: SegmentType,
         api: &ApiHeader,
         body: &Bytes,

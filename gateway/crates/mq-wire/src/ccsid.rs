@@ -15,7 +15,7 @@ use std::borrow::Cow;
 pub(crate) use self::charset::Charset;
 pub use self::converter::{Converter, EbcdicNewline, InvalidText, UnknownCcsid};
 pub use self::field::{decode_field, encode_field, field_text, text_field};
-use self::pages::{Names, Page};
+use self::pages::{Latin1Map, Page};
 use crate::{Ccsid, Encoding};
 
 impl Ccsid {
@@ -36,7 +36,7 @@ impl Ccsid {
 
     /// Returns `true` if this crate can decode and encode text in this character set.
     pub fn is_known(self) -> bool {
-        Charset::of(self, Encoding::NATIVE).is_some()
+        Charset::lookup(self, Encoding::NATIVE).is_some()
     }
 
     /// Returns `true` for UTF-16 and for its older two-byte subsets.
@@ -48,33 +48,33 @@ impl Ccsid {
 /// Decodes `bytes` as text. Returns `None` if the character set is unsupported or the bytes are invalid in
 /// it. UTF-16 is read as big-endian; use [`Converter`] for little-endian.
 pub fn decode_text(bytes: &[u8], ccsid: Ccsid) -> Option<Cow<'_, str>> {
-    decode_in(bytes, Charset::of(ccsid, Encoding::BIG)?, ccsid)
+    decode_with_charset(bytes, Charset::lookup(ccsid, Encoding::BIG)?, ccsid)
 }
 
 /// Encodes `text`. Returns `None` if the character set is unsupported or lacks one of the characters. UTF-16
 /// is written as big-endian.
 pub fn encode_text(text: &str, ccsid: Ccsid) -> Option<Cow<'_, [u8]>> {
-    encode_in(text, Charset::of(ccsid, Encoding::BIG)?, ccsid)
+    encode_with_charset(text, Charset::lookup(ccsid, Encoding::BIG)?, ccsid)
 }
 
 /// Like [`decode_text`], for a character set that has already been looked up.
-pub(crate) fn decode_in(bytes: &[u8], charset: Charset, ccsid: Ccsid) -> Option<Cow<'_, str>> {
+pub(crate) fn decode_with_charset(bytes: &[u8], charset: Charset, ccsid: Ccsid) -> Option<Cow<'_, str>> {
     let has_ascii = !ccsid.is_ebcdic() && !ccsid.is_utf_16();
     if charset == Charset::Utf8 || (has_ascii && bytes.is_ascii()) {
         return std::str::from_utf8(bytes).ok().map(Cow::Borrowed);
     }
-    let (mut text, mut whole) = (String::new(), true);
+    let (mut text, mut valid) = (String::new(), true);
     charset
         .decode(bytes, |character| match character {
             Some(character) => text.push(character),
-            None => whole = false,
+            None => valid = false,
         })
         .ok()?;
-    whole.then_some(Cow::Owned(text))
+    valid.then_some(Cow::Owned(text))
 }
 
 /// Like [`encode_text`], for a character set that has already been looked up.
-pub(crate) fn encode_in(text: &str, charset: Charset, ccsid: Ccsid) -> Option<Cow<'_, [u8]>> {
+pub(crate) fn encode_with_charset(text: &str, charset: Charset, ccsid: Ccsid) -> Option<Cow<'_, [u8]>> {
     let has_ascii = !ccsid.is_ebcdic() && !ccsid.is_utf_16();
     if charset == Charset::Utf8 || (has_ascii && text.is_ascii()) {
         return Some(Cow::Borrowed(text.as_bytes()));
@@ -85,10 +85,10 @@ pub(crate) fn encode_in(text: &str, charset: Charset, ccsid: Ccsid) -> Option<Co
 
 /// Returns the byte-for-byte mapping between a single-byte page and ISO 8859-1; `None` for ISO 8859-1 itself,
 /// for unknown sets, and for UTF-8, which has no such mapping.
-fn names(ccsid: Ccsid) -> Option<&'static Names> {
+fn latin_1_map(ccsid: Ccsid) -> Option<&'static Latin1Map> {
     match ccsid {
         Ccsid::LATIN_1 | Ccsid::UTF_8 | Ccsid::Q_MGR => None,
-        _ => Page::of(ccsid.0).map(Page::names),
+        _ => Page::lookup(ccsid.0).map(Page::latin_1_map),
     }
 }
 
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn text_of_other_pages() {
+    fn encodes_and_decodes_other_code_pages() {
         for ccsid in [Ccsid::PC_US, Ccsid::PC_LATIN_1] {
             assert_eq!(decode_text(b"QM1", ccsid).as_deref(), Some("QM1"));
             assert_eq!(decode_text(b"\x84", ccsid).as_deref(), Some("ä"));
@@ -130,13 +130,13 @@ mod tests {
     }
 
     #[test]
-    fn the_sets_that_are_known() {
+    fn recognizes_supported_ccsids() {
         for ccsid in [367, 437, 819, 850, 858, 923, 1200, 1208, 1250, 1252, 5348, 13488, 17584] {
             assert!(Ccsid(ccsid).is_known() && !Ccsid(ccsid).is_ebcdic(), "{ccsid}");
         }
         for ccsid in (0..2_000).map(Ccsid).filter(|ccsid| ccsid.is_ebcdic()) {
             assert!(ccsid.is_known(), "{}", ccsid.0);
-            assert_eq!(names(ccsid).map(|names| names.to_latin_1[0x40]), Some(b' '), "{}", ccsid.0);
+            assert_eq!(latin_1_map(ccsid).map(|map| map.to_latin_1[0x40]), Some(b' '), "{}", ccsid.0);
         }
         for ccsid in
             [Ccsid::Q_MGR, Ccsid::EMBEDDED, Ccsid::INHERIT, Ccsid(943), Ccsid(65_535), Ccsid(i32::MIN)]
@@ -146,25 +146,31 @@ mod tests {
     }
 
     #[test]
-    fn name_characters_are_at_the_same_place_in_every_ebcdic_page() {
-        let first = names(Ccsid(500)).unwrap();
+    fn name_characters_match_across_ebcdic_pages() {
+        let first = latin_1_map(Ccsid(500)).unwrap();
         for ccsid in (0..2_000).map(Ccsid).filter(|ccsid| ccsid.is_ebcdic()) {
-            let names = names(ccsid).unwrap();
+            let map = latin_1_map(ccsid).unwrap();
             for byte in (0..=255_u8).filter(|byte| is_name_byte(*byte) || *byte == b' ' || *byte == 0) {
-                let place = names.from_latin_1[usize::from(byte)];
-                assert_eq!(place, first.from_latin_1[usize::from(byte)], "{} {}", ccsid.0, char::from(byte));
+                let encoded = map.from_latin_1[usize::from(byte)];
+                assert_eq!(
+                    encoded,
+                    first.from_latin_1[usize::from(byte)],
+                    "{} {}",
+                    ccsid.0,
+                    char::from(byte)
+                );
             }
         }
         for ccsid in [367, 437, 850, 1250, 1252].map(Ccsid) {
-            if let Some(names) = names(ccsid) {
-                assert!((0..0x80_u8).all(|byte| names.to_latin_1[usize::from(byte)] == byte), "{}", ccsid.0);
+            if let Some(map) = latin_1_map(ccsid) {
+                assert!((0..0x80_u8).all(|byte| map.to_latin_1[usize::from(byte)] == byte), "{}", ccsid.0);
             }
         }
     }
 
     proptest! {
         #[test]
-        fn what_can_be_encoded_comes_back(text in ".{0,40}", ccsid in 0..8_usize) {
+        fn encodable_text_round_trips(text in ".{0,40}", ccsid in 0..8_usize) {
             let ccsid = Ccsid([819, 1208, 437, 367, 500, 1047, 1200, 1252][ccsid]);
             if let Some(bytes) = encode_text(&text, ccsid) {
                 prop_assert_eq!(decode_text(&bytes, ccsid), Some(Cow::Borrowed(text.as_str())));
@@ -172,7 +178,7 @@ mod tests {
         }
 
         #[test]
-        fn what_can_be_decoded_comes_back(bytes in proptest::collection::vec(any::<u8>(), 0..40), ccsid in 0..8_usize) {
+        fn decodable_bytes_round_trip(bytes in proptest::collection::vec(any::<u8>(), 0..40), ccsid in 0..8_usize) {
             let ccsid = Ccsid([819, 1208, 437, 367, 500, 1047, 1200, 1252][ccsid]);
             if let Some(text) = decode_text(&bytes, ccsid) {
                 prop_assert_eq!(encode_text(&text, ccsid), Some(Cow::Borrowed(bytes.as_slice())));

@@ -42,7 +42,7 @@ impl<const N: usize> Chars<N> {
 
     /// Creates a field from `text`, padding it with blanks or truncating it to fit. Characters outside
     /// Latin-1 become `?`. [`Chars::text`] returns the part that fit.
-    pub fn cut(text: &str) -> Self {
+    pub fn truncated(text: &str) -> Self {
         let mut bytes = [b' '; N];
         for (byte, character) in bytes.iter_mut().zip(text.chars()) {
             *byte = u8::try_from(character).unwrap_or(b'?');
@@ -201,7 +201,7 @@ macro_rules! names {
                 if text.len() > $length {
                     return Err(NameError::TooLong { name: text.to_owned(), max: $length });
                 }
-                Ok(Self(Chars::cut(text)))
+                Ok(Self(Chars::truncated(text)))
             }
 
             /// Returns `true` if the name contains only blanks.
@@ -300,33 +300,33 @@ mod tests {
 
     const EBCDIC: Coding = Coding { order: ByteOrder::Big, ccsid: Ccsid(500) };
 
-    fn written<T: Field>(value: &T, coding: Coding) -> BytesMut {
+    fn encoded<T: Field>(value: &T, coding: Coding) -> BytesMut {
         let mut out = BytesMut::new();
         Writer::new(&mut out, coding).field(value);
         out
     }
 
     #[test]
-    fn cut_never_splits_a_character() {
-        assert_eq!(Chars::<4>::cut("Größe").text(), "Größ");
-        assert_eq!(Chars::<4>::cut("5 €").as_bytes(), b"5 ? ");
-        assert_eq!(Chars::<4>::cut("").as_bytes(), b"    ");
-        assert_eq!(Chars::<4>::cut("a\0bc").as_bytes(), b"a   ");
+    fn truncation_never_splits_a_character() {
+        assert_eq!(Chars::<4>::truncated("Größe").text(), "Größ");
+        assert_eq!(Chars::<4>::truncated("5 €").as_bytes(), b"5 ? ");
+        assert_eq!(Chars::<4>::truncated("").as_bytes(), b"    ");
+        assert_eq!(Chars::<4>::truncated("a\0bc").as_bytes(), b"a   ");
     }
 
     #[test]
-    fn zeros_equal_blanks_and_are_written_only_as_read() {
+    fn zero_padding_is_kept_only_on_request() {
         let zeros = Chars::<4>::from_bytes(*b"ab\0\0");
-        assert_eq!(zeros, Chars::cut("ab"));
-        assert_eq!(&written(&zeros, Coding::NATIVE)[..], b"ab  ");
+        assert_eq!(zeros, Chars::truncated("ab"));
+        assert_eq!(&encoded(&zeros, Coding::NATIVE)[..], b"ab  ");
         let mut out = BytesMut::new();
         Writer::as_read(&mut out, Coding::NATIVE).field(&zeros);
         assert_eq!(&out[..], b"ab\0\0");
     }
 
     #[test]
-    fn characters_outside_of_names_exist_in_other_sets() {
-        let field = Chars::<8>::cut("Größe #1");
+    fn non_name_characters_convert_between_code_pages() {
+        let field = Chars::<8>::truncated("Größe #1");
         for (ccsid, expected) in [
             (819, &b"Gr\xF6\xDFe #1"[..]),
             (850, b"Gr\x94\xE1e #1"),
@@ -335,13 +335,13 @@ mod tests {
             (273, b"\xC7\x99\x6A\xA1\x85\x40\x7B\xF1"),
         ] {
             let coding = Coding { order: ByteOrder::Big, ccsid: Ccsid(ccsid) };
-            assert_eq!(&written(&field, coding)[..], expected, "{ccsid}");
+            assert_eq!(&encoded(&field, coding)[..], expected, "{ccsid}");
             assert_eq!(Chars::<8>::read(expected, coding), field, "{ccsid}");
         }
     }
 
     #[test]
-    fn names_say_what_is_wrong_with_them() {
+    fn invalid_names_report_the_cause() {
         assert_eq!(QName::new(""), Err(NameError::Blank));
         let found = |text: &str| match QName::new(text) {
             Err(NameError::Character { found, .. }) => Some(found),
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn zero_padding_does_not_cut_text_that_has_grown() {
+    fn zero_padding_does_not_overwrite_expanded_text() {
         let coding = Coding { order: ByteOrder::Big, ccsid: Ccsid::UTF_8 };
         let mut out = BytesMut::new();
         Writer::as_read(&mut out, coding).field(&Chars::<6>::read(b"\xe4\xf6\0\0\0\0", coding));
@@ -364,24 +364,24 @@ mod tests {
 
     proptest! {
         #[test]
-        fn cut_text_is_a_prefix(text in ".{0,20}") {
-            let field = Chars::<12>::cut(&text);
+        fn truncated_text_is_a_prefix(text in ".{0,20}") {
+            let field = Chars::<12>::truncated(&text);
             let expected: String = text.chars().take(12).take_while(|c| *c != '\0')
                 .map(|c| if u32::from(c) < 256 { c } else { '?' }).collect();
             prop_assert_eq!(field.text(), expected.trim_end_matches(' '));
         }
 
         #[test]
-        fn any_bytes_come_back_with_zeros_as_blanks(bytes: [u8; 12]) {
+        fn bytes_round_trip_with_zeros_as_blanks(bytes: [u8; 12]) {
             let field = Chars::from_bytes(bytes);
-            let out = written(&field, Coding::NATIVE);
+            let out = encoded(&field, Coding::NATIVE);
             prop_assert_eq!(Chars::<12>::read(&out, Coding::NATIVE), field);
             prop_assert!(!out.contains(&0));
-            prop_assert_eq!(Chars::<12>::cut(&field.text()), field);
+            prop_assert_eq!(Chars::<12>::truncated(&field.text()), field);
         }
 
         #[test]
-        fn no_byte_is_lost_in_a_single_byte_set(bytes: [u8; 12], ccsid in prop::sample::select(vec![37, 437, 500, 819, 850, 1141, 1252, 943])) {
+        fn single_byte_code_pages_are_lossless(bytes: [u8; 12], ccsid in prop::sample::select(vec![37, 437, 500, 819, 850, 1141, 1252, 943])) {
             let coding = Coding { order: ByteOrder::Big, ccsid: Ccsid(ccsid) };
             let mut out = BytesMut::new();
             Writer::as_read(&mut out, coding).field(&Chars::<12>::read(&bytes, coding));
@@ -390,17 +390,17 @@ mod tests {
         }
 
         #[test]
-        fn names_come_back_from_both_character_sets(text in "[A-Za-z0-9./_%]{1,48}") {
+        fn names_round_trip_in_ascii_and_ebcdic(text in "[A-Za-z0-9./_%]{1,48}") {
             let name = QName::new(&text).unwrap();
             prop_assert!(name.is_valid() && !name.is_blank());
             prop_assert_eq!(name.to_string(), text);
             for coding in [Coding::NATIVE, EBCDIC] {
-                prop_assert_eq!(QName::read(&written(&name, coding), coding), name);
+                prop_assert_eq!(QName::read(&encoded(&name, coding), coding), name);
             }
         }
 
         #[test]
-        fn a_name_from_text_is_valid_or_refused(text in ".{0,60}") {
+        fn only_valid_names_are_accepted(text in ".{0,60}") {
             let valid = !text.is_empty() && text.len() <= 48 && text.bytes().all(is_name_byte);
             prop_assert_eq!(QName::new(&text).is_ok(), valid);
         }

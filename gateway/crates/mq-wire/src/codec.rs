@@ -89,7 +89,7 @@ impl Coding {
     }
 }
 
-/// The name and position of a field in a structure. See each structure's `FIELDS`.
+/// The name and position of a field in a structure. See each structure's `FIELDS_BYTES`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FieldInfo {
     /// The field's name in the structure declaration.
@@ -421,7 +421,7 @@ impl<'a> Writer<'a> {
 
     /// Creates a writer with the same settings for another buffer. Use it for a structure that must be
     /// truncated or measured before it is written.
-    pub fn beside<'b>(&self, out: &'b mut BytesMut) -> Writer<'b> {
+    pub fn with_buffer<'b>(&self, out: &'b mut BytesMut) -> Writer<'b> {
         Writer { out, coding: self.coding, as_read: self.as_read }
     }
 

@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_unique() {
+    fn codes_are_unique() {
         check(CompCode::ALL, CompCode::name, CompCode::meaning);
         check(Reason::ALL, Reason::name, Reason::meaning);
         check(Feedback::ALL, Feedback::name, Feedback::meaning);
@@ -186,13 +186,13 @@ mod tests {
     }
 
     #[test]
-    fn reasons_and_feedbacks_share_one_field_and_no_number() {
+    fn reason_and_feedback_codes_do_not_overlap() {
         let reasons: BTreeSet<_> = Reason::ALL.iter().map(|reason| reason.0).collect();
         assert!(Feedback::ALL.iter().filter(|code| code.0 != 0).all(|code| !reasons.contains(&code.0)));
     }
 
     #[test]
-    fn an_unknown_number_survives_and_shows_as_itself() {
+    fn unknown_code_is_displayed_as_number() {
         assert_eq!(Reason(2999).to_string(), "2999");
         assert_eq!(Reason::Q_FULL.to_string(), "2053 (MQRC_Q_FULL)");
         assert_eq!(Reason::MEDIUM_FULL.name(), Some("MQRC_STORAGE_MEDIUM_FULL"));

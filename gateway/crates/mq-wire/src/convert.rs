@@ -9,10 +9,10 @@
 //! The caller must truncate data that exceeds the buffer, and set the completion code. Any reason returned
 //! here is a warning.
 
-mod transcoder;
 mod ims;
 mod layout;
 mod pcf;
+mod transcoder;
 mod trigger;
 mod variable;
 
@@ -21,14 +21,14 @@ mod tests;
 
 use bytes::Bytes;
 
-use self::transcoder::{Between, Form, ensure};
-use self::layout::{HEADERS, Header, Length, More};
+use self::layout::{HEADERS, Header, Length, VariablePart};
 use self::pcf::Strings;
+use self::transcoder::{Form, Transcoder, ensure};
 use crate::{ByteOrder, Ccsid, EbcdicNewline, Encoding, FormatName, Mqmd, Mqxqh, Reader, Reason};
 
 /// The format, encoding and character set that a message descriptor or header declares for the data after it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Described {
+pub struct DataDescription {
     /// The format of the data.
     pub format: FormatName,
     /// The encoding of numbers in the data.
@@ -37,21 +37,21 @@ pub struct Described {
     pub ccsid: Ccsid,
 }
 
-impl Described {
+impl DataDescription {
     /// Returns the description in `md`.
-    pub fn by(md: &Mqmd) -> Self {
+    pub fn from_md(md: &Mqmd) -> Self {
         Self { format: md.format, encoding: md.encoding, ccsid: md.ccsid }
     }
 
     /// Copies this description into `md`.
-    pub fn describe_in(self, md: &mut Mqmd) {
+    pub fn apply_to(self, md: &mut Mqmd) {
         (md.format, md.encoding, md.ccsid) = (self.format, self.encoding, self.ccsid);
     }
 }
 
 /// The target and options of a message conversion.
 #[derive(Debug, Clone, Copy)]
-pub struct Wanted {
+pub struct ConvertOptions {
     /// The requested encoding, from the descriptor passed to MQGET.
     pub encoding: Encoding,
     /// The requested character set, from the descriptor passed to MQGET. 0 selects the queue manager's.
@@ -68,9 +68,9 @@ pub struct Wanted {
 
 /// The result of [`convert_message`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Converted {
+pub struct ConvertedMessage {
     /// The description to return in the message descriptor.
-    pub described: Described,
+    pub described: DataDescription,
     /// The converted data. It shares the input buffer if nothing changed.
     pub data: Bytes,
     /// The reason to return with MQCC_WARNING, or MQRC_NONE on success.
@@ -89,94 +89,108 @@ pub struct Converted {
 /// - Characters that the target lacks become its substitution character, without a warning.
 /// - A malformed header, or data that does not match its format, is left unchanged together with everything
 ///   after it (reason 2110).
-pub fn convert_message(of: Described, data: &Bytes, wanted: &Wanted) -> Converted {
-    let converted = walk(of, data, wanted);
-    let warning = if is_damage(converted.warning) { Reason::FORMAT_ERROR } else { converted.warning };
-    Converted { warning, ..converted }
+pub fn convert_message(source: DataDescription, data: &Bytes, options: &ConvertOptions) -> ConvertedMessage {
+    let converted = convert_parts(source, data, options);
+    let warning =
+        if is_malformed_structure(converted.warning) { Reason::FORMAT_ERROR } else { converted.warning };
+    ConvertedMessage { warning, ..converted }
 }
 
 /// Returns `true` if `reason` reports a specific malformed structure.
-fn is_damage(reason: Reason) -> bool {
+fn is_malformed_structure(reason: Reason) -> bool {
     const COMMANDS: [Reason; 3] = [Reason::PCF_ERROR, Reason::TM_ERROR, Reason::RFH_STRING_ERROR];
     COMMANDS.contains(&reason) || HEADERS.iter().any(|header| header.error == reason)
 }
 
-fn walk(of: Described, data: &Bytes, wanted: &Wanted) -> Converted {
-    let of = Described { ccsid: own(of.ccsid, wanted), ..of };
+fn convert_parts(source: DataDescription, data: &Bytes, options: &ConvertOptions) -> ConvertedMessage {
+    let source = DataDescription { ccsid: resolve_ccsid(source.ccsid, options), ..source };
     if data.is_empty() {
-        return Converted { described: of, data: data.clone(), warning: Reason::NONE };
+        return ConvertedMessage { described: source, data: data.clone(), warning: Reason::NONE };
     }
-    let target = Form { encoding: wanted.encoding, ccsid: own(wanted.ccsid, wanted) };
-    let mut walk =
-        Walk { data, wanted, target, at: 0, out: None, first: of, header: None, undo: None, partial: false };
-    let warning = walk.run(of);
-    let (described, out, at) = (walk.first, walk.out, walk.at);
+    let target = Form { encoding: options.encoding, ccsid: resolve_ccsid(options.ccsid, options) };
+    let mut converter = MessageConverter {
+        data,
+        options,
+        target,
+        position: 0,
+        out: None,
+        first: source,
+        header: None,
+        checkpoint: None,
+        partial: false,
+    };
+    let warning = converter.run(source);
+    let (described, out, at) = (converter.first, converter.out, converter.position);
     let Some(mut out) = out else {
-        return Converted { described, data: data.clone(), warning };
+        return ConvertedMessage { described, data: data.clone(), warning };
     };
     out.extend_from_slice(&data[at..]);
-    let fitted = data.len() <= wanted.buffer_length;
-    if fitted && out.len() > wanted.buffer_length && !wanted.accept_truncated {
-        return Converted { described: of, data: data.clone(), warning: Reason::CONVERTED_MSG_TOO_BIG };
+    let fitted = data.len() <= options.buffer_length;
+    if fitted && out.len() > options.buffer_length && !options.accept_truncated {
+        return ConvertedMessage {
+            described: source,
+            data: data.clone(),
+            warning: Reason::CONVERTED_MSG_TOO_BIG,
+        };
     }
-    Converted { described, data: Bytes::from(out), warning }
+    ConvertedMessage { described, data: Bytes::from(out), warning }
 }
 
 /// Resolves MQCCSI_Q_MGR to the queue manager's character set.
-fn own(ccsid: Ccsid, wanted: &Wanted) -> Ccsid {
-    if ccsid == Ccsid::Q_MGR { wanted.q_mgr_ccsid } else { ccsid }
+fn resolve_ccsid(ccsid: Ccsid, options: &ConvertOptions) -> Ccsid {
+    if ccsid == Ccsid::Q_MGR { options.q_mgr_ccsid } else { ccsid }
 }
 
 /// The state of a conversion that proceeds through a message one part at a time.
-struct Walk<'a> {
+struct MessageConverter<'a> {
     data: &'a [u8],
-    wanted: &'a Wanted,
+    options: &'a ConvertOptions,
     target: Form,
     /// The number of input bytes processed.
-    at: usize,
+    position: usize,
     /// The output so far, or `None` while it is identical to the input.
     out: Option<Vec<u8>>,
     /// The description of the first part, which is returned in the message descriptor.
-    first: Described,
+    first: DataDescription,
     /// The header that precedes the next part.
-    header: Option<Before>,
+    header: Option<PrecedingHeader>,
     /// The state to restore on failure. It is saved before headers that cannot describe the following part
     /// separately.
-    undo: Option<Undo>,
+    checkpoint: Option<Checkpoint>,
     /// Whether headers were converted to the queue manager's form instead of the requested one.
     partial: bool,
 }
 
 /// The header that precedes, and therefore describes, the current part.
 #[derive(Clone, Copy)]
-struct Before {
+struct PrecedingHeader {
     /// The output offset of the header's Encoding field, which starts the description.
-    next: usize,
+    description_offset: usize,
     /// The header's own encoding and character set in the output.
     form: Form,
     /// The raw value of the header's CodedCharSetId field.
     ccsid: Ccsid,
     /// The description of the part, with special CCSID values resolved.
-    described: Described,
+    described: DataDescription,
     /// Whether the part inherits the header's form, so that the description fields are unused.
-    passes_form_on: bool,
+    data_inherits_form: bool,
 }
 
-struct Undo {
-    described: Described,
-    at: usize,
+struct Checkpoint {
+    described: DataDescription,
+    position: usize,
     length: Option<usize>,
-    first: Described,
-    header: Option<Before>,
+    first: DataDescription,
+    header: Option<PrecedingHeader>,
 }
 
-impl Walk<'_> {
-    fn run(&mut self, of: Described) -> Reason {
-        let mut described = of;
+impl MessageConverter<'_> {
+    fn run(&mut self, source: DataDescription) -> Reason {
+        let mut described = source;
         loop {
-            let rest = &self.data[self.at..];
+            let rest = &self.data[self.position..];
             if rest.is_empty() {
-                return self.done();
+                return self.final_reason();
             }
             let header = HEADERS.iter().find(|header| header.format == described.format);
             let step = match header {
@@ -185,83 +199,92 @@ impl Walk<'_> {
             };
             match step {
                 Ok(Some(next)) => described = next,
-                Ok(None) => return self.done(),
-                Err(reason) => return self.failed(described, reason),
+                Ok(None) => return self.final_reason(),
+                Err(reason) => return self.abort(described, reason),
             }
         }
     }
 
-    fn done(&self) -> Reason {
+    fn final_reason(&self) -> Reason {
         if self.partial { Reason::PARTIALLY_CONVERTED } else { Reason::NONE }
     }
 
     /// Stops converting, so that the remaining parts stay unchanged, and returns `reason`.
-    fn failed(&mut self, described: Described, reason: Reason) -> Reason {
-        if let Some(undo) = self.undo.take() {
-            (self.at, self.first, self.header) = (undo.at, undo.first, undo.header);
-            match (undo.length, &mut self.out) {
+    fn abort(&mut self, described: DataDescription, reason: Reason) -> Reason {
+        if let Some(checkpoint) = self.checkpoint.take() {
+            (self.position, self.first, self.header) =
+                (checkpoint.position, checkpoint.first, checkpoint.header);
+            match (checkpoint.length, &mut self.out) {
                 (Some(length), Some(out)) => out.truncate(length),
                 _ => self.out = None,
             }
-            self.describe(undo.described);
+            self.record_description(checkpoint.described);
             return reason;
         }
-        self.describe(described);
+        self.record_description(described);
         reason
     }
 
     /// Converts one header and returns the description of the next part, or `None` if it cannot be
     /// determined.
-    fn header(&mut self, header: &'static Header, described: Described) -> Result<Option<Described>, Reason> {
+    fn header(
+        &mut self,
+        header: &'static Header,
+        described: DataDescription,
+    ) -> Result<Option<DataDescription>, Reason> {
         let from = Form { encoding: described.encoding, ccsid: described.ccsid };
         let to = self.header_target(header)?;
-        let rest = &self.data[self.at..];
-        let length = match self.measure(header, from) {
+        let rest = &self.data[self.position..];
+        let length = match self.validate_header(header, from) {
             Ok(length) => length,
             // A malformed header is not an error if it needs no conversion.
             Err(_) if from == to => return Ok(None),
             Err(reason) => return Err(reason),
         };
         let bytes = &rest[..length];
-        let next = next_of(header, bytes, from);
-        if header.passes_form_on && self.undo.is_none() {
-            self.undo = Some(Undo {
+        let next = next_description(header, bytes, from);
+        if header.data_inherits_form && self.checkpoint.is_none() {
+            self.checkpoint = Some(Checkpoint {
                 described,
-                at: self.at,
+                position: self.position,
                 length: self.out.as_ref().map(Vec::len),
                 first: self.first,
                 header: self.header,
             });
         }
-        let start = self.out.as_ref().map_or(self.at, Vec::len);
+        let start = self.out.as_ref().map_or(self.position, Vec::len);
         if from != to {
             ensure(!from.ccsid.is_utf_16(), Reason::SOURCE_CCSID_ERROR)?;
-            let between = Between::new(from, to, self.wanted.newline, true)?;
+            let transcoder = Transcoder::new(from, to, self.options.newline, true)?;
             let mut converted = Vec::with_capacity(length);
-            convert_header(header, bytes, &between, &mut converted)?;
+            convert_header(header, bytes, &transcoder, &mut converted)?;
             self.out().extend_from_slice(&converted);
-            self.describe(Described { format: described.format, encoding: to.encoding, ccsid: to.ccsid });
+            self.record_description(DataDescription {
+                format: described.format,
+                encoding: to.encoding,
+                ccsid: to.ccsid,
+            });
             self.partial |= to != self.target;
         } else if let Some(out) = &mut self.out {
             out.extend_from_slice(bytes);
         }
-        self.at += length;
-        if !header.passes_form_on {
-            self.undo = None;
+        self.position += length;
+        if !header.data_inherits_form {
+            self.checkpoint = None;
         }
-        let resolved = if header.passes_form_on {
-            Described { format: next.format, ..described }
+        let resolved = if header.data_inherits_form {
+            DataDescription { format: next.format, ..described }
         } else if next.ccsid == Ccsid::INHERIT {
-            Described { ccsid: described.ccsid, ..next }
+            DataDescription { ccsid: described.ccsid, ..next }
         } else {
-            Described { ccsid: own(next.ccsid, self.wanted), ..next }
+            DataDescription { ccsid: resolve_ccsid(next.ccsid, self.options), ..next }
         };
-        self.header = Some(Before {
-            next: start + header.next,
+        self.header = Some(PrecedingHeader {
+            description_offset: start + header.description_offset,
             form: to,
             ccsid: next.ccsid,
             described: resolved,
-            passes_form_on: header.passes_form_on,
+            data_inherits_form: header.data_inherits_form,
         });
         Ok(Some(resolved))
     }
@@ -272,17 +295,17 @@ impl Walk<'_> {
             return Ok(self.target);
         }
         // The data after such a header shares the header's form, so it cannot be UTF-16.
-        ensure(!header.passes_form_on, Reason::TARGET_CCSID_ERROR)?;
-        Ok(Form { encoding: Encoding::NATIVE, ccsid: self.wanted.q_mgr_ccsid })
+        ensure(!header.data_inherits_form, Reason::TARGET_CCSID_ERROR)?;
+        Ok(Form { encoding: Encoding::NATIVE, ccsid: self.options.q_mgr_ccsid })
     }
 
     /// Validates the next header and returns its length.
-    fn measure(&self, header: &Header, from: Form) -> Result<usize, Reason> {
+    fn validate_header(&self, header: &Header, from: Form) -> Result<usize, Reason> {
         ensure(!from.ccsid.is_utf_16(), Reason::SOURCE_CCSID_ERROR)?;
-        let rest = &self.data[self.at..];
+        let rest = &self.data[self.position..];
         // An ASCII header that is declared as EBCDIC would be converted to garbage.
-        let own = crate::Coding::of_header(from.encoding, from.ccsid, rest);
-        ensure(own.ccsid.is_ebcdic() || !from.ccsid.is_ebcdic(), header.error)?;
+        let detected = crate::Coding::of_header(from.encoding, from.ccsid, rest);
+        ensure(detected.ccsid.is_ebcdic() || !from.ccsid.is_ebcdic(), header.error)?;
         let mut reader = Reader::new(rest, from.coding());
         let invalid = |_| header.error;
         reader.struc_id("", header.id).map_err(invalid)?;
@@ -297,8 +320,8 @@ impl Walk<'_> {
             }
         };
         let is_variable = matches!(header.length, Length::Variable(_));
-        let right = length == *fixed || (is_variable && length > *fixed);
-        ensure(right && length <= rest.len(), header.error)?;
+        let valid = length == *fixed || (is_variable && length > *fixed);
+        ensure(valid && length <= rest.len(), header.error)?;
         if header.id == Mqxqh::ID {
             Mqxqh::decode(&mut Reader::new(rest, from.coding())).map_err(|_| header.error)?;
         }
@@ -306,20 +329,20 @@ impl Walk<'_> {
     }
 
     /// Converts the data after the last header.
-    fn body(&mut self, described: Described) -> Result<(), Reason> {
+    fn body(&mut self, described: DataDescription) -> Result<(), Reason> {
         let from = Form { encoding: described.encoding, ccsid: described.ccsid };
         if from == self.target {
             return Ok(());
         }
-        let (to, newline, format) = (self.target, self.wanted.newline, described.format);
-        let rest = &self.data[self.at..];
+        let (to, newline, format) = (self.target, self.options.newline, described.format);
+        let rest = &self.data[self.position..];
         let mut converted = Vec::new();
         let is_command = [FormatName::ADMIN, FormatName::EVENT, FormatName::PCF].contains(&format);
         if format == FormatName::STRING {
             let numbers = from.ccsid.is_utf_16() || to.ccsid.is_utf_16();
-            let between = Between::new(from, to, newline, numbers)?;
-            if between.keeps_text() {
-                self.describe(Described { format, encoding: to.encoding, ccsid: to.ccsid });
+            let transcoder = Transcoder::new(from, to, newline, numbers)?;
+            if transcoder.keeps_text() {
+                self.record_description(DataDescription { format, encoding: to.encoding, ccsid: to.ccsid });
                 return Ok(());
             }
             // A byte order mark belongs to the UTF-16 form, not to the text.
@@ -328,43 +351,47 @@ impl Walk<'_> {
                 ByteOrder::Little => [0xFF, 0xFE],
             };
             let leaves_utf_16 = from.ccsid.is_utf_16() && !to.ccsid.is_utf_16();
-            between
+            transcoder
                 .text(rest.strip_prefix(&mark).filter(|_| leaves_utf_16).unwrap_or(rest), &mut converted)?;
         } else if is_command && from.ccsid == Ccsid::EMBEDDED {
-            let between = Between::embedded(from, to, newline)?;
-            pcf::message(rest, &Strings { between: &between, default: None }, &mut converted)?;
+            let transcoder = Transcoder::embedded(from, to, newline)?;
+            pcf::convert_pcf(rest, &Strings { base: &transcoder, default: None }, &mut converted)?;
         } else if is_command {
-            let between = Between::new(from, to, newline, true)?;
-            pcf::message(rest, &Strings { between: &between, default: Some(&between) }, &mut converted)?;
+            let transcoder = Transcoder::new(from, to, newline, true)?;
+            pcf::convert_pcf(
+                rest,
+                &Strings { base: &transcoder, default: Some(&transcoder) },
+                &mut converted,
+            )?;
         } else if format == FormatName::TRIGGER {
             ensure(!from.ccsid.is_utf_16(), Reason::SOURCE_CCSID_ERROR)?;
             ensure(!to.ccsid.is_utf_16(), Reason::TARGET_CCSID_ERROR)?;
-            trigger::message(rest, &Between::new(from, to, newline, true)?, &mut converted)?;
+            trigger::convert_trigger(rest, &Transcoder::new(from, to, newline, true)?, &mut converted)?;
         } else if format == FormatName::IMS_VAR_STRING {
-            ims::message(rest, &Between::new(from, to, newline, true)?, &mut converted)?;
+            ims::convert_ims(rest, &Transcoder::new(from, to, newline, true)?, &mut converted)?;
         } else {
             return Err(Reason::FORMAT_ERROR);
         }
         self.out().extend_from_slice(&converted);
-        self.at = self.data.len();
-        self.describe(Described { format, encoding: to.encoding, ccsid: to.ccsid });
+        self.position = self.data.len();
+        self.record_description(DataDescription { format, encoding: to.encoding, ccsid: to.ccsid });
         Ok(())
     }
 
     /// Returns the output buffer. The first call copies the input processed so far.
     fn out(&mut self) -> &mut Vec<u8> {
-        self.out.get_or_insert_with(|| self.data[..self.at].to_vec())
+        self.out.get_or_insert_with(|| self.data[..self.position].to_vec())
     }
 
     /// Records the form of the current part in the preceding header, or in the descriptor if there is no
     /// header.
-    fn describe(&mut self, described: Described) {
+    fn record_description(&mut self, described: DataDescription) {
         let Some(header) = self.header else {
             self.first = described;
             return;
         };
         // This header's description fields are reserved and must not change.
-        if header.passes_form_on {
+        if header.data_inherits_form {
             return;
         }
         let ccsid = match header.ccsid {
@@ -376,15 +403,16 @@ impl Walk<'_> {
         if unchanged && self.out.is_none() {
             return;
         }
-        let between = [described.encoding.0, ccsid.0].map(|value| match header.form.encoding.byte_order() {
-            ByteOrder::Big => value.to_be_bytes(),
-            ByteOrder::Little => value.to_le_bytes(),
-        });
+        let transcoder =
+            [described.encoding.0, ccsid.0].map(|value| match header.form.encoding.byte_order() {
+                ByteOrder::Big => value.to_be_bytes(),
+                ByteOrder::Little => value.to_le_bytes(),
+            });
         let out = self.out();
-        for (field, bytes) in between.iter().enumerate() {
-            let at = header.next + 4 * field;
-            if let Some(place) = out.get_mut(at..at + 4) {
-                place.copy_from_slice(bytes);
+        for (field, bytes) in transcoder.iter().enumerate() {
+            let at = header.description_offset + 4 * field;
+            if let Some(slot) = out.get_mut(at..at + 4) {
+                slot.copy_from_slice(bytes);
             }
         }
     }
@@ -392,29 +420,34 @@ impl Walk<'_> {
 
 /// Reads a header's description of the next part. The header's length has been validated, so the fields are
 /// present.
-fn next_of(header: &Header, bytes: &[u8], from: Form) -> Described {
-    let mut reader = Reader::new(bytes.get(header.next..).unwrap_or_default(), from.coding());
-    Described {
+fn next_description(header: &Header, bytes: &[u8], from: Form) -> DataDescription {
+    let mut reader = Reader::new(bytes.get(header.description_offset..).unwrap_or_default(), from.coding());
+    DataDescription {
         encoding: reader.field("", "Encoding").unwrap_or(from.encoding),
         ccsid: reader.field("", "CodedCharSetId").unwrap_or(from.ccsid),
         format: reader.field("", "Format").unwrap_or_default(),
     }
 }
 
-/// Converts a header that `measure` has validated.
-fn convert_header(header: &Header, bytes: &[u8], between: &Between, out: &mut Vec<u8>) -> Result<(), Reason> {
+/// Converts a header that `validate_header` has validated.
+fn convert_header(
+    header: &Header,
+    bytes: &[u8],
+    transcoder: &Transcoder,
+    out: &mut Vec<u8>,
+) -> Result<(), Reason> {
     let start = out.len();
     let fixed = match header.length {
         Length::Variable(_) => header.versions.iter().map(|(_, length)| *length).max().unwrap_or_default(),
         Length::Version | Length::Fixed => bytes.len(),
     };
-    layout::convert(&bytes[..fixed], header.fields, between, out)?;
+    layout::convert(&bytes[..fixed], header.fields, transcoder, out)?;
     match header.length {
         Length::Version | Length::Fixed => Ok(()),
-        Length::Variable(More::Rfh) => variable::rfh(bytes, between, out, start),
-        Length::Variable(More::Rfh2) => variable::rfh2(bytes, between, out),
-        Length::Variable(More::Rmh) => variable::rmh(bytes, between, out, start),
-        Length::Variable(More::Dh) => variable::dh(bytes, between, out, start),
-        Length::Variable(More::Eph) => pcf::embedded(bytes, between, out, start),
+        Length::Variable(VariablePart::Rfh) => variable::rfh(bytes, transcoder, out, start),
+        Length::Variable(VariablePart::Rfh2) => variable::rfh2(bytes, transcoder, out),
+        Length::Variable(VariablePart::Rmh) => variable::rmh(bytes, transcoder, out, start),
+        Length::Variable(VariablePart::Dh) => variable::dh(bytes, transcoder, out, start),
+        Length::Variable(VariablePart::Eph) => pcf::convert_eph(bytes, transcoder, out, start),
     }
 }

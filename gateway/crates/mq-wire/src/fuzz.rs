@@ -10,9 +10,9 @@ pub use self::seeds::messages;
 use crate::pcf::Message;
 use crate::samples::{CODINGS, all_samples};
 use crate::{
-    Body, ByteOrder, Ccsid, Described, EbcdicNewline, Encoding, Folder, FormatName, GetOptions,
-    PropertyControl, Reason, SegmentHeader, Wanted, Writer, convert_message, decode_text, deliver,
-    encode_text, properties_length, properties_of, rfh2_of, without_properties,
+    Body, ByteOrder, Ccsid, ConvertOptions, DataDescription, EbcdicNewline, Encoding, Folder, FormatName,
+    GetOptions, PropertyControl, Reason, SegmentHeader, Writer, convert_message, decode_text, deliver,
+    encode_text, parse_properties, prepend_properties, properties_length, without_properties,
 };
 
 /// Decodes the bytes as a segment, and checks that the body round-trips.
@@ -64,13 +64,13 @@ pub fn text(bytes: &[u8]) {
 /// Converts the bytes as a message of every format.
 pub fn conversion(bytes: &[u8]) {
     for format in FormatName::BUILT_IN.iter().chain([&FormatName::NONE]) {
-        conversion_of(*format, bytes);
+        conversion_with_format(*format, bytes);
     }
 }
 
 /// Converts the bytes as a message of `format`. Checks that growth is bounded, and that a conversion without
 /// a warning is idempotent.
-pub fn conversion_of(format: FormatName, bytes: &[u8]) {
+pub fn conversion_with_format(format: FormatName, bytes: &[u8]) {
     const NUMBERS: [(Encoding, Encoding); 3] = [
         (Encoding::BIG, Encoding::LITTLE),
         (Encoding::LITTLE, Encoding::BIG),
@@ -82,7 +82,7 @@ pub fn conversion_of(format: FormatName, bytes: &[u8]) {
     for ((source, target), (from, to)) in
         NUMBERS.into_iter().flat_map(|numbers| SETS.map(|sets| (numbers, sets)))
     {
-        let wanted = Wanted {
+        let options = ConvertOptions {
             encoding: target,
             ccsid: Ccsid(to),
             q_mgr_ccsid: Ccsid::LATIN_1,
@@ -90,12 +90,12 @@ pub fn conversion_of(format: FormatName, bytes: &[u8]) {
             accept_truncated: false,
             newline: EbcdicNewline::NlToLf,
         };
-        let of = Described { format, encoding: source, ccsid: Ccsid(from) };
-        let once = convert_message(of, &data, &wanted);
+        let description = DataDescription { format, encoding: source, ccsid: Ccsid(from) };
+        let once = convert_message(description, &data, &options);
         assert!(once.data.len() <= 4 * data.len() + 8, "{format} grew to {}", once.data.len());
         assert!(once.described.format == format, "{format} became {}", once.described.format);
         if once.warning == Reason::NONE {
-            let twice = convert_message(once.described, &once.data, &wanted);
+            let twice = convert_message(once.described, &once.data, &options);
             assert!(twice == once, "{format} differs when it is converted again");
         }
     }
@@ -107,18 +107,27 @@ pub fn properties(bytes: &[u8]) {
     let data = Bytes::copy_from_slice(bytes);
     for coding in CODINGS {
         let encoding = if coding.order == ByteOrder::Big { Encoding::BIG } else { Encoding::LITTLE };
-        let of = Described { format: FormatName::RF_HEADER_2, encoding, ccsid: coding.ccsid };
-        assert!(properties_length(of, &data) <= data.len(), "properties are longer than the message");
+        let description = DataDescription { format: FormatName::RF_HEADER_2, encoding, ccsid: coding.ccsid };
+        assert!(
+            properties_length(description, &data) <= data.len(),
+            "properties are longer than the message"
+        );
         for control in (0..5).filter_map(PropertyControl::of) {
-            let delivered = deliver(control, GetOptions::empty(), false, of, &data);
+            let delivered = deliver(control, GetOptions::empty(), false, description, &data);
             assert!(delivered.is_ok_and(|(_, rest)| rest.len() <= data.len()), "{control:?} makes it longer");
         }
-        let properties = properties_of(of, &data);
-        let (rest_of, rest) = without_properties(of, &data);
-        assert!(properties_of(rest_of, &rest).is_empty(), "properties are left");
-        assert!(without_properties(rest_of, &rest) == (rest_of, rest.clone()), "it differs the second time");
-        let (again_of, again) = rfh2_of(&properties, rest_of, &rest);
-        assert!(properties_of(again_of, &again).len() == properties.len(), "properties were lost");
+        let properties = parse_properties(description, &data);
+        let (rest_description, rest) = without_properties(description, &data);
+        assert!(parse_properties(rest_description, &rest).is_empty(), "properties are left");
+        assert!(
+            without_properties(rest_description, &rest) == (rest_description, rest.clone()),
+            "it differs the second time"
+        );
+        let (again_description, again) = prepend_properties(&properties, rest_description, &rest);
+        assert!(
+            parse_properties(again_description, &again).len() == properties.len(),
+            "properties were lost"
+        );
     }
     let text = String::from_utf8_lossy(bytes);
     if let Err(error) = Folder::parse(&text) {

@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hex_that_is_none_is_refused() {
+    fn rejects_invalid_hex() {
         assert_eq!(MsgToken::from_hex("0"), None);
         assert_eq!(MsgToken::from_hex("0G"), None);
         assert_eq!(MsgToken::from_hex("+1"), None);
@@ -98,7 +98,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn ids_come_back_from_their_text(bytes: [u8; 24]) {
+        fn ids_round_trip_through_hex(bytes: [u8; 24]) {
             let id = MsgId(bytes);
             prop_assert_eq!(MsgId::from_hex(&id.to_string()), Some(id));
             prop_assert_eq!(MsgId::from_hex(&id.to_string().to_lowercase()), Some(id));

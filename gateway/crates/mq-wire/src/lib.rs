@@ -34,6 +34,7 @@ mod xqh;
 
 mod body;
 mod call;
+mod released;
 mod segment;
 
 pub mod pcf;
@@ -63,7 +64,7 @@ pub use codec::{
     Writer,
 };
 pub use constants::{ApplType, CompCode, Feedback, MsgType, ObjectType, Persistence, Reason, Selector};
-pub use convert::{Converted, Described, Wanted, convert_message};
+pub use convert::{ConvertOptions, ConvertedMessage, DataDescription, convert_message};
 pub use dlh::Mqdlh;
 pub use gmo::Mqgmo;
 pub use ids::{AccountingToken, CorrelId, GroupId, Luwid, MsgId, MsgToken};
@@ -75,10 +76,12 @@ pub use options::{
     ReportOptions,
 };
 pub use pmo::Mqpmo;
+#[doc(hidden)]
+pub use released::*;
 pub use rfh2::{
     Folder, FolderError, Mqrfh2, Properties, Property, PropertyControl, PropertyNameError, PropertyValue,
-    behind_properties, check_folders, check_property_name, deliver, properties_length, properties_of,
-    rfh2_of, without_properties,
+    check_folders, check_property_name, deliver, parse_properties, prepend_properties, properties_length,
+    skip_properties, without_properties,
 };
 pub use segment::{
     AsyncMessage, CapFlags1, CapFlags2, CapFlags3, ConnAuth, ControlFlags1, ControlFlags2, ErrFlags1,

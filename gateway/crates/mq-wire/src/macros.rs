@@ -5,7 +5,7 @@
 /// Declares an MQ structure from its identifier, versions, fields and defaults, as listed in the IBM MQ
 /// reference.
 ///
-/// Generates a type with a `version` field, `Default`, `ID`, `FIELDS` (name, offset, length, version),
+/// Generates a type with a `version` field, `Default`, `ID`, `FIELDS_BYTES` (name, offset, length, version),
 /// `length`, `decode` and `encode`. The declared length of each version is checked against its fields at
 /// compile time.
 #[macro_export]
@@ -105,7 +105,7 @@ macro_rules! wire_struct {
 /// are kept. Encoding reproduces the original length and trailing bytes.
 ///
 /// Generates a type with `length` (the length of the known part), `tail` (the bytes after it), `Default`
-/// (with all fields), `ID`, `LEAST`, `WHOLE`, `FIELDS`, `decode` and `encode`.
+/// (with all fields), `ID`, `LEAST`, `WHOLE`, `FIELDS_BYTES`, `decode` and `encode`.
 #[macro_export]
 macro_rules! sized_struct {
     (
@@ -184,7 +184,7 @@ macro_rules! sized_struct {
             /// Appends the first `length` bytes of the structure, followed by `tail`.
             pub fn encode(&self, writer: &mut $crate::Writer<'_>) {
                 let mut whole = bytes::BytesMut::with_capacity(Self::WHOLE);
-                let mut fields = writer.beside(&mut whole);
+                let mut fields = writer.with_buffer(&mut whole);
                 fields.struc_id(Self::ID);
                 $(fields.field(&self.$field);)*
                 writer.raw(&whole[..self.length.clamp(Self::LEAST, Self::WHOLE)]);

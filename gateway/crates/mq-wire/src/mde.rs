@@ -32,7 +32,7 @@ wire_struct! {
 
 impl Mqmde {
     /// Builds an extension from a version 2 descriptor, for recipients that use only version 1.
-    pub fn of(md: &Mqmd) -> Self {
+    pub fn from_md(md: &Mqmd) -> Self {
         Self {
             encoding: md.encoding,
             ccsid: md.ccsid,

@@ -290,7 +290,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_what_is_set() {
+    fn lists_names_of_set_flags() {
         let check = |bits: u32, expected: &[&str]| {
             assert_eq!(ReportOptions::from_bits_retain(bits).names(), expected, "{bits:#x}");
         };

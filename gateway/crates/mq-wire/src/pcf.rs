@@ -80,7 +80,7 @@ pub struct Message {
 impl Message {
     /// Decodes a message of any type.
     pub fn decode(coding: Coding, bytes: &[u8]) -> Result<Self, PcfError> {
-        Self::decode_if(coding, bytes, |_| Ok(()))
+        Self::decode_with_check(coding, bytes, |_| Ok(()))
     }
 
     /// Decodes a command, validating the header before the parameters as a command server does.
@@ -89,10 +89,10 @@ impl Message {
     /// so its sequence number must be 1 ([`Reason::CCF_CFH_MSG_SEQ_NUMBER_ERR`]) and it must be marked as
     /// last ([`Reason::CCF_CFH_CONTROL_ERROR`]).
     pub fn decode_command(coding: Coding, bytes: &[u8]) -> Result<Self, PcfError> {
-        Self::decode_if(coding, bytes, Header::check_command)
+        Self::decode_with_check(coding, bytes, Header::check_command)
     }
 
-    fn decode_if(
+    fn decode_with_check(
         coding: Coding,
         bytes: &[u8],
         check: fn(&Header) -> Result<(), PcfError>,
@@ -101,7 +101,7 @@ impl Message {
         let (header, count) = decoder.header()?;
         check(&header)?;
         let parameters = decoder.parameters(count)?;
-        decoder.end()?;
+        decoder.expect_end()?;
         Ok(Self { header, parameters })
     }
 

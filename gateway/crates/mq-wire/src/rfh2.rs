@@ -14,12 +14,12 @@ mod value;
 pub use self::deliver::{PropertyControl, deliver};
 pub use self::folder::{Folder, FolderError, Property};
 pub use self::properties::{
-    Properties, PropertyNameError, behind_properties, check_folders, check_property_name, properties_length,
-    properties_of, rfh2_of, without_properties,
+    Properties, PropertyNameError, check_folders, check_property_name, parse_properties, prepend_properties,
+    properties_length, skip_properties, without_properties,
 };
 pub use self::value::PropertyValue;
 
-use crate::ccsid::{Charset, decode_in, encode_in};
+use crate::ccsid::{Charset, decode_with_charset, encode_with_charset};
 use crate::{Ccsid, DecodeError, DecodeErrorKind, Encoding, FormatName, Reader, Writer};
 
 /// An MQRFH2 header and its folders.
@@ -99,7 +99,7 @@ impl Mqrfh2 {
         let at_ccsid = reader.clone();
         header.name_value_ccsid = reader.field(Self::TITLE, "NameValueCCSID")?;
         let charset = header.charset(reader).ok_or_else(|| {
-            let kind = range(header.name_value_ccsid.0, 1200, 17_584);
+            let kind = out_of_range(header.name_value_ccsid.0, 1200, 17_584);
             at_ccsid.error(Self::TITLE, "NameValueCCSID", kind)
         })?;
         while reader.position() < end {
@@ -107,18 +107,18 @@ impl Mqrfh2 {
             let length: i32 = reader.field(Self::TITLE, "NameValueLength")?;
             let left = end.saturating_sub(reader.position());
             if header.folders.len() == Self::FOLDERS_MAX {
-                let kind = range(Self::FOLDERS_MAX as i32 + 1, 0, Self::FOLDERS_MAX);
+                let kind = out_of_range(Self::FOLDERS_MAX as i32 + 1, 0, Self::FOLDERS_MAX);
                 return Err(at_length.error(Self::TITLE, "NameValueLength", kind));
             }
             let fits = usize::try_from(length).ok().filter(|length| *length <= left && length % 4 == 0);
             let Some(length) = fits.filter(|_| reader.position() <= end) else {
-                let kind = range(length, 0, left);
+                let kind = out_of_range(length, 0, left);
                 return Err(at_length.error(Self::TITLE, "NameValueLength", kind));
             };
             let at_text = reader.clone();
             let bytes = reader.take(Self::TITLE, "NameValueData", length)?;
-            let text = decode_in(bytes, charset, header.name_value_ccsid).ok_or_else(|| {
-                let kind = range(length as i32, 0, 0);
+            let text = decode_with_charset(bytes, charset, header.name_value_ccsid).ok_or_else(|| {
+                let kind = out_of_range(length as i32, 0, 0);
                 at_text.error(Self::TITLE, "NameValueData", kind)
             })?;
             header.folders.push(text.into_owned());
@@ -137,7 +137,7 @@ impl Mqrfh2 {
             .iter()
             .map(|text| {
                 // This cannot fail, because UTF-8 and UTF-16 can encode every character.
-                let bytes = encode_in(text, charset, self.name_value_ccsid).unwrap_or_default();
+                let bytes = encode_with_charset(text, charset, self.name_value_ccsid).unwrap_or_default();
                 let mut bytes = bytes.into_owned();
                 while !bytes.len().is_multiple_of(4) {
                     _ = charset.encode(' ', &mut bytes);
@@ -170,7 +170,7 @@ impl Mqrfh2 {
     }
 }
 
-fn range(found: i32, min: i64, max: impl TryInto<i64>) -> DecodeErrorKind {
+fn out_of_range(found: i32, min: i64, max: impl TryInto<i64>) -> DecodeErrorKind {
     DecodeErrorKind::Range { found: i64::from(found), min, max: max.try_into().unwrap_or(i64::MAX) }
 }
 
@@ -181,14 +181,14 @@ mod tests {
     use super::*;
     use crate::{ByteOrder, Coding};
 
-    fn written(header: &Mqrfh2, coding: Coding) -> Vec<u8> {
+    fn encoded(header: &Mqrfh2, coding: Coding) -> Vec<u8> {
         let mut out = BytesMut::new();
         header.encode(&mut Writer::new(&mut out, coding));
         out.to_vec()
     }
 
     #[test]
-    fn bytes_of_a_header() {
+    fn header_encodes_to_expected_bytes() {
         let header = Mqrfh2 {
             encoding: Encoding::BIG,
             ccsid: Ccsid::UTF_8,
@@ -197,7 +197,7 @@ mod tests {
             ..Mqrfh2::default()
         };
         let coding = Coding { order: ByteOrder::Big, ccsid: Ccsid::LATIN_1 };
-        let bytes = written(&header, coding);
+        let bytes = encoded(&header, coding);
         // The fields are Version, StrucLength, Encoding, CCSID, Format, Flags, NameValueCCSID and
         // NameValueLength, followed by the padded folder.
         let expected = [
@@ -211,26 +211,26 @@ mod tests {
     }
 
     #[test]
-    fn folders_in_utf_16_have_the_order_of_the_header() {
+    fn utf_16_folders_use_header_byte_order() {
         for (order, first) in [(ByteOrder::Big, [0, b'<']), (ByteOrder::Little, [b'<', 0])] {
             for ccsid in [1200, 13488, 17584].map(Ccsid) {
                 let folders = vec!["<usr><a>ä€😀</a></usr>".to_owned(), "<b/>".to_owned()];
                 let header = Mqrfh2 { name_value_ccsid: ccsid, folders, ..Mqrfh2::default() };
                 let coding = Coding { order, ccsid: Ccsid(500) };
-                let bytes = written(&header, coding);
+                let bytes = encoded(&header, coding);
                 assert_eq!(bytes[40..42], first);
                 let read = Mqrfh2::decode(&mut Reader::new(&bytes, coding)).unwrap();
                 let folders: Vec<_> = read.folders.iter().map(|folder| folder.trim_end()).collect();
                 assert_eq!(folders, header.folders);
-                assert_eq!(written(&read, coding), bytes);
+                assert_eq!(encoded(&read, coding), bytes);
             }
         }
     }
 
     #[test]
-    fn what_is_no_header_says_where() {
+    fn invalid_header_reports_field_and_offset() {
         let header = Mqrfh2 { folders: vec!["<usr/>".to_owned()], ..Mqrfh2::default() };
-        let good = written(&header, Coding::NATIVE);
+        let good = encoded(&header, Coding::NATIVE);
         let error = |change: &dyn Fn(&mut Vec<u8>)| {
             let mut bytes = good.clone();
             change(&mut bytes);

@@ -40,7 +40,7 @@ pub const CODINGS: [Coding; 3] = [
 pub fn all_samples() -> Vec<Sample> {
     let mut samples = Vec::new();
     for coding in CODINGS {
-        let list = &mut List { samples: &mut samples, coding };
+        let list = &mut SampleCollector { samples: &mut samples, coding };
         structures::add(list);
         segments::add(list);
         calls::add(list);
@@ -50,31 +50,31 @@ pub fn all_samples() -> Vec<Sample> {
 }
 
 /// Collects the samples for one coding.
-struct List<'a> {
+struct SampleCollector<'a> {
     samples: &'a mut Vec<Sample>,
     coding: Coding,
 }
 
-impl List<'_> {
+impl SampleCollector<'_> {
     /// Adds a sample that is invalid when truncated.
     fn add(&mut self, name: &'static str, encode: impl FnOnce(&mut Writer<'_>), decode: Decode) {
-        self.add_with_shorter(name, encode, decode, |_| false);
+        self.add_truncatable(name, encode, decode, |_| false);
     }
 
     /// Adds a sample that is still valid when truncated to a length that `legal_at` accepts.
-    fn add_with_shorter(
+    fn add_truncatable(
         &mut self,
         name: &'static str,
         encode: impl FnOnce(&mut Writer<'_>),
         decode: Decode,
         legal_at: fn(usize) -> bool,
     ) {
-        let bytes = written(self.coding, encode);
+        let bytes = encoded(self.coding, encode);
         self.samples.push(Sample { name, bytes, coding: self.coding, decode, legal_at });
     }
 }
 
-fn written(coding: Coding, encode: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
+fn encoded(coding: Coding, encode: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
     let mut out = BytesMut::new();
     encode(&mut Writer::as_read(&mut out, coding));
     out.to_vec()

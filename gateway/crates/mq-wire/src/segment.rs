@@ -134,7 +134,7 @@ impl SegmentHeader {
         bytes: &[u8],
         segment_bytes_max: usize,
     ) -> Result<Option<(SegmentHeader, usize)>, DecodeError> {
-        let Some((kind, ebcdic)) = eye_catcher(bytes)? else { return Ok(None) };
+        let Some((kind, ebcdic)) = parse_eye_catcher(bytes)? else { return Ok(None) };
         let at = |field, offset, kind| DecodeError { structure: TITLE, field, offset, kind };
         let Some(length) = bytes.get(4..8) else { return Ok(None) };
         let length = u32::from_be_bytes([length[0], length[1], length[2], length[3]]);
@@ -223,7 +223,7 @@ pub fn encode_segment(header: &SegmentHeader, body: &[u8], out: &mut BytesMut) {
 
 /// Parses the eye-catcher, and returns the header kind and whether it is EBCDIC. Returns `None` for a valid
 /// but incomplete prefix.
-fn eye_catcher(bytes: &[u8]) -> Result<Option<(SegmentKind, bool)>, DecodeError> {
+fn parse_eye_catcher(bytes: &[u8]) -> Result<Option<(SegmentKind, bool)>, DecodeError> {
     let start = &bytes[..bytes.len().min(4)];
     for kind in [SegmentKind::Tsh, SegmentKind::Tshm, SegmentKind::Tshc] {
         let (ascii, ebcdic) = kind.letter();
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn every_form_comes_back_and_every_cut_asks_for_more() {
+    fn headers_round_trip_and_prefixes_are_incomplete() {
         for kind in [SegmentKind::Tsh, SegmentKind::Tshm, SegmentKind::Tshc] {
             for (order, ebcdic) in
                 [(ByteOrder::Big, false), (ByteOrder::Little, false), (ByteOrder::Big, true)]
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_segment_is_refused_at_its_first_wrong_byte() {
+    fn invalid_eye_catcher_is_rejected_early() {
         for bytes in [&b"G"[..], b"TX", b"TSHX", &[0x16, 3, 1], &[0xE3, 0xE2, 0xC8, 0]] {
             let error = SegmentHeader::peek(bytes, 32_766).unwrap_err();
             assert_eq!((error.structure, error.field, error.offset), ("TSH", "StrucId", 0), "{bytes:?}");
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_is_refused_before_the_rest_is_there() {
+    fn invalid_length_is_rejected_early() {
         for length in [0_u32, 27, 32_767, u32::MAX] {
             let mut bytes = b"TSH ".to_vec();
             bytes.extend(length.to_be_bytes());
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_byte_order_is_refused() {
+    fn rejects_unknown_byte_order() {
         let mut out = BytesMut::new();
         encode_segment(&tshm(), &[], &mut out);
         out[16] = 3;
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ebcdic_eye_catcher_decides_for_the_names() {
+    fn ebcdic_eye_catcher_selects_ebcdic_names() {
         let header = SegmentHeader { ebcdic: true, ..tshm() };
         assert!(header.coding().ccsid.is_ebcdic());
         assert_eq!(tshm().coding().ccsid, Ccsid::LATIN_1);

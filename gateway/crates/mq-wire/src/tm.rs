@@ -34,7 +34,7 @@ impl Mqtm {
     /// The result has the same fields at the same offsets, all as characters, followed by `q_mgr`, the queue
     /// manager that the trigger monitor is connected to. The application type is left blank. Text is UTF-8,
     /// as programs expect in their arguments.
-    pub fn characters(&self, q_mgr: QMgrName) -> [u8; Self::CHARACTERS_LENGTH] {
+    pub fn to_mqtmc2(&self, q_mgr: QMgrName) -> [u8; Self::CHARACTERS_LENGTH] {
         let fields: [&[u8]; 10] = [
             b"TMC ",
             b"   2",
@@ -51,10 +51,10 @@ impl Mqtm {
         let mut rest = &mut characters[..];
         for field in fields {
             // The split always succeeds, because the field lengths add up to the structure's length.
-            if let Some((place, behind)) = std::mem::take(&mut rest).split_at_mut_checked(field.len()) {
-                place.copy_from_slice(field);
-                crate::encode_field(place, crate::Ccsid::UTF_8);
-                rest = behind;
+            if let Some((slot, after)) = std::mem::take(&mut rest).split_at_mut_checked(field.len()) {
+                slot.copy_from_slice(field);
+                crate::encode_field(slot, crate::Ccsid::UTF_8);
+                rest = after;
             }
         }
         characters
@@ -66,18 +66,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_started_program_gets_characters_only_at_the_places_of_the_manual() {
+    fn mqtmc2_matches_documented_layout() {
         let tm = Mqtm {
             q_name: QName::new("Q").unwrap(),
-            process_name: Chars::cut("P"),
-            trigger_data: Chars::cut("data"),
+            process_name: Chars::truncated("P"),
+            trigger_data: Chars::truncated("data"),
             appl_type: ApplType::UNIX,
-            appl_id: Chars::cut("/bin/serve"),
-            env_data: Chars::cut("-v"),
-            user_data: Chars::cut("tray 2"),
+            appl_id: Chars::truncated("/bin/serve"),
+            env_data: Chars::truncated("-v"),
+            user_data: Chars::truncated("tray 2"),
             ..Mqtm::default()
         };
-        let characters = tm.characters(QMgrName::new("QM1").unwrap());
+        let characters = tm.to_mqtmc2(QMgrName::new("QM1").unwrap());
         let table = [
             (0, 4, "TMC "),
             (4, 4, "   2"),

@@ -31,7 +31,7 @@ mod tests {
 
     const EBCDIC: Coding = Coding { order: ByteOrder::Big, ccsid: Ccsid(500) };
 
-    fn written(coding: Coding) -> bytes::BytesMut {
+    fn encoded(coding: Coding) -> bytes::BytesMut {
         let mut out = bytes::BytesMut::new();
         Mqxqh::default().encode(&mut Writer::new(&mut out, coding));
         assert_eq!(out.len(), Mqxqh::LENGTH);
@@ -39,14 +39,14 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_embedded_descriptor_is_refused_where_it_is_bad() {
+    fn invalid_embedded_descriptor_reports_offset() {
         for coding in [Coding::NATIVE, EBCDIC] {
-            let mut bytes = written(coding);
+            let mut bytes = encoded(coding);
             bytes[104] = 0;
             let error = Mqxqh::decode(&mut Reader::new(&bytes, coding)).unwrap_err();
             assert_eq!((error.structure, error.field, error.offset), ("MQMD", "StrucId", 104));
         }
-        let mut bytes = written(Coding::NATIVE);
+        let mut bytes = encoded(Coding::NATIVE);
         bytes[108] = 2;
         let error = Mqxqh::decode(&mut Reader::new(&bytes, Coding::NATIVE)).unwrap_err();
         assert_eq!((error.structure, error.field, error.offset), ("MQMD", "Version", 108));
@@ -54,9 +54,9 @@ mod tests {
     }
 
     #[test]
-    fn a_header_is_read_in_its_own_coding_whatever_was_announced() {
+    fn detected_coding_overrides_declared_coding() {
         for coding in [Coding::NATIVE, EBCDIC] {
-            let bytes = written(coding);
+            let bytes = encoded(coding);
             for ccsid in [819, 1208, 500, 870, 0] {
                 for encoding in [Encoding::BIG, Encoding::LITTLE] {
                     let found = Coding::of_header(encoding, Ccsid(ccsid), &bytes);
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn the_embedded_descriptor_is_always_version_1() {
+    fn embedded_descriptor_is_always_version_1() {
         let version_2 = Mqmd { version: 2, priority: 4, ..Mqmd::default() };
         let xqh = Mqxqh { msg_desc: version_2, ..Mqxqh::default() };
         let mut out = bytes::BytesMut::new();

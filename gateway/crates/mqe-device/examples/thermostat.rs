@@ -16,7 +16,9 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use mqe_device::{Device, DeviceOptions, NewPut, Place, PutOutcome, QMgrName, Received, text_message};
+use mqe_device::{
+    Device, DeviceOptions, NewPut, PutOutcome, QMgrName, Received, StateLocation, text_message,
+};
 
 const READINGS: &str = "DEV.QUEUE.1";
 const MEASURE_EVERY: Duration = Duration::from_secs(60);
@@ -44,7 +46,7 @@ async fn run(
     sensor: &Path,
 ) -> Result<std::convert::Infallible, Box<dyn Error>> {
     let options = DeviceOptions {
-        place: Place::Directory(directory.to_owned()),
+        place: StateLocation::Directory(directory.to_owned()),
         token: std::env::var("MQE_DEVICE_TOKEN").unwrap_or_default().into(),
         product: "thermostat".to_owned(),
         // Limit memory use, and keep the radio idle while the gateway is unreachable.
@@ -59,7 +61,7 @@ async fn run(
         tokio::select! {
             _ = timer.tick() => report(&mut device, sensor).await?,
             command = device.next(MEASURE_EVERY) => if let Some(command) = command? {
-                obey(&device, &command, directory).await?;
+                handle_command(&device, &command, directory).await?;
             },
         }
     }
@@ -85,12 +87,12 @@ async fn report(device: &mut Device, sensor: &Path) -> Result<(), Box<dyn Error>
     Ok(())
 }
 
-async fn obey(device: &Device, command: &Received, directory: &Path) -> Result<(), Box<dyn Error>> {
+async fn handle_command(device: &Device, command: &Received, directory: &Path) -> Result<(), Box<dyn Error>> {
     let answer = match String::from_utf8_lossy(&command.message.payload).trim().parse::<f32>() {
         Ok(degrees) if (5.0..=30.0).contains(&degrees) => {
             // If power fails after this line, the command is delivered again. Setting the value twice is
             // harmless.
-            keep_set_point(directory, degrees)?;
+            save_set_point(directory, degrees)?;
             format!("set to {degrees}")
         }
         _ => "refused: the set point must be a number from 5 to 30".to_owned(),
@@ -103,7 +105,7 @@ async fn obey(device: &Device, command: &Received, directory: &Path) -> Result<(
 
 /// Saves the set point for the control loop. After a power failure the file has either the old or the new
 /// value.
-fn keep_set_point(directory: &Path, degrees: f32) -> io::Result<()> {
+fn save_set_point(directory: &Path, degrees: f32) -> io::Result<()> {
     let new = directory.join("set-point.new");
     let mut file = File::create(&new)?;
     write!(file, "{degrees}")?;

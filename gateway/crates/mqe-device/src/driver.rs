@@ -10,15 +10,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mq_wire::Reason;
-use mqe::device_end::{Action, Device as Machine, DeviceRecord, DeviceSettings, EndWhy, PersistToken};
+use mqe::device_end::{Action, CloseReason, Device as Machine, DeviceRecord, DeviceSettings, PersistToken};
 use mqe::frame::{ErrorCode, MessageHead, PutOutcome};
 use mqe::{DeviceId, DeviceMessage, Sequence, Uid};
 use mqe_tls::Connector;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use super::link::{Link, LinkEvent, Output, Refusals, Suspects, entries};
-use super::status::count;
+use super::link::{Link, LinkEvent, Output, Refusals, SuspectAddresses, entries};
+use super::status::increment;
 use super::storage::{DeviceStore, Entry};
 use super::{DeviceError, DeviceOptions, Intake, NewPut, Received, Status};
 
@@ -50,13 +50,13 @@ pub(super) enum Decision {
 
 /// The entries to write in one iteration, and the notifications to send once they are durable.
 #[derive(Debug, Default)]
-struct Turn {
+struct PendingWrite {
     entries: Vec<Entry>,
     tokens: Vec<PersistToken>,
     stored: Vec<Uid>,
     /// The number of messages in `stored` that the gateway had sent before.
     resent: usize,
-    handed: Vec<Received>,
+    to_deliver: Vec<Received>,
     decided: Vec<(Sequence, PutOutcome)>,
     changes: Vec<(oneshot::Sender<Vec<Sequence>>, Vec<Sequence>)>,
     decisions: Vec<oneshot::Sender<bool>>,
@@ -66,21 +66,21 @@ pub(super) struct Driver<S> {
     options: DeviceOptions,
     id: DeviceId,
     tls: Option<Connector>,
-    machine: Machine,
+    protocol: Machine,
     store: S,
     link: Link,
     output: Output,
-    turn: Turn,
+    pending: PendingWrite,
     /// The messages of this connection that await the application's decision.
     undecided: BTreeMap<Uid, (MessageHead, Bytes, Bytes)>,
     /// Whether the state machine must be recreated from the store, because undecided messages were lost with
     /// their connection. The new one has never seen them, as after a crash.
-    forgets: bool,
+    needs_reset: bool,
     /// The number of stored messages delivered to the application since the device was opened.
     taken: u64,
     /// Whether the gateway has no more messages and `get_wait` is zero, so that this connection requests no
     /// more.
-    emptied: bool,
+    drained: bool,
     connections: u64,
     /// The number of failed connections since the device was last ready.
     failures: u32,
@@ -89,17 +89,17 @@ pub(super) struct Driver<S> {
     fell_back: bool,
     /// The number of connection attempts since a gateway last responded.
     unanswered: u32,
-    suspects: Suspects,
+    suspects: SuspectAddresses,
     /// The remote address of the last connection.
     peer: Option<SocketAddr>,
     /// The number of addresses in the list that was dialled last.
-    listed: usize,
+    address_count: usize,
     refusals: Refusals,
     status: Status,
     commands: mpsc::Receiver<Command>,
     inbox: mpsc::UnboundedSender<Received>,
     outcomes: mpsc::UnboundedSender<(Sequence, PutOutcome)>,
-    told: watch::Sender<Status>,
+    status_sender: watch::Sender<Status>,
 }
 
 impl<S: DeviceStore> Driver<S> {
@@ -110,39 +110,39 @@ impl<S: DeviceStore> Driver<S> {
         commands: mpsc::Receiver<Command>,
         inbox: mpsc::UnboundedSender<Received>,
         outcomes: mpsc::UnboundedSender<(Sequence, PutOutcome)>,
-        told: watch::Sender<Status>,
+        published: watch::Sender<Status>,
     ) -> Self {
-        let machine = machine(&options, &store).with_id(id);
+        let protocol = machine(&options, &store).with_id(id);
         let taken = store.content().unused().len() as u64;
         let mut driver = Self {
             options,
             id,
             tls,
-            machine,
+            protocol,
             store,
             link: Link::Waiting(Instant::now()),
             output: Output::default(),
-            turn: Turn::default(),
+            pending: PendingWrite::default(),
             undecided: BTreeMap::new(),
-            forgets: false,
+            needs_reset: false,
             taken,
-            emptied: false,
+            drained: false,
             connections: 0,
             failures: 0,
             fenced: 0,
             fell_back: false,
             unanswered: 0,
-            suspects: Suspects::default(),
+            suspects: SuspectAddresses::default(),
             peer: None,
-            listed: 1,
+            address_count: 1,
             refusals: Refusals::default(),
             status: Status::default(),
             commands,
             inbox,
             outcomes,
-            told,
+            status_sender: published,
         };
-        driver.look();
+        driver.update_status();
         driver
     }
 
@@ -151,31 +151,31 @@ impl<S: DeviceStore> Driver<S> {
             tracing::debug!(device = %self.options.name, %error, "device ended");
             self.status.error = Some(error);
             self.status.ready = false;
-            self.tell();
+            self.publish_status();
         }
     }
 
     async fn drive(&mut self) -> Result<(), DeviceError> {
-        self.hand_out_kept();
+        self.deliver_stored();
         loop {
-            self.act().await?;
-            while let Some(bytes) = self.machine.poll_output() {
+            self.process_actions().await?;
+            while let Some(bytes) = self.protocol.poll_output() {
                 self.output.push(bytes);
             }
-            let timeout = self.machine.poll_timeout().map(Instant::from_std);
+            let timeout = self.protocol.poll_timeout().map(Instant::from_std);
             tokio::select! {
                 command = self.commands.recv() => match command {
                     None => return Ok(()),
-                    Some(command) => self.take_commands(command),
+                    Some(command) => self.handle_commands(command),
                 },
                 event = self.link.event(&mut self.output) => self.handle_link(event),
-                () = until(timeout) => self.machine.handle_timeout(now()),
+                () = sleep_until(timeout) => self.protocol.handle_timeout(now()),
             }
         }
     }
 
     /// Delivers the messages that were stored, but not used, before the device was opened.
-    fn hand_out_kept(&mut self) {
+    fn deliver_stored(&mut self) {
         for kept in self.store.content().unused() {
             // Decoding should not fail, because each message was decoded before it was stored.
             if let Ok(message) = DeviceMessage::from_envelope(&kept.envelope, kept.payload.clone()) {
@@ -188,13 +188,13 @@ impl<S: DeviceStore> Driver<S> {
     fn handle_link(&mut self, event: LinkEvent) {
         match event {
             LinkEvent::Dial => {
-                let mut redirected = self.machine.state().address.clone();
+                let mut redirected = self.protocol.state().address.clone();
                 self.unanswered = self.unanswered.wrapping_add(1);
-                let is_turn = self.unanswered.is_multiple_of(FALL_BACK_EVERY);
-                self.fell_back = redirected.take_if(|_| is_turn).is_some();
+                let is_fallback_due = self.unanswered.is_multiple_of(FALL_BACK_EVERY);
+                self.fell_back = redirected.take_if(|_| is_fallback_due).is_some();
                 let address = redirected.unwrap_or_else(|| self.options.route.address(self.connections));
                 self.connections += 1;
-                self.listed = entries(&address).count();
+                self.address_count = entries(&address).count();
                 self.link = Link::dial(
                     address,
                     self.tls.clone(),
@@ -204,35 +204,35 @@ impl<S: DeviceStore> Driver<S> {
             }
             LinkEvent::Connected(address) => {
                 self.peer = Some(address);
-                count(&self.options.counts.connections, 1);
-                self.emptied = false;
-                self.machine.connected(now());
+                increment(&self.options.counts.connections, 1);
+                self.drained = false;
+                self.protocol.connected(now());
             }
-            LinkEvent::Broken(error) => self.broken(error.to_string(), None),
-            LinkEvent::Moved => {
-                let machine = &mut self.machine;
+            LinkEvent::Broken(error) => self.on_disconnect(error.to_string(), None),
+            LinkEvent::Progress => {
+                let machine = &mut self.protocol;
                 if let Err(error) = self.link.read(|bytes| machine.handle_bytes(now(), bytes)) {
-                    self.broken(error.to_string(), None);
+                    self.on_disconnect(error.to_string(), None);
                 }
             }
         }
     }
 
     /// Handles a lost connection, and schedules a reconnect after a delay.
-    fn broken(&mut self, trouble: String, retry_after: Option<Duration>) {
+    fn on_disconnect(&mut self, trouble: String, retry_after: Option<Duration>) {
         if matches!(self.link, Link::Up(_)) {
-            count(&self.options.counts.breaks, 1);
+            increment(&self.options.counts.breaks, 1);
         }
         tracing::debug!(device = %self.options.name, trouble, "connection over");
-        self.machine.disconnected();
+        self.protocol.disconnected();
         self.output.clear();
         if !self.undecided.is_empty() {
             self.undecided.clear();
-            self.forgets = true;
+            self.needs_reset = true;
         }
         let pause = match retry_after {
-            Some(delay) => self.refusals.add(delay, self.listed).unwrap_or(self.options.pause_first),
-            None => self.pause(),
+            Some(delay) => self.refusals.add(delay, self.address_count).unwrap_or(self.options.pause_first),
+            None => self.backoff(),
         };
         self.failures = self.failures.saturating_add(1);
         self.link = Link::Waiting(Instant::now() + pause);
@@ -242,7 +242,7 @@ impl<S: DeviceStore> Driver<S> {
 
     /// Returns the reconnect delay: exponential backoff with jitter, so that devices do not all reconnect at
     /// once after a gateway restart.
-    fn pause(&self) -> Duration {
+    fn backoff(&self) -> Duration {
         let doubled = self.options.pause_first.saturating_mul(1 << self.failures.min(16));
         let longest = doubled.min(self.options.pause_max);
         let mut hasher = crc32fast::Hasher::new();
@@ -252,7 +252,7 @@ impl<S: DeviceStore> Driver<S> {
     }
 
     /// Handles all queued commands, so that their records are written together.
-    fn take_commands(&mut self, first: Command) {
+    fn handle_commands(&mut self, first: Command) {
         let mut next = Some(first);
         while let Some(command) = next {
             match command {
@@ -265,13 +265,13 @@ impl<S: DeviceStore> Driver<S> {
 
     fn change(&mut self, used: Vec<Uid>, puts: Vec<NewPut>, reply: oneshot::Sender<Vec<Sequence>>) {
         if !used.is_empty() {
-            self.turn.entries.push(Entry::Used(used));
+            self.pending.entries.push(Entry::Used(used));
         }
         let put = |NewPut { queue, queue_manager, message }| {
-            self.machine.put(now(), queue, queue_manager, &message)
+            self.protocol.put(now(), queue, queue_manager, &message)
         };
         let sequences = puts.into_iter().map(put).collect();
-        self.turn.changes.push((reply, sequences));
+        self.pending.changes.push((reply, sequences));
     }
 
     fn decide(&mut self, uid: Uid, decision: Decision, reply: oneshot::Sender<bool>) {
@@ -281,67 +281,67 @@ impl<S: DeviceStore> Driver<S> {
             return;
         };
         match decision {
-            Decision::Accept => self.note(head, envelope, payload),
-            Decision::Reject(reason) => self.machine.reject(now(), uid, reason),
-            Decision::Release => self.machine.release(now(), uid),
-            Decision::Defer(delay) => self.machine.defer(now(), uid, delay),
+            Decision::Accept => self.stage_message(head, envelope, payload),
+            Decision::Reject(reason) => self.protocol.reject(now(), uid, reason),
+            Decision::Release => self.protocol.release(now(), uid),
+            Decision::Defer(delay) => self.protocol.defer(now(), uid, delay),
         }
-        self.turn.decisions.push(reply);
+        self.pending.decisions.push(reply);
     }
 
     /// Adds the message and the record of its receipt to the same write.
-    fn note(&mut self, head: MessageHead, envelope: Bytes, payload: Bytes) {
+    fn stage_message(&mut self, head: MessageHead, envelope: Bytes, payload: Bytes) {
         let MessageHead { uid, deliveries, resent, .. } = head;
-        self.turn.resent += usize::from(resent);
-        self.turn.entries.push(Entry::Record(DeviceRecord::Noted { uid, envelope, payload }));
-        self.turn.entries.push(Entry::Deliveries(uid, deliveries));
-        self.turn.stored.push(uid);
+        self.pending.resent += usize::from(resent);
+        self.pending.entries.push(Entry::Record(DeviceRecord::Noted { uid, envelope, payload }));
+        self.pending.entries.push(Entry::Deliveries(uid, deliveries));
+        self.pending.stored.push(uid);
         self.taken += 1;
         self.fenced = 0;
     }
 
     /// Performs the state machine's actions until there are none left.
-    async fn act(&mut self) -> Result<(), DeviceError> {
+    async fn process_actions(&mut self) -> Result<(), DeviceError> {
         loop {
-            if self.fell_back && self.machine.is_ready() {
-                self.machine.set_address(None);
+            if self.fell_back && self.protocol.is_ready() {
+                self.protocol.set_address(None);
             }
-            while let Some(action) = self.machine.poll_action() {
+            while let Some(action) = self.protocol.poll_action() {
                 self.apply(action)?;
             }
-            if self.may_ask() {
-                self.machine.ask(now());
+            if self.can_request() {
+                self.protocol.ask(now());
             }
-            let turn = std::mem::take(&mut self.turn);
-            let is_idle = turn.entries.is_empty();
+            let pending = std::mem::take(&mut self.pending);
+            let is_idle = pending.entries.is_empty();
             if !is_idle {
-                self.store.write(turn.entries).await?;
+                self.store.write(pending.entries).await?;
             }
             let counts = &self.options.counts;
-            count(&counts.stored, turn.stored.len());
-            count(&counts.resent, turn.resent);
-            count(&counts.put, turn.changes.iter().map(|(_, sequences)| sequences.len()).sum());
+            increment(&counts.stored, pending.stored.len());
+            increment(&counts.resent, pending.resent);
+            increment(&counts.put, pending.changes.iter().map(|(_, sequences)| sequences.len()).sum());
             let now = now();
-            turn.tokens.into_iter().for_each(|token| self.machine.persisted(now, token));
-            turn.stored.into_iter().for_each(|uid| self.machine.stored(now, uid));
-            if std::mem::take(&mut self.forgets) {
-                self.machine = machine(&self.options, &self.store).with_id(self.id);
+            pending.tokens.into_iter().for_each(|token| self.protocol.persisted(now, token));
+            pending.stored.into_iter().for_each(|uid| self.protocol.stored(now, uid));
+            if std::mem::take(&mut self.needs_reset) {
+                self.protocol = machine(&self.options, &self.store).with_id(self.id);
             }
             // Send the outcomes before updating the status, so that a caller that sees no open puts finds all
             // of them.
-            for outcome in turn.decided {
+            for outcome in pending.decided {
                 let _ = self.outcomes.send(outcome);
             }
-            self.look();
+            self.update_status();
             // Send these after updating the status, so that their receivers see the new status. A receiver
             // may have been dropped.
-            for received in turn.handed {
+            for received in pending.to_deliver {
                 let _ = self.inbox.send(received);
             }
-            for (reply, sequences) in turn.changes {
+            for (reply, sequences) in pending.changes {
                 let _ = reply.send(sequences);
             }
-            for reply in turn.decisions {
+            for reply in pending.decisions {
                 let _ = reply.send(true);
             }
             if is_idle {
@@ -355,63 +355,67 @@ impl<S: DeviceStore> Driver<S> {
             Action::Persist { token, records } => {
                 for record in &records {
                     match record {
-                        DeviceRecord::Forgotten(uids) => count(&self.options.counts.confirmed, uids.len()),
-                        DeviceRecord::RefusalAnswered { .. } => count(&self.options.counts.refused, 1),
+                        DeviceRecord::Forgotten(uids) => {
+                            increment(&self.options.counts.confirmed, uids.len())
+                        }
+                        DeviceRecord::RefusalAnswered { .. } => increment(&self.options.counts.refused, 1),
                         _ => {}
                     }
                 }
-                self.turn.entries.extend(records.into_iter().map(Entry::Record));
-                self.turn.tokens.push(token);
+                self.pending.entries.extend(records.into_iter().map(Entry::Record));
+                self.pending.tokens.push(token);
             }
-            Action::Deliver { head, envelope, payload } => self.delivered(head, envelope, payload),
+            Action::Deliver { head, envelope, payload } => self.on_delivery(head, envelope, payload),
             Action::PutDecided { sequence, outcome } => {
                 self.fenced = 0;
                 let counts = &self.options.counts;
                 match outcome {
-                    PutOutcome::Taken => count(&counts.taken, 1),
-                    PutOutcome::Refused(_) => count(&counts.put_refused, 1),
+                    PutOutcome::Taken => increment(&counts.taken, 1),
+                    PutOutcome::Refused(_) => increment(&counts.put_refused, 1),
                     PutOutcome::Busy(_) => {}
                 }
-                self.turn.decided.push((sequence, outcome));
+                self.pending.decided.push((sequence, outcome));
             }
             Action::Empty => {
                 self.fenced = 0;
                 self.status.empty += 1;
-                self.emptied = self.options.get_wait.is_zero();
+                self.drained = self.options.get_wait.is_zero();
             }
             Action::Ended { why, retry_after } => {
                 match (&why, self.peer) {
-                    (EndWhy::Gateway { code, text }, _) => self.judge(*code, text, retry_after)?,
-                    (EndWhy::Silent, Some(peer)) => self.suspects.add(peer),
+                    (CloseReason::Gateway { code, text }, _) => {
+                        self.check_refusal(*code, text, retry_after)?
+                    }
+                    (CloseReason::Silent, Some(peer)) => self.suspects.add(peer),
                     _ => {}
                 }
-                self.broken(why.to_string(), retry_after);
+                self.on_disconnect(why.to_string(), retry_after);
             }
         }
         Ok(())
     }
 
-    fn delivered(&mut self, head: MessageHead, envelope: Bytes, payload: Bytes) {
+    fn on_delivery(&mut self, head: MessageHead, envelope: Bytes, payload: Bytes) {
         let MessageHead { uid, deliveries, .. } = head;
         if self.options.intake != Intake::Ask && self.options.take_max.is_some_and(|max| self.taken >= max) {
-            return self.machine.release(now(), uid);
+            return self.protocol.release(now(), uid);
         }
         match DeviceMessage::from_envelope(&envelope, payload.clone()) {
             // Redelivery would not make the message decodable.
-            Err(_) => self.machine.reject(now(), uid, Reason::FORMAT_ERROR),
+            Err(_) => self.protocol.reject(now(), uid, Reason::FORMAT_ERROR),
             Ok(message) => {
-                self.turn.handed.push(Received { uid, deliveries, again: false, message });
+                self.pending.to_deliver.push(Received { uid, deliveries, again: false, message });
                 if self.options.intake == Intake::Ask {
                     self.undecided.insert(uid, (head, envelope, payload));
                 } else {
-                    self.note(head, envelope, payload);
+                    self.stage_message(head, envelope, payload);
                 }
             }
         }
     }
 
     /// Returns an error if the gateway's reason for closing the connection is permanent.
-    fn judge(
+    fn check_refusal(
         &mut self,
         code: ErrorCode,
         text: &str,
@@ -422,7 +426,7 @@ impl<S: DeviceStore> Driver<S> {
             ErrorCode::LATER | ErrorCode::TIMED_OUT | ErrorCode::STOPPING => false,
             // The old gateway may have removed the device, or may not know its new token.
             _ if self.fell_back => false,
-            ErrorCode::MOVED => self.machine.state().address.is_none(),
+            ErrorCode::MOVED => self.protocol.state().address.is_none(),
             ErrorCode::FENCED => {
                 self.fenced += 1;
                 self.fenced >= FENCED_MAX
@@ -432,9 +436,9 @@ impl<S: DeviceStore> Driver<S> {
         if is_final { Err(DeviceError::Refused { code, text: text.to_owned() }) } else { Ok(()) }
     }
 
-    fn may_ask(&self) -> bool {
+    fn can_request(&self) -> bool {
         match self.options.intake {
-            _ if self.emptied => false,
+            _ if self.drained => false,
             Intake::Off => false,
             Intake::Ask => self.undecided.is_empty(),
             Intake::Store => {
@@ -444,33 +448,33 @@ impl<S: DeviceStore> Driver<S> {
         }
     }
 
-    fn look(&mut self) {
-        let state = self.machine.state();
-        let was_ready = std::mem::replace(&mut self.status.ready, self.machine.is_ready());
-        self.status.settled = self.machine.is_settled();
+    fn update_status(&mut self) {
+        let state = self.protocol.state();
+        let was_ready = std::mem::replace(&mut self.status.ready, self.protocol.is_ready());
+        self.status.settled = self.protocol.is_settled();
         self.status.open_puts = state.outbox.len();
         self.status.puts = state.next_sequence.0.saturating_sub(1);
         if self.status.ready && !was_ready {
-            count(&self.options.counts.sessions, 1);
+            increment(&self.options.counts.sessions, 1);
             self.status.sessions += 1;
             self.status.trouble = None;
             self.failures = 0;
             if let Some(peer) = self.peer {
-                self.suspects.acquit(peer);
+                self.suspects.remove(peer);
             }
             self.refusals = Refusals::default();
             self.unanswered = 0;
         }
-        self.tell();
+        self.publish_status();
     }
 
-    fn tell(&self) {
-        self.told.send_if_modified(|told| {
-            let is_news = *told != self.status;
-            if is_news {
-                told.clone_from(&self.status);
+    fn publish_status(&self) {
+        self.status_sender.send_if_modified(|published| {
+            let changed = *published != self.status;
+            if changed {
+                published.clone_from(&self.status);
             }
-            is_news
+            changed
         });
     }
 }
@@ -490,7 +494,7 @@ fn machine(options: &DeviceOptions, store: &impl DeviceStore) -> Machine {
     Machine::new(now(), settings, store.content().state.clone()).with_early_get()
 }
 
-async fn until(deadline: Option<Instant>) {
+async fn sleep_until(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => tokio::time::sleep_until(deadline).await,
         None => std::future::pending().await,

@@ -24,18 +24,18 @@ use super::storage::{Content, DeviceStore, Entry, StateError};
 
 const MAGIC: &[u8; 8] = b"MQEDEV1\n";
 const NAME_BYTES: usize = 48;
-const HEAD_BYTES: usize = MAGIC.len() + NAME_BYTES;
-const GROUP_HEAD_BYTES: usize = 8;
+const HEADER_BYTES: usize = MAGIC.len() + NAME_BYTES;
+const GROUP_HEADER_BYTES: usize = 8;
 /// The minimum file size for compaction.
 const COMPACT_BYTES_MIN: usize = 1024 * 1024;
 /// The growth factor since the last compaction at which the file is compacted again.
-const COMPACT_TIMES: usize = 4;
+const COMPACT_FACTOR: usize = 4;
 
 /// A [`DeviceStore`] that keeps a device's state in a directory.
 #[derive(Debug)]
 pub struct FileStore {
     content: Content,
-    open: Arc<Open>,
+    open: Arc<OpenFiles>,
     device: DeviceName,
     length: usize,
     compacted: usize,
@@ -44,7 +44,7 @@ pub struct FileStore {
 
 /// The open files. A blocking write keeps a reference, because it continues even if its future is dropped.
 #[derive(Debug)]
-struct Open {
+struct OpenFiles {
     directory: PathBuf,
     file: File,
     /// The directory lock, held as long as any write may be in progress.
@@ -61,7 +61,7 @@ impl FileStore {
         let _ = fs::remove_file(new_path(directory));
         if !path.exists() {
             let open = replace(directory, lock, device, &Content::default())?;
-            let length = HEAD_BYTES;
+            let length = HEADER_BYTES;
             let open = Arc::new(open);
             return Ok(Self {
                 content: Content::default(),
@@ -73,14 +73,14 @@ impl FileStore {
             });
         }
         let bytes = fs::read(&path).map_err(io_error("read", &path))?;
-        let (content, length) = read(&bytes, device, directory)?;
+        let (content, length) = parse_log(&bytes, device, directory)?;
         let file = OpenOptions::new().append(true).open(&path).map_err(io_error("open", &path))?;
         if length < bytes.len() {
             // Truncate a torn final write, which was never acknowledged.
             file.set_len(length as u64).map_err(io_error("cut", &path))?;
             file.sync_all().map_err(io_error("sync", &path))?;
         }
-        let open = Arc::new(Open { directory: directory.to_owned(), file, _lock: lock });
+        let open = Arc::new(OpenFiles { directory: directory.to_owned(), file, _lock: lock });
         Ok(Self { content, open, device, length, compacted: length, failed: false })
     }
 
@@ -103,7 +103,7 @@ impl FileStore {
     async fn compact(&mut self) -> Result<(), StateError> {
         let (open, device, content) = (Arc::clone(&self.open), self.device, self.content.clone());
         let (open, length) = blocking(move || {
-            let Open { directory, _lock: lock, .. } = &*open;
+            let OpenFiles { directory, _lock: lock, .. } = &*open;
             let open = replace(directory, Arc::clone(lock), device, &content)?;
             let path = log_path(directory);
             let length = open.file.metadata().map_err(io_error("read", &path))?.len();
@@ -131,7 +131,7 @@ impl DeviceStore for FileStore {
         self.failed = true;
         self.append(group).await?;
         entries.iter().for_each(|entry| self.content.apply(entry));
-        if self.length >= COMPACT_BYTES_MIN && self.length >= COMPACT_TIMES * self.compacted {
+        if self.length >= COMPACT_BYTES_MIN && self.length >= COMPACT_FACTOR * self.compacted {
             self.compact().await?;
         }
         self.failed = false;
@@ -166,7 +166,7 @@ fn replace(
     lock: Arc<File>,
     device: DeviceName,
     content: &Content,
-) -> Result<Open, StateError> {
+) -> Result<OpenFiles, StateError> {
     let (new, path) = (new_path(directory), log_path(directory));
     let mut bytes = BytesMut::new();
     bytes.put_slice(MAGIC);
@@ -184,14 +184,14 @@ fn replace(
     fs::rename(&new, &path).map_err(io_error("rename", &new))?;
     let synced = File::open(directory).and_then(|opened| opened.sync_all());
     synced.map_err(io_error("sync", directory))?;
-    Ok(Open { directory: directory.to_owned(), file, _lock: lock })
+    Ok(OpenFiles { directory: directory.to_owned(), file, _lock: lock })
 }
 
 /// Parses a log file. Returns its content, and its length without any torn final write.
-fn read(bytes: &[u8], device: DeviceName, directory: &Path) -> Result<(Content, usize), StateError> {
+fn parse_log(bytes: &[u8], device: DeviceName, directory: &Path) -> Result<(Content, usize), StateError> {
     let damaged = |offset| StateError::Damaged { path: log_path(directory).display().to_string(), offset };
     // A file is renamed into place only when it is complete, so a short header means damage.
-    let (head, _) = bytes.split_at_checked(HEAD_BYTES).ok_or(damaged(0))?;
+    let (head, _) = bytes.split_at_checked(HEADER_BYTES).ok_or(damaged(0))?;
     let name = head.strip_prefix(MAGIC).ok_or(damaged(0))?.trim_ascii_end();
     if name != device.trimmed() {
         return Err(StateError::OtherDevice {
@@ -201,14 +201,14 @@ fn read(bytes: &[u8], device: DeviceName, directory: &Path) -> Result<(Content, 
         });
     }
     let mut content = Content::default();
-    let mut at = HEAD_BYTES;
+    let mut at = HEADER_BYTES;
     while let Some((entries, length)) = decode_group(&bytes[at..]) {
         entries.iter().for_each(|entry| content.apply(entry));
         at += length;
     }
     // Only the last write can be torn. A valid group after an invalid one means that durable data was lost.
-    let behind = group_length(&bytes[at..]).and_then(|length| bytes.get(at + length..));
-    if behind.is_some_and(|rest| decode_group(rest).is_some()) {
+    let following = group_length(&bytes[at..]).and_then(|length| bytes.get(at + length..));
+    if following.is_some_and(|rest| decode_group(rest).is_some()) {
         return Err(damaged(at));
     }
     Ok((content, at))
@@ -218,7 +218,7 @@ fn read(bytes: &[u8], device: DeviceName, directory: &Path) -> Result<(Content, 
 /// another medium.
 pub fn encode_group(entries: &[Entry], out: &mut BytesMut) {
     let start = out.len();
-    out.put_bytes(0, GROUP_HEAD_BYTES);
+    out.put_bytes(0, GROUP_HEADER_BYTES);
     for entry in entries {
         match entry {
             Entry::Record(record) => {
@@ -235,7 +235,7 @@ pub fn encode_group(entries: &[Entry], out: &mut BytesMut) {
             }
         }
     }
-    let body = start + GROUP_HEAD_BYTES;
+    let body = start + GROUP_HEADER_BYTES;
     let (length, checksum) = ((out.len() - body) as u32, crc32fast::hash(&out[body..]));
     out[start..start + 4].copy_from_slice(&length.to_be_bytes());
     out[start + 4..body].copy_from_slice(&checksum.to_be_bytes());
@@ -244,7 +244,7 @@ pub fn encode_group(entries: &[Entry], out: &mut BytesMut) {
 /// Returns a group's length according to its header, including the header itself.
 fn group_length(bytes: &[u8]) -> Option<usize> {
     let length = u32::from_be_bytes(*bytes.first_chunk::<4>()?);
-    (length > 0).then_some(GROUP_HEAD_BYTES + length as usize)
+    (length > 0).then_some(GROUP_HEADER_BYTES + length as usize)
 }
 
 /// Decodes the group at the start of the bytes, and returns its entries and length. Returns `None` if it is
@@ -252,7 +252,7 @@ fn group_length(bytes: &[u8]) -> Option<usize> {
 pub fn decode_group(bytes: &[u8]) -> Option<(Vec<Entry>, usize)> {
     let length = group_length(bytes)?;
     let group = bytes.get(..length)?;
-    let (head, mut body) = group.split_at(GROUP_HEAD_BYTES);
+    let (head, mut body) = group.split_at(GROUP_HEADER_BYTES);
     if crc32fast::hash(body).to_be_bytes() != head[4..] {
         return None;
     }

@@ -12,6 +12,7 @@ mod link;
 mod memory;
 mod options;
 mod poller;
+mod released;
 mod status;
 mod storage;
 
@@ -29,10 +30,12 @@ use tokio::time;
 
 pub use file::{FileStore, decode_group, encode_group};
 pub use memory::{MemoryDisk, MemoryStore};
-pub use options::{DeviceOptions, Intake, Place, Route};
+pub use options::{DeviceOptions, Intake, Route, StateLocation};
 pub use poller::{AfterFailure, Poller, Trigger};
+#[doc(hidden)]
+pub use released::*;
 pub use status::{Counts, Status};
-pub use storage::{Content, DeviceStore, Entry, Kept, StateError};
+pub use storage::{Content, DeviceStore, Entry, StateError, StoredMessage};
 
 use driver::{Command, Decision, Driver};
 
@@ -151,8 +154,8 @@ impl Device {
         tls: Option<Connector>,
     ) -> Result<Self, DeviceError> {
         match options.place.clone() {
-            Place::Memory(disk) => Ok(Self::open_on_as(id, options, disk.open(), tls)),
-            Place::Directory(directory) => {
+            StateLocation::Memory(disk) => Ok(Self::open_on_as(id, options, disk.open(), tls)),
+            StateLocation::Directory(directory) => {
                 let opened =
                     tokio::task::spawn_blocking(move || FileStore::open(&directory, id.name())).await;
                 let store = opened.unwrap_or(Err(StateError::Failed))?;
@@ -179,11 +182,19 @@ impl Device {
         tls: Option<Connector>,
     ) -> Self {
         let options = DeviceOptions { name: id.name(), ..options };
-        let (commands, commanded) = mpsc::channel(COMMANDS_MAX);
-        let (handed, inbox) = mpsc::unbounded_channel();
-        let (decided, outcomes) = mpsc::unbounded_channel();
-        let (told, status) = watch::channel(Status::default());
-        let driver = Driver::new((id, options), tls, store, commanded, handed, decided, told);
+        let (commands, command_receiver) = mpsc::channel(COMMANDS_MAX);
+        let (inbox_sender, inbox) = mpsc::unbounded_channel();
+        let (outcome_sender, outcomes) = mpsc::unbounded_channel();
+        let (status_sender, status) = watch::channel(Status::default());
+        let driver = Driver::new(
+            (id, options),
+            tls,
+            store,
+            command_receiver,
+            inbox_sender,
+            outcome_sender,
+            status_sender,
+        );
         let task = tokio::spawn(driver.run());
         Self { commands, inbox, outcomes, status, task }
     }
@@ -196,7 +207,7 @@ impl Device {
         match time::timeout(wait, self.inbox.recv()).await {
             Err(_) => Ok(None),
             Ok(Some(received)) => Ok(Some(received)),
-            Ok(None) => Err(self.gone()),
+            Ok(None) => Err(self.stopped_error()),
         }
     }
 
@@ -219,9 +230,9 @@ impl Device {
 
     /// Atomically marks messages as processed and puts others, so that each request gets exactly one reply.
     pub async fn answer(&self, used: &[Uid], puts: Vec<NewPut>) -> Result<Vec<Sequence>, DeviceError> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.command(Command::Change { used: used.to_vec(), puts, reply }).await?;
-        answer.await.map_err(|_| self.gone())
+        response.await.map_err(|_| self.stopped_error())
     }
 
     /// With [`Intake::Ask`]: stores and confirms a message. It must still be marked as used.
@@ -266,15 +277,15 @@ impl Device {
     pub async fn until(
         &mut self,
         wait: Duration,
-        mut wanted: impl FnMut(&Status) -> bool,
+        mut condition: impl FnMut(&Status) -> bool,
     ) -> Result<bool, DeviceError> {
-        let look = self.status.wait_for(|status| status.is_over() || wanted(status));
-        let found = time::timeout(wait, look).await;
+        let changed = self.status.wait_for(|status| status.has_failed() || condition(status));
+        let found = time::timeout(wait, changed).await;
         // Reduce the result to a `bool` first, because it borrows the status.
-        match found.map(|status| status.is_ok_and(|status| !status.is_over())) {
+        match found.map(|status| status.is_ok_and(|status| !status.has_failed())) {
             Err(_) => Ok(false),
             Ok(true) => Ok(true),
-            Ok(false) => Err(self.gone()),
+            Ok(false) => Err(self.stopped_error()),
         }
     }
 
@@ -307,33 +318,33 @@ impl Device {
     }
 
     async fn decide(&self, uid: Uid, decision: Decision) -> Result<(), DeviceError> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.command(Command::Decide { uid, decision, reply }).await?;
-        match answer.await {
+        match response.await {
             Ok(true) => Ok(()),
             Ok(false) => Err(DeviceError::TooLate),
-            Err(_) => Err(self.gone()),
+            Err(_) => Err(self.stopped_error()),
         }
     }
 
     async fn command(&self, command: Command) -> Result<(), DeviceError> {
-        self.commands.send(command).await.map_err(|_| self.gone())
+        self.commands.send(command).await.map_err(|_| self.stopped_error())
     }
 
-    fn gone(&self) -> DeviceError {
+    fn stopped_error(&self) -> DeviceError {
         self.status.borrow().error.clone().unwrap_or(DeviceError::Closed)
     }
 }
 
 /// Returns the protocol state in a store, for inspection.
-pub fn state_of(store: &impl DeviceStore) -> &DeviceState {
+pub fn protocol_state(store: &impl DeviceStore) -> &DeviceState {
     &store.content().state
 }
 
 /// Creates a text message as MQ programs send it.
 pub fn text_message(queue: QName, text: impl Into<Bytes>) -> DeviceMessage {
     let mut message = DeviceMessage::new(queue, text.into());
-    message.descriptor.format = mq_wire::Chars::cut("MQSTR");
+    message.descriptor.format = mq_wire::Chars::truncated("MQSTR");
     message.descriptor.ccsid = mq_wire::Ccsid::UTF_8;
     message.descriptor.persistence = mq_wire::Persistence::PERSISTENT;
     message

@@ -39,7 +39,7 @@ impl Socket {
         tls: Option<&Connector>,
         timeout: Duration,
     ) -> io::Result<Self> {
-        let stream = within(timeout, TcpStream::connect(to)).await?;
+        let stream = with_timeout(timeout, TcpStream::connect(to)).await?;
         stream.set_nodelay(true)?;
         Ok(match tls {
             Some(tls) => Self::Tls(Box::new(Box::pin(tls.connect(stream, host, timeout)).await?)),
@@ -75,12 +75,17 @@ pub(super) enum LinkEvent {
     /// Connecting failed, or the connection broke.
     Broken(io::Error),
     /// Some output was written, or input may be available from [`Link::read`].
-    Moved,
+    Progress,
 }
 
 impl Link {
     /// Connects to the first address of the listed hosts that accepts, trying `suspects` last.
-    pub(super) fn dial(list: String, tls: Option<Connector>, suspects: Suspects, timeout: Duration) -> Self {
+    pub(super) fn dial(
+        list: String,
+        tls: Option<Connector>,
+        suspects: SuspectAddresses,
+        timeout: Duration,
+    ) -> Self {
         Self::Connecting(Box::pin(async move {
             let mut failure: Option<(&str, io::Error)> = None;
             let mut fail = |entry, error| {
@@ -91,7 +96,7 @@ impl Link {
             };
             let mut candidates = Vec::new();
             for entry in entries(&list) {
-                match within(timeout, lookup_host(entry)).await {
+                match with_timeout(timeout, lookup_host(entry)).await {
                     Ok(found) => candidates.extend(found.map(|address| (address, entry))),
                     Err(error) => fail(entry, error),
                 }
@@ -138,7 +143,7 @@ impl Link {
                     ready => ready.map(drop),
                 };
                 match moved {
-                    Ok(()) => LinkEvent::Moved,
+                    Ok(()) => LinkEvent::Progress,
                     Err(error) => LinkEvent::Broken(error),
                 }
             }
@@ -167,7 +172,7 @@ impl Link {
     }
 }
 
-async fn within<T>(timeout: Duration, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+async fn with_timeout<T>(timeout: Duration, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     time::timeout(timeout, step).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
@@ -180,13 +185,13 @@ pub(super) fn entries(list: &str) -> impl Iterator<Item = &str> {
 /// this list, the first address would be dialled forever if it accepts connections but then refuses, closes
 /// or stays silent. Clones share the list.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Suspects(Arc<Mutex<Vec<SocketAddr>>>);
+pub(super) struct SuspectAddresses(Arc<Mutex<Vec<SocketAddr>>>);
 
-impl Suspects {
+impl SuspectAddresses {
     const MAX: usize = 32;
 
     pub(super) fn add(&self, address: SocketAddr) {
-        self.acquit(address);
+        self.remove(address);
         let mut list = self.list();
         list.push(address);
         if list.len() > Self::MAX {
@@ -194,7 +199,7 @@ impl Suspects {
         }
     }
 
-    pub(super) fn acquit(&self, address: SocketAddr) {
+    pub(super) fn remove(&self, address: SocketAddr) {
         self.list().retain(|known| *known != address);
     }
 
@@ -273,19 +278,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_without_a_session_is_dialled_last() {
+    fn suspect_address_is_dialled_last() {
         let [one, two] = [1, 2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
-        let suspects = Suspects::default();
+        let suspects = SuspectAddresses::default();
         suspects.add(one);
         assert!(suspects.rank(two) < suspects.rank(one));
         suspects.add(two);
         assert!(suspects.rank(one) < suspects.rank(two));
-        suspects.acquit(two);
+        suspects.remove(two);
         assert!(suspects.rank(two) < suspects.rank(one));
     }
 
     #[test]
-    fn the_longest_delay_is_kept_until_every_address_has_refused() {
+    fn longest_delay_applies_after_all_refuse() {
         let (mut refusals, seconds) = (Refusals::default(), Duration::from_secs);
         assert_eq!(refusals.add(seconds(3), 1), Some(seconds(3)));
         assert_eq!(refusals.add(seconds(10), 2), None);

@@ -23,7 +23,7 @@ pub struct DeviceOptions {
     /// A human-readable description of the device.
     pub product: String,
     /// The location of the device's state.
-    pub place: Place,
+    pub place: StateLocation,
     /// Whether the device receives messages, and whether the library or the application accepts them.
     pub intake: Intake,
     /// The number of messages requested at a time.
@@ -69,7 +69,7 @@ impl DeviceOptions {
             name,
             token: Bytes::new(),
             product: format!("mqe-device {}", env!("CARGO_PKG_VERSION")),
-            place: Place::Memory(MemoryDisk::default()),
+            place: StateLocation::Memory(MemoryDisk::default()),
             intake: Intake::Store,
             window_messages: 64,
             window_bytes: 256 * 1024,
@@ -115,7 +115,7 @@ impl fmt::Debug for Route {
 
 /// The location of a device's state.
 #[derive(Debug, Clone)]
-pub enum Place {
+pub enum StateLocation {
     /// In memory. The state is lost when the last clone of the disk is dropped.
     Memory(MemoryDisk),
     /// In a dedicated directory.

@@ -26,7 +26,7 @@ pub struct Status {
 }
 
 impl Status {
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn has_failed(&self) -> bool {
         self.error.is_some()
     }
 }
@@ -70,6 +70,6 @@ counts! {
 }
 
 /// Adds `by` to a counter.
-pub(super) fn count(counter: &AtomicU64, by: usize) {
+pub(super) fn increment(counter: &AtomicU64, by: usize) {
     counter.fetch_add(by as u64, Ordering::Relaxed);
 }

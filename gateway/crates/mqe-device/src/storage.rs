@@ -20,7 +20,7 @@ pub enum Entry {
 
 /// A stored message that the application has not marked as used.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Kept {
+pub struct StoredMessage {
     /// The message's unique id.
     pub uid: Uid,
     /// The number of times the message was sent.
@@ -37,9 +37,9 @@ pub struct Content {
     /// The protocol's state.
     pub state: DeviceState,
     /// The messages that the application has not marked as used, keyed by order of arrival.
-    unused: BTreeMap<u64, Kept>,
-    places: HashMap<Uid, u64>,
-    next_place: u64,
+    unused: BTreeMap<u64, StoredMessage>,
+    positions: HashMap<Uid, u64>,
+    next_position: u64,
 }
 
 impl Content {
@@ -51,23 +51,27 @@ impl Content {
                 // A record without an envelope refers to a message that is used but not yet confirmed.
                 if let DeviceRecord::Noted { uid, envelope, payload } = record
                     && !envelope.is_empty()
-                    && !self.places.contains_key(uid)
+                    && !self.positions.contains_key(uid)
                 {
                     let (envelope, payload) = (envelope.clone(), payload.clone());
-                    self.unused.insert(self.next_place, Kept { uid: *uid, deliveries: 1, envelope, payload });
-                    self.places.insert(*uid, self.next_place);
-                    self.next_place += 1;
+                    self.unused.insert(
+                        self.next_position,
+                        StoredMessage { uid: *uid, deliveries: 1, envelope, payload },
+                    );
+                    self.positions.insert(*uid, self.next_position);
+                    self.next_position += 1;
                 }
             }
             Entry::Deliveries(uid, deliveries) => {
-                if let Some(kept) = self.places.get(uid).and_then(|place| self.unused.get_mut(place)) {
+                if let Some(kept) = self.positions.get(uid).and_then(|position| self.unused.get_mut(position))
+                {
                     kept.deliveries = *deliveries;
                 }
             }
             Entry::Used(uids) => {
                 for uid in uids {
-                    if let Some(place) = self.places.remove(uid) {
-                        self.unused.remove(&place);
+                    if let Some(position) = self.positions.remove(uid) {
+                        self.unused.remove(&position);
                     }
                 }
             }
@@ -75,20 +79,20 @@ impl Content {
     }
 
     /// Returns the messages that are not marked as used, in order of arrival.
-    pub fn unused(&self) -> impl ExactSizeIterator<Item = &Kept> {
+    pub fn unused(&self) -> impl ExactSizeIterator<Item = &StoredMessage> {
         self.unused.values()
     }
 
     /// Returns entries that rebuild the same content, apart from internal positions.
     pub fn snapshot(&self) -> Vec<Entry> {
         let carried = |record: &DeviceRecord| match record {
-            DeviceRecord::Noted { uid, .. } => self.places.contains_key(uid),
+            DeviceRecord::Noted { uid, .. } => self.positions.contains_key(uid),
             _ => false,
         };
         let mut entries = Vec::new();
         let mut settled = Vec::new();
         for kept in self.unused.values() {
-            let Kept { uid, deliveries, envelope, payload } = kept.clone();
+            let StoredMessage { uid, deliveries, envelope, payload } = kept.clone();
             entries.push(Entry::Record(DeviceRecord::Noted { uid, envelope, payload }));
             entries.push(Entry::Deliveries(uid, deliveries));
             if !self.state.noted.contains(&uid) {

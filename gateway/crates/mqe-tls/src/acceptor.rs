@@ -13,7 +13,7 @@ use crate::error::{FileError, TlsError};
 use crate::files::{Files, Material};
 use crate::finding::Finding;
 use crate::rejection::Role;
-use crate::reloading::{Expiry, Reload, Reloading};
+use crate::reloading::{Expiry, Reload, Reloader};
 use crate::stream::Stream;
 use crate::verifier::ClientVerifier;
 
@@ -30,21 +30,21 @@ pub enum ClientAuth {
 /// Accepts TLS connections. Clones share their certificates and session ticket keys.
 #[derive(Debug, Clone)]
 pub struct Acceptor {
-    current: Arc<Reloading<Arc<ServerConfig>>>,
+    current: Arc<Reloader<Arc<ServerConfig>>>,
     client_auth: ClientAuth,
 }
 
 impl Acceptor {
     /// Loads the certificate files and creates an acceptor.
     pub fn new(files: Files, client_auth: ClientAuth) -> Result<Self, FileError> {
-        let current = Reloading::load(files, Role::Server, &|_, material| configure(material, client_auth))?;
+        let current = Reloader::load(files, Role::Server, &|_, material| configure(material, client_auth))?;
         Ok(Self { current: Arc::new(current), client_auth })
     }
 
     /// Runs the handshake, for at most `timeout`.
     pub async fn accept(&self, socket: TcpStream, timeout: Duration) -> Result<Stream, TlsError> {
         let loaded = self.current.loaded();
-        let connection = ServerConnection::new(Arc::clone(&loaded.config)).map_err(TlsError::of_protocol)?;
+        let connection = ServerConnection::new(Arc::clone(&loaded.config)).map_err(TlsError::from_rustls)?;
         let stream = Stream::handshake(socket, connection.into(), timeout).await?;
         self.current.admit(&stream, &loaded)?;
         Ok(stream)
@@ -85,12 +85,12 @@ fn configure(material: &Material, client_auth: ClientAuth) -> Result<Arc<ServerC
     };
     let mut config = ServerConfig::builder_with_provider(Arc::new(crate::provider()))
         .with_safe_default_protocol_versions()
-        .map_err(FileError::of_setup)?
+        .map_err(FileError::from_setup)?
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&identity.certified))));
     // Session tickets need no memory per device. A reload creates new ticket keys, so a session cannot be
     // resumed after its CA is removed.
-    config.ticketer = ring::Ticketer::new().map_err(FileError::of_setup)?;
+    config.ticketer = ring::Ticketer::new().map_err(FileError::from_setup)?;
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 1;
     Ok(Arc::new(config))

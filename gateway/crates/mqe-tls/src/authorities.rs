@@ -12,9 +12,9 @@ use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 
 use crate::der::Element;
 use crate::name::Name;
-use crate::parsed::Parsed;
+use crate::parsed::ParsedCert;
 use crate::rejection::{Flaw, Rejection, Role};
-use crate::revocation::Lists;
+use crate::revocation::Crls;
 use crate::signature::{self, ALGORITHMS};
 
 #[derive(Debug, Default)]
@@ -25,27 +25,27 @@ pub(crate) struct Authorities {
 
 #[derive(Debug)]
 pub(crate) struct Entry {
-    pub(crate) certificate: Parsed,
+    pub(crate) certificate: ParsedCert,
     /// The indexes of the entries that signed this certificate.
     issuers: Vec<usize>,
 }
 
 /// The parameters of one verification.
 #[derive(Clone, Copy)]
-pub(crate) struct Check<'a> {
-    pub(crate) lists: &'a Lists,
+pub(crate) struct VerifyParams<'a> {
+    pub(crate) lists: &'a Crls,
     pub(crate) role: Role,
     pub(crate) now: UnixTime,
 }
 
 /// The state for checking a certification path from the end-entity certificate up through the CA file.
-struct Ascent<'a> {
+struct PathChecker<'a> {
     authorities: &'a Authorities,
-    check: Check<'a>,
+    check: VerifyParams<'a>,
     /// The intermediate certificates that the peer sent.
-    sent: &'a [Parsed],
+    sent: &'a [ParsedCert],
     /// Returns `true` if the path satisfies the given encoded name constraints.
-    obeys: &'a dyn Fn(&[u8]) -> bool,
+    satisfies_constraints: &'a dyn Fn(&[u8]) -> bool,
 }
 
 impl Entry {
@@ -55,7 +55,7 @@ impl Entry {
 }
 
 impl Authorities {
-    pub(crate) fn new(certificates: impl IntoIterator<Item = Parsed>) -> Self {
+    pub(crate) fn new(certificates: impl IntoIterator<Item = ParsedCert>) -> Self {
         let mut all = Self::default();
         for (index, certificate) in certificates.into_iter().enumerate() {
             all.by_subject.entry(certificate.subject.clone()).or_default().push(index);
@@ -74,7 +74,7 @@ impl Authorities {
         &self.entries
     }
 
-    pub(crate) fn named(&self, subject: &Name) -> impl Iterator<Item = &Entry> + use<'_> {
+    pub(crate) fn with_subject(&self, subject: &Name) -> impl Iterator<Item = &Entry> + use<'_> {
         self.by_subject.get(subject).into_iter().flatten().map(|index| &self.entries[*index])
     }
 
@@ -84,23 +84,25 @@ impl Authorities {
         &self,
         own: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        check: Check<'_>,
+        check: VerifyParams<'_>,
     ) -> Result<(), Rejection> {
-        let own = Parsed::new(own).ok_or(Flaw::Malformed)?;
-        own.check_as_end(check.role, check.seconds())?;
-        let sent: Vec<_> = intermediates.iter().filter_map(|der| Parsed::new(der)).collect();
-        let ascent = Ascent { authorities: self, check, sent: &sent, obeys: &|_| true };
-        if let Some(pinned) = self.named(&own.subject).find(|entry| entry.certificate.der == own.der) {
-            return ascent.above(pinned, &[&own]);
+        let own = ParsedCert::new(own).ok_or(Flaw::Malformed)?;
+        own.check_as_end_entity(check.role, check.seconds())?;
+        let sent: Vec<_> = intermediates.iter().filter_map(|der| ParsedCert::new(der)).collect();
+        let checker = PathChecker { authorities: self, check, sent: &sent, satisfies_constraints: &|_| true };
+        if let Some(pinned) = self.with_subject(&own.subject).find(|entry| entry.certificate.der == own.der) {
+            return checker.check_ancestors(pinned, &[&own]);
         }
         // webpki compares names byte by byte, so give each anchor the exact issuer encoding of the
         // certificate that it issued.
         let mut spellings: Vec<_> = sent.iter().chain([&own]).collect();
-        spellings.sort_by_key(|below| &below.encoded_issuer);
-        spellings.dedup_by_key(|below| &below.encoded_issuer);
+        spellings.sort_by_key(|issued| &issued.encoded_issuer);
+        spellings.dedup_by_key(|issued| &issued.encoded_issuer);
         let (entries, anchors): (Vec<_>, Vec<_>) = spellings
             .into_iter()
-            .flat_map(|below| self.named(&below.issuer).map(move |entry| (entry, anchor(below, entry))))
+            .flat_map(|issued| {
+                self.with_subject(&issued.issuer).map(move |entry| (entry, anchor(issued, entry)))
+            })
             .unzip();
         let end = EndEntityCert::try_from(&own.der).map_err(|_| Flaw::Malformed)?;
         let usage =
@@ -115,11 +117,13 @@ impl Authorities {
                     [TrustAnchor { name_constraints: Some(constraints.into()), ..path.anchor().clone() }];
                 end.verify_for_usage(ALGORITHMS.all, &anchor, &used, check.now, usage, None, None).is_ok()
             };
-            Ascent { obeys: &obeys, ..ascent }.along(&own, &used, entry).map_err(|rejection| {
-                rejected.borrow_mut().get_or_insert(rejection);
-                // Let webpki try the next path.
-                webpki::Error::UnknownIssuer
-            })
+            PathChecker { satisfies_constraints: &obeys, ..checker }.check_path(&own, &used, entry).map_err(
+                |rejection| {
+                    rejected.borrow_mut().get_or_insert(rejection);
+                    // Let webpki try the next path.
+                    webpki::Error::UnknownIssuer
+                },
+            )
         };
         end.verify_for_usage(ALGORITHMS.all, &anchors, intermediates, check.now, usage, None, Some(&accept))
             .map(drop)
@@ -128,10 +132,10 @@ impl Authorities {
 
     /// Checks that an entry can be used to accept a connection, either as a CA or as a pinned peer
     /// certificate.
-    pub(crate) fn check_entry(&self, entry: &Entry, check: Check<'_>) -> Result<(), Rejection> {
+    pub(crate) fn check_entry(&self, entry: &Entry, check: VerifyParams<'_>) -> Result<(), Rejection> {
         let (certificate, now) = (&entry.certificate, check.seconds());
         if !entry.is_ca() {
-            certificate.check_as_end(check.role, now)?;
+            certificate.check_as_end_entity(check.role, now)?;
         } else if signature::is_supported_key(&certificate.key) {
             let outcome = certificate.check_as_issuer(&[], entry.issuers.is_empty(), check.role, now);
             outcome.map_err(|rejection| rejection.flaw().clone())?;
@@ -141,11 +145,12 @@ impl Authorities {
         // For a CA, the first element is a placeholder for a certificate that it issued, so that the CA
         // counts towards path length limits.
         let path = vec![certificate; 1 + usize::from(entry.is_ca())];
-        Ascent { authorities: self, check, sent: &[], obeys: &|_| true }.above(entry, &path)
+        PathChecker { authorities: self, check, sent: &[], satisfies_constraints: &|_| true }
+            .check_ancestors(entry, &path)
     }
 
     /// Converts webpki's error for a chain without a valid path to a `Rejection`.
-    fn explain(&self, error: webpki::Error, own: &Parsed, sent: &[Parsed], role: Role) -> Rejection {
+    fn explain(&self, error: webpki::Error, own: &ParsedCert, sent: &[ParsedCert], role: Role) -> Rejection {
         use webpki::Error as E;
         let seconds = |time: UnixTime| time.as_secs().cast_signed();
         let flaw = match error {
@@ -161,22 +166,22 @@ impl Authorities {
             | E::MaximumPathBuildCallsExceeded
             | E::MaximumSignatureChecksExceeded
             | E::MaximumNameConstraintComparisonsExceeded => return Flaw::TooComplex.into(),
-            _ => return self.explain_distrust(own, sent),
+            _ => return self.explain_untrusted(own, sent),
         };
         Rejection::Issuer { issuer: "an intermediate certificate".to_owned(), flaw }
     }
 
-    fn explain_distrust(&self, own: &Parsed, sent: &[Parsed]) -> Rejection {
-        let known = sent.iter().chain([own]).flat_map(|below| self.named(&below.issuer));
+    fn explain_untrusted(&self, own: &ParsedCert, sent: &[ParsedCert]) -> Rejection {
+        let known = sent.iter().chain([own]).flat_map(|below| self.with_subject(&below.issuer));
         let mut issuers = sent.iter().chain(known.map(|entry| &entry.certificate));
         if let Some(issuer) = issuers.find(|issuer| !signature::is_supported_key(&issuer.key)) {
-            return issuer.blame(Flaw::Key);
+            return issuer.issuer_rejection(Flaw::Key);
         }
         let mut issued = sent.iter().chain([own]).filter(|one| !one.is_self_signed());
         if let Some(algorithm) = issued.find_map(|one| signature::unsupported_algorithm(&one.der)) {
             return Flaw::Algorithm(algorithm).into();
         }
-        Rejection::Own(match self.named(&own.subject).next() {
+        Rejection::Own(match self.with_subject(&own.subject).next() {
             Some(_) => Flaw::Replaced,
             None if own.is_self_signed() => Flaw::SelfSigned,
             None => Flaw::Untrusted,
@@ -184,43 +189,48 @@ impl Authorities {
     }
 }
 
-impl Check<'_> {
+impl VerifyParams<'_> {
     pub(crate) fn seconds(&self) -> i64 {
         self.now.as_secs().cast_signed()
     }
 }
 
-impl<'a> Ascent<'a> {
+impl<'a> PathChecker<'a> {
     /// Checks each issuer of a path whose signatures webpki has verified.
-    fn along(&self, own: &'a Parsed, used: &[CertificateDer<'_>], entry: &'a Entry) -> Result<(), Rejection> {
+    fn check_path(
+        &self,
+        own: &'a ParsedCert,
+        used: &[CertificateDer<'_>],
+        entry: &'a Entry,
+    ) -> Result<(), Rejection> {
         let mut path = vec![own];
         for der in used {
             let issuer = self.sent.iter().find(|sent| sent.der == *der).ok_or(Flaw::Malformed)?;
-            self.link(&path, issuer, false)?;
+            self.check_link(&path, issuer, false)?;
             path.push(issuer);
         }
-        self.through(entry, &path)
+        self.check_trusted_issuer(entry, &path)
     }
 
     /// Checks an entry as the next issuer of `path`, and then checks the entry's own issuers.
-    fn through(&self, entry: &'a Entry, path: &[&'a Parsed]) -> Result<(), Rejection> {
+    fn check_trusted_issuer(&self, entry: &'a Entry, path: &[&'a ParsedCert]) -> Result<(), Rejection> {
         let issuer = &entry.certificate;
-        self.link(path, issuer, entry.issuers.is_empty())?;
-        if !issuer.host_constraints.as_deref().is_none_or(self.obeys) {
+        self.check_link(path, issuer, entry.issuers.is_empty())?;
+        if !issuer.host_constraints.as_deref().is_none_or(self.satisfies_constraints) {
             return Err(Flaw::NameConstraint.into());
         }
-        self.above(entry, &[path, &[issuer]].concat())
+        self.check_ancestors(entry, &[path, &[issuer]].concat())
     }
 
     /// Checks the issuers of `entry`, which is the last certificate in `path`. One valid chain of issuers is
     /// sufficient.
-    fn above(&self, entry: &Entry, path: &[&'a Parsed]) -> Result<(), Rejection> {
+    fn check_ancestors(&self, entry: &Entry, path: &[&'a ParsedCert]) -> Result<(), Rejection> {
         let is_new =
-            |other: &Parsed| !path.iter().any(|one| one.subject == other.subject && one.key == other.key);
+            |other: &ParsedCert| !path.iter().any(|one| one.subject == other.subject && one.key == other.key);
         let issuers = entry.issuers.iter().map(|index| &self.authorities.entries[*index]);
         let mut rejected = None;
         for issuer in issuers.filter(|issuer| is_new(&issuer.certificate)) {
-            let Err(rejection) = self.through(issuer, path) else { return Ok(()) };
+            let Err(rejection) = self.check_trusted_issuer(issuer, path) else { return Ok(()) };
             rejected.get_or_insert(rejection);
         }
         rejected.map_or(Ok(()), Err)?;
@@ -236,7 +246,7 @@ impl<'a> Ascent<'a> {
         if is_revoked { Err(Flaw::Revoked.into()) } else { Ok(()) }
     }
 
-    fn link(&self, path: &[&Parsed], issuer: &Parsed, is_top: bool) -> Result<(), Rejection> {
+    fn check_link(&self, path: &[&ParsedCert], issuer: &ParsedCert, is_top: bool) -> Result<(), Rejection> {
         if path.last().is_some_and(|issued| self.check.lists.revokes(issued, Some(&issuer.key))) {
             return Err(Flaw::Revoked.into());
         }
@@ -244,10 +254,10 @@ impl<'a> Ascent<'a> {
     }
 }
 
-fn anchor<'a>(below: &'a Parsed, entry: &'a Entry) -> TrustAnchor<'a> {
+fn anchor<'a>(issued: &'a ParsedCert, entry: &'a Entry) -> TrustAnchor<'a> {
     let content = |encoded| Element::split(encoded).map_or(&[][..], |(element, _)| element.content).into();
     TrustAnchor {
-        subject: content(&below.encoded_issuer),
+        subject: content(&issued.encoded_issuer),
         subject_public_key_info: content(&entry.certificate.key),
         name_constraints: None,
     }

@@ -15,7 +15,7 @@ use crate::files::{Files, Material};
 use crate::finding::Finding;
 use crate::inspection::Inspection;
 use crate::rejection::Role;
-use crate::reloading::{Expiry, Loaded, Reload, Reloading};
+use crate::reloading::{Expiry, LoadedConfig, Reload, Reloader};
 use crate::stream::Stream;
 use crate::verifier::{HostName, ServerVerifier};
 
@@ -28,7 +28,7 @@ const SESSIONS_MAX: usize = 32;
 /// The files are reloaded before each connection. While they are invalid, the last valid ones are used.
 #[derive(Debug, Clone)]
 pub struct Connector {
-    current: Arc<Reloading<Client>>,
+    current: Arc<Reloader<Client>>,
 }
 
 /// The connection options for a server, for cases where a host name is not enough.
@@ -63,7 +63,7 @@ struct Client {
 impl Connector {
     /// Loads the certificate files and creates a connector.
     pub fn new(files: Files) -> Result<Self, FileError> {
-        let current = Reloading::load(files, Role::Client, &Client::new)?;
+        let current = Reloader::load(files, Role::Client, &Client::new)?;
         Ok(Self { current: Arc::new(current) })
     }
 
@@ -98,7 +98,7 @@ impl Connector {
         }
         let verifier = ServerVerifier { name, ..client.verifier.clone() };
         let mut config =
-            configure(provider, verifier, client.identity.clone()).map_err(TlsError::of_protocol)?;
+            configure(provider, verifier, client.identity.clone()).map_err(TlsError::from_rustls)?;
         config.resumption = Resumption::disabled();
         self.handshake(socket, &loaded, Arc::new(config), sni, timeout).await
     }
@@ -108,7 +108,7 @@ impl Connector {
         ClientConfig::clone(&self.loaded().config.resuming)
     }
 
-    fn loaded(&self) -> Arc<Loaded<Client>> {
+    fn loaded(&self) -> Arc<LoadedConfig<Client>> {
         // Ignore errors, because the files may be partly replaced. A caller that needs the error calls
         // `reload` itself.
         let _ = self.reload();
@@ -118,12 +118,12 @@ impl Connector {
     async fn handshake(
         &self,
         socket: TcpStream,
-        loaded: &Arc<Loaded<Client>>,
+        loaded: &Arc<LoadedConfig<Client>>,
         config: Arc<ClientConfig>,
         name: ServerName<'static>,
         timeout: Duration,
     ) -> Result<Stream, TlsError> {
-        let connection = ClientConnection::new(config, name).map_err(TlsError::of_protocol)?;
+        let connection = ClientConnection::new(config, name).map_err(TlsError::from_rustls)?;
         let stream = Stream::handshake(socket, connection.into(), timeout).await?;
         self.current.admit(&stream, loaded)?;
         Ok(stream)
@@ -157,8 +157,8 @@ impl Client {
             ServerVerifier { authorities, lists: Arc::clone(&material.lists), name: HostName::Requested };
         let identity = material.identity.as_ref().filter(|identity| inspection.presents(identity));
         let identity = identity.map(|identity| Arc::clone(&identity.certified));
-        let mut config =
-            configure(crate::provider(), verifier.clone(), identity.clone()).map_err(FileError::of_setup)?;
+        let mut config = configure(crate::provider(), verifier.clone(), identity.clone())
+            .map_err(FileError::from_setup)?;
         config.resumption = Resumption::in_memory_sessions(SESSIONS_MAX);
         Ok(Self { verifier, identity, resuming: Arc::new(config) })
     }

@@ -43,7 +43,7 @@ impl FileError {
 
     /// Converts an error from building a rustls configuration. With parsed files, this fails only if the
     /// system has no random numbers.
-    pub(crate) fn of_setup(_: Error) -> Self {
+    pub(crate) fn from_setup(_: Error) -> Self {
         Self::Incomplete("cannot set up TLS; check that the system provides random numbers")
     }
 }
@@ -91,7 +91,7 @@ impl TlsError {
     pub fn among_causes(error: &(dyn std::error::Error + 'static)) -> Option<Self> {
         std::iter::successors(Some(error), |error| error.source()).find_map(|cause| {
             let inner = cause.downcast_ref::<io::Error>()?.get_ref()?;
-            inner.downcast_ref::<Error>().cloned().map(Self::of_protocol)
+            inner.downcast_ref::<Error>().cloned().map(Self::from_rustls)
         })
     }
 
@@ -99,7 +99,7 @@ impl TlsError {
         Rejection::from(Flaw::Revoked).into()
     }
 
-    pub(crate) fn of_socket(error: &io::Error) -> Self {
+    pub(crate) fn from_io(error: &io::Error) -> Self {
         match (Self::inside(error), error.kind()) {
             (Some(inner), _) => inner.clone(),
             (_, io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe) => Self::Closed,
@@ -111,7 +111,7 @@ impl TlsError {
         Self::Other("a handshake message, such as the certificate chain, is larger than 64 KiB; send only the certificate and its intermediates".to_owned())
     }
 
-    pub(crate) fn of_protocol(error: Error) -> Self {
+    pub(crate) fn from_rustls(error: Error) -> Self {
         match error {
             Error::InvalidCertificate(error) => Self::Certificate(certificate_problem(error)),
             Error::NoCertificatesPresented => Self::Certificate("is required, but none was sent; configure one there that is for clients and from a trusted CA".to_owned()),

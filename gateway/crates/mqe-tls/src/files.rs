@@ -8,14 +8,14 @@ use crate::content::{Content, Objects};
 use crate::error::FileError;
 use crate::finding::{Finding, Severity};
 use crate::identity::Identity;
-use crate::parsed::Parsed;
+use crate::parsed::ParsedCert;
 use crate::rejection::Role;
 use crate::reloading::digest;
-use crate::revocation::Lists;
+use crate::revocation::Crls;
 
 static SYSTEM_AUTHORITIES: LazyLock<Arc<Authorities>> = LazyLock::new(|| {
     let certificates = rustls_native_certs::load_native_certs().certs;
-    Arc::new(Authorities::new(certificates.iter().filter_map(|der| Parsed::new(der))))
+    Arc::new(Authorities::new(certificates.iter().filter_map(|der| ParsedCert::new(der))))
 });
 
 /// The certificate files of a TLS endpoint.
@@ -84,7 +84,7 @@ pub(crate) struct Material {
     pub(crate) identity: Option<Arc<Identity>>,
     /// The trusted CAs, or `None` for a server without a CA file.
     pub(crate) authorities: Option<Arc<Authorities>>,
-    pub(crate) lists: Arc<Lists>,
+    pub(crate) lists: Arc<Crls>,
     /// Findings about the parts of the files that are not used.
     pub(crate) unread: Vec<Finding>,
     lists_digest: u64,
@@ -97,7 +97,7 @@ impl Contents {
         let mut objects = |file: &Content| {
             let mut objects = file.objects(self.password.as_deref().unwrap_or_default())?;
             material.unread.append(&mut objects.findings);
-            material.unread.extend(self.misplaced(file, &objects));
+            material.unread.extend(self.find_misplaced(file, &objects));
             Ok::<_, FileError>(objects)
         };
         match (&self.cert, &self.key) {
@@ -128,7 +128,7 @@ impl Contents {
     }
 
     /// Reports objects that are ignored because they are in the wrong file, such as a CRL in the CA file.
-    fn misplaced(&self, file: &Content, objects: &Objects) -> Vec<Finding> {
+    fn find_misplaced(&self, file: &Content, objects: &Objects) -> Vec<Finding> {
         let is = |other: &Option<Content>| other.as_ref().is_some_and(|other| other.path == file.path);
         let is_key_file = is(if self.key.is_some() { &self.key } else { &self.cert });
         let cases = [
@@ -154,11 +154,11 @@ impl Contents {
 }
 
 impl Material {
-    pub(crate) fn own_chain(&self) -> impl Iterator<Item = &Parsed> {
+    pub(crate) fn own_chain(&self) -> impl Iterator<Item = &ParsedCert> {
         self.identity.iter().flat_map(|identity| [&identity.own].into_iter().chain(&identity.issuers))
     }
 
-    pub(crate) fn trusted(&self) -> impl Iterator<Item = &Parsed> {
+    pub(crate) fn trusted(&self) -> impl Iterator<Item = &ParsedCert> {
         self.authorities.iter().flat_map(|all| all.entries()).map(|entry| &entry.certificate)
     }
 
@@ -180,13 +180,13 @@ impl Material {
             );
         }
         let authorities = self.authorities.clone().unwrap_or_default();
-        self.lists = Arc::new(Lists::new(&file.path, objects.lists, &authorities)?);
+        self.lists = Arc::new(Crls::new(&file.path, objects.lists, &authorities)?);
         self.lists_digest = digest(file);
         Ok(())
     }
 }
 
-fn certificates(file: &Content, objects: &Objects) -> Result<Vec<Parsed>, FileError> {
+fn certificates(file: &Content, objects: &Objects) -> Result<Vec<ParsedCert>, FileError> {
     if objects.certificates.is_empty() {
         return Err(file.invalid(
             "the file contains no certificate; it needs a PEM section BEGIN CERTIFICATE, and not a request, a key or a \
@@ -194,7 +194,7 @@ fn certificates(file: &Content, objects: &Objects) -> Result<Vec<Parsed>, FileEr
         ));
     }
     let parse = |(number, der): (usize, &Vec<u8>)| {
-        Parsed::new(der)
+        ParsedCert::new(der)
             .ok_or_else(|| file.invalid(format!("certificate {number} is not valid X.509; replace it")))
     };
     (1..).zip(&objects.certificates).map(parse).collect()

@@ -9,7 +9,7 @@ use rustls::sign::{CertifiedKey, SigningKey};
 use crate::content::Content;
 use crate::der;
 use crate::error::FileError;
-use crate::parsed::Parsed;
+use crate::parsed::ParsedCert;
 use crate::signature::{SUPPORTED_KEYS, is_supported_key};
 
 /// The maximum size of a certificate chain. It leaves space for framing in a 64 KiB handshake message.
@@ -19,14 +19,14 @@ const CHAIN_BYTES_MAX: usize = 60 << 10;
 #[derive(Debug)]
 pub(crate) struct Identity {
     pub(crate) certified: Arc<CertifiedKey>,
-    pub(crate) own: Parsed,
+    pub(crate) own: ParsedCert,
     /// The other certificates in the file.
-    pub(crate) issuers: Vec<Parsed>,
+    pub(crate) issuers: Vec<ParsedCert>,
 }
 
 impl Identity {
     pub(crate) fn new(
-        (cert_file, mut chain): (&Content, Vec<Parsed>),
+        (cert_file, mut chain): (&Content, Vec<ParsedCert>),
         (key_file, key): (&Content, &[u8]),
     ) -> Result<Self, FileError> {
         let loaded = load(key);
@@ -58,8 +58,8 @@ impl Identity {
 
     /// Iterates over the local certificate and its issuers. Unrelated certificates in the file, such as a
     /// previous one, are skipped.
-    pub(crate) fn path(&self) -> impl Iterator<Item = &Parsed> {
-        let issuer = |below: &&Parsed| {
+    pub(crate) fn path(&self) -> impl Iterator<Item = &ParsedCert> {
+        let issuer = |below: &&ParsedCert| {
             let issuers =
                 self.issuers.iter().filter(|one| !below.is_self_signed() && below.is_issued_by(one));
             issuers.max_by_key(|one| one.not_after)

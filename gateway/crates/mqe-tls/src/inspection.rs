@@ -4,15 +4,15 @@ use std::path::Path;
 
 use rustls::pki_types::UnixTime;
 
-use crate::authorities::{Authorities, Check, Entry};
+use crate::authorities::{Authorities, Entry, VerifyParams};
 use crate::certificate::date;
 use crate::error::FileError;
 use crate::files::{Files, Material};
 use crate::finding::{Finding, Severity};
 use crate::identity::Identity;
-use crate::parsed::Parsed;
+use crate::parsed::ParsedCert;
 use crate::rejection::{Flaw, Rejection, Role};
-use crate::revocation::Lists;
+use crate::revocation::Crls;
 use crate::signature;
 
 /// The number of days before a certificate expires at which warnings start.
@@ -35,10 +35,10 @@ impl Inspection<'_> {
     pub(crate) fn findings(&self, material: &Material) -> Vec<Finding> {
         let mut findings = material.unread.clone();
         if let (Some(path), Some(identity)) = (&self.files.cert, &material.identity) {
-            findings.extend(self.of_identity(path, identity, &material.lists));
+            findings.extend(self.identity_finding(path, identity, &material.lists));
         }
         if let (Some(path), Some(authorities)) = (&self.files.ca, &material.authorities) {
-            findings.extend(self.of_authorities(path, authorities, &material.lists));
+            findings.extend(self.authority_findings(path, authorities, &material.lists));
         }
         if let Some(path) = &self.files.crl {
             findings.extend(material.lists.findings(path, self.seconds()));
@@ -52,7 +52,7 @@ impl Inspection<'_> {
         let mut known = self.findings(current);
         // A revocation list takes effect even if it revokes the local certificate.
         if let (Some(path), Some(identity)) = (&self.files.cert, &current.identity) {
-            known.extend(self.of_identity(path, identity, &new.lists));
+            known.extend(self.identity_finding(path, identity, &new.lists));
         }
         let is_new_fault =
             |finding: &Finding| finding.severity == Severity::Fault && !known.contains(finding);
@@ -60,8 +60,9 @@ impl Inspection<'_> {
             return Err(FileError::invalid(&fault.file, fault.text));
         }
         if let (Some(path), Some(old), Some(identity)) = (&self.files.cert, &current.identity, &new.identity)
-            && let Some(problem) =
-                self.lost_names(&old.own, &identity.own).or_else(|| lost_issuer(old, identity, new))
+            && let Some(problem) = self
+                .missing_names_problem(&old.own, &identity.own)
+                .or_else(|| missing_issuer_problem(old, identity, new))
         {
             return Err(FileError::invalid(path, problem));
         }
@@ -78,7 +79,7 @@ impl Inspection<'_> {
 
     /// Returns an error message if no client that verifies the host name would accept the server's new
     /// certificate.
-    fn lost_names(&self, current: &Parsed, new: &Parsed) -> Option<String> {
+    fn missing_names_problem(&self, current: &ParsedCert, new: &ParsedCert) -> Option<String> {
         if self.role != Role::Server || !current.has_alternative_names {
             return None;
         }
@@ -88,19 +89,20 @@ impl Inspection<'_> {
         }
         let names = current.host_names();
         // Either certificate may have a wildcard.
-        let is_shared = |names: &[String], other: &Parsed| names.iter().any(|name| other.is_for_host(name));
+        let is_shared =
+            |names: &[String], other: &ParsedCert| names.iter().any(|name| other.is_for_host(name));
         let is_lost = !names.is_empty() && !is_shared(&names, new) && !is_shared(&new.host_names(), current);
         is_lost.then(|| {
             format!("the certificate is for none of the current names, such as {}; {remedy}", names[0])
         })
     }
 
-    fn of_identity(&self, path: &Path, identity: &Identity, lists: &Lists) -> Option<Finding> {
+    fn identity_finding(&self, path: &Path, identity: &Identity, lists: &Crls) -> Option<Finding> {
         let (severity, what) = self.identity_defect(identity, lists)?;
         Some(Finding::new(severity, path, format!("the certificate {} {what}", identity.own.title)))
     }
 
-    fn identity_defect(&self, identity: &Identity, lists: &Lists) -> Option<(Severity, String)> {
+    fn identity_defect(&self, identity: &Identity, lists: &Crls) -> Option<(Severity, String)> {
         let Identity { own, issuers, .. } = identity;
         if !self.presents(identity) {
             let what = "is not for clients, so outgoing connections present no certificate; if they need one, set \
@@ -111,10 +113,10 @@ impl Inspection<'_> {
         // certificate itself.
         let has_issuer = !own.is_self_signed() && issuers.iter().any(|issuer| own.is_issued_by(issuer));
         let trusted = Authorities::new(if has_issuer { issuers.clone() } else { vec![own.clone()] });
-        let verified = trusted.verify(&own.der, &[], Check { lists, role: self.role, now: self.now });
+        let verified = trusted.verify(&own.der, &[], VerifyParams { lists, role: self.role, now: self.now });
         let mut signed = issuers.iter().filter(|issuer| has_issuer && !issuer.is_self_signed()).chain([own]);
         let obsolete = signed.find(|one| !one.is_self_signed() && signature::is_obsolete(&one.der));
-        let algorithm = |one: &Parsed| signature::unsupported_algorithm(&one.der).map(Flaw::Algorithm);
+        let algorithm = |one: &ParsedCert| signature::unsupported_algorithm(&one.der).map(Flaw::Algorithm);
         if let Some(flaw) = obsolete.and_then(algorithm) {
             return Some((Severity::Fault, flaw.to_string()));
         }
@@ -140,7 +142,7 @@ impl Inspection<'_> {
         Some((if is_mixed_up { Severity::Fault } else { Severity::Note }, what.to_owned()))
     }
 
-    fn of_authorities(&self, path: &Path, authorities: &Authorities, lists: &Lists) -> Vec<Finding> {
+    fn authority_findings(&self, path: &Path, authorities: &Authorities, lists: &Crls) -> Vec<Finding> {
         let entries = authorities.entries();
         let is_useless = !entries.iter().any(|entry| self.check_entry(authorities, entry).is_ok());
         let last_expiry = entries.iter().map(|entry| entry.certificate.not_after).max();
@@ -149,9 +151,9 @@ impl Inspection<'_> {
         let expiry = if is_public_bundle { Severity::Note } else { Severity::Warning };
         let mut findings = Vec::new();
         for entry in entries {
-            let Parsed { title, subject, not_after, .. } = &entry.certificate;
+            let ParsedCert { title, subject, not_after, .. } = &entry.certificate;
             let has_successor =
-                || authorities.named(subject).any(|other| other.certificate.not_after > *not_after);
+                || authorities.with_subject(subject).any(|other| other.certificate.not_after > *not_after);
             let is_due = *not_after < self.seconds() + EXPIRY_WARNING_DAYS * 86_400 && !has_successor();
             let (severity, what) = match authorities.check_entry(entry, self.peer_check(lists)) {
                 Err(rejection) if is_useless => (Severity::Fault, rejection.to_string()),
@@ -164,7 +166,7 @@ impl Inspection<'_> {
                 Ok(()) if is_due && Some(*not_after) != last_expiry => {
                     (expiry, format!("expires on {}; renew or remove it", date(*not_after)))
                 }
-                Ok(()) if entry.is_ca() && !is_public_bundle && entry.certificate.resembles_an_end(entries.len() > 1) => (
+                Ok(()) if entry.is_ca() && !is_public_bundle && entry.certificate.resembles_end_entity(entries.len() > 1) => (
                     Severity::Note,
                     "is marked as a CA, so its key can vouch for any name; if it belongs to one client or server, \
                      reissue it with basicConstraints=CA:FALSE"
@@ -196,7 +198,7 @@ impl Inspection<'_> {
     ) -> Result<(), FileError> {
         let working = || current.entries().iter().filter(|entry| self.check_entry(current, entry).is_ok());
         for old in working() {
-            let successors = new.named(&old.certificate.subject).map(|entry| match old.is_ca() {
+            let successors = new.with_subject(&old.certificate.subject).map(|entry| match old.is_ca() {
                 true if entry.certificate.key == old.certificate.key && !entry.is_ca() => {
                     Err(Flaw::NotCa.into())
                 }
@@ -220,12 +222,12 @@ impl Inspection<'_> {
 
     /// Checks an entry without the revocation lists, because a revocation is never a reason to refuse a file.
     fn check_entry(&self, authorities: &Authorities, entry: &Entry) -> Result<(), Rejection> {
-        authorities.check_entry(entry, self.peer_check(&Lists::default()))
+        authorities.check_entry(entry, self.peer_check(&Crls::default()))
     }
 
-    pub(crate) fn peer_check<'a>(&self, lists: &'a Lists) -> Check<'a> {
+    pub(crate) fn peer_check<'a>(&self, lists: &'a Crls) -> VerifyParams<'a> {
         let role = if self.role == Role::Client { Role::Server } else { Role::Client };
-        Check { lists, role, now: self.now }
+        VerifyParams { lists, role, now: self.now }
     }
 
     fn seconds(&self) -> i64 {
@@ -235,7 +237,7 @@ impl Inspection<'_> {
 
 /// Returns an error message if the new certificate lacks its issuer although the current one needs an
 /// intermediate.
-fn lost_issuer(current: &Identity, new: &Identity, material: &Material) -> Option<String> {
+fn missing_issuer_problem(current: &Identity, new: &Identity, material: &Material) -> Option<String> {
     let intermediate = current.path().nth(1).filter(|issuer| !issuer.is_self_signed())?;
     let mut roots = current.issuers.iter().chain(material.trusted()).filter(|one| one.is_self_signed());
     if new.own.is_self_signed() || new.path().nth(1).is_some() || roots.any(|root| new.own.is_issued_by(root))

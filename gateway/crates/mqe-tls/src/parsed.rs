@@ -16,7 +16,7 @@ use crate::{certificate, der};
 const DIRECTORY_NAME: u8 = 0xA4;
 
 #[derive(Debug, Clone)]
-pub(crate) struct Parsed {
+pub(crate) struct ParsedCert {
     pub(crate) der: CertificateDer<'static>,
     /// The subject, formatted for error messages.
     pub(crate) title: String,
@@ -54,7 +54,7 @@ pub(crate) struct KeyId(Option<Vec<u8>>);
 
 impl KeyId {
     /// Extracts the authority key identifier from the extensions of a certificate or revocation list.
-    pub(crate) fn of_issuer(extensions: &[X509Extension<'_>]) -> Self {
+    pub(crate) fn from_authority_extension(extensions: &[X509Extension<'_>]) -> Self {
         Self(extensions.iter().find_map(|extension| match extension.parsed_extension() {
             ParsedExtension::AuthorityKeyIdentifier(id) => Some(id.key_identifier.as_ref()?.0.to_vec()),
             _ => None,
@@ -67,7 +67,7 @@ impl KeyId {
     }
 }
 
-impl Parsed {
+impl ParsedCert {
     pub(crate) fn new(der: &[u8]) -> Option<Self> {
         let certificate = certificate::parse(der)?;
         let mut parsed = Self::without_extensions(&certificate);
@@ -96,7 +96,7 @@ impl Parsed {
 
     /// Returns `true` if this CA certificate looks like one that `openssl req -x509` created for a single
     /// client or server.
-    pub(crate) fn resembles_an_end(&self, is_one_of_several: bool) -> bool {
+    pub(crate) fn resembles_end_entity(&self, is_one_of_several: bool) -> bool {
         let has_no_usage = self.is_ca.is_some() && self.key_usage.is_none();
         self.is_self_signed() && (self.has_alternative_names || is_one_of_several && has_no_usage)
     }
@@ -128,7 +128,7 @@ impl Parsed {
     }
 
     /// Checks that this certificate is valid as the end-entity certificate for `role`.
-    pub(crate) fn check_as_end(&self, role: Role, now: i64) -> Result<(), Flaw> {
+    pub(crate) fn check_as_end_entity(&self, role: Role, now: i64) -> Result<(), Flaw> {
         if self.is_version_1 {
             return Err(Flaw::Version1);
         }
@@ -177,12 +177,13 @@ impl Parsed {
         now: i64,
     ) -> Result<(), Rejection> {
         let own = self.check_authority(is_top).and(self.check_validity(now)).and(self.check_role(role));
-        own.and(self.extension_flaw.clone().map_or(Ok(()), Err)).map_err(|flaw| self.blame(flaw))?;
+        own.and(self.extension_flaw.clone().map_or(Ok(()), Err))
+            .map_err(|flaw| self.issuer_rejection(flaw))?;
         // Self-issued certificates, as used for CA key rollover, are exempt from path length and name
         // constraints (RFC 5280, 6.1).
         let authorities = below.iter().skip(1).filter(|one| one.subject != one.issuer);
         if self.path_length.is_some_and(|limit| authorities.clone().count() > limit as usize) {
-            return Err(self.blame(Flaw::PathTooLong));
+            return Err(self.issuer_rejection(Flaw::PathTooLong));
         }
         let is_allowed = |name: &Name| {
             let is_in = |subtrees: &[Name]| subtrees.iter().any(|subtree| name.is_within(subtree));
@@ -193,7 +194,7 @@ impl Parsed {
     }
 
     /// Returns the rejection for a chain in which this certificate is an issuer with `flaw`.
-    pub(crate) fn blame(&self, flaw: Flaw) -> Rejection {
+    pub(crate) fn issuer_rejection(&self, flaw: Flaw) -> Rejection {
         Rejection::Issuer { issuer: format!("the certificate {}", self.title), flaw }
     }
 
@@ -222,7 +223,7 @@ impl Parsed {
             encoded_issuer: certificate.issuer().as_raw().to_vec(),
             serial: der::without_leading_zeros(certificate.raw_serial()).to_vec(),
             key: certificate.public_key().raw.to_vec(),
-            issuer_key_id: KeyId::of_issuer(certificate.extensions()),
+            issuer_key_id: KeyId::from_authority_extension(certificate.extensions()),
             not_before: certificate.validity().not_before.timestamp(),
             not_after: certificate.validity().not_after.timestamp(),
             host_constraints: None,

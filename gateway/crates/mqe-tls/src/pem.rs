@@ -29,11 +29,11 @@ pub(crate) struct Pem<'a> {
 /// key.
 #[derive(Debug, thiserror::Error)]
 #[error("the PEM section that starts on line {0} is damaged or incomplete; copy it again from its source")]
-pub(crate) struct Damaged(usize);
+pub(crate) struct MalformedSection(usize);
 
 /// Parses the sections. Two markers may share a line, which happens when files without a final newline are
 /// concatenated.
-pub(crate) fn parse(text: &str) -> Result<Pem<'_>, Damaged> {
+pub(crate) fn parse(text: &str) -> Result<Pem<'_>, MalformedSection> {
     let mut pem = Pem::default();
     let mut open: Option<(usize, &str)> = None;
     let mut body = String::new();
@@ -60,16 +60,19 @@ pub(crate) fn parse(text: &str) -> Result<Pem<'_>, Damaged> {
             rest = marker
                 .strip_prefix(label)
                 .and_then(|rest| rest.strip_prefix("-----"))
-                .ok_or(Damaged(line))?;
+                .ok_or(MalformedSection(line))?;
             let is_encrypted = label.starts_with("ENCRYPTED ") || body.starts_with("Proc-Type:4,ENCRYPTED");
-            let der =
-                if is_encrypted { Vec::new() } else { BASE64.decode(&body).map_err(|_| Damaged(line))? };
+            let der = if is_encrypted {
+                Vec::new()
+            } else {
+                BASE64.decode(&body).map_err(|_| MalformedSection(line))?
+            };
             pem.sections.push(Section { line, label, der, is_encrypted });
             body.clear();
             open = None;
         }
     }
-    open.map_or(Ok(pem), |(line, _)| Err(Damaged(line)))
+    open.map_or(Ok(pem), |(line, _)| Err(MalformedSection(line)))
 }
 
 fn is_stray(line: &str) -> bool {

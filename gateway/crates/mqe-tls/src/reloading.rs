@@ -14,9 +14,9 @@ use crate::error::{FileError, TlsError};
 use crate::files::{Contents, Files, Material};
 use crate::finding::Finding;
 use crate::inspection::Inspection;
-use crate::parsed::Parsed;
+use crate::parsed::ParsedCert;
 use crate::rejection::{Flaw, Rejection, Role};
-use crate::revocation::Lists;
+use crate::revocation::Crls;
 use crate::stream::{Socket, Stream};
 
 /// A certificate in use and its source file, for reporting expiry dates.
@@ -51,7 +51,7 @@ pub trait Reload: fmt::Debug + Send + Sync {
     }
 }
 
-pub(crate) struct Reloading<C> {
+pub(crate) struct Reloader<C> {
     files: Files,
     /// The role of the local endpoint.
     role: Role,
@@ -70,12 +70,12 @@ struct Attempt {
 }
 
 struct State<C> {
-    loaded: Arc<Loaded<C>>,
+    loaded: Arc<LoadedConfig<C>>,
     /// The connections that a later revocation list may close.
-    live: Vec<Arc<Admitted>>,
+    live: Vec<Arc<VerifiedConnection>>,
 }
 
-pub(crate) struct Loaded<C> {
+pub(crate) struct LoadedConfig<C> {
     pub(crate) config: C,
     material: Material,
     /// The time at which the next entry of the CA file expires.
@@ -83,7 +83,7 @@ pub(crate) struct Loaded<C> {
 }
 
 /// An established connection, with the data needed to verify it again against new revocation lists.
-struct Admitted {
+struct VerifiedConnection {
     socket: Weak<Socket>,
     chain: Box<[CertificateDer<'static>]>,
     authorities: Arc<Authorities>,
@@ -92,17 +92,17 @@ struct Admitted {
 
 type Build<'a, C> = &'a dyn Fn(&Inspection<'_>, &Material) -> Result<C, FileError>;
 
-impl<C> Reloading<C> {
+impl<C> Reloader<C> {
     pub(crate) fn load(files: Files, role: Role, build: Build<'_, C>) -> Result<Self, FileError> {
         let contents = files.read()?;
         let inspection = Inspection { files: &files, role, now: UnixTime::now() };
-        let loaded = Loaded::new(&inspection, contents.parse(role)?, build)?;
+        let loaded = LoadedConfig::new(&inspection, contents.parse(role)?, build)?;
         let attempt = Attempt { digest: digest(&contents), outcome: Ok(()), retry_at: None };
         let state = State { loaded, live: Vec::new() };
         Ok(Self { files, role, attempt: Mutex::new(attempt), state: Mutex::new(state) })
     }
 
-    pub(crate) fn loaded(&self) -> Arc<Loaded<C>> {
+    pub(crate) fn loaded(&self) -> Arc<LoadedConfig<C>> {
         Arc::clone(&lock(&self.state).loaded)
     }
 
@@ -155,7 +155,7 @@ impl<C> Reloading<C> {
 
     /// Completes the verification of a connection whose handshake used `loaded`, and registers it for later
     /// revocations.
-    pub(crate) fn admit(&self, stream: &Stream, loaded: &Arc<Loaded<C>>) -> Result<(), TlsError> {
+    pub(crate) fn admit(&self, stream: &Stream, loaded: &Arc<LoadedConfig<C>>) -> Result<(), TlsError> {
         let (Some(authorities), chain @ [own, intermediates @ ..]) =
             (&loaded.material.authorities, stream.peer_chain())
         else {
@@ -166,15 +166,16 @@ impl<C> Reloading<C> {
         // must be checked here.
         if stream.is_resumed() {
             let sent = chain.iter().filter_map(|der| crate::certificate::parse(der));
-            let mut ends = sent.map(|one| one.validity().not_after.timestamp()).chain(loaded.next_expiry);
-            if ends.any(|end| end < seconds(inspection.now)) {
+            let mut expiry_times =
+                sent.map(|one| one.validity().not_after.timestamp()).chain(loaded.next_expiry);
+            if expiry_times.any(|end| end < seconds(inspection.now)) {
                 authorities.verify(own, intermediates, inspection.peer_check(&loaded.material.lists))?;
             }
         }
         if self.files.crl.is_none() {
             return Ok(());
         }
-        let admitted = Arc::new(Admitted {
+        let admitted = Arc::new(VerifiedConnection {
             socket: stream.weak_socket(),
             chain: chain.into(),
             authorities: Arc::clone(authorities),
@@ -218,10 +219,10 @@ impl<C> Reloading<C> {
         let (inspection, previous) = (self.inspection(), self.loaded());
         inspection.check_replacement(&previous.material, &material)?;
         let authorities = material.authorities.clone().unwrap_or_default();
-        if let Some(lists) = material.lists.keeping(&previous.material.lists, &authorities) {
+        if let Some(lists) = material.lists.with_retained(&previous.material.lists, &authorities) {
             material.lists = Arc::new(lists);
         }
-        let loaded = Loaded::new(&inspection, material, build)?;
+        let loaded = LoadedConfig::new(&inspection, material, build)?;
         let live = {
             let mut state = lock(&self.state);
             state.loaded = Arc::clone(&loaded);
@@ -240,7 +241,7 @@ impl<C> Reloading<C> {
                 suspects.push((&admitted.authorities, is_listed));
                 is_listed
             });
-            let mut sent = admitted.chain.iter().filter_map(|der| Parsed::new(der));
+            let mut sent = admitted.chain.iter().filter_map(|der| ParsedCert::new(der));
             if (has_listed_entry || sent.any(|one| lists.mentions(&one))) && self.is_revoked(admitted, lists)
             {
                 socket.revoke();
@@ -251,7 +252,7 @@ impl<C> Reloading<C> {
 
     /// Verifies a connection again with new revocation lists, as of its original time. It passed before, so
     /// only the lists can cause a failure.
-    fn is_revoked(&self, admitted: &Admitted, lists: &Lists) -> bool {
+    fn is_revoked(&self, admitted: &VerifiedConnection, lists: &Crls) -> bool {
         let check = Inspection { now: admitted.time, ..self.inspection() }.peer_check(lists);
         let verify = |(own, intermediates)| admitted.authorities.verify(own, intermediates, check);
         admitted.chain.split_first().map(verify).is_some_and(|outcome| outcome.is_err())
@@ -264,7 +265,7 @@ impl<C> Reloading<C> {
 
 impl<C> State<C> {
     /// Registers a connection and returns the current configuration.
-    fn register(&mut self, admitted: Arc<Admitted>) -> Arc<Loaded<C>> {
+    fn register(&mut self, admitted: Arc<VerifiedConnection>) -> Arc<LoadedConfig<C>> {
         if self.live.len() == self.live.capacity() {
             self.live.retain(|one| one.socket.strong_count() > 0);
             // Reserve as much free capacity as there are live entries, so that pruning takes amortized
@@ -276,19 +277,19 @@ impl<C> State<C> {
     }
 }
 
-impl<C> Loaded<C> {
+impl<C> LoadedConfig<C> {
     fn new(
         inspection: &Inspection<'_>,
         material: Material,
         build: Build<'_, C>,
     ) -> Result<Arc<Self>, FileError> {
-        let ends = material.trusted().map(|one| one.not_after);
-        let next_expiry = ends.filter(|end| *end >= seconds(inspection.now)).min();
+        let expiry_times = material.trusted().map(|one| one.not_after);
+        let next_expiry = expiry_times.filter(|end| *end >= seconds(inspection.now)).min();
         Ok(Arc::new(Self { config: build(inspection, &material)?, material, next_expiry }))
     }
 }
 
-impl<C> fmt::Debug for Reloading<C> {
+impl<C> fmt::Debug for Reloader<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.files.fmt(f)
     }

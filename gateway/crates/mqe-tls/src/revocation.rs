@@ -13,14 +13,14 @@ use crate::der;
 use crate::error::FileError;
 use crate::finding::{Finding, Severity};
 use crate::name::{self, Name};
-use crate::parsed::{KeyId, Parsed};
+use crate::parsed::{KeyId, ParsedCert};
 use crate::signature::{self, SUPPORTED_SIGNATURES, Signature};
 
 #[derive(Debug, Default)]
-pub(crate) struct Lists(Vec<List>);
+pub(crate) struct Crls(Vec<Crl>);
 
 #[derive(Debug, Clone)]
-struct List {
+struct Crl {
     /// The issuer, formatted for messages.
     title: String,
     issuer: Name,
@@ -47,19 +47,19 @@ enum Signer {
     Unknown(Vec<u8>),
 }
 
-impl Lists {
+impl Crls {
     pub(crate) fn new(
         path: &Path,
         encoded: Vec<Vec<u8>>,
         authorities: &Authorities,
     ) -> Result<Self, FileError> {
         let lists: Vec<_> =
-            encoded.into_iter().map(|der| List::new(path, der, authorities)).collect::<Result<_, _>>()?;
+            encoded.into_iter().map(|der| Crl::new(path, der, authorities)).collect::<Result<_, _>>()?;
         // After a CA key rollover, the old key's list may accompany the new one, but must not be the only
         // list for that CA.
         let is_alone =
-            |list: &List| lists.iter().all(|other| other.issuer != list.issuer || other.is_from_other_key);
-        if let Some(List { title, .. }) = lists.iter().find(|list| list.is_from_other_key && is_alone(list)) {
+            |list: &Crl| lists.iter().all(|other| other.issuer != list.issuer || other.is_from_other_key);
+        if let Some(Crl { title, .. }) = lists.iter().find(|list| list.is_from_other_key && is_alone(list)) {
             let problem = format!(
                 "the revocation list is not signed by the CA that it names, {title}; use that CA's current list, or \
                  add the CA's other key to the CA file"
@@ -71,29 +71,31 @@ impl Lists {
 
     /// Returns these lists plus the previous ones whose revocations would otherwise be lost, or `None` if
     /// there are none. Rejecting the file instead would delay its new revocations.
-    pub(crate) fn keeping(&self, previous: &Self, authorities: &Authorities) -> Option<Self> {
-        let is_retired = |old: &List| match &old.signer {
-            Signer::Known(key) => authorities.named(&old.issuer).all(|entry| entry.certificate.key != *key),
+    pub(crate) fn with_retained(&self, previous: &Self, authorities: &Authorities) -> Option<Self> {
+        let is_retired = |old: &Crl| match &old.signer {
+            Signer::Known(key) => {
+                authorities.with_subject(&old.issuer).all(|entry| entry.certificate.key != *key)
+            }
             Signer::Unknown(_) => false,
         };
-        let is_lost = |old: &&List| {
+        let is_lost = |old: &&Crl| {
             !old.serials.is_empty() && !is_retired(old) && !self.0.iter().any(|new| new.replaces(old))
         };
         let mut kept =
-            previous.0.iter().filter(is_lost).map(|old| List { is_kept: true, ..old.clone() }).peekable();
+            previous.0.iter().filter(is_lost).map(|old| Crl { is_kept: true, ..old.clone() }).peekable();
         kept.peek()?;
         Some(Self(self.0.iter().cloned().chain(kept).collect()))
     }
 
     /// Returns `true` if any list contains the certificate's issuer name and serial number. Signatures are
     /// not checked.
-    pub(crate) fn mentions(&self, certificate: &Parsed) -> bool {
+    pub(crate) fn mentions(&self, certificate: &ParsedCert) -> bool {
         self.0.iter().any(|list| list.mentions(certificate))
     }
 
     /// Returns `true` if a certificate is revoked. If the issuer's key is unknown, a list applies unless it
     /// was evidently signed by another key.
-    pub(crate) fn revokes(&self, certificate: &Parsed, issuer_key: Option<&[u8]>) -> bool {
+    pub(crate) fn revokes(&self, certificate: &ParsedCert, issuer_key: Option<&[u8]>) -> bool {
         self.0.iter().filter(|list| list.mentions(certificate)).any(|list| {
             let signature = match (&list.signer, issuer_key) {
                 (Signer::Known(signer), Some(key)) => return signer == key,
@@ -147,7 +149,7 @@ impl Lists {
     }
 }
 
-impl List {
+impl Crl {
     fn new(path: &Path, der: Vec<u8>, authorities: &Authorities) -> Result<Self, FileError> {
         let Ok((_, list)) = CertificateRevocationList::from_der(&der) else {
             return Err(FileError::invalid(path, "a revocation list is damaged; fetch it again"));
@@ -156,13 +158,13 @@ impl List {
         if let Some(what) = unsupported_form(&list) {
             return Err(FileError::invalid(path, format!("the revocation list of {title} {what}")));
         }
-        let keys = authorities.named(&issuer).map(|entry| &entry.certificate.key);
+        let keys = authorities.with_subject(&issuer).map(|entry| &entry.certificate.key);
         let signatures: Vec<_> = keys.map(|key| (key, signature::verify(&der, key))).collect();
         let signer = signatures.iter().find(|(_, signature)| *signature == Signature::Valid);
         let serials =
             list.iter_revoked_certificates().map(|entry| der::without_leading_zeros(entry.raw_serial()));
         Ok(Self {
-            key_id: KeyId::of_issuer(list.extensions()),
+            key_id: KeyId::from_authority_extension(list.extensions()),
             signer: signer
                 .map_or_else(|| Signer::Unknown(der.clone()), |(key, _)| Signer::Known((*key).clone())),
             serials: serials.map(Box::from).collect(),
@@ -186,7 +188,7 @@ impl List {
         self.issuer == old.issuer && has_same_key && is_current
     }
 
-    fn mentions(&self, certificate: &Parsed) -> bool {
+    fn mentions(&self, certificate: &ParsedCert) -> bool {
         self.issuer == certificate.issuer && self.serials.contains(certificate.serial.as_slice())
     }
 }

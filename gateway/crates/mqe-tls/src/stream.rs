@@ -98,7 +98,7 @@ impl Stream {
         if matches!(*stream.tls, Connection::Server(_)) {
             let _ = timeout(LINGER, stream.linger()).await;
         }
-        Err(TlsError::of_socket(&error))
+        Err(TlsError::from_io(&error))
     }
 
     async fn negotiate(&mut self) -> io::Result<()> {
@@ -250,7 +250,7 @@ impl Stream {
                 self.plaintext.extend_from_slice(chunk);
                 reader.consume(length);
             }
-            if state.map_err(|error| Err(TlsError::of_protocol(error)))?.peer_has_closed() {
+            if state.map_err(|error| Err(TlsError::from_rustls(error)))?.peer_has_closed() {
                 return Err(Ok(()));
             }
         }

@@ -10,9 +10,9 @@ use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
-use crate::authorities::{Authorities, Check};
+use crate::authorities::{Authorities, VerifyParams};
 use crate::rejection::Role;
-use crate::revocation::Lists;
+use crate::revocation::Crls;
 use crate::signature::ALGORITHMS;
 
 /// The maximum total size of the CA hints. Java rejects a handshake message larger than 32 KiB.
@@ -30,21 +30,21 @@ pub(crate) enum HostName {
 #[derive(Debug, Clone)]
 pub(crate) struct ServerVerifier {
     pub(crate) authorities: Arc<Authorities>,
-    pub(crate) lists: Arc<Lists>,
+    pub(crate) lists: Arc<Crls>,
     pub(crate) name: HostName,
 }
 
 #[derive(Debug)]
 pub(crate) struct ClientVerifier {
     authorities: Arc<Authorities>,
-    lists: Arc<Lists>,
+    lists: Arc<Crls>,
     is_mandatory: bool,
     /// The issuer names that a client uses to choose its certificate. If there are none, it may choose any.
     hints: Vec<DistinguishedName>,
 }
 
 impl ClientVerifier {
-    pub(crate) fn new(authorities: Arc<Authorities>, lists: Arc<Lists>, is_mandatory: bool) -> Self {
+    pub(crate) fn new(authorities: Arc<Authorities>, lists: Arc<Crls>, is_mandatory: bool) -> Self {
         let names = authorities.entries().iter().map(|entry| match entry.is_ca() {
             true => &entry.certificate.encoded_subject,
             false => &entry.certificate.encoded_issuer,
@@ -97,7 +97,11 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.authorities.verify(own, intermediates, Check { lists: &self.lists, role: Role::Client, now })?;
+        self.authorities.verify(
+            own,
+            intermediates,
+            VerifyParams { lists: &self.lists, role: Role::Client, now },
+        )?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -113,7 +117,11 @@ impl ServerCertVerifier for ServerVerifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.authorities.verify(own, intermediates, Check { lists: &self.lists, role: Role::Server, now })?;
+        self.authorities.verify(
+            own,
+            intermediates,
+            VerifyParams { lists: &self.lists, role: Role::Server, now },
+        )?;
         match &self.name {
             HostName::Requested => verify_server_name(&ParsedCertificate::try_from(own)?, requested)?,
             HostName::Fixed(name) => verify_server_name(&ParsedCertificate::try_from(own)?, name)?,

@@ -9,41 +9,41 @@
 //! A method that takes a [`Commit`] changes memory immediately, so the caller must add that commit to the
 //! batch before it calls any other method.
 
+mod access;
 mod classes;
 mod clear;
-mod evict;
 mod counters;
 mod defer;
+mod deliver;
 mod device;
 mod devices;
+mod evict;
 mod expire;
 mod fan_out;
-mod poison;
-mod deliver;
 mod history;
 mod hosted;
 mod identity;
+mod idle;
 mod index;
 mod intake;
 mod keys;
 mod limits;
 mod login;
-mod relocate;
 mod moving;
 mod notices;
 mod offload;
 mod onboard;
-mod pending_reports;
 mod park;
+mod pending_reports;
+mod poison;
 mod puts;
 mod queue;
 mod recover;
-mod idle;
+mod relocate;
 mod retire;
 mod rules;
 mod sessions;
 mod settle;
-mod access;
 mod times;
 mod usage;
 mod view;
@@ -54,17 +54,20 @@ use std::time::{Duration, Instant};
 use mq_wire::{QMgrName, Reason};
 #[cfg(doc)]
 use store::{Batch, Commit};
-use store::{Id, Place, Position, Room, UnitId};
+use store::{DiskSpace, Id, Location, Position, UnitId};
 
 use crate::frame::{ErrorCode, Frame, Limits, MessageHead};
 use crate::{ConnId, DeviceId, DeviceName, RequestId, StoreIdentity, Uid};
 
+#[doc(hidden)]
+pub use crate::released::area::*;
+pub use access::{Access, AccessState, Credential, TOKEN_BYTES_MIN, TokenDigest};
 pub use classes::{Class, Classes, Policy, WhenFull, matches};
 pub use clear::Cleared;
-pub use evict::{ColdError, ColdWork, cold_entries};
 pub use counters::{Counter, Counters, DeferredRefusals};
 pub use device::{number_of as device_of_owner, owner as owner_of};
-pub use history::{Happened, HistorySearch, Sought, Traced};
+pub use evict::{ColdError, ColdWork, cold_entries};
+pub use history::{HistorySearch, TraceEntry, TraceEventKind, TraceKey};
 pub use hosted::{CORRELATIONS_MAX, Claim, Filters, Join, Joined, Protocol, Slot, Step, WillId};
 pub use intake::{Accepted, Undelivered};
 pub use login::{Caller, LoginSettings};
@@ -72,13 +75,12 @@ pub use moving::{AdoptError, MoveError, MoveView, Role};
 pub use notices::{Notice, NoticeKind};
 pub use offload::{OWNERS, unsettled_owners};
 pub use onboard::OnboardError;
-pub use pending_reports::Owed;
 pub use park::{ParkLimits, ParkedView};
-pub use puts::{PutCheck, PutGone};
+pub use pending_reports::PendingReport;
+pub use puts::{PutCheck, PutConflict};
 pub use recover::RecoverError;
 pub use retire::Removal;
 pub use rules::FleetRules;
-pub use access::{Access, Credential, Standing, TOKEN_BYTES_MIN, TokenDigest};
 pub use usage::Usage;
 pub use view::{DeviceView, MessageState, MessageView};
 
@@ -197,7 +199,7 @@ pub enum AreaEffect {
         /// The id of the record that holds the envelope and payload.
         id: Id,
         /// The location of the record in the journal.
-        place: Place,
+        place: Location,
         /// The combined size of the envelope and payload.
         bytes: u32,
     },
@@ -209,17 +211,17 @@ pub enum AreaEffect {
         why: ErrorCode,
     },
     /// A completed message still needs a report, a dead letter or another follow-up action. Read the message,
-    /// perform the action, and call [`Area::paid`] in the same unit. Call [`Area::unpaid`] if the action
+    /// perform the action, and call [`Area::report_sent`] in the same unit. Call [`Area::report_failed`] if the action
     /// cannot be performed yet.
     Owes {
         /// The id of the message.
         id: Id,
         /// The location of the message in the journal.
-        place: Place,
+        place: Location,
         /// The device that the message was for.
         device: DeviceName,
         /// The action to perform.
-        owed: Owed,
+        owed: PendingReport,
     },
     /// A device has permanently rejected a message. Read it, put it to the dead-letter queue with `reason`,
     /// and call [`Area::finish_reject`] in the unit of that put.
@@ -232,7 +234,7 @@ pub enum AreaEffect {
         /// The uid of the message.
         uid: Uid,
         /// The location of the message in the journal.
-        place: Place,
+        place: Location,
         /// The reason code for the dead-letter header.
         reason: Reason,
     },
@@ -248,14 +250,14 @@ pub struct Area {
     next_number: u32,
     /// The number of automatically enrolled devices.
     enrolled: u32,
-    period: login::Period,
+    login_period: login::LoginPeriod,
     /// Previous tokens, each valid until its device first uses the new one.
     former_tokens: BTreeMap<u32, TokenDigest>,
     /// The device ids that differ from their device's name, by device number.
     ids: BTreeMap<u32, DeviceId>,
-    hosted: hosted::Hosted,
-    retiring: retire::Retiring,
-    crowded: limits::Crowded,
+    hosted: hosted::HostedSessions,
+    retiring: retire::PendingRemovals,
+    limit_state: limits::LimitState,
     /// The unsuccessful deliveries of each message that has had any.
     attempts: BTreeMap<(u32, Id), poison::Attempts>,
     fan_outs: fan_out::FanOuts,
@@ -263,38 +265,38 @@ pub struct Area {
     links: BTreeMap<ConnId, u32>,
     units: BTreeMap<UnitId, intake::OpenUnit>,
     timers: BTreeSet<(Instant, u32)>,
-    sessions_given: u64,
+    sessions_issued: u64,
     /// The state of the disk. While space is short, nothing new is accepted.
-    room: Room,
+    disk_space: DiskSpace,
     bytes: u64,
     /// The journal position of the most recent change to any device.
-    newest: Position,
+    last_change: Position,
     /// A position at or after the last change to any device's access state, or `None` if it has not been
     /// determined yet.
-    standings_changed: Option<Position>,
+    last_access_change: Option<Position>,
     index: index::Index,
     history: history::History,
-    arrivals: times::Arrivals,
-    seen: times::Seen,
+    arrivals: times::ArrivalTimes,
+    last_seen: times::LastSeen,
     /// The most recent monotonic time passed in by the caller.
-    latest: Instant,
+    now: Instant,
     sweep: expire::Sweep,
     /// Devices whose delivery mark can be removed.
-    resting: BTreeSet<u32>,
+    idle_marks: BTreeSet<u32>,
     /// Devices with a purge in progress.
     clearing: BTreeSet<u32>,
-    cold: evict::Cold,
+    offloaded: evict::OffloadedQueues,
     /// The offloading state, or `None` until [`Area::start_offloading`] is called.
     offload: Option<offload::Offload>,
     delays: defer::Delays,
     moves: moving::Moves,
-    debts: pending_reports::Debts,
+    pending_reports: pending_reports::PendingReports,
     /// Puts whose response waits for an outbox entry to complete, by the id of that entry.
     put_waits: BTreeMap<Id, puts::PutWait>,
-    parked: park::Parked,
+    parked: park::ParkIndex,
     /// The numbers of the placeholder records for unknown devices with parked messages.
     parked_numbers: BTreeSet<u32>,
-    forgotten: counters::Forgotten,
+    orphan_counters: counters::OrphanCounters,
     /// The refusals collected while their counting is deferred.
     deferred_refusals: Option<DeferredRefusals>,
 }
@@ -302,18 +304,18 @@ pub struct Area {
 impl Area {
     /// Sets the state of the disk. While space is short, new messages, puts and devices are refused
     /// temporarily, but operations that drain the store continue (store.md#a-full-or-failing-disk).
-    pub fn set_room(&mut self, room: Room) {
-        self.room = room;
+    pub fn set_disk_space(&mut self, disk_space: DiskSpace) {
+        self.disk_space = disk_space;
     }
 
     /// Returns how often counters have been transferred between a device and [`Self::unknown_counters`]. A
     /// sum over all devices that is computed in several steps is valid only if this value has not changed in
     /// between.
     pub fn counter_moves(&self) -> u64 {
-        self.forgotten.moves
+        self.orphan_counters.moves
     }
 
-    fn is_short(&self) -> bool {
-        self.room == Room::Short
+    fn is_low_on_disk(&self) -> bool {
+        self.disk_space == DiskSpace::Short
     }
 }

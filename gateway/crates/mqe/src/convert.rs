@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 
 use bytes::{Bytes, BytesMut};
 use mq_wire::{
-    Ccsid, Described, Encoding, Mqmd, Properties, PropertyValue, Reason, check_property_name,
-    properties_length, properties_of, rfh2_of,
+    Ccsid, DataDescription, Encoding, Mqmd, Properties, PropertyValue, Reason, check_property_name,
+    parse_properties, prepend_properties, properties_length,
 };
 
 use crate::DeviceMessage;
@@ -35,15 +35,17 @@ pub struct RawHeaders {
 impl DeviceMessage {
     /// Converts the property headers of an MQ message to fields, and removes them from the payload.
     #[must_use]
-    pub fn with_properties_apart(mut self) -> Self {
-        let described = Described::by(&self.descriptor);
+    pub fn with_extracted_properties(mut self) -> Self {
+        let described = DataDescription::from_md(&self.descriptor);
         let length = properties_length(described, &self.payload);
-        let Some(after) = described_behind(described, &self.payload, length) else { return self };
-        let found = properties_of(described, &self.payload);
+        let Some(after) = describe_after_headers(described, &self.payload, length) else { return self };
+        let found = parse_properties(described, &self.payload);
         let mut properties = Fields::new();
         for property in found.iter() {
             let name = property.full_name();
-            if properties.get(&name).is_some() || properties.set(&name, value_of(&property.value)).is_err() {
+            if properties.get(&name).is_some()
+                || properties.set(&name, to_field_value(&property.value)).is_err()
+            {
                 // The name is a duplicate or not a valid field name, so pass the message to the device
                 // unchanged.
                 return self;
@@ -65,7 +67,7 @@ impl DeviceMessage {
     /// original property headers, or with headers built from the fields.
     pub fn to_mq_with_properties(&self, wall_ms: u64) -> Option<(Mqmd, Bytes)> {
         let md = self.to_mq(wall_ms)?;
-        Some(self.joined(md))
+        Some(self.to_mq_with_descriptor(md))
     }
 
     /// Checks that MQ can hold every property of a device's put under its own name.
@@ -76,10 +78,11 @@ impl DeviceMessage {
             // The headers are passed on instead of the fields, so the two must agree.
             Some(RawHeaders { encoding, ccsid, bytes }) => {
                 let format = mq_wire::FormatName::RF_HEADER_2;
-                let found = properties_of(Described { format, encoding: *encoding, ccsid: *ccsid }, bytes);
+                let found =
+                    parse_properties(DataDescription { format, encoding: *encoding, ccsid: *ccsid }, bytes);
                 properties.iter().all(|(name, value)| found.get(name) == Some(value))
             }
-            None => properties.into_iter().map(|(name, _)| in_mq(name)).all(|name| {
+            None => properties.into_iter().map(|(name, _)| mq_property_name(name)).all(|name| {
                 check_property_name(&name).is_ok()
                     && names.insert(name.strip_prefix("usr.").unwrap_or(&name).to_owned())
             }),
@@ -88,7 +91,7 @@ impl DeviceMessage {
     }
 
     /// Like [`Self::to_mq_with_properties`], but with the given descriptor and no expiry check.
-    pub fn joined(&self, md: Mqmd) -> (Mqmd, Bytes) {
+    pub fn to_mq_with_descriptor(&self, md: Mqmd) -> (Mqmd, Bytes) {
         if let Some(RawHeaders { encoding, ccsid, bytes }) = &self.headers {
             let mut whole = BytesMut::with_capacity(bytes.len() + self.payload.len());
             whole.extend_from_slice(bytes);
@@ -98,7 +101,7 @@ impl DeviceMessage {
         }
         let mut properties = Properties::default();
         for (name, value) in flattened(&self.properties) {
-            let name = in_mq(name);
+            let name = mq_property_name(name);
             // An invalid name occurs only in a dead letter or report for a device-to-device message.
             if check_property_name(&name).is_ok() && properties.get(&name).is_none() {
                 let _ = properties.set(&name, value);
@@ -106,14 +109,18 @@ impl DeviceMessage {
                 let _ = properties.set(&format!("usr.{}_{}", escaped(&name), properties.len()), value);
             }
         }
-        let (after, payload) = rfh2_of(&properties, Described::by(&md), &self.payload);
+        let (after, payload) = prepend_properties(&properties, DataDescription::from_md(&md), &self.payload);
         (Mqmd { format: after.format, encoding: after.encoding, ccsid: after.ccsid, ..md }, payload)
     }
 }
 
 /// Returns the format of the data after the property headers, or `None` if there are no headers or they are
 /// too long to parse.
-fn described_behind(described: Described, payload: &Bytes, length: usize) -> Option<Described> {
+fn describe_after_headers(
+    described: DataDescription,
+    payload: &Bytes,
+    length: usize,
+) -> Option<DataDescription> {
     if length == 0 || length > HEADERS_BYTES_MAX {
         return None;
     }
@@ -122,7 +129,7 @@ fn described_behind(described: Described, payload: &Bytes, length: usize) -> Opt
     (rest.len() == payload.len() - length).then_some(after)
 }
 
-fn value_of(value: &PropertyValue) -> Value {
+fn to_field_value(value: &PropertyValue) -> Value {
     match value {
         PropertyValue::Null => Value::Array(Vec::new()),
         PropertyValue::Boolean(value) => Value::Boolean(*value),
@@ -141,7 +148,7 @@ fn value_of(value: &PropertyValue) -> Value {
 /// `name_1` and so on.
 fn flattened(fields: &Fields) -> Vec<(String, PropertyValue)> {
     fn add(name: String, value: &Value, all: &mut Vec<(String, PropertyValue)>) {
-        match (property_of(value), value) {
+        match (to_property_value(value), value) {
             (Some(property), _) => all.push((name, property)),
             (None, Value::Array(values)) => {
                 (0..).zip(values).for_each(|(at, value)| add(format!("{name}_{at}"), value, all));
@@ -159,7 +166,7 @@ fn flattened(fields: &Fields) -> Vec<(String, PropertyValue)> {
 
 /// Returns a property's name in MQ. Folders that start with `mq` are reserved for the queue manager, so a
 /// name such as `mqtt.topic` is placed in `usr`.
-fn in_mq(name: String) -> String {
+fn mq_property_name(name: String) -> String {
     if name.get(..2).is_some_and(|start| start.eq_ignore_ascii_case("mq")) {
         format!("usr.{name}")
     } else {
@@ -175,7 +182,7 @@ fn escaped(name: &str) -> String {
 }
 
 /// Converts a field value to a property value. Returns `None` for a non-empty array or nested fields.
-fn property_of(value: &Value) -> Option<PropertyValue> {
+fn to_property_value(value: &Value) -> Option<PropertyValue> {
     Some(match value {
         Value::Array(values) if values.is_empty() => PropertyValue::Null,
         Value::Fields(fields) if fields.is_empty() => PropertyValue::Null,
@@ -219,7 +226,7 @@ mod tests {
     proptest! {
         /// A message sent from MQ to a device and back has the same bytes, for any code page of the data.
         #[test]
-        fn what_mq_has_sent_comes_back_byte_for_byte(
+        fn mq_message_round_trips_exactly(
             values in prop::collection::btree_map("p_[a-z]{1,8}", values(), 0..6),
             data in prop::collection::vec(any::<u8>(), 0..200),
             ccsid in prop::sample::select(vec![37, 500, 1047, 437, 850, 819, 1252, 1208]),
@@ -228,12 +235,12 @@ mod tests {
             for (name, value) in &values {
                 properties.set(name, value.clone()).unwrap();
             }
-            let of = Described { format: FormatName::STRING, encoding: Encoding::BIG, ccsid: Ccsid(ccsid) };
-            let (described, body) = rfh2_of(&properties, of, &Bytes::from(data.clone()));
+            let of = DataDescription { format: FormatName::STRING, encoding: Encoding::BIG, ccsid: Ccsid(ccsid) };
+            let (described, body) = prepend_properties(&properties, of, &Bytes::from(data.clone()));
             let md = Mqmd {
                 format: described.format, encoding: described.encoding, ccsid: described.ccsid, ..Mqmd::default()
             };
-            let device = message(md.clone(), body.clone()).with_properties_apart();
+            let device = message(md.clone(), body.clone()).with_extracted_properties();
             prop_assert_eq!(&device.payload[..], &data[..]);
             prop_assert_eq!((device.descriptor.format, device.descriptor.ccsid), (of.format, of.ccsid));
             prop_assert_eq!(device.properties.len(), values.len());
@@ -246,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn properties_of_a_device_become_properties_in_mq() {
+    fn device_properties_become_mq_properties() {
         let mut device =
             message(Mqmd { format: FormatName::STRING, ..Mqmd::default() }, Bytes::from_static(b"data"));
         device.properties.set("colour", Value::Unicode("green".to_owned())).unwrap();
@@ -258,7 +265,7 @@ mod tests {
         assert_eq!(device.check_properties_for_mq(), Ok(()));
         let (md, body) = device.to_mq_with_properties(1_000).unwrap();
         assert_eq!(md.format, FormatName::RF_HEADER_2);
-        let found = properties_of(Described::by(&md), &body);
+        let found = parse_properties(DataDescription::from_md(&md), &body);
         assert_eq!(found.get("colour"), Some(&PropertyValue::String("green".to_owned())));
         assert_eq!((found.get("count"), found.len()), (Some(&PropertyValue::Int32(7)), 5));
         assert_eq!(found.get("mqtt.qos"), Some(&PropertyValue::Int32(1)));
@@ -267,18 +274,18 @@ mod tests {
 
         device.properties.set("km/h", Value::Int(9)).unwrap();
         assert_eq!(device.check_properties_for_mq(), Err(Reason::PROPERTY_NAME_ERROR));
-        let (md, dead_letter) = device.joined(device.descriptor.clone());
-        let found = properties_of(Described::by(&md), &dead_letter);
+        let (md, dead_letter) = device.to_mq_with_descriptor(device.descriptor.clone());
+        let found = parse_properties(DataDescription::from_md(&md), &dead_letter);
         assert!(
             found.iter().any(|kept| kept.name.starts_with("_km_h_") && kept.value == PropertyValue::Int32(9))
         );
     }
 
     #[test]
-    fn what_is_no_header_of_properties_is_data() {
+    fn invalid_header_stays_in_payload() {
         for body in [&b"RFH \x00\x00\x00\x02 and then nothing"[..], b"", b"plain"] {
             let md = Mqmd { format: FormatName::RF_HEADER_2, ..Mqmd::default() };
-            let device = message(md.clone(), Bytes::from_static(body)).with_properties_apart();
+            let device = message(md.clone(), Bytes::from_static(body)).with_extracted_properties();
             assert_eq!((&device.payload[..], device.headers.is_none()), (body, true));
             let (back, whole) = device.to_mq_with_properties(1_000).unwrap();
             assert_eq!((back.format, &whole[..]), (md.format, body));

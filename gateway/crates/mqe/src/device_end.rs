@@ -26,9 +26,11 @@ use crate::frame::{
     Decoded, ErrorCode, FRAME_BYTES_MAX, Frame, Hello, Limits, MessageHead, PutOutcome, Refusal, Splitter,
     VERSION, VERSION_MIN, Welcome,
 };
-use crate::parts::{Cutter, Joiner, PART_BYTES};
+use crate::parts::{PART_BYTES, PartSplitter, Reassembler};
 use crate::{DeviceId, DeviceMessage, DeviceName, RequestId, Sequence, Uid};
 
+#[doc(hidden)]
+pub use crate::released::device_end::*;
 pub use record::{DeviceRecord, Records};
 pub use state::{DeviceState, OutboxPut};
 
@@ -124,7 +126,7 @@ pub enum Action {
     /// The connection has ended. Close the socket.
     Ended {
         /// The reason why the connection ended.
-        why: EndWhy,
+        why: CloseReason,
         /// The delay before reconnecting, if the gateway specified one.
         retry_after: Option<Duration>,
     },
@@ -132,7 +134,7 @@ pub enum Action {
 
 /// Why a connection ended on the device's side.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum EndWhy {
+pub enum CloseReason {
     /// The gateway sent a fatal error.
     #[error("error from the gateway: {code}: {text}")]
     Gateway {
@@ -164,7 +166,7 @@ enum Phase {
 
 /// The purpose of an outstanding [`Action::Persist`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Pending {
+enum PersistPurpose {
     Resume,
     Put(Sequence),
     Decided(Sequence),
@@ -185,14 +187,14 @@ pub struct Device {
     limits: Limits,
     /// The protocol version from WELCOME.
     version: u16,
-    cutter: Cutter<Sequence>,
+    part_splitter: PartSplitter<Sequence>,
     /// Reassembles messages from their parts. It outlives the connection, so that a transfer can resume.
-    joiner: Joiner<Uid>,
-    heard: Instant,
-    said: Instant,
+    joiner: Reassembler<Uid>,
+    last_received: Instant,
+    last_sent: Instant,
     next_request: u32,
     next_token: u64,
-    pending: BTreeMap<PersistToken, Pending>,
+    pending: BTreeMap<PersistToken, PersistPurpose>,
     /// Received messages that await the caller's decision. The value is `false` until the caller has been
     /// notified.
     undecided: BTreeMap<Uid, bool>,
@@ -201,10 +203,10 @@ pub struct Device {
     /// The stored and released uids listed in the outstanding RESUME.
     resuming: Vec<Uid>,
     /// The refusals that were sent in this session.
-    refusals_said: BTreeSet<Uid>,
-    getting: Option<RequestId>,
-    want: bool,
-    gets_early: bool,
+    refusals_sent: BTreeSet<Uid>,
+    pending_get: Option<RequestId>,
+    should_get: bool,
+    early_get: bool,
     /// Puts that are not yet durable in the device's store.
     unwritten: BTreeSet<Sequence>,
     /// Puts whose outcome is not yet durable in the device's store. They still count against the credit.
@@ -224,7 +226,7 @@ impl Device {
     /// Creates a device from the state in its store.
     pub fn new(now: Instant, settings: DeviceSettings, state: DeviceState) -> Self {
         Self {
-            want: settings.receive,
+            should_get: settings.receive,
             id: settings.name.into(),
             settings,
             state,
@@ -234,10 +236,10 @@ impl Device {
             actions: VecDeque::new(),
             limits: Limits::default(),
             version: VERSION_MIN,
-            cutter: Cutter::WHOLE,
-            joiner: Joiner::EMPTY,
-            heard: now,
-            said: now,
+            part_splitter: PartSplitter::WHOLE,
+            joiner: Reassembler::EMPTY,
+            last_received: now,
+            last_sent: now,
             next_request: 0,
             next_token: 0,
             pending: BTreeMap::new(),
@@ -245,9 +247,9 @@ impl Device {
             to_confirm: BTreeSet::new(),
             confirming: None,
             resuming: Vec::new(),
-            refusals_said: BTreeSet::new(),
-            getting: None,
-            gets_early: false,
+            refusals_sent: BTreeSet::new(),
+            pending_get: None,
+            early_get: false,
             unwritten: BTreeSet::new(),
             settling: BTreeSet::new(),
             sent: Sequence(0),
@@ -259,7 +261,7 @@ impl Device {
     /// one sync of the gateway's journal.
     #[must_use]
     pub fn with_early_get(self) -> Self {
-        Self { gets_early: true, ..self }
+        Self { early_get: true, ..self }
     }
 
     /// Starts a new connection. Any previous connection is abandoned, and its unprocessed input is discarded
@@ -267,7 +269,7 @@ impl Device {
     pub fn connected(&mut self, now: Instant) {
         self.disconnected();
         self.phase = Phase::Settling;
-        (self.heard, self.said) = (now, now);
+        (self.last_received, self.last_sent) = (now, now);
         self.pump(now);
     }
 
@@ -278,12 +280,12 @@ impl Device {
         self.output.clear();
         // Discard the messages that the caller has not seen yet, as if they had never arrived.
         self.actions.retain(|action| !matches!(action, Action::Deliver { .. }));
-        self.undecided.retain(|_, told| *told);
+        self.undecided.retain(|_, is_notified| *is_notified);
         self.to_confirm.clear();
         self.confirming = None;
         self.resuming.clear();
-        self.refusals_said.clear();
-        self.getting = None;
+        self.refusals_sent.clear();
+        self.pending_get = None;
         self.sent = Sequence(0);
         self.busy_until = None;
     }
@@ -293,14 +295,14 @@ impl Device {
         if self.phase == Phase::Off {
             return;
         }
-        self.heard = now;
+        self.last_received = now;
         self.splitter.extend(bytes);
         while self.phase != Phase::Off {
             match self.splitter.next_frame() {
                 Ok(None) => break,
-                Err(error) => self.end(EndWhy::Protocol(error.to_string()), None),
+                Err(error) => self.close(CloseReason::Protocol(error.to_string()), None),
                 Ok(Some(bytes)) => match Frame::decode(&bytes) {
-                    Err(error) => self.end(EndWhy::Protocol(error.to_string()), None),
+                    Err(error) => self.close(CloseReason::Protocol(error.to_string()), None),
                     Ok((request, Decoded::Frame(frame))) => self.handle_frame(now, request, frame),
                     // Ignore unknown frames, which a newer gateway may send.
                     Ok((_, Decoded::Unknown(_))) => {}
@@ -313,15 +315,15 @@ impl Device {
     /// Reports that the records of an [`Action::Persist`] are durable.
     pub fn persisted(&mut self, now: Instant, token: PersistToken) {
         match self.pending.remove(&token) {
-            Some(Pending::Resume) if self.phase == Phase::Persisting(token) => self.send_resume(now),
-            Some(Pending::Put(sequence)) => {
+            Some(PersistPurpose::Resume) if self.phase == Phase::Persisting(token) => self.send_resume(now),
+            Some(PersistPurpose::Put(sequence)) => {
                 self.unwritten.remove(&sequence);
             }
-            Some(Pending::Decided(sequence)) => {
+            Some(PersistPurpose::Decided(sequence)) => {
                 self.settling.remove(&sequence);
             }
-            Some(Pending::Refusal(uid)) => self.say_refusal(now, uid),
-            Some(Pending::Resume | Pending::Note) | None => {}
+            Some(PersistPurpose::Refusal(uid)) => self.send_refusal(now, uid),
+            Some(PersistPurpose::Resume | PersistPurpose::Note) | None => {}
         }
         self.pump(now);
     }
@@ -360,7 +362,7 @@ impl Device {
         if self.state.address != address {
             let record = DeviceRecord::Address(address);
             self.state.apply(&record);
-            self.persist(vec![record], Pending::Note);
+            self.persist(vec![record], PersistPurpose::Note);
         }
     }
 
@@ -382,14 +384,14 @@ impl Device {
         let record = DeviceRecord::Put { sequence, put };
         self.state.apply(&record);
         self.unwritten.insert(sequence);
-        self.persist(vec![record], Pending::Put(sequence));
+        self.persist(vec![record], PersistPurpose::Put(sequence));
         self.pump(now);
         sequence
     }
 
     /// Requests messages, for a device that is not configured to request them automatically.
     pub fn ask(&mut self, now: Instant) {
-        self.want = true;
+        self.should_get = true;
         self.pump(now);
     }
 
@@ -400,13 +402,13 @@ impl Device {
         }
         let silent = match self.phase {
             Phase::Off | Phase::Settling | Phase::Persisting(_) => false,
-            Phase::Greeting | Phase::Resuming => self.heard + self.settings.handshake_timeout <= now,
-            Phase::Ready => self.heard + 3 * self.heartbeat() <= now,
+            Phase::Greeting | Phase::Resuming => self.last_received + self.settings.handshake_timeout <= now,
+            Phase::Ready => self.last_received + 3 * self.heartbeat() <= now,
         };
         if silent {
-            return self.end(EndWhy::Silent, None);
+            return self.close(CloseReason::Silent, None);
         }
-        if self.phase == Phase::Ready && self.said + self.heartbeat() <= now {
+        if self.phase == Phase::Ready && self.last_sent + self.heartbeat() <= now {
             self.send(now, &Frame::Ping);
         }
         self.pump(now);
@@ -416,10 +418,11 @@ impl Device {
     pub fn poll_timeout(&self) -> Option<Instant> {
         match self.phase {
             Phase::Off | Phase::Settling | Phase::Persisting(_) => None,
-            Phase::Greeting | Phase::Resuming => Some(self.heard + self.settings.handshake_timeout),
+            Phase::Greeting | Phase::Resuming => Some(self.last_received + self.settings.handshake_timeout),
             Phase::Ready => {
-                let life = (self.said + self.heartbeat()).min(self.heard + 3 * self.heartbeat());
-                Some(self.busy_until.map_or(life, |busy| busy.min(life)))
+                let deadline =
+                    (self.last_sent + self.heartbeat()).min(self.last_received + 3 * self.heartbeat());
+                Some(self.busy_until.map_or(deadline, |busy| busy.min(deadline)))
             }
         }
     }
@@ -428,9 +431,9 @@ impl Device {
     pub fn poll_action(&mut self) -> Option<Action> {
         let action = self.actions.pop_front()?;
         if let Action::Deliver { head, .. } = &action
-            && let Some(told) = self.undecided.get_mut(&head.uid)
+            && let Some(is_notified) = self.undecided.get_mut(&head.uid)
         {
-            *told = true;
+            *is_notified = true;
         }
         Some(action)
     }
@@ -446,7 +449,7 @@ impl Device {
     }
 
     /// Returns whether the device is disconnected.
-    pub fn is_off(&self) -> bool {
+    pub fn is_disconnected(&self) -> bool {
         self.phase == Phase::Off
     }
 
@@ -471,7 +474,7 @@ impl Device {
                 if code.ends() {
                     let retry =
                         (retry_after_ms > 0).then(|| Duration::from_millis(u64::from(retry_after_ms)));
-                    self.end(EndWhy::Gateway { code, text }, retry);
+                    self.close(CloseReason::Gateway { code, text }, retry);
                 }
             }
             (Phase::Greeting, Frame::Welcome(welcome)) => self.handle_welcome(&welcome),
@@ -484,15 +487,15 @@ impl Device {
                 match self.joiner.add(head.uid, span, &data) {
                     Ok(Some(payload)) => self.handle_message(head, envelope, payload),
                     Ok(None) => {}
-                    Err(error) => self.end(EndWhy::Protocol(error.to_string()), None),
+                    Err(error) => self.close(CloseReason::Protocol(error.to_string()), None),
                 }
             }
             (Phase::Ready, Frame::End { given, waiting, .. }) => {
-                if self.getting == Some(request) {
-                    self.getting = None;
+                if self.pending_get == Some(request) {
+                    self.pending_get = None;
                     // The gateway may stop early after many expired messages, so check `waiting` too.
                     let empty = given == 0 && waiting == 0;
-                    self.want = self.settings.receive && (!empty || self.settings.wait_ms > 0);
+                    self.should_get = self.settings.receive && (!empty || self.settings.wait_ms > 0);
                     if empty {
                         self.actions.push_back(Action::Empty);
                     }
@@ -503,25 +506,25 @@ impl Device {
                     self.forget(&uids);
                 }
             }
-            (Phase::Ready, Frame::Rejected(uid, _) | Frame::Released(uid)) => self.refusal_answered(uid),
+            (Phase::Ready, Frame::Rejected(uid, _) | Frame::Released(uid)) => self.handle_refusal_ack(uid),
             (Phase::Ready, Frame::PutAnswer(sequence, outcome)) => {
                 self.handle_put_answer(now, sequence, outcome);
             }
-            (Phase::Ready, Frame::Wake { .. }) => self.want |= self.settings.receive,
+            (Phase::Ready, Frame::Wake { .. }) => self.should_get |= self.settings.receive,
             (_, Frame::Pong) => {}
-            _ => self.end(EndWhy::Protocol("unexpected frame".to_owned()), None),
+            _ => self.close(CloseReason::Protocol("unexpected frame".to_owned()), None),
         }
     }
 
     fn handle_welcome(&mut self, welcome: &Welcome) {
         if !(VERSION_MIN..=VERSION).contains(&welcome.version) {
             let text = format!("version {} is not supported", welcome.version);
-            return self.end(EndWhy::Protocol(text), None);
+            return self.close(CloseReason::Protocol(text), None);
         }
         self.limits = welcome.limits;
         self.version = welcome.version;
         let part_bytes = self.settings.part_bytes.min(welcome.part_bytes);
-        self.cutter = Cutter { part_bytes, partial: welcome.partial };
+        self.part_splitter = PartSplitter { part_bytes, partial: welcome.partial };
         self.splitter.set_frame_bytes_max(welcome.limits.frame_bytes_max as usize);
         // The incarnation and session must be durable before the first RESUME that uses them
         // (exactly-once.md#gateway-to-device).
@@ -530,7 +533,7 @@ impl Device {
         records
             .extend(welcome.giver.filter(|giver| self.state.giver != Some(*giver)).map(DeviceRecord::Giver));
         records.iter().for_each(|record| self.state.apply(record));
-        let token = self.persist(records, Pending::Resume);
+        let token = self.persist(records, PersistPurpose::Resume);
         self.phase = Phase::Persisting(token);
     }
 
@@ -539,14 +542,14 @@ impl Device {
         let refused: Vec<_> = self.state.refusals.iter().map(|(uid, refusal)| (*uid, *refusal)).collect();
         let released = refused.iter().filter(|(_, refusal)| !matches!(refusal, Refusal::Rejected(_)));
         self.resuming = stored.iter().copied().chain(released.map(|(uid, _)| *uid)).collect();
-        self.refusals_said = refused.iter().map(|(uid, _)| *uid).collect();
+        self.refusals_sent = refused.iter().map(|(uid, _)| *uid).collect();
         self.phase = Phase::Resuming;
         // If a released message were sent again and RESUMED were lost, the next RESUME would count its
         // release twice.
-        let gets_early = self.gets_early && self.state.refusals.is_empty();
+        let gets_early = self.early_get && self.state.refusals.is_empty();
         self.send(now, &Frame::Resume { stored, refused });
         if gets_early {
-            self.want |= self.settings.receive;
+            self.should_get |= self.settings.receive;
             self.send_get(now);
         }
     }
@@ -556,9 +559,9 @@ impl Device {
         let (released, stored): (Vec<Uid>, Vec<Uid>) =
             named.into_iter().partition(|uid| self.state.refusals.contains_key(uid));
         self.forget(&stored);
-        released.into_iter().for_each(|uid| self.refusal_answered(uid));
+        released.into_iter().for_each(|uid| self.handle_refusal_ack(uid));
         self.phase = Phase::Ready;
-        self.want |= self.settings.receive && self.getting.is_none();
+        self.should_get |= self.settings.receive && self.pending_get.is_none();
     }
 
     fn handle_message(&mut self, head: MessageHead, envelope: Bytes, payload: Bytes) {
@@ -585,15 +588,15 @@ impl Device {
         if self.undecided.remove(&uid).is_some() {
             let record = DeviceRecord::Refused { uid, refusal };
             self.state.apply(&record);
-            self.persist(vec![record], Pending::Refusal(uid));
+            self.persist(vec![record], PersistPurpose::Refusal(uid));
         }
         self.pump(now);
     }
 
     /// Sends a refusal whose record is durable, unless this session's RESUME already included it.
-    fn say_refusal(&mut self, now: Instant, uid: Uid) {
+    fn send_refusal(&mut self, now: Instant, uid: Uid) {
         let Some(refusal) = self.state.refusals.get(&uid).copied() else { return };
-        if self.phase != Phase::Ready || !self.refusals_said.insert(uid) {
+        if self.phase != Phase::Ready || !self.refusals_sent.insert(uid) {
             return;
         }
         match refusal {
@@ -605,12 +608,12 @@ impl Device {
         };
     }
 
-    fn refusal_answered(&mut self, uid: Uid) {
-        self.refusals_said.remove(&uid);
+    fn handle_refusal_ack(&mut self, uid: Uid) {
+        self.refusals_sent.remove(&uid);
         if self.state.refusals.contains_key(&uid) {
             let record = DeviceRecord::RefusalAnswered { uid };
             self.state.apply(&record);
-            self.persist(vec![record], Pending::Note);
+            self.persist(vec![record], PersistPurpose::Note);
         }
     }
 
@@ -620,19 +623,19 @@ impl Device {
         if !known.is_empty() {
             let record = DeviceRecord::Forgotten(known);
             self.state.apply(&record);
-            self.persist(vec![record], Pending::Note);
+            self.persist(vec![record], PersistPurpose::Note);
         }
     }
 
     fn send_get(&mut self, now: Instant) {
-        if self.want && self.getting.is_none() && self.undecided.is_empty() {
-            self.want = false;
+        if self.should_get && self.pending_get.is_none() && self.undecided.is_empty() {
+            self.should_get = false;
             let frame = Frame::Get {
                 messages: self.settings.window_messages,
                 bytes: self.settings.window_bytes,
                 wait_ms: self.settings.wait_ms,
             };
-            self.getting = Some(self.send(now, &frame));
+            self.pending_get = Some(self.send(now, &frame));
         }
     }
 
@@ -665,7 +668,7 @@ impl Device {
         self.send_puts(now);
     }
 
-    fn persist(&mut self, records: Vec<DeviceRecord>, pending: Pending) -> PersistToken {
+    fn persist(&mut self, records: Vec<DeviceRecord>, pending: PersistPurpose) -> PersistToken {
         self.next_token += 1;
         let token = PersistToken(self.next_token);
         self.pending.insert(token, pending);
@@ -677,15 +680,15 @@ impl Device {
         // Request id 0 is reserved for unsolicited frames.
         self.next_request = self.next_request.checked_add(1).unwrap_or(1);
         let request = RequestId(self.next_request);
-        self.said = now;
+        self.last_sent = now;
         self.output.push_back(match frame {
-            Frame::Hello(hello) => hello.to_bytes_as(self.id, request),
+            Frame::Hello(hello) => hello.to_bytes_with_id(self.id, request),
             _ => frame.to_bytes(request),
         });
         request
     }
 
-    fn end(&mut self, why: EndWhy, retry_after: Option<Duration>) {
+    fn close(&mut self, why: CloseReason, retry_after: Option<Duration>) {
         self.disconnected();
         self.actions.push_back(Action::Ended { why, retry_after });
     }

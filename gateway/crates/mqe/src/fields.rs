@@ -115,9 +115,9 @@ impl Fields {
         if !is_name(name.as_bytes()) {
             return Err(FieldError::Name { name: name.to_owned() });
         }
-        check(name, &value)?;
-        let replaced = self.0.get(name).map_or(0, count);
-        let values = self.values() - replaced + count(&value);
+        validate(name, &value)?;
+        let replaced = self.0.get(name).map_or(0, count_values);
+        let values = self.values() - replaced + count_values(&value);
         if values > VALUES_MAX || depth(&value) >= DEPTH_MAX {
             return Err(FieldError::TooLarge { name: name.to_owned() });
         }
@@ -170,7 +170,7 @@ impl Fields {
         // The cast is safe because `set` limits the number of fields to `VALUES_MAX`.
         out.put_u16(self.0.len() as u16);
         for (name, value) in &self.0 {
-            put_head(out, name, value.code());
+            put_field_header(out, name, value.code());
             encode_value(value, out);
         }
     }
@@ -185,7 +185,7 @@ impl Fields {
     }
 
     fn values(&self) -> usize {
-        self.0.values().map(count).sum()
+        self.0.values().map(count_values).sum()
     }
 
     /// Returns the value of a bytes field. Like the other typed getters, it returns `None` if the field is
@@ -219,7 +219,7 @@ impl Fields {
 /// order.
 pub(crate) struct FieldsWriter {
     out: BytesMut,
-    count: u16,
+    count_values: u16,
     last: &'static str,
 }
 
@@ -227,7 +227,7 @@ impl FieldsWriter {
     pub(crate) fn with_capacity(bytes: usize) -> Self {
         let mut out = BytesMut::with_capacity(bytes);
         out.put_u16(0);
-        Self { out, count: 0, last: "" }
+        Self { out, count_values: 0, last: "" }
     }
 
     pub(crate) fn value(&mut self, name: &'static str, value: &Value) {
@@ -235,23 +235,23 @@ impl FieldsWriter {
     }
 
     pub(crate) fn bytes(&mut self, name: &'static str, bytes: &[u8]) {
-        put_counted(self.begin(name, BYTES), bytes);
+        put_length_prefixed(self.begin(name, BYTES), bytes);
     }
 
     /// Writes a text field as ASCII if possible, and otherwise as bytes.
     pub(crate) fn text(&mut self, name: &'static str, text: &[u8]) {
-        put_counted(self.begin(name, if text.is_ascii() { ASCII } else { BYTES }), text);
+        put_length_prefixed(self.begin(name, if text.is_ascii() { ASCII } else { BYTES }), text);
     }
 
     pub(crate) fn finish(mut self) -> Bytes {
-        self.out[..2].copy_from_slice(&self.count.to_be_bytes());
+        self.out[..2].copy_from_slice(&self.count_values.to_be_bytes());
         self.out.freeze()
     }
 
     fn begin(&mut self, name: &'static str, code: u8) -> &mut BytesMut {
         debug_assert!(is_name(name.as_bytes()) && self.last < name);
-        (self.count, self.last) = (self.count + 1, name);
-        put_head(&mut self.out, name, code);
+        (self.count_values, self.last) = (self.count_values + 1, name);
+        put_field_header(&mut self.out, name, code);
         &mut self.out
     }
 }
@@ -262,9 +262,9 @@ pub fn is_name(name: &[u8]) -> bool {
         && name.iter().all(|b| b.is_ascii_graphic() && !b"{}[]#():;,'\"=".contains(b))
 }
 
-fn count(value: &Value) -> usize {
+fn count_values(value: &Value) -> usize {
     match value {
-        Value::Array(values) => 1 + values.iter().map(count).sum::<usize>(),
+        Value::Array(values) => 1 + values.iter().map(count_values).sum::<usize>(),
         Value::Fields(fields) => 1 + fields.values(),
         _ => 1,
     }
@@ -278,7 +278,7 @@ fn depth(value: &Value) -> usize {
     }
 }
 
-fn check(name: &str, value: &Value) -> Result<(), FieldError> {
+fn validate(name: &str, value: &Value) -> Result<(), FieldError> {
     match value {
         Value::Ascii(text) if !text.is_ascii() => Err(FieldError::NotAscii { name: name.to_owned() }),
         Value::Array(values) => {
@@ -286,13 +286,13 @@ fn check(name: &str, value: &Value) -> Result<(), FieldError> {
             if values.iter().any(|v| Some(v.code()) != code || matches!(v, Value::Array(_))) {
                 return Err(FieldError::Mixed { name: name.to_owned() });
             }
-            values.iter().try_for_each(|v| check(name, v))
+            values.iter().try_for_each(|v| validate(name, v))
         }
         _ => Ok(()),
     }
 }
 
-fn put_head(out: &mut BytesMut, name: &str, code: u8) {
+fn put_field_header(out: &mut BytesMut, name: &str, code: u8) {
     out.put_u8(name.len() as u8);
     out.put_slice(name.as_bytes());
     out.put_u8(code);
@@ -300,11 +300,11 @@ fn put_head(out: &mut BytesMut, name: &str, code: u8) {
 
 fn encode_value(value: &Value, out: &mut BytesMut) {
     match value {
-        Value::Bytes(bytes) => put_counted(out, bytes),
-        Value::Ascii(text) => put_counted(out, text.as_bytes()),
+        Value::Bytes(bytes) => put_length_prefixed(out, bytes),
+        Value::Ascii(text) => put_length_prefixed(out, text.as_bytes()),
         Value::Unicode(text) => {
             let units: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
-            put_counted(out, &units);
+            put_length_prefixed(out, &units);
         }
         Value::Boolean(value) => out.put_u8(u8::from(*value)),
         Value::Byte(value) => out.put_u8(*value),
@@ -321,12 +321,12 @@ fn encode_value(value: &Value, out: &mut BytesMut) {
         Value::Fields(fields) => {
             let mut inner = BytesMut::new();
             fields.encode(&mut inner);
-            put_counted(out, &inner);
+            put_length_prefixed(out, &inner);
         }
     }
 }
 
-fn put_counted(out: &mut BytesMut, bytes: &[u8]) {
+fn put_length_prefixed(out: &mut BytesMut, bytes: &[u8]) {
     out.put_u32(bytes.len() as u32);
     out.put_slice(bytes);
 }
@@ -367,14 +367,14 @@ fn decode_value(
         at.error(WHAT, DecodeErrorKind::TooLarge { found: max + 1, max })
     })?;
     Ok(match code {
-        BYTES => Value::Bytes(Bytes::copy_from_slice(cursor.counted(WHAT, usize::MAX)?)),
+        BYTES => Value::Bytes(Bytes::copy_from_slice(cursor.length_prefixed(WHAT, usize::MAX)?)),
         ASCII => {
-            let bytes = cursor.counted(WHAT, usize::MAX)?;
+            let bytes = cursor.length_prefixed(WHAT, usize::MAX)?;
             let text = std::str::from_utf8(bytes).ok().filter(|text| text.is_ascii());
             Value::Ascii(text.ok_or_else(|| at.error(WHAT, DecodeErrorKind::Text))?.to_owned())
         }
         0xC2 => {
-            let bytes = cursor.counted(WHAT, usize::MAX)?;
+            let bytes = cursor.length_prefixed(WHAT, usize::MAX)?;
             let (pairs, odd) = bytes.as_chunks::<2>();
             let units = char::decode_utf16(pairs.iter().map(|pair| u16::from_be_bytes(*pair)));
             let text = units.collect::<Result<String, _>>().ok().filter(|_| odd.is_empty());
@@ -406,7 +406,7 @@ fn decode_value(
             Value::Array(values)
         }
         0xCB => {
-            let bytes = cursor.counted(WHAT, usize::MAX)?;
+            let bytes = cursor.length_prefixed(WHAT, usize::MAX)?;
             let mut inner = Cursor::new(bytes);
             let fields = decode_fields(&mut inner, depth - 1, left)?;
             inner.finish(WHAT)?;

@@ -125,15 +125,15 @@ impl Hello {
     }
 
     /// Encodes the frame with the device id `id` instead of the device name.
-    pub(crate) fn to_bytes_as(&self, id: DeviceId, request: RequestId) -> Bytes {
+    pub(crate) fn to_bytes_with_id(&self, id: DeviceId, request: RequestId) -> Bytes {
         let mut out = BytesMut::new();
-        framed(HELLO, request, &mut out, |out| body::encode_hello(self, id, out));
+        encode_framed(HELLO, request, &mut out, |out| body::encode_hello(self, id, out));
         out.freeze()
     }
 
     /// Returns the device id from an encoded HELLO, given without its length field. The decoded frame has
     /// only the name that the id maps to.
-    pub(crate) fn id_in(frame: &[u8]) -> Option<DeviceId> {
+    pub(crate) fn decode_id(frame: &[u8]) -> Option<DeviceId> {
         crate::fields::Fields::from_bytes(frame.get(HEAD_BYTES..)?).ok()?.ascii("device")?.parse().ok()
     }
 
@@ -220,7 +220,7 @@ impl Refusal {
         }
     }
 
-    pub(crate) fn of_parts(kind: u8, detail: u32) -> Option<Self> {
+    pub(crate) fn from_parts(kind: u8, detail: u32) -> Option<Self> {
         match (kind, detail) {
             (1, reason) => Some(Self::Rejected(Reason(reason as i32))),
             (2, 0) => Some(Self::Released),
@@ -389,7 +389,7 @@ pub enum Frame {
 
 const HELLO: u8 = 0x01;
 
-fn framed(code: u8, request: RequestId, out: &mut BytesMut, body: impl FnOnce(&mut BytesMut)) {
+fn encode_framed(code: u8, request: RequestId, out: &mut BytesMut, body: impl FnOnce(&mut BytesMut)) {
     let start = out.len();
     out.put_u32(0);
     out.put_u8(code);
@@ -421,7 +421,7 @@ impl Frame {
 
     /// Appends the encoded frame, including its length field.
     pub fn encode(&self, request: RequestId, out: &mut BytesMut) {
-        framed(self.code(), request, out, |out| body::encode(self, out));
+        encode_framed(self.code(), request, out, |out| body::encode(self, out));
     }
 
     /// Decodes a frame, given without its length field. An unknown type is not an error, and yields

@@ -18,7 +18,7 @@ use crate::frame::{
     Decoded, ErrorCode, Frame, FrameError, HELLO_BYTES_MAX, Hello, LENGTH_BYTES, Limits, MessageHead,
     Splitter,
 };
-use crate::parts::Cutter;
+use crate::parts::PartSplitter;
 use crate::{DecodeError, DeviceId, RequestId, Uid};
 
 /// The amount of pending output at which reading pauses.
@@ -81,8 +81,8 @@ pub struct DeviceConnection {
     limits: Limits,
     /// The protocol version sent in WELCOME.
     version: u16,
-    cutter: Cutter<Uid>,
-    heard: Instant,
+    part_splitter: PartSplitter<Uid>,
+    last_received: Instant,
     output: VecDeque<Bytes>,
     output_bytes: usize,
     /// The request id of the latest unanswered PING. One PONG answers all earlier ones too.
@@ -99,8 +99,8 @@ impl DeviceConnection {
             splitter: Splitter::new(HELLO_BYTES_MAX),
             limits,
             version: 0,
-            cutter: Cutter::WHOLE,
-            heard: now,
+            part_splitter: PartSplitter::WHOLE,
+            last_received: now,
             output: VecDeque::new(),
             output_bytes: 0,
             pong: None,
@@ -112,7 +112,7 @@ impl DeviceConnection {
     /// Buffers bytes received from the socket.
     pub fn handle_bytes(&mut self, now: Instant, bytes: &[u8]) {
         if self.state != State::Ended {
-            self.heard = now;
+            self.last_received = now;
             self.splitter.extend(bytes);
         }
     }
@@ -137,7 +137,7 @@ impl DeviceConnection {
             State::Hello { until } | State::Greeting { until } => Some(until),
             State::Open => {
                 let silence = Duration::from_millis(u64::from(self.limits.heartbeat_ms)) * SILENT_HEARTBEATS;
-                Some(self.heard + silence)
+                Some(self.last_received + silence)
             }
             State::Ended => None,
         }
@@ -161,13 +161,15 @@ impl DeviceConnection {
             match Frame::decode(&bytes) {
                 Ok((request, Decoded::Frame(frame))) => {
                     if let Frame::Hello(_) = frame {
-                        self.id = Hello::id_in(&bytes);
+                        self.id = Hello::decode_id(&bytes);
                     }
                     if let Some(event) = self.handle_frame(request, frame) {
                         return Some(event);
                     }
                 }
-                Ok((request, Decoded::Unknown(_))) if self.state != State::Open => self.unexpected(request),
+                Ok((request, Decoded::Unknown(_))) if self.state != State::Open => {
+                    self.fail_unexpected(request)
+                }
                 Ok((request, Decoded::Unknown(code))) => {
                     let text = format!("unknown frame type {code:#04x}");
                     self.send(request, &Frame::error(ErrorCode::UNKNOWN_TYPE, 0, text));
@@ -212,7 +214,7 @@ impl DeviceConnection {
             self.limits = welcome.limits;
             self.version = welcome.version;
             if welcome.version < 2 {
-                self.cutter = Cutter::WHOLE;
+                self.part_splitter = PartSplitter::WHOLE;
             }
             self.splitter.set_frame_bytes_max(welcome.limits.frame_bytes_max as usize);
         }
@@ -224,21 +226,25 @@ impl DeviceConnection {
         if self.state == State::Ended {
             return;
         }
-        if let Some(parts) = self.cutter.cut(&head.uid, &envelope, &payload) {
+        if let Some(parts) = self.part_splitter.split(&head.uid, &envelope, &payload) {
             for (span, envelope, data) in parts {
-                self.push_with(request, &Frame::MessagePart(span, head, envelope, Bytes::new()), data);
+                self.push_with_payload(
+                    request,
+                    &Frame::MessagePart(span, head, envelope, Bytes::new()),
+                    data,
+                );
             }
             return;
         }
         if payload.len() <= COPY_BYTES_MAX {
             return self.push(Frame::Message(head, envelope, payload).to_bytes(request));
         }
-        self.push_with(request, &Frame::Message(head, envelope, Bytes::new()), payload);
+        self.push_with_payload(request, &Frame::Message(head, envelope, Bytes::new()), payload);
     }
 
     /// Queues a frame that was built with an empty payload, followed by `payload`, and corrects the frame's
     /// length field.
-    fn push_with(&mut self, request: RequestId, frame: &Frame, payload: Bytes) {
+    fn push_with_payload(&mut self, request: RequestId, frame: &Frame, payload: Bytes) {
         let mut start = BytesMut::new();
         frame.encode(request, &mut start);
         let length = (start.len() - LENGTH_BYTES + payload.len()) as u32;
@@ -278,7 +284,7 @@ impl DeviceConnection {
     fn handle_frame(&mut self, request: RequestId, frame: Frame) -> Option<DeviceEvent> {
         match (self.state, &frame) {
             (State::Hello { until }, Frame::Hello(hello)) => {
-                self.cutter = Cutter { part_bytes: hello.part_bytes, partial: hello.partial };
+                self.part_splitter = PartSplitter { part_bytes: hello.part_bytes, partial: hello.partial };
                 self.state = State::Greeting { until };
             }
             (State::Hello { until }, Frame::Peer { .. }) => self.state = State::Greeting { until },
@@ -303,14 +309,14 @@ impl DeviceConnection {
                 | Frame::Put(_),
             ) => {}
             _ => {
-                self.unexpected(request);
+                self.fail_unexpected(request);
                 return None;
             }
         }
         Some(DeviceEvent::Request { request, frame })
     }
 
-    fn unexpected(&mut self, request: RequestId) {
+    fn fail_unexpected(&mut self, request: RequestId) {
         let text = "unexpected frame".to_owned();
         self.fail(request, ErrorCode::PROTOCOL, text, EndReason::Unexpected);
     }

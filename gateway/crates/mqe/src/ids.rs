@@ -47,7 +47,7 @@ impl DeviceName {
     }
 
     /// Parses a device name or a class address from the bytes of a store record.
-    pub(crate) fn stored(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn from_stored(bytes: &[u8]) -> Option<Self> {
         Self::or_class(std::str::from_utf8(bytes).ok()?).ok()
     }
 

@@ -34,6 +34,7 @@ pub mod message;
 pub mod outbox;
 pub mod parts;
 pub mod peer;
+mod released;
 mod wire;
 
 use std::time::Instant;

@@ -57,7 +57,7 @@ pub struct DeviceMessage {
 }
 
 /// The initial capacity of an envelope buffer, which is enough for one with ids and context fields.
-const ENVELOPE_BYTES_USUAL: usize = 448;
+const ENVELOPE_BYTES_TYPICAL: usize = 448;
 
 /// MQ's expiry unit, a tenth of a second, in milliseconds.
 const EXPIRY_UNIT_MS: u64 = 100;
@@ -71,7 +71,7 @@ impl DeviceMessage {
             via_queue: QName::BLANK,
             via_qmgr: QMgrName::BLANK,
             expiry_ms: None,
-            descriptor: plain(),
+            descriptor: default_descriptor(),
             properties: Fields::new(),
             headers: None,
             payload,
@@ -150,34 +150,34 @@ impl DeviceMessage {
     /// Encodes everything except the payload.
     pub fn envelope(&self) -> Bytes {
         let md = &self.descriptor;
-        let base = plain();
-        let mut writer = FieldsWriter::with_capacity(ENVELOPE_BYTES_USUAL);
+        let base = default_descriptor();
+        let mut writer = FieldsWriter::with_capacity(ENVELOPE_BYTES_TYPICAL);
         let out = &mut writer;
         // The fields must be written in ascending name order.
-        id(out, ACCOUNTING, &md.accounting_token.0);
-        text(out, APPL_IDENTITY, &md.appl_identity_data);
-        text(out, APPL_ORIGIN, &md.appl_origin_data);
-        number(out, BACKOUT_COUNT, md.backout_count, base.backout_count);
-        number(out, CCSID, md.ccsid.0, base.ccsid.0);
-        id(out, CORRELATION_ID, &md.correl_id.0);
-        number(out, ENCODING, md.encoding.0, base.encoding.0);
+        write_id(out, ACCOUNTING, &md.accounting_token.0);
+        write_text(out, APPL_IDENTITY, &md.appl_identity_data);
+        write_text(out, APPL_ORIGIN, &md.appl_origin_data);
+        write_int(out, BACKOUT_COUNT, md.backout_count, base.backout_count);
+        write_int(out, CCSID, md.ccsid.0, base.ccsid.0);
+        write_id(out, CORRELATION_ID, &md.correl_id.0);
+        write_int(out, ENCODING, md.encoding.0, base.encoding.0);
         if let Some(at) = self.expiry_ms {
             out.value(EXPIRES, &Value::Long(i64::try_from(at).unwrap_or(i64::MAX)));
         }
-        number(out, FEEDBACK, md.feedback.0, base.feedback.0);
-        number(out, FLAGS, md.msg_flags.bits() as i32, 0);
-        text(out, FORMAT, &md.format);
-        id(out, GROUP, &md.group_id.0);
-        number(out, SEQUENCE_IN_GROUP, md.msg_seq_number, base.msg_seq_number);
+        write_int(out, FEEDBACK, md.feedback.0, base.feedback.0);
+        write_int(out, FLAGS, md.msg_flags.bits() as i32, 0);
+        write_text(out, FORMAT, &md.format);
+        write_id(out, GROUP, &md.group_id.0);
+        write_int(out, SEQUENCE_IN_GROUP, md.msg_seq_number, base.msg_seq_number);
         if let Some(RawHeaders { encoding, ccsid, bytes }) = &self.headers {
             out.bytes(HEADERS, bytes);
             out.value(HEADERS_CCSID, &Value::Int(ccsid.0));
             out.value(HEADERS_ENCODING, &Value::Int(encoding.0));
         }
-        id(out, MESSAGE_ID, &md.msg_id.0);
-        number(out, OFFSET, md.offset, base.offset);
-        text(out, ORIGIN, &self.origin_qmgr.0);
-        number(out, ORIGINAL_LENGTH, md.original_length, base.original_length);
+        write_id(out, MESSAGE_ID, &md.msg_id.0);
+        write_int(out, OFFSET, md.offset, base.offset);
+        write_text(out, ORIGIN, &self.origin_qmgr.0);
+        write_int(out, ORIGINAL_LENGTH, md.original_length, base.original_length);
         if self.is_persistent() {
             out.value(PERSISTENT, &Value::Boolean(true));
         }
@@ -187,63 +187,64 @@ impl DeviceMessage {
         if !self.properties.is_empty() {
             out.value(PROPERTIES, &Value::Fields(self.properties.clone()));
         }
-        text(out, PUT_APPL_NAME, &md.put_appl_name);
-        number(out, PUT_APPL_TYPE, md.put_appl_type.0, base.put_appl_type.0);
-        text(out, PUT_DATE, &md.put_date);
-        text(out, PUT_TIME, &md.put_time);
-        text(out, QUEUE, &self.queue.0);
-        text(out, REPLY_TO_Q, &md.reply_to_q.0);
-        text(out, REPLY_TO_Q_MGR, &md.reply_to_q_mgr.0);
-        number(out, REPORT, md.report.bits() as i32, 0);
-        number(out, TYPE, md.msg_type.0, base.msg_type.0);
-        text(out, USER, &md.user_identifier);
-        text(out, VIA_QMGR, &self.via_qmgr.0);
-        text(out, VIA_QUEUE, &self.via_queue.0);
+        write_text(out, PUT_APPL_NAME, &md.put_appl_name);
+        write_int(out, PUT_APPL_TYPE, md.put_appl_type.0, base.put_appl_type.0);
+        write_text(out, PUT_DATE, &md.put_date);
+        write_text(out, PUT_TIME, &md.put_time);
+        write_text(out, QUEUE, &self.queue.0);
+        write_text(out, REPLY_TO_Q, &md.reply_to_q.0);
+        write_text(out, REPLY_TO_Q_MGR, &md.reply_to_q_mgr.0);
+        write_int(out, REPORT, md.report.bits() as i32, 0);
+        write_int(out, TYPE, md.msg_type.0, base.msg_type.0);
+        write_text(out, USER, &md.user_identifier);
+        write_text(out, VIA_QMGR, &self.via_qmgr.0);
+        write_text(out, VIA_QUEUE, &self.via_queue.0);
         writer.finish()
     }
 
     /// Decodes a message from its envelope and payload. Unknown fields are ignored.
     pub fn from_envelope(envelope: &[u8], payload: Bytes) -> Result<Self, DecodeError> {
         let fields = Fields::from_bytes(envelope)?;
-        let queue = QName(chars(&fields, QUEUE)?);
+        let queue = QName(read_chars(&fields, QUEUE)?);
         if queue.is_blank() {
-            return Err(wrong(QUEUE, DecodeErrorKind::Missing));
+            return Err(decode_error(QUEUE, DecodeErrorKind::Missing));
         }
         if !queue.is_valid() {
-            return Err(wrong(QUEUE, DecodeErrorKind::Name));
+            return Err(decode_error(QUEUE, DecodeErrorKind::Name));
         }
-        let origin_qmgr = QMgrName(chars(&fields, ORIGIN)?);
+        let origin_qmgr = QMgrName(read_chars(&fields, ORIGIN)?);
         if !origin_qmgr.is_valid() {
-            return Err(wrong(ORIGIN, DecodeErrorKind::Name));
+            return Err(decode_error(ORIGIN, DecodeErrorKind::Name));
         }
         // These fields hold whatever the application specified, so they need not be valid names.
-        let (via_queue, via_qmgr) = (QName(chars(&fields, VIA_QUEUE)?), QMgrName(chars(&fields, VIA_QMGR)?));
-        let base = plain();
+        let (via_queue, via_qmgr) =
+            (QName(read_chars(&fields, VIA_QUEUE)?), QMgrName(read_chars(&fields, VIA_QMGR)?));
+        let base = default_descriptor();
         let int = |name: &'static str, default: i32| match fields.get(name) {
             None => Ok(default),
-            Some(_) => fields.int(name).ok_or(wrong(name, DecodeErrorKind::Missing)),
+            Some(_) => fields.int(name).ok_or(decode_error(name, DecodeErrorKind::Missing)),
         };
         let priority = int(PRIORITY, base.priority)?;
         if !(0..=9).contains(&priority) {
             let found = u64::from(priority.unsigned_abs());
-            return Err(wrong(PRIORITY, DecodeErrorKind::TooLarge { found, max: 9 }));
+            return Err(decode_error(PRIORITY, DecodeErrorKind::TooLarge { found, max: 9 }));
         }
         let persistence = match fields.get(PERSISTENT) {
             None | Some(Value::Boolean(false)) => Persistence::NOT_PERSISTENT,
             Some(Value::Boolean(true)) => Persistence::PERSISTENT,
-            Some(_) => return Err(wrong(PERSISTENT, DecodeErrorKind::Missing)),
+            Some(_) => return Err(decode_error(PERSISTENT, DecodeErrorKind::Missing)),
         };
         let expiry_ms = match fields.get(EXPIRES) {
             None => None,
             Some(_) => {
                 let at = fields.long(EXPIRES).and_then(|at| u64::try_from(at).ok());
-                Some(at.ok_or(wrong(EXPIRES, DecodeErrorKind::Missing))?)
+                Some(at.ok_or(decode_error(EXPIRES, DecodeErrorKind::Missing))?)
             }
         };
         let properties = match fields.get(PROPERTIES) {
             None => Fields::new(),
             Some(Value::Fields(properties)) => properties.clone(),
-            Some(_) => return Err(wrong(PROPERTIES, DecodeErrorKind::Missing)),
+            Some(_) => return Err(decode_error(PROPERTIES, DecodeErrorKind::Missing)),
         };
         let headers = match fields.get(HEADERS) {
             Some(Value::Bytes(bytes)) => Some(RawHeaders {
@@ -251,7 +252,7 @@ impl DeviceMessage {
                 ccsid: Ccsid(int(HEADERS_CCSID, base.ccsid.0)?),
                 bytes: bytes.clone(),
             }),
-            Some(_) => return Err(wrong(HEADERS, DecodeErrorKind::Missing)),
+            Some(_) => return Err(decode_error(HEADERS, DecodeErrorKind::Missing)),
             None => None,
         };
         let descriptor = Mqmd {
@@ -260,23 +261,23 @@ impl DeviceMessage {
             feedback: Feedback(int(FEEDBACK, base.feedback.0)?),
             encoding: Encoding(int(ENCODING, base.encoding.0)?),
             ccsid: Ccsid(int(CCSID, base.ccsid.0)?),
-            format: chars(&fields, FORMAT)?,
+            format: read_chars(&fields, FORMAT)?,
             priority,
             persistence,
-            msg_id: MsgId(fixed(&fields, MESSAGE_ID)?),
-            correl_id: CorrelId(fixed(&fields, CORRELATION_ID)?),
+            msg_id: MsgId(read_id(&fields, MESSAGE_ID)?),
+            correl_id: CorrelId(read_id(&fields, CORRELATION_ID)?),
             backout_count: int(BACKOUT_COUNT, 0)?,
-            reply_to_q: QName(chars(&fields, REPLY_TO_Q)?),
-            reply_to_q_mgr: QMgrName(chars(&fields, REPLY_TO_Q_MGR)?),
-            user_identifier: chars(&fields, USER)?,
-            accounting_token: AccountingToken(fixed(&fields, ACCOUNTING)?),
-            appl_identity_data: chars(&fields, APPL_IDENTITY)?,
+            reply_to_q: QName(read_chars(&fields, REPLY_TO_Q)?),
+            reply_to_q_mgr: QMgrName(read_chars(&fields, REPLY_TO_Q_MGR)?),
+            user_identifier: read_chars(&fields, USER)?,
+            accounting_token: AccountingToken(read_id(&fields, ACCOUNTING)?),
+            appl_identity_data: read_chars(&fields, APPL_IDENTITY)?,
             put_appl_type: ApplType(int(PUT_APPL_TYPE, base.put_appl_type.0)?),
-            put_appl_name: chars(&fields, PUT_APPL_NAME)?,
-            put_date: chars(&fields, PUT_DATE)?,
-            put_time: chars(&fields, PUT_TIME)?,
-            appl_origin_data: chars(&fields, APPL_ORIGIN)?,
-            group_id: GroupId(fixed(&fields, GROUP)?),
+            put_appl_name: read_chars(&fields, PUT_APPL_NAME)?,
+            put_date: read_chars(&fields, PUT_DATE)?,
+            put_time: read_chars(&fields, PUT_TIME)?,
+            appl_origin_data: read_chars(&fields, APPL_ORIGIN)?,
+            group_id: GroupId(read_id(&fields, GROUP)?),
             msg_seq_number: int(SEQUENCE_IN_GROUP, base.msg_seq_number)?,
             offset: int(OFFSET, base.offset)?,
             msg_flags: MessageFlags::from_bits_retain(int(FLAGS, 0)? as u32),
@@ -326,63 +327,63 @@ const HEADERS_ENCODING: &str = "headers_encoding";
 const HEADERS_CCSID: &str = "headers_ccsid";
 
 /// Returns the descriptor of a message whose envelope has no optional fields.
-fn plain() -> Mqmd {
+fn default_descriptor() -> Mqmd {
     Mqmd { version: 2, priority: 0, persistence: Persistence::NOT_PERSISTENT, ..Mqmd::default() }
 }
 
-fn number(out: &mut FieldsWriter, name: &'static str, value: i32, default: i32) {
+fn write_int(out: &mut FieldsWriter, name: &'static str, value: i32, default: i32) {
     if value != default {
         out.value(name, &Value::Int(value));
     }
 }
 
-fn wrong(what: &'static str, kind: DecodeErrorKind) -> DecodeError {
+fn decode_error(what: &'static str, kind: DecodeErrorKind) -> DecodeError {
     DecodeError { what, offset: 0, kind }
 }
 
-fn text<const N: usize>(out: &mut FieldsWriter, name: &'static str, value: &Chars<N>) {
+fn write_text<const N: usize>(out: &mut FieldsWriter, name: &'static str, value: &Chars<N>) {
     if !value.is_blank() {
         out.text(name, value.trimmed());
     }
 }
 
-fn chars<const N: usize>(fields: &Fields, name: &'static str) -> Result<Chars<N>, DecodeError> {
+fn read_chars<const N: usize>(fields: &Fields, name: &'static str) -> Result<Chars<N>, DecodeError> {
     let bytes = match fields.get(name) {
         None => return Ok(Chars::BLANK),
         Some(Value::Ascii(text)) => text.as_bytes(),
         Some(Value::Bytes(bytes)) => bytes,
-        Some(_) => return Err(wrong(name, DecodeErrorKind::Missing)),
+        Some(_) => return Err(decode_error(name, DecodeErrorKind::Missing)),
     };
     let mut padded = [b' '; N];
     match padded.get_mut(..bytes.len()) {
-        Some(place) => place.copy_from_slice(bytes),
+        Some(prefix) => prefix.copy_from_slice(bytes),
         None => {
             let kind = DecodeErrorKind::TooLarge { found: bytes.len() as u64, max: N as u64 };
-            return Err(wrong(name, kind));
+            return Err(decode_error(name, kind));
         }
     }
     Ok(Chars::from_bytes(padded))
 }
 
-fn id(out: &mut FieldsWriter, name: &'static str, value: &[u8]) {
+fn write_id(out: &mut FieldsWriter, name: &'static str, value: &[u8]) {
     if value.iter().any(|b| *b != 0) {
         out.bytes(name, value);
     }
 }
 
 /// Reads a fixed-length id field. Shorter values are padded with zeros, as MQ ids are.
-fn fixed<const N: usize>(fields: &Fields, name: &'static str) -> Result<[u8; N], DecodeError> {
+fn read_id<const N: usize>(fields: &Fields, name: &'static str) -> Result<[u8; N], DecodeError> {
     let mut padded = [0; N];
     match fields.get(name) {
         None => {}
         Some(Value::Bytes(bytes)) => match padded.get_mut(..bytes.len()) {
-            Some(place) => place.copy_from_slice(bytes),
+            Some(prefix) => prefix.copy_from_slice(bytes),
             None => {
                 let kind = DecodeErrorKind::TooLarge { found: bytes.len() as u64, max: N as u64 };
-                return Err(wrong(name, kind));
+                return Err(decode_error(name, kind));
             }
         },
-        Some(_) => return Err(wrong(name, DecodeErrorKind::Missing)),
+        Some(_) => return Err(decode_error(name, DecodeErrorKind::Missing)),
     }
     Ok(padded)
 }

@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BufMut, BytesMut};
-use store::{Batch, Commit, Id, Kill, Moved, NewMessage, OwnerId, Place, Recovered, UnitId};
+use store::{Batch, Commit, Deletion, Id, Location, Moved, NewMessage, OwnerId, Recovered, UnitId};
 
 use crate::{DeviceMessage, DeviceName, Now, digest};
 
@@ -36,9 +36,9 @@ const RESTORED: &[u8] = b"oR";
 const VERSION: u8 = 1;
 
 /// The initial backoff for a device whose put was refused temporarily. It doubles on each retry, up to
-/// `LONGEST_HOLD`.
-const FIRST_HOLD: Duration = Duration::from_secs(1);
-const LONGEST_HOLD: Duration = Duration::from_secs(60);
+/// `BACKOFF_MAX`.
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 /// Returns whether records with this owner id belong to the outbox.
 pub fn is_outbox(owner: OwnerId) -> bool {
@@ -109,14 +109,14 @@ pub struct Depth {
 
 #[derive(Debug, Clone, Copy)]
 struct Entry {
-    place: Place,
+    location: Location,
     bytes: u32,
     /// A hash of the device's name. Entries with the same lane are put in order.
     lane: u64,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Hold {
+struct Backoff {
     until: Instant,
     tries: u32,
 }
@@ -128,9 +128,9 @@ struct Target {
     entries: BTreeMap<Id, Entry>,
     bytes: u64,
     /// The number and total size of the entries in uncommitted units.
-    unreal: (usize, u64),
+    uncommitted: (usize, u64),
     state: TargetState,
-    holds: BTreeMap<u64, Hold>,
+    backoffs: BTreeMap<u64, Backoff>,
     /// The id of the newest entry restored from a backup. Entries up to it may have been put since the
     /// backup, so nothing is put until an operator decides.
     restored: Option<Id>,
@@ -169,14 +169,14 @@ impl Outbox {
             let number = outbox.by_number.last_key_value().map_or(1, |(number, _)| number + 1);
             outbox.insert(number, settings.clone(), TargetState::default());
             let mut commit = Commit::default();
-            outbox.set(&settings.name, &mut commit);
+            outbox.write_state(&settings.name, &mut commit);
             batch.commit(commit);
         }
         for message in recovered.messages.iter().filter(|message| is_outbox(message.owner)) {
             let number = (message.owner.0 & !OUTBOX_BITS) as u32;
             let bytes = message.envelope_length.saturating_add(message.body_length);
-            let entry = Entry { place: message.place, bytes, lane: message.tags[0] };
-            if let Some(target) = outbox.numbered(number) {
+            let entry = Entry { location: message.place, bytes, lane: message.tags[0] };
+            if let Some(target) = outbox.target_by_number(number) {
                 target.bytes += u64::from(bytes);
                 target.entries.insert(message.id, entry);
             }
@@ -226,16 +226,16 @@ impl Outbox {
             number,
             entries: BTreeMap::new(),
             bytes: 0,
-            unreal: (0, 0),
+            uncommitted: (0, 0),
             state,
-            holds: BTreeMap::new(),
+            backoffs: BTreeMap::new(),
             restored: None,
             settings,
         };
         self.targets.insert(target.settings.name.clone(), target);
     }
 
-    fn numbered(&mut self, number: u32) -> Option<&mut Target> {
+    fn target_by_number(&mut self, number: u32) -> Option<&mut Target> {
         self.targets.get_mut(self.by_number.get(&number)?)
     }
 
@@ -253,8 +253,8 @@ impl Outbox {
         let envelope = entry.envelope();
         let message: &DeviceMessage = &entry.message;
         let bytes = envelope.len() + message.payload.len();
-        let messages = found.entries.len() + found.unreal.0;
-        let held = found.bytes + found.unreal.1;
+        let messages = found.entries.len() + found.uncommitted.0;
+        let held = found.bytes + found.uncommitted.1;
         // Reports and dead letters are exempt from the limits, because their number is bounded by the deleted
         // messages that caused them.
         let bounded = matches!(entry.kind, EntryKind::Put);
@@ -263,7 +263,7 @@ impl Outbox {
         if bounded && full {
             return Err(OutboxError::Full { target: target.to_owned(), messages, bytes: held });
         }
-        let lane = device.map_or(0, lane_of);
+        let lane = device.map_or(0, device_lane);
         let stored = batch.message(NewMessage {
             unit: Some(unit),
             owner: OwnerId(OUTBOX_BITS | u64::from(found.number)),
@@ -278,19 +278,19 @@ impl Outbox {
             body: message.payload.clone(),
             file: message.file.clone().filter(|file| file.length() <= message.payload.len() as u64),
         });
-        let kept = Entry { place: stored.place, bytes: bytes as u32, lane };
-        found.unreal = (found.unreal.0 + 1, found.unreal.1 + bytes as u64);
+        let kept = Entry { location: stored.place, bytes: bytes as u32, lane };
+        found.uncommitted = (found.uncommitted.0 + 1, found.uncommitted.1 + bytes as u64);
         self.units.entry(unit).or_default().push((found.number, stored.id, kept));
         Ok(stored.id)
     }
 
     /// Makes a unit's entries available, after its commit record was added to the batch. Returns the targets
     /// that received entries.
-    pub fn unit_is_real(&mut self, unit: UnitId) -> BTreeSet<String> {
+    pub fn on_commit(&mut self, unit: UnitId) -> BTreeSet<String> {
         let mut touched = BTreeSet::new();
         for (number, id, entry) in self.units.remove(&unit).unwrap_or_default() {
-            let Some(target) = self.numbered(number) else { continue };
-            target.arrived(&entry);
+            let Some(target) = self.target_by_number(number) else { continue };
+            target.remove_uncommitted(&entry);
             target.bytes += u64::from(entry.bytes);
             target.entries.insert(id, entry);
             touched.insert(target.settings.name.clone());
@@ -300,15 +300,15 @@ impl Outbox {
 
     /// Discards the entries of a unit that will never commit. Returns the deletions for the records that it
     /// wrote.
-    pub fn unit_dropped(&mut self, unit: UnitId) -> Vec<Kill> {
-        let mut kills = Vec::new();
+    pub fn unit_dropped(&mut self, unit: UnitId) -> Vec<Deletion> {
+        let mut deletions = Vec::new();
         for (number, id, entry) in self.units.remove(&unit).unwrap_or_default() {
-            if let Some(target) = self.numbered(number) {
-                target.arrived(&entry);
+            if let Some(target) = self.target_by_number(number) {
+                target.remove_uncommitted(&entry);
             }
-            kills.push(Kill { id, place: entry.place });
+            deletions.push(Deletion { id, place: entry.location });
         }
-        kills
+        deletions
     }
 
     /// Returns a target's state, as recorded in the journal.
@@ -321,7 +321,7 @@ impl Outbox {
         if let Some(found) = self.targets.get_mut(target) {
             found.state =
                 TargetState { q_mgr_id: q_mgr_id.to_owned(), committed: number, in_flight: Vec::new() };
-            self.set(target, commit);
+            self.write_state(target, commit);
         }
     }
 
@@ -335,31 +335,31 @@ impl Outbox {
         messages_max: usize,
         bytes_max: u64,
         commit: &mut Commit,
-    ) -> (u64, Vec<(Id, Place)>) {
+    ) -> (u64, Vec<(Id, Location)>) {
         let is_held = self.restored(target).next().is_some();
         let Some(found) = self.targets.get_mut(target).filter(|_| !is_held) else { return (0, Vec::new()) };
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for (id, entry) in &found.entries {
-            if found.holds.get(&entry.lane).is_some_and(|hold| hold.until > now.instant) {
+            if found.backoffs.get(&entry.lane).is_some_and(|hold| hold.until > now.instant) {
                 continue;
             }
             bytes += u64::from(entry.bytes);
             if entries.len() >= messages_max || (!entries.is_empty() && bytes > bytes_max) {
                 break;
             }
-            entries.push((*id, entry.place));
+            entries.push((*id, entry.location));
         }
         let number = found.state.committed + 1;
         if !entries.is_empty() {
             found.state.in_flight = entries.iter().map(|(id, _)| *id).collect();
-            self.set(target, commit);
+            self.write_state(target, commit);
         }
         (number, entries)
     }
 
     /// Records that the queue manager committed batch `number`, and deletes its entries `ids`. Does nothing
     /// and returns `false` if `number` is not the next expected batch, as when it was already recorded.
-    pub fn end(&mut self, target: &str, number: u64, ids: &[Id], commit: &mut Commit) -> bool {
+    pub fn complete_batch(&mut self, target: &str, number: u64, ids: &[Id], commit: &mut Commit) -> bool {
         let Some(found) = self.targets.get_mut(target).filter(|found| found.state.committed + 1 == number)
         else {
             return false;
@@ -367,13 +367,13 @@ impl Outbox {
         for id in ids {
             if let Some(entry) = found.entries.remove(id) {
                 found.bytes -= u64::from(entry.bytes);
-                found.holds.remove(&entry.lane);
-                commit.kill(*id, entry.place);
+                found.backoffs.remove(&entry.lane);
+                commit.delete(*id, entry.location);
             }
         }
         found.state.committed = number;
         found.state.in_flight.clear();
-        self.set(target, commit);
+        self.write_state(target, commit);
         true
     }
 
@@ -382,19 +382,19 @@ impl Outbox {
         let Some(found) = self.targets.get_mut(target) else { return false };
         let Some(entry) = found.entries.remove(&id) else { return false };
         found.bytes -= u64::from(entry.bytes);
-        found.holds.remove(&entry.lane);
-        commit.kill(id, entry.place);
+        found.backoffs.remove(&entry.lane);
+        commit.delete(id, entry.location);
         let in_flight = found.state.in_flight.len();
         found.state.in_flight.retain(|other| *other != id);
         if found.state.in_flight.len() < in_flight {
-            self.set(target, commit);
+            self.write_state(target, commit);
         }
         true
     }
 
     /// Returns whether any entry of the device is still waiting to be put.
-    pub fn holds(&self, device: &DeviceName) -> bool {
-        let lane = lane_of(device);
+    pub fn has_entries_for(&self, device: &DeviceName) -> bool {
+        let lane = device_lane(device);
         self.targets.values().flat_map(|target| target.entries.values()).any(|entry| entry.lane == lane)
     }
 
@@ -408,9 +408,9 @@ impl Outbox {
     pub fn hold(&mut self, now: Now, target: &str, id: Id) -> Option<Duration> {
         let found = self.targets.get_mut(target)?;
         let lane = found.entries.get(&id)?.lane;
-        let hold = found.holds.entry(lane).or_insert(Hold { until: now.instant, tries: 0 });
-        let wait = FIRST_HOLD.saturating_mul(1 << hold.tries.min(6)).min(LONGEST_HOLD);
-        *hold = Hold { until: now.instant + wait, tries: hold.tries.saturating_add(1) };
+        let hold = found.backoffs.entry(lane).or_insert(Backoff { until: now.instant, tries: 0 });
+        let wait = BACKOFF_MIN.saturating_mul(1 << hold.tries.min(6)).min(BACKOFF_MAX);
+        *hold = Backoff { until: now.instant + wait, tries: hold.tries.saturating_add(1) };
         Some(wait)
     }
 
@@ -421,7 +421,7 @@ impl Outbox {
 
     /// Returns the earliest time at which a device's backoff ends.
     pub fn next_due(&self, target: &str) -> Option<Instant> {
-        self.targets.get(target)?.holds.values().map(|hold| hold.until).min()
+        self.targets.get(target)?.backoffs.values().map(|hold| hold.until).min()
     }
 
     /// Returns a summary of the entries waiting for a target.
@@ -441,20 +441,20 @@ impl Outbox {
     /// Updates the location of an entry that compaction moved. Always returns `true`, meaning that no
     /// reference to the old location remains.
     pub fn moved(&mut self, moved: &Moved) -> bool {
-        if let Some(target) = self.numbered((moved.owner.0 & !OUTBOX_BITS) as u32)
+        if let Some(target) = self.target_by_number((moved.owner.0 & !OUTBOX_BITS) as u32)
             && let Some(entry) = target.entries.get_mut(&moved.id)
         {
-            entry.place = moved.to;
+            entry.location = moved.to;
             return true;
         }
         let mut open = self.units.values_mut().flatten();
         if let Some((.., entry)) = open.find(|(_, id, _)| *id == moved.id) {
-            entry.place = moved.to;
+            entry.location = moved.to;
         }
         true
     }
 
-    fn set(&self, target: &str, commit: &mut Commit) {
+    fn write_state(&self, target: &str, commit: &mut Commit) {
         let Some(Target { number, state, .. }) = self.targets.get(target) else { return };
         let TargetState { q_mgr_id, committed, in_flight } = state;
         let mut value = BytesMut::with_capacity(17 + 8 * in_flight.len() + q_mgr_id.len());
@@ -470,8 +470,9 @@ impl Outbox {
 
 impl Target {
     /// Removes an entry from the uncommitted totals, because its unit has committed or was dropped.
-    fn arrived(&mut self, entry: &Entry) {
-        self.unreal = (self.unreal.0.saturating_sub(1), self.unreal.1.saturating_sub(u64::from(entry.bytes)));
+    fn remove_uncommitted(&mut self, entry: &Entry) {
+        self.uncommitted =
+            (self.uncommitted.0.saturating_sub(1), self.uncommitted.1.saturating_sub(u64::from(entry.bytes)));
     }
 }
 
@@ -490,6 +491,6 @@ fn read_state(mut value: &[u8]) -> Option<(u32, TargetState)> {
 }
 
 /// Returns a device's lane. Lane 0 is reserved for entries without a device.
-fn lane_of(device: &DeviceName) -> u64 {
+fn device_lane(device: &DeviceName) -> u64 {
     digest(device.trimmed()).max(1)
 }

@@ -76,7 +76,7 @@ impl PartError {
 
 /// Splits payloads into parts on the sending side of a connection. `K` identifies a payload.
 #[derive(Debug)]
-pub(crate) struct Cutter<K> {
+pub(crate) struct PartSplitter<K> {
     /// The part size. 0 disables splitting.
     pub(crate) part_bytes: u32,
     /// The payload that the peer had partly received when the connection opened, and the number of bytes that
@@ -84,12 +84,12 @@ pub(crate) struct Cutter<K> {
     pub(crate) partial: Option<(K, u32)>,
 }
 
-impl<K: PartialEq> Cutter<K> {
+impl<K: PartialEq> PartSplitter<K> {
     pub(crate) const WHOLE: Self = Self { part_bytes: 0, partial: None };
 
     /// Returns the span, envelope and data of each part that the peer lacks, or `None` if the payload is sent
     /// whole.
-    pub(crate) fn cut(
+    pub(crate) fn split(
         &mut self,
         key: &K,
         envelope: &Bytes,
@@ -101,7 +101,7 @@ impl<K: PartialEq> Cutter<K> {
         }
         // Clear `partial` even if it does not match, because the peer keeps only one partial payload and this
         // one replaces it.
-        let partial = self.partial.take().filter(|(of, bytes)| of == key && *bytes < total);
+        let partial = self.partial.take().filter(|(saved, bytes)| saved == key && *bytes < total);
         let checksum = crc32fast::hash(payload);
         let part = |offset: u32| {
             let end = (offset + step).min(total);
@@ -115,9 +115,9 @@ impl<K: PartialEq> Cutter<K> {
 /// Reassembles parts on the receiving side. Holds the received prefix of one payload, and the span that the
 /// next part must have.
 #[derive(Debug)]
-pub(crate) struct Joiner<K>(Option<(K, Span, BytesMut)>);
+pub(crate) struct Reassembler<K>(Option<(K, Span, BytesMut)>);
 
-impl<K: Copy + PartialEq> Joiner<K> {
+impl<K: Copy + PartialEq> Reassembler<K> {
     pub(crate) const EMPTY: Self = Self(None);
 
     /// Returns the key of the incomplete payload and the number of bytes received.
@@ -130,7 +130,7 @@ impl<K: Copy + PartialEq> Joiner<K> {
         let mut bytes = match self.0.take() {
             _ if span.total as usize > FRAME_BYTES_MAX => return Err(PartError::TooLong(span.total)),
             _ if span.offset == 0 => BytesMut::new(),
-            Some((of, next, bytes)) if (of, next) == (key, span) => bytes,
+            Some((saved, next, bytes)) if (saved, next) == (key, span) => bytes,
             _ => return Err(PartError::OutOfPlace(span.offset)),
         };
         if data.is_empty() || bytes.len() + data.len() > span.total as usize {
@@ -153,7 +153,7 @@ impl<K: Copy + PartialEq> Joiner<K> {
 /// outside the connections, because a device often reconnects while its old connection is still open.
 #[derive(Debug)]
 pub struct Uploads {
-    all: BTreeMap<DeviceName, Upload>,
+    by_device: BTreeMap<DeviceName, Upload>,
     by_age: BTreeSet<(Instant, DeviceName)>,
     bytes: u64,
     bytes_max: u64,
@@ -177,7 +177,7 @@ impl Uploader {
 
 #[derive(Debug)]
 struct Upload {
-    joiner: Joiner<(Incarnation, Sequence)>,
+    reassembler: Reassembler<(Incarnation, Sequence)>,
     session: SessionId,
     /// The size of the whole payload. It is charged to the budget from the first part, so that a started put
     /// can always finish.
@@ -188,7 +188,7 @@ struct Upload {
 impl Uploads {
     /// Creates an empty set with a memory budget. One put is accepted however small the budget is.
     pub fn new(bytes_max: u64) -> Self {
-        Self { all: BTreeMap::new(), by_age: BTreeSet::new(), bytes: 0, bytes_max }
+        Self { by_device: BTreeMap::new(), by_age: BTreeSet::new(), bytes: 0, bytes_max }
     }
 
     /// Starts a session, and fills in the part size and any partial put in its WELCOME. Older sessions can no
@@ -197,9 +197,9 @@ impl Uploads {
         let Welcome { incarnation, session, .. } = *welcome;
         if welcome.version >= 2 {
             welcome.part_bytes = PART_BYTES;
-            if let Some(upload) = self.all.get_mut(&device) {
+            if let Some(upload) = self.by_device.get_mut(&device) {
                 upload.session = session;
-                let partial = upload.joiner.partial().filter(|((of, _), _)| *of == incarnation);
+                let partial = upload.reassembler.partial().filter(|((saved, _), _)| *saved == incarnation);
                 welcome.partial = partial.map(|((_, sequence), bytes)| (sequence, bytes));
             }
         }
@@ -210,16 +210,16 @@ impl Uploads {
     pub fn add(
         &mut self,
         now: Instant,
-        by: Uploader,
+        uploader: Uploader,
         span: Span,
         part: Put,
     ) -> Result<Option<Put>, PartError> {
-        let Uploader { device, incarnation, session } = by;
-        if self.all.get(&device).is_some_and(|upload| upload.session > session) {
+        let Uploader { device, incarnation, session } = uploader;
+        if self.by_device.get(&device).is_some_and(|upload| upload.session > session) {
             return Err(PartError::OutOfPlace(span.offset));
         }
-        let mut joiner = self.remove(&device).map_or(Joiner::EMPTY, |upload| upload.joiner);
-        if let Some(payload) = joiner.add((incarnation, part.sequence), span, &part.payload)? {
+        let mut reassembler = self.remove(&device).map_or(Reassembler::EMPTY, |upload| upload.reassembler);
+        if let Some(payload) = reassembler.add((incarnation, part.sequence), span, &part.payload)? {
             return Ok(Some(Put { payload, ..part }));
         }
         let total = u64::from(span.total);
@@ -233,14 +233,14 @@ impl Uploads {
         }
         self.bytes += total;
         self.by_age.insert((now, device));
-        self.all.insert(device, Upload { joiner, session, total, touched: now });
+        self.by_device.insert(device, Upload { reassembler, session, total, touched: now });
         Ok(None)
     }
 
     /// Returns how many bytes of a device's incomplete put have arrived.
     #[doc(hidden)]
     pub fn received(&self, device: &DeviceName) -> Option<usize> {
-        self.all.get(device)?.joiner.partial().map(|(_, bytes)| bytes as usize)
+        self.by_device.get(device)?.reassembler.partial().map(|(_, bytes)| bytes as usize)
     }
 
     /// Drops a device's incomplete put.
@@ -250,7 +250,7 @@ impl Uploads {
     }
 
     fn remove(&mut self, device: &DeviceName) -> Option<Upload> {
-        let upload = self.all.remove(device)?;
+        let upload = self.by_device.remove(device)?;
         self.by_age.remove(&(upload.touched, *device));
         self.bytes -= upload.total;
         Some(upload)

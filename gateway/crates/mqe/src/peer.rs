@@ -13,6 +13,9 @@ use crate::{
     DecodeError, DecodeErrorKind, DeviceMessage, DeviceName, Incarnation, SessionId, StoreIdentity, Uid,
 };
 
+#[doc(hidden)]
+pub use crate::released::peer::*;
+
 /// The format version, which is the first byte of each request or response list.
 const VERSION: u8 = 1;
 const WHAT: &str = "frame between gateways";
@@ -39,7 +42,7 @@ pub enum Request<B = DeviceMessage> {
     Begin(MoveId),
     /// A batch number, one higher than the last, and the batch's messages in order. A flush is sent as an
     /// empty batch with the top bit of its number set.
-    Batch(u64, Vec<(Passage, B)>),
+    Batch(u64, Vec<(DeliveryState, B)>),
     /// Completes the move, so that the receiver serves the device. The state is `None` when the device is
     /// returned after an abandoned move, because the receiver has kept it.
     End(MoveId, Option<Box<Handover>>),
@@ -49,7 +52,7 @@ pub enum Request<B = DeviceMessage> {
 
 /// The delivery state that is transferred with a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Passage {
+pub struct DeliveryState {
     /// The message's uid at the sending gateway.
     pub uid: Uid,
     /// The expiry time at the sending gateway, or 0 if the message never expires.
@@ -64,16 +67,16 @@ pub struct Passage {
 /// The state of a device that a move transfers, apart from its messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Handover {
-    pub(crate) given: Incarnation,
-    pub(crate) in_force: Incarnation,
+    pub(crate) highest_incarnation: Incarnation,
+    pub(crate) active_incarnation: Incarnation,
     pub(crate) last_session: SessionId,
     /// An upper bound on the session numbers that were ever assigned to the device.
     pub(crate) highest_session: SessionId,
     pub(crate) is_reset: bool,
-    pub(crate) givers: Vec<StoreIdentity>,
+    pub(crate) previous_stores: Vec<StoreIdentity>,
     pub(crate) tombstones: Vec<Uid>,
     pub(crate) put_marks: Vec<(Incarnation, Vec<u8>)>,
-    pub(crate) standing: Vec<u8>,
+    pub(crate) access_state: Vec<u8>,
     /// The time at which the device was last seen, or 0 if it never was.
     pub(crate) last_seen_ms: u64,
     /// The encoded device id and hosted session. If not empty, it is appended to END under a separate request
@@ -108,7 +111,7 @@ impl<B> Request<B> {
             Self::End(id, handover) => Request::End(id, handover),
             Self::Abandon(id) => Request::Abandon(id),
             Self::Batch(number, messages) => {
-                let messages = messages.into_iter().map(|(passage, body)| Ok((passage, change(body)?)));
+                let messages = messages.into_iter().map(|(state, body)| Ok((state, change(body)?)));
                 Request::Batch(number, messages.collect::<Result<_, E>>()?)
             }
         })
@@ -130,10 +133,10 @@ pub fn encode_requests(requests: &[(DeviceName, Request<(Bytes, Bytes)>)]) -> Ve
             Request::Batch(number, messages) => {
                 out.put_u8(3);
                 out.put_u64(*number);
-                put_list(messages, out, |(passage, (envelope, payload)), out| {
-                    passage.write(out);
-                    put_counted(envelope, out);
-                    put_counted(payload, out);
+                put_list(messages, out, |(state, (envelope, payload)), out| {
+                    state.write(out);
+                    put_length_prefixed(envelope, out);
+                    put_length_prefixed(payload, out);
                 });
             }
             Request::End(id, handover) => {
@@ -141,7 +144,7 @@ pub fn encode_requests(requests: &[(DeviceName, Request<(Bytes, Bytes)>)]) -> Ve
                 out.put_u8(if hosted.is_some() { 6 } else { 4 });
                 id.write(out);
                 put_list(handover, out, |handover, out| handover.write(out));
-                hosted.inspect(|bytes| put_counted(bytes, out));
+                hosted.inspect(|bytes| put_length_prefixed(bytes, out));
             }
             Request::Abandon(id) => {
                 out.put_u8(5);
@@ -155,21 +158,22 @@ pub fn encode_requests(requests: &[(DeviceName, Request<(Bytes, Bytes)>)]) -> Ve
 /// Decodes requests without copying their payloads.
 pub fn decode_requests(bytes: &Bytes) -> Result<Vec<(DeviceName, Request)>, DecodeError> {
     let message = |cursor: &mut Cursor<'_>| {
-        let (passage, envelope) = (Passage::read(cursor)?, cursor.counted(WHAT, ENVELOPE_BYTES_MAX)?);
-        let payload = bytes.slice_ref(cursor.counted(WHAT, FRAME_BYTES_MAX)?);
-        Ok((passage, DeviceMessage::from_envelope(envelope, payload)?))
+        let (state, envelope) =
+            (DeliveryState::read(cursor)?, cursor.length_prefixed(WHAT, ENVELOPE_BYTES_MAX)?);
+        let payload = bytes.slice_ref(cursor.length_prefixed(WHAT, FRAME_BYTES_MAX)?);
+        Ok((state, DeviceMessage::from_envelope(envelope, payload)?))
     };
-    whole(bytes, |cursor| {
+    decode_versioned_list(bytes, |cursor| {
         let device = DeviceName::new(cursor.short_text(WHAT)?)
             .map_err(|_| cursor.error(WHAT, DecodeErrorKind::Name))?;
         let request = match cursor.u8(WHAT)? {
             1 => Request::Ask,
             2 => Request::Begin(MoveId::read(cursor)?),
-            3 => Request::Batch(cursor.u64(WHAT)?, list(cursor, message)?),
+            3 => Request::Batch(cursor.u64(WHAT)?, read_list(cursor, message)?),
             code @ (4 | 6) => {
-                let (id, mut handover) = (MoveId::read(cursor)?, list(cursor, Handover::read)?.pop());
+                let (id, mut handover) = (MoveId::read(cursor)?, read_list(cursor, Handover::read)?.pop());
                 if let Some(handover) = handover.as_mut().filter(|_| code == 6) {
-                    handover.hosted = cursor.counted(WHAT, FRAME_BYTES_MAX)?.to_vec();
+                    handover.hosted = cursor.length_prefixed(WHAT, FRAME_BYTES_MAX)?.to_vec();
                 }
                 Request::End(id, handover.map(Box::new))
             }
@@ -195,7 +199,7 @@ pub fn encode_answers(answers: &[Answer]) -> Vec<u8> {
         Answer::Returning => out.put_u8(5),
         Answer::Refused(why) => {
             out.put_u8(6);
-            put_counted(why.as_bytes(), out);
+            put_length_prefixed(why.as_bytes(), out);
         }
     });
     out
@@ -203,16 +207,16 @@ pub fn encode_answers(answers: &[Answer]) -> Vec<u8> {
 
 /// Decodes responses.
 pub fn decode_answers(bytes: &[u8]) -> Result<Vec<Answer>, DecodeError> {
-    whole(bytes, |cursor| {
+    decode_versioned_list(bytes, |cursor| {
         Ok(match cursor.u8(WHAT)? {
-            1 => Answer::Last(cursor.u64(WHAT)?, list(cursor, Uid::read)?),
+            1 => Answer::Last(cursor.u64(WHAT)?, read_list(cursor, Uid::read)?),
             2 => Answer::Begun,
             3 => Answer::Ended,
             4 => Answer::NeverBegun,
             5 => Answer::Returning,
-            6 => {
-                Answer::Refused(String::from_utf8_lossy(cursor.counted(WHAT, SHORT_BYTES_MAX)?).into_owned())
-            }
+            6 => Answer::Refused(
+                String::from_utf8_lossy(cursor.length_prefixed(WHAT, SHORT_BYTES_MAX)?).into_owned(),
+            ),
             found => return Err(cursor.error(WHAT, DecodeErrorKind::Code { found })),
         })
     })
@@ -237,7 +241,7 @@ impl MoveId {
     }
 }
 
-impl Passage {
+impl DeliveryState {
     fn write(&self, out: &mut Vec<u8>) {
         out.put_slice(&self.uid.to_bytes());
         out.put_u64(self.expiry_ms);
@@ -253,40 +257,41 @@ impl Passage {
             uid: Uid::read(cursor)?,
             expiry_ms: cursor.u64(WHAT)?,
             releases: cursor.u8(WHAT)?,
-            doubt: list(cursor, |cursor| Ok((Uid::read(cursor)?, cursor.u64(WHAT)?)))?.pop(),
+            doubt: read_list(cursor, |cursor| Ok((Uid::read(cursor)?, cursor.u64(WHAT)?)))?.pop(),
         })
     }
 }
 
 impl Handover {
     fn write(&self, out: &mut Vec<u8>) {
-        out.put_u32(self.given.0);
-        out.put_u32(self.in_force.0);
+        out.put_u32(self.highest_incarnation.0);
+        out.put_u32(self.active_incarnation.0);
         out.put_u64(self.last_session.0);
         out.put_u64(self.highest_session.0);
         out.put_u8(self.is_reset.into());
-        put_list(&self.givers, out, |giver, out| out.put_slice(&giver.0));
+        put_list(&self.previous_stores, out, |giver, out| out.put_slice(&giver.0));
         put_uids(&self.tombstones, out);
         put_list(&self.put_marks, out, |(incarnation, mark), out| {
             out.put_u32(incarnation.0);
-            put_counted(mark, out);
+            put_length_prefixed(mark, out);
         });
-        put_counted(&self.standing, out);
+        put_length_prefixed(&self.access_state, out);
         out.put_u64(self.last_seen_ms);
     }
 
     fn read(cursor: &mut Cursor<'_>) -> Result<Self, DecodeError> {
-        let short = |cursor: &mut Cursor<'_>| cursor.counted(WHAT, SHORT_BYTES_MAX).map(<[u8]>::to_vec);
+        let short =
+            |cursor: &mut Cursor<'_>| cursor.length_prefixed(WHAT, SHORT_BYTES_MAX).map(<[u8]>::to_vec);
         Ok(Self {
-            given: Incarnation(cursor.u32(WHAT)?),
-            in_force: Incarnation(cursor.u32(WHAT)?),
+            highest_incarnation: Incarnation(cursor.u32(WHAT)?),
+            active_incarnation: Incarnation(cursor.u32(WHAT)?),
             last_session: SessionId(cursor.u64(WHAT)?),
             highest_session: SessionId(cursor.u64(WHAT)?),
             is_reset: cursor.u8(WHAT)? != 0,
-            givers: list(cursor, |cursor| cursor.array(WHAT).map(StoreIdentity))?,
-            tombstones: list(cursor, Uid::read)?,
-            put_marks: list(cursor, |cursor| Ok((Incarnation(cursor.u32(WHAT)?), short(cursor)?)))?,
-            standing: short(cursor)?,
+            previous_stores: read_list(cursor, |cursor| cursor.array(WHAT).map(StoreIdentity))?,
+            tombstones: read_list(cursor, Uid::read)?,
+            put_marks: read_list(cursor, |cursor| Ok((Incarnation(cursor.u32(WHAT)?), short(cursor)?)))?,
+            access_state: short(cursor)?,
             last_seen_ms: cursor.u64(WHAT)?,
             hosted: Vec::new(),
         })
@@ -306,7 +311,7 @@ pub(crate) fn put_list<T>(
 
 /// Reads a list written by `put_list`. The count is untrusted, so nothing is preallocated, and a false count
 /// fails at the end of the input.
-pub(crate) fn list<'a, T>(
+pub(crate) fn read_list<'a, T>(
     cursor: &mut Cursor<'a>,
     read: impl Fn(&mut Cursor<'a>) -> Result<T, DecodeError>,
 ) -> Result<Vec<T>, DecodeError> {
@@ -317,12 +322,12 @@ pub(crate) fn put_uids(uids: &[Uid], out: &mut Vec<u8>) {
     put_list(uids, out, |uid, out| out.put_slice(&uid.to_bytes()));
 }
 
-pub(crate) fn put_counted(bytes: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn put_length_prefixed(bytes: &[u8], out: &mut Vec<u8>) {
     out.put_u32(bytes.len() as u32);
     out.put_slice(bytes);
 }
 
-fn whole<'a, T>(
+fn decode_versioned_list<'a, T>(
     bytes: &'a [u8],
     read: impl Fn(&mut Cursor<'a>) -> Result<T, DecodeError>,
 ) -> Result<Vec<T>, DecodeError> {
@@ -331,7 +336,7 @@ fn whole<'a, T>(
     if found != VERSION {
         return Err(cursor.error("version of the link between gateways", DecodeErrorKind::Code { found }));
     }
-    let items = list(&mut cursor, read)?;
+    let items = read_list(&mut cursor, read)?;
     cursor.finish(WHAT)?;
     Ok(items)
 }

@@ -77,7 +77,7 @@ impl<'a> Cursor<'a> {
         self.position
     }
 
-    pub(crate) fn left(&self) -> usize {
+    pub(crate) fn remaining(&self) -> usize {
         self.bytes.len() - self.position
     }
 
@@ -117,7 +117,11 @@ impl<'a> Cursor<'a> {
     }
 
     /// Reads at most `max` bytes with a u32 length prefix.
-    pub(crate) fn counted(&mut self, what: &'static str, max: usize) -> Result<&'a [u8], DecodeError> {
+    pub(crate) fn length_prefixed(
+        &mut self,
+        what: &'static str,
+        max: usize,
+    ) -> Result<&'a [u8], DecodeError> {
         let at = self.clone();
         let length = self.u32(what)?;
         let length = length as usize;
@@ -137,13 +141,13 @@ impl<'a> Cursor<'a> {
     }
 
     /// Reads a gateway name with a u8 length prefix.
-    pub(crate) fn gateway(&mut self, what: &'static str) -> Result<mq_wire::QMgrName, DecodeError> {
+    pub(crate) fn gateway_name(&mut self, what: &'static str) -> Result<mq_wire::QMgrName, DecodeError> {
         mq_wire::QMgrName::new(self.short_text(what)?).map_err(|_| self.error(what, DecodeErrorKind::Name))
     }
 
     /// Fails if any input remains.
     pub(crate) fn finish(&self, what: &'static str) -> Result<(), DecodeError> {
-        match self.left() {
+        match self.remaining() {
             0 => Ok(()),
             left => Err(self.error(what, DecodeErrorKind::Trailing { left })),
         }

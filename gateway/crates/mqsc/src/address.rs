@@ -25,13 +25,13 @@ impl AddressPattern {
         }
         let v6 = text.contains(':');
         let (separator, radix, count, highest) = if v6 { (':', 16, 8, 0xFFFF) } else { ('.', 10, 4, 255) };
-        let wrong = || {
+        let invalid = || {
             format!(
                 "{text:?} is not an address such as 192.0.2.1, 192.0.2.10-20, 192.0.2.* or 2001:db8:*; host names are not resolved"
             )
         };
         let number = |text: &str| {
-            u16::from_str_radix(text, radix).ok().filter(|number| *number <= highest).ok_or_else(wrong)
+            u16::from_str_radix(text, radix).ok().filter(|number| *number <= highest).ok_or_else(invalid)
         };
         let mut parts = Vec::new();
         let texts: Vec<&str> = text.split(separator).collect();
@@ -43,19 +43,19 @@ impl AddressPattern {
                 (one, None) => (number(one)?, number(one)?),
             };
             if range.0 > range.1 {
-                return Err(wrong());
+                return Err(invalid());
             }
             parts.push(range);
         }
         let open_end = texts.last() == Some(&"*");
         if parts.len() > count || (parts.len() < count && !open_end) {
-            return Err(wrong());
+            return Err(invalid());
         }
         Ok(Some(Self { v6, parts }))
     }
 
     fn exactly(address: IpAddr) -> Self {
-        let parts = parts_of(address).iter().map(|part| (*part, *part)).collect();
+        let parts = address_parts(address).iter().map(|part| (*part, *part)).collect();
         Self { v6: address.is_ipv6(), parts }
     }
 
@@ -66,7 +66,7 @@ impl AddressPattern {
             && self
                 .parts
                 .iter()
-                .zip(parts_of(address))
+                .zip(address_parts(address))
                 .all(|((low, high), part)| (*low..=*high).contains(&part))
     }
 
@@ -77,7 +77,7 @@ impl AddressPattern {
     }
 }
 
-fn parts_of(address: IpAddr) -> Vec<u16> {
+fn address_parts(address: IpAddr) -> Vec<u16> {
     match address {
         IpAddr::V4(address) => address.octets().map(u16::from).to_vec(),
         IpAddr::V6(address) => address.segments().to_vec(),
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_of_addresses() {
+    fn matches_wildcards_and_ranges() {
         let check = |pattern: &str, address: &str, expected: bool| {
             let found = AddressPattern::read(pattern).unwrap();
             let matched = found.is_none_or(|found| found.matches(address.parse().unwrap()));
@@ -107,9 +107,10 @@ mod tests {
         check("127.*", "::1", false);
         check("2001:db8:*", "2001:db8::7", true);
         check("::1", "::1", true);
-        for wrong in ["mq.example.com", "192.0.2", "192.0.2.300", "192.0.2.20-10", "1.2.3.4.5", "192.0.2.1*"]
+        for invalid in
+            ["mq.example.com", "192.0.2", "192.0.2.300", "192.0.2.20-10", "1.2.3.4.5", "192.0.2.1*"]
         {
-            assert!(AddressPattern::read(wrong).unwrap_err().contains(wrong), "{wrong}");
+            assert!(AddressPattern::read(invalid).unwrap_err().contains(invalid), "{invalid}");
         }
     }
 

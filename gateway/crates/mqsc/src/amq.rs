@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::kind::{ObjectKind, Space};
+use crate::kind::{Namespace, ObjectKind};
 
 /// The severity of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -155,58 +155,58 @@ messages! {
 }
 
 /// The success messages for one object kind.
-struct OfKind {
+struct KindMessages {
     displayed: Amq,
     created: Amq,
     changed: Amq,
     deleted: Amq,
 }
 
-fn of_kind(kind: ObjectKind) -> OfKind {
-    let (displayed, created, changed, deleted) = match kind.space() {
-        Space::QueueManager => (
+fn messages_for(kind: ObjectKind) -> KindMessages {
+    let (displayed, created, changed, deleted) = match kind.namespace() {
+        Namespace::QueueManager => (
             Amq::DISPLAY_QUEUE_MANAGER,
             Amq::QUEUE_MANAGER_CHANGED,
             Amq::QUEUE_MANAGER_CHANGED,
             Amq::QUEUE_MANAGER_CHANGED,
         ),
-        Space::Queue => (Amq::DISPLAY_QUEUE, Amq::QUEUE_CREATED, Amq::QUEUE_CHANGED, Amq::QUEUE_DELETED),
-        Space::Channel | Space::ClientChannel => {
+        Namespace::Queue => (Amq::DISPLAY_QUEUE, Amq::QUEUE_CREATED, Amq::QUEUE_CHANGED, Amq::QUEUE_DELETED),
+        Namespace::Channel | Namespace::ClientChannel => {
             (Amq::DISPLAY_CHANNEL, Amq::CHANNEL_CREATED, Amq::CHANNEL_CHANGED, Amq::CHANNEL_DELETED)
         }
-        Space::Process => {
+        Namespace::Process => {
             (Amq::DISPLAY_PROCESS, Amq::PROCESS_CREATED, Amq::PROCESS_CHANGED, Amq::PROCESS_DELETED)
         }
-        Space::Namelist => {
+        Namespace::Namelist => {
             (Amq::DISPLAY_NAMELIST, Amq::NAMELIST_CREATED, Amq::NAMELIST_CHANGED, Amq::NAMELIST_DELETED)
         }
-        Space::Listener => {
+        Namespace::Listener => {
             (Amq::DISPLAY_LISTENER, Amq::LISTENER_CREATED, Amq::LISTENER_CHANGED, Amq::LISTENER_DELETED)
         }
-        Space::Service => {
+        Namespace::Service => {
             (Amq::DISPLAY_SERVICE, Amq::SERVICE_CREATED, Amq::SERVICE_CHANGED, Amq::SERVICE_DELETED)
         }
-        Space::AuthInfo => {
+        Namespace::AuthInfo => {
             (Amq::DISPLAY_AUTH_INFO, Amq::AUTH_INFO_CREATED, Amq::AUTH_INFO_CHANGED, Amq::AUTH_INFO_DELETED)
         }
-        Space::Topic => (Amq::DISPLAY_TOPIC, Amq::TOPIC_CREATED, Amq::TOPIC_CHANGED, Amq::TOPIC_DELETED),
-        Space::Subscription => (
+        Namespace::Topic => (Amq::DISPLAY_TOPIC, Amq::TOPIC_CREATED, Amq::TOPIC_CHANGED, Amq::TOPIC_DELETED),
+        Namespace::Subscription => (
             Amq::DISPLAY_SUBSCRIPTION,
             Amq::SUBSCRIPTION_CREATED,
             Amq::SUBSCRIPTION_CHANGED,
             Amq::SUBSCRIPTION_DELETED,
         ),
-        Space::CommInfo => {
+        Namespace::CommInfo => {
             (Amq::DISPLAY_COMM_INFO, Amq::COMM_INFO_CREATED, Amq::COMM_INFO_CHANGED, Amq::COMM_INFO_DELETED)
         }
-        Space::ChannelAuth => {
+        Namespace::ChannelAuth => {
             let set = Amq::CHANNEL_AUTH_SET;
             (Amq::DISPLAY_CHANNEL_AUTH, set, set, set)
         }
-        Space::Authority => {
+        Namespace::Authority => {
             (Amq::DISPLAY_AUTHORITY, Amq::AUTHORITY_SET, Amq::AUTHORITY_SET, Amq::AUTHORITY_DELETED)
         }
-        Space::Status => {
+        Namespace::Status => {
             let displayed = match kind {
                 ObjectKind::Connection | ObjectKind::ConnectionHandle => Amq::DISPLAY_CONNECTION,
                 ObjectKind::ChannelStatus => Amq::DISPLAY_CHANNEL_STATUS,
@@ -220,37 +220,37 @@ fn of_kind(kind: ObjectKind) -> OfKind {
             (displayed, displayed, displayed, displayed)
         }
     };
-    OfKind { displayed, created, changed, deleted }
+    KindMessages { displayed, created, changed, deleted }
 }
 
 impl Amq {
     /// Returns the message that heads a displayed object of this kind.
     pub fn displayed(kind: ObjectKind) -> Self {
-        of_kind(kind).displayed
+        messages_for(kind).displayed
     }
 
     /// Returns the message for a successful DEFINE of this kind.
     pub(crate) fn created(kind: ObjectKind) -> Self {
-        of_kind(kind).created
+        messages_for(kind).created
     }
 
     /// Returns the message for a successful ALTER of this kind.
     pub(crate) fn changed(kind: ObjectKind) -> Self {
-        of_kind(kind).changed
+        messages_for(kind).changed
     }
 
     /// Returns the message for a successful DELETE of this kind.
     pub(crate) fn deleted(kind: ObjectKind) -> Self {
-        of_kind(kind).deleted
+        messages_for(kind).deleted
     }
 
     /// Returns the "not found" message for this kind.
     pub(crate) fn not_found(kind: ObjectKind) -> Self {
-        match kind.space() {
-            Space::Channel | Space::ClientChannel => Self::CHANNEL_NOT_FOUND,
-            Space::ChannelAuth => Self::CHANNEL_AUTH_NOT_FOUND,
-            Space::Authority => Self::AUTHORITY_NOT_FOUND,
-            Space::Status if kind == ObjectKind::ChannelStatus => Self::CHANNEL_STATUS_NOT_FOUND,
+        match kind.namespace() {
+            Namespace::Channel | Namespace::ClientChannel => Self::CHANNEL_NOT_FOUND,
+            Namespace::ChannelAuth => Self::CHANNEL_AUTH_NOT_FOUND,
+            Namespace::Authority => Self::AUTHORITY_NOT_FOUND,
+            Namespace::Status if kind == ObjectKind::ChannelStatus => Self::CHANNEL_STATUS_NOT_FOUND,
             _ => Self::NOT_FOUND,
         }
     }

@@ -183,9 +183,10 @@ impl Display {
     ) -> Option<DisplayedObject> {
         // Secrets cannot be filtered on, because WHERE(PASSWORD LK 'a*') would reveal a password letter by
         // letter.
-        let is_open = |attribute: &Attribute| !row(kind, *attribute).is_some_and(Row::is_secret);
-        let of_filter = self.filter.as_ref().and_then(Filter::attribute).filter(is_open).and_then(&value);
-        if self.filter.as_ref().is_some_and(|filter| !filter.matches(kind, of_filter.as_ref())) {
+        let is_filterable = |attribute: &Attribute| !row(kind, *attribute).is_some_and(Row::is_secret);
+        let filter_value =
+            self.filter.as_ref().and_then(Filter::attribute).filter(is_filterable).and_then(&value);
+        if self.filter.as_ref().is_some_and(|filter| !filter.matches(kind, filter_value.as_ref())) {
             return None;
         }
         if !self.select.iter().all(|(attribute, wanted)| value(*attribute).as_ref() == Some(wanted)) {
@@ -207,7 +208,7 @@ impl Display {
 
 /// The target of a START or STOP command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Runs {
+pub enum Runnable {
     /// A channel.
     Channel,
     /// The channel initiator, which is named after its initiation queue.
@@ -224,7 +225,7 @@ pub enum Runs {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Start {
     /// The kind of component to start.
-    pub what: Runs,
+    pub what: Runnable,
     /// The component's name.
     pub name: Name,
     /// Whether the command succeeds if the component is already running (IGNSTATE).
@@ -239,7 +240,7 @@ pub enum Stop {
     /// STOP CHINIT, CMDSERV, LISTENER, SERVICE
     Other {
         /// The kind of component to stop.
-        what: Runs,
+        what: Runnable,
         /// The component's name.
         name: Name,
         /// Whether the command succeeds if the component is not running (IGNSTATE).
@@ -352,7 +353,7 @@ impl Name {
 
     /// Returns the name as a channel name.
     pub fn channel(self) -> ChannelName {
-        ChannelName(Chars::cut(&self.0.0.text()))
+        ChannelName(Chars::truncated(&self.0.0.text()))
     }
 }
 
@@ -370,7 +371,7 @@ impl From<QMgrName> for Name {
 
 impl From<ChannelName> for Name {
     fn from(name: ChannelName) -> Self {
-        Self(ObjectName(Chars::cut(&name.0.text())))
+        Self(ObjectName(Chars::truncated(&name.0.text())))
     }
 }
 
@@ -403,17 +404,17 @@ impl Pattern {
     pub(crate) fn new(text: &str, length_max: usize) -> Result<Self, NameError> {
         match text.strip_suffix('*') {
             Some("") => Ok(Self::ALL),
-            Some(beginning) => Name::new(beginning, length_max).map(Self::Generic),
+            Some(prefix) => Name::new(prefix, length_max).map(Self::Generic),
             None => Name::new(text, length_max).map(Self::Specific),
         }
     }
 
     /// Like `new`, but for profiles, which may contain wildcards themselves and are not validated.
-    pub(crate) fn of_profile(text: &str) -> Self {
-        let name = |text: &str| Name(ObjectName(Chars::cut(text)));
+    pub(crate) fn from_profile(text: &str) -> Self {
+        let name = |text: &str| Name(ObjectName(Chars::truncated(text)));
         match text.strip_suffix('*') {
             Some("") => Self::ALL,
-            Some(beginning) => Self::Generic(name(beginning)),
+            Some(prefix) => Self::Generic(name(prefix)),
             None => Self::Specific(name(text)),
         }
     }
@@ -422,7 +423,7 @@ impl Pattern {
     pub fn matches(&self, name: Name) -> bool {
         match self {
             Self::Specific(wanted) => *wanted == name,
-            Self::Generic(beginning) => name.0.trimmed().starts_with(beginning.0.trimmed()),
+            Self::Generic(prefix) => name.0.trimmed().starts_with(prefix.0.trimmed()),
         }
     }
 }
@@ -431,7 +432,7 @@ impl fmt::Display for Pattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Specific(name) => write!(f, "{name}"),
-            Self::Generic(beginning) => write!(f, "{beginning}*"),
+            Self::Generic(prefix) => write!(f, "{prefix}*"),
         }
     }
 }
@@ -460,7 +461,7 @@ impl Show {
 impl Command {
     /// Returns the message that reports success. Returns `None` for END, and for DISPLAY and RESET QSTATS,
     /// which print a message with each object.
-    pub fn done(&self) -> Option<Amq> {
+    pub fn success_message(&self) -> Option<Amq> {
         Some(match self {
             Self::Define(define) => Amq::created(define.kind),
             Self::Alter(alter) => Amq::changed(alter.kind),
@@ -468,17 +469,17 @@ impl Command {
             Self::Clear { .. } => Amq::QUEUE_CLEARED,
             Self::Move { .. } => Amq::QUEUE_MOVED,
             Self::Start(start) => match start.what {
-                Runs::Channel => Amq::CHANNEL_START,
-                Runs::ChannelInitiator => Amq::CHANNEL_INITIATOR_STARTED,
-                Runs::CommandServer => Amq::COMMAND_SERVER_STARTED,
-                Runs::Listener => Amq::LISTENER_START,
-                Runs::Service => Amq::SERVICE_START,
+                Runnable::Channel => Amq::CHANNEL_START,
+                Runnable::ChannelInitiator => Amq::CHANNEL_INITIATOR_STARTED,
+                Runnable::CommandServer => Amq::COMMAND_SERVER_STARTED,
+                Runnable::Listener => Amq::LISTENER_START,
+                Runnable::Service => Amq::SERVICE_START,
             },
             Self::Stop(Stop::Channel(_)) => Amq::CHANNEL_STOP,
             Self::Stop(Stop::Connection { .. }) => Amq::CONNECTION_STOP,
-            Self::Stop(Stop::Other { what: Runs::CommandServer, .. }) => Amq::COMMAND_SERVER_ENDED,
-            Self::Stop(Stop::Other { what: Runs::Service, .. }) => Amq::SERVICE_STOP,
-            Self::Stop(Stop::Other { what: Runs::ChannelInitiator, .. }) => Amq::CHANNEL_INITIATOR_STOP,
+            Self::Stop(Stop::Other { what: Runnable::CommandServer, .. }) => Amq::COMMAND_SERVER_ENDED,
+            Self::Stop(Stop::Other { what: Runnable::Service, .. }) => Amq::SERVICE_STOP,
+            Self::Stop(Stop::Other { what: Runnable::ChannelInitiator, .. }) => Amq::CHANNEL_INITIATOR_STOP,
             Self::Stop(Stop::Other { .. }) => Amq::LISTENER_STOP,
             Self::PingQueueManager => Amq::QUEUE_MANAGER_PING,
             Self::PingChannel { .. } => Amq::CHANNEL_PING,
@@ -520,18 +521,18 @@ impl Command {
     pub fn effect(&self) -> Effect {
         let kind = match self {
             Self::NoEffect { .. } => return Effect::Never,
-            Self::Start(Start { what: Runs::Service, .. })
-            | Self::Stop(Stop::Other { what: Runs::Service, .. }) => return Effect::IfAllowed,
+            Self::Start(Start { what: Runnable::Service, .. })
+            | Self::Stop(Stop::Other { what: Runnable::Service, .. }) => return Effect::IfAllowed,
             Self::Define(define) => define.kind,
             Self::Alter(alter) => alter.kind,
             _ => return Effect::Now,
         };
-        if NOT_OFFERED.contains(kind) { Effect::Never } else { Effect::Now }
+        if UNSUPPORTED_KINDS.contains(kind) { Effect::Never } else { Effect::Now }
     }
 }
 
 /// The kinds that are validated, stored and displayed, but have no effect.
-const NOT_OFFERED: Kinds = Kinds::of(&[
+const UNSUPPORTED_KINDS: Kinds = Kinds::of(&[
     ObjectKind::ClientConnection,
     ObjectKind::ClusterReceiver,
     ObjectKind::ClusterSender,

@@ -4,7 +4,7 @@
 use std::fmt;
 
 use crate::attributes::Attributes;
-use crate::command::{Command, RecordAction, Runs, Start, Stop};
+use crate::command::{Command, RecordAction, Runnable, Start, Stop};
 use crate::kind::ObjectKind;
 use crate::print::{quoted, settings};
 
@@ -95,13 +95,13 @@ impl fmt::Display for Command {
     }
 }
 
-fn noun(what: Runs) -> &'static str {
+fn noun(what: Runnable) -> &'static str {
     match what {
-        Runs::Channel => "CHANNEL",
-        Runs::ChannelInitiator => "CHINIT",
-        Runs::CommandServer => "CMDSERV",
-        Runs::Listener => "LISTENER",
-        Runs::Service => "SERVICE",
+        Runnable::Channel => "CHANNEL",
+        Runnable::ChannelInitiator => "CHINIT",
+        Runnable::CommandServer => "CMDSERV",
+        Runnable::Listener => "LISTENER",
+        Runnable::Service => "SERVICE",
     }
 }
 
@@ -111,8 +111,8 @@ mod tests {
 
     /// A formatted command parses back to the same command.
     #[test]
-    fn commands_as_they_are_told() {
-        for (given, told) in [
+    fn formatted_commands_round_trip() {
+        for (given, formatted) in [
             (
                 "def ql(a) like(b) replace maxdepth(7) noshare",
                 "DEFINE QLOCAL('A') LIKE('B') REPLACE MAXDEPTH(7) NOSHARE",
@@ -127,11 +127,14 @@ mod tests {
             ("resolve channel(c) action(backout)", "RESOLVE CHANNEL('C') ACTION(BACKOUT)"),
         ] {
             let command = read_command(given).unwrap();
-            assert_eq!(command.to_string(), told);
-            assert_eq!(read_command(told).as_ref(), Ok(&command), "{told}");
+            assert_eq!(command.to_string(), formatted);
+            assert_eq!(read_command(formatted).as_ref(), Ok(&command), "{formatted}");
         }
         let secret = "def chl(c) chltype(sdr) conname(h) xmitq(x) password('hush')";
-        let told = read_command(secret).unwrap().to_string();
-        assert!(!told.contains("hush") && told.starts_with("DEFINE CHANNEL('C') CHLTYPE(SDR)"), "{told}");
+        let formatted = read_command(secret).unwrap().to_string();
+        assert!(
+            !formatted.contains("hush") && formatted.starts_with("DEFINE CHANNEL('C') CHLTYPE(SDR)"),
+            "{formatted}"
+        );
     }
 }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use mq_wire::NameError;
 
 use crate::amq::Amq;
-use crate::expected::one_of;
+use crate::expected::suggestion;
 use crate::filter::Operator;
 use crate::kind::ObjectKind;
-use crate::source::Place;
+use crate::source::SourcePosition;
 use crate::value::ValueError;
 use crate::verb::{Noun, Verb};
 
@@ -19,24 +19,24 @@ pub struct SyntaxError {
     /// The file name of the script.
     pub file: Arc<str>,
     /// The position of the offending word.
-    pub place: Place,
+    pub place: SourcePosition,
     /// The kind of error.
-    pub mistake: Mistake,
+    pub mistake: SyntaxErrorKind,
 }
 
 /// The kind of a [`SyntaxError`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the sentences say what the fields are")]
-pub enum Mistake {
+pub enum SyntaxErrorKind {
     #[error(
         "{} is not a command; commands begin with ALTER, CLEAR, DEFINE, DELETE, DISPLAY, END, MOVE, PING, REFRESH, RESET, RESOLVE, SET, START or STOP{}",
-        unless_secret(word),
+        quote_unless_secret(word),
         comment_hint(word)
     )]
     Verb { word: String },
-    #[error("{verb} needs an object; {}", one_of("", &Noun::words_for(*verb)))]
+    #[error("{verb} needs an object; {}", suggestion("", &Noun::words_for(*verb)))]
     NounMissing { verb: Verb },
-    #[error("{verb} cannot be used with {word:?}; {}", one_of(word, &Noun::words_for(*verb)))]
+    #[error("{verb} cannot be used with {word:?}; {}", suggestion(word, &Noun::words_for(*verb)))]
     Noun { verb: Verb, word: String },
     #[error("{noun} needs a name in parentheses before {word:?}")]
     NameMissing { noun: &'static str, word: String },
@@ -84,13 +84,13 @@ pub enum Mistake {
 
 /// Quotes the first word of a command, unless it could be a password or token from a file that is not a
 /// script.
-fn unless_secret(word: &str) -> String {
+fn quote_unless_secret(word: &str) -> String {
     let is_keyword_like = word.len() <= 12 && !word.contains(|c: char| c.is_ascii_digit());
     if is_keyword_like { format!("{word:?}") } else { "the first word".to_owned() }
 }
 
 fn name_hint(name: &str) -> String {
-    match crate::script::insert_in(name) {
+    match crate::script::find_insert(name) {
         Some(insert) => {
             format!("; +{insert}+ is an insert, and only +QMNAME+ in a startup script is filled in")
         }
@@ -101,11 +101,11 @@ fn name_hint(name: &str) -> String {
 
 /// Returns a hint if `word` starts with another language's comment marker.
 fn comment_hint(word: &str) -> &'static str {
-    let elsewhere = ["--", "#", "//", "/*"].iter().any(|sign| word.starts_with(sign));
-    if elsewhere { "; comments begin with *" } else { "" }
+    let is_foreign_comment = ["--", "#", "//", "/*"].iter().any(|sign| word.starts_with(sign));
+    if is_foreign_comment { "; comments begin with *" } else { "" }
 }
 
-impl Mistake {
+impl SyntaxErrorKind {
     /// Returns the AMQ message for this error.
     pub fn amq(&self) -> Amq {
         match self {

@@ -5,7 +5,7 @@ use crate::table::{Row, rows};
 use crate::verb::Verb;
 
 /// Returns a hint that suggests the closest of `words`, or lists them all if none is close.
-pub(crate) fn one_of(unknown: &str, words: &[&str]) -> String {
+pub(crate) fn suggestion(unknown: &str, words: &[&str]) -> String {
     // Truncate the input: no keyword is longer, and the cost of the edit distance grows with length.
     let unknown: String = unknown.chars().take(16).collect::<String>().to_ascii_uppercase();
     let nearest = words.iter().map(|word| (strsim::osa_distance(&unknown, word), word)).min();

@@ -100,9 +100,9 @@ impl Filter {
     pub fn new(kinds: Kinds, word: &str, operator: &str, operand: &str) -> Result<Self, String> {
         let is_type = |kind: ObjectKind| kind.type_words().is_some_and(|(known, _)| known == word);
         let attribute =
-            Attribute::spelt(word).filter(|(_, positive)| *positive).map(|(attribute, _)| attribute);
+            Attribute::lookup(word).filter(|(_, positive)| *positive).map(|(attribute, _)| attribute);
         let row = attribute.and_then(|attribute| kinds.iter().find_map(|kind| row(kind, attribute)));
-        let (subject, operand_of) = match row {
+        let (subject, parsed_operand) = match row {
             _ if kinds.iter().any(is_type) => {
                 let known = kinds.of_type(operand).map(|_| Operand::Text(operand.to_owned()));
                 (Subject::Type, known)
@@ -111,7 +111,7 @@ impl Filter {
             None => return Err(word.to_owned()),
         };
         let operator = Operator::from_word(operator).ok_or_else(|| operator.to_owned())?;
-        let operand = operand_of.ok_or_else(|| operand.to_owned())?;
+        let operand = parsed_operand.ok_or_else(|| operand.to_owned())?;
         Ok(Self { subject, operator, operand })
     }
 
@@ -124,7 +124,7 @@ impl Filter {
     /// passes.
     pub fn matches(&self, kind: ObjectKind, value: Option<&Value>) -> bool {
         match self.subject {
-            Subject::Type => kind.type_words().is_some_and(|(_, word)| self.compares(word)),
+            Subject::Type => kind.type_words().is_some_and(|(_, word)| self.matches_text(word)),
             Subject::Attribute(attribute) => {
                 row(kind, attribute).and(value).is_some_and(|value| self.matches_value(value))
             }
@@ -134,43 +134,43 @@ impl Filter {
     fn matches_value(&self, value: &Value) -> bool {
         match value {
             Value::Int(number) => match &self.operand {
-                Operand::Number(wanted) => self.orders(number.cmp(wanted)),
+                Operand::Number(wanted) => self.accepts_ordering(number.cmp(wanted)),
                 Operand::Text(_) => false,
             },
-            Value::Text(text) => self.compares(text),
-            Value::Name(name) => self.compares(&name.to_string()),
-            Value::Keyword(keyword) => self.compares(keyword.word()),
-            Value::Flag(on) => self.compares(if *on { Keyword::YES.word() } else { Keyword::NO.word() }),
+            Value::Text(text) => self.matches_text(text),
+            Value::Name(name) => self.matches_text(&name.to_string()),
+            Value::Keyword(keyword) => self.matches_text(keyword.word()),
+            Value::Flag(on) => self.matches_text(if *on { Keyword::YES.word() } else { Keyword::NO.word() }),
             Value::List(items) => {
-                let one = |operator| {
+                let any_item = |operator| {
                     let filter = Self { operator, ..self.clone() };
                     items.iter().any(|item| filter.matches_value(item))
                 };
                 match self.operator {
-                    Operator::Contains | Operator::Equal => one(Operator::Equal),
-                    Operator::Excludes | Operator::NotEqual => !one(Operator::Equal),
-                    Operator::ContainsGeneric | Operator::Like => one(Operator::Like),
-                    Operator::ExcludesGeneric | Operator::NotLike => !one(Operator::Like),
+                    Operator::Contains | Operator::Equal => any_item(Operator::Equal),
+                    Operator::Excludes | Operator::NotEqual => !any_item(Operator::Equal),
+                    Operator::ContainsGeneric | Operator::Like => any_item(Operator::Like),
+                    Operator::ExcludesGeneric | Operator::NotLike => !any_item(Operator::Like),
                     _ => false,
                 }
             }
         }
     }
 
-    fn compares(&self, text: &str) -> bool {
+    fn matches_text(&self, text: &str) -> bool {
         let Operand::Text(wanted) = &self.operand else { return false };
         let like = || match wanted.strip_suffix('*') {
-            Some(beginning) => text.starts_with(beginning),
+            Some(prefix) => text.starts_with(prefix),
             None => text == wanted,
         };
         match self.operator {
             Operator::Like | Operator::ContainsGeneric => like(),
             Operator::NotLike | Operator::ExcludesGeneric => !like(),
-            _ => self.orders(text.cmp(wanted)),
+            _ => self.accepts_ordering(text.cmp(wanted)),
         }
     }
 
-    fn orders(&self, order: Ordering) -> bool {
+    fn accepts_ordering(&self, order: Ordering) -> bool {
         match self.operator {
             Operator::Less => order.is_lt(),
             Operator::Greater => order.is_gt(),
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_compared_by_their_type() {
+    fn compares_values_by_type() {
         for (operator, expected) in [
             ("LT", [true, false, false]),
             ("EQ", [false, true, false]),
@@ -227,14 +227,15 @@ mod tests {
         check(["DESCR", "NL", "old*"], Value::Text("old one".to_owned()), false);
         check(["DESCR", "GT", "b"], Value::Text("c".to_owned()), true);
         check(["USAGE", "EQ", "XMITQ"], Value::Keyword(Keyword::XMITQ), true);
-        check(["INITQ", "NE", " "], Value::Name(ObjectName(Chars::cut("I"))), true);
+        check(["INITQ", "NE", " "], Value::Name(ObjectName(Chars::truncated("I"))), true);
         check(["INITQ", "NE", " "], Value::Name(ObjectName::BLANK), false);
         check(["TRIGGER", "EQ", "YES"], Value::Flag(true), true);
     }
 
     #[test]
-    fn lists_and_types() {
-        let names = Value::List(["A", "BC"].map(|name| Value::Name(ObjectName(Chars::cut(name)))).into());
+    fn filters_lists_and_object_types() {
+        let names =
+            Value::List(["A", "BC"].map(|name| Value::Name(ObjectName(Chars::truncated(name)))).into());
         for (operator, operand, expected) in
             [("CT", "A", true), ("EX", "A", false), ("CTG", "B*", true), ("EXG", "C*", true)]
         {
@@ -246,8 +247,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
-        for (words, wrong) in [
+    fn error_names_offending_word() {
+        for (words, offending) in [
             (["CURDEPTH", "ABOVE", "5"], "ABOVE"),
             (["CURDEPTH", "GT", "many"], "many"),
             (["NOTHING", "GT", "1"], "NOTHING"),
@@ -255,7 +256,7 @@ mod tests {
             (["USAGE", "EQ", "XMIT"], "XMIT"),
         ] {
             let found = Filter::new(Kinds::QUEUES, words[0], words[1], words[2]).unwrap_err();
-            assert_eq!(found, wrong);
+            assert_eq!(found, offending);
         }
     }
 }

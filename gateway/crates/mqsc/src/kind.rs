@@ -6,7 +6,7 @@ use crate::words::Keyword;
 
 /// An object namespace. Objects in the same namespace cannot share a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Space {
+pub enum Namespace {
     /// The queue manager, of which there is only one.
     QueueManager,
     /// Queues of all types.
@@ -40,9 +40,9 @@ pub enum Space {
 }
 
 /// The static properties of an object kind.
-struct Facts {
+struct KindInfo {
     kind: ObjectKind,
-    space: Space,
+    namespace: Namespace,
     noun: &'static str,
     name_word: &'static str,
     type_words: Option<(&'static str, &'static str)>,
@@ -54,7 +54,7 @@ struct Facts {
 macro_rules! kinds {
     ($(
         $(#[$meta:meta])*
-        $kind:ident: $space:ident, $noun:literal, $name_word:literal, $type_words:expr, $number:expr, $default:expr, $text:literal;
+        $kind:ident: $namespace:ident, $noun:literal, $name_word:literal, $type_words:expr, $number:expr, $default:expr, $text:literal;
     )+) => {
         /// The kind of an object.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -63,9 +63,9 @@ macro_rules! kinds {
         }
 
         /// The properties of each kind, in the order of the `ObjectKind` variants.
-        static FACTS: &[Facts] = &[$(Facts {
+        static KIND_INFO: &[KindInfo] = &[$(KindInfo {
             kind: ObjectKind::$kind,
-            space: Space::$space,
+            namespace: Namespace::$namespace,
             noun: $noun,
             name_word: $name_word,
             type_words: $type_words,
@@ -186,46 +186,49 @@ kinds! {
 }
 
 impl ObjectKind {
-    fn facts(self) -> &'static Facts {
-        let facts = &FACTS[self as usize];
+    fn info(self) -> &'static KindInfo {
+        let facts = &KIND_INFO[self as usize];
         debug_assert!(facts.kind == self);
         facts
     }
 
     /// Returns the namespace that objects of this kind belong to.
-    pub fn space(self) -> Space {
-        self.facts().space
+    pub fn namespace(self) -> Namespace {
+        self.info().namespace
     }
 
     /// Returns the MQSC noun for this kind, such as QLOCAL.
     pub fn noun(self) -> &'static str {
-        self.facts().noun
+        self.info().noun
     }
 
     /// Returns the keyword that labels the object's name in DISPLAY output.
     pub fn name_word(self) -> &'static str {
-        self.facts().name_word
+        self.info().name_word
     }
 
     /// Returns the keyword and value that show the type in DISPLAY output, such as TYPE(QLOCAL).
     pub fn type_words(self) -> Option<(&'static str, &'static str)> {
-        self.facts().type_words
+        self.info().type_words
     }
 
     /// Returns the type number used by MQINQ and PCF.
     pub fn type_number(self) -> Option<i32> {
-        self.facts().type_number
+        self.info().type_number
     }
 
     /// Returns the name of the object that a DEFINE without LIKE copies its attributes from.
     pub fn default_object(self) -> Option<&'static str> {
-        self.facts().default_object
+        self.info().default_object
     }
 
     /// Returns `true` if DEFINE creates objects of this kind. It does not create the queue manager, records
     /// or statuses.
     pub fn is_defined(self) -> bool {
-        !matches!(self.space(), Space::QueueManager | Space::ChannelAuth | Space::Authority | Space::Status)
+        !matches!(
+            self.namespace(),
+            Namespace::QueueManager | Namespace::ChannelAuth | Namespace::Authority | Namespace::Status
+        )
     }
 
     /// Returns `true` for every queue type. All queues share one namespace.
@@ -241,7 +244,7 @@ impl ObjectKind {
 
 impl fmt::Display for ObjectKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.facts().text)
+        f.write_str(self.info().text)
     }
 }
 
@@ -363,9 +366,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn facts_stand_in_the_order_of_the_kinds() {
+    fn kind_info_follows_variant_order() {
         for (index, kind) in ObjectKind::ALL.iter().enumerate() {
-            assert_eq!((FACTS[index].kind, *kind as usize), (*kind, index));
+            assert_eq!((KIND_INFO[index].kind, *kind as usize), (*kind, index));
         }
     }
 }

@@ -12,6 +12,7 @@ mod address;
 mod amq;
 mod attributes;
 mod command;
+mod command_text;
 mod error;
 mod expected;
 mod filter;
@@ -20,13 +21,13 @@ mod outcome;
 mod parse;
 pub mod pcf;
 mod print;
+mod released;
 mod resolve;
 mod rule;
 mod script;
 mod secret;
 mod session;
 mod source;
-mod command_text;
 mod table;
 mod value;
 mod verb;
@@ -36,18 +37,22 @@ pub use address::AddressPattern;
 pub use amq::{Amq, Severity};
 pub use attributes::Attributes;
 pub use command::{
-    Alter, Command, Define, Delete, Display, Matching, Name, Pattern, RecordAction, Runs, SetAuthority,
+    Alter, Command, Define, Delete, Display, Matching, Name, Pattern, RecordAction, Runnable, SetAuthority,
     SetChannelAuth, Show, Start, Stop, StopChannel, StopMode,
 };
-pub use error::{Mistake, SyntaxError};
+pub use error::{SyntaxError, SyntaxErrorKind};
 pub use filter::{Filter, Operand, Operator, Subject};
-pub use kind::{Kinds, ObjectKind, Space};
+pub use kind::{Kinds, Namespace, ObjectKind};
 pub use outcome::{DisplayedObject, Outcome, Refusal};
 pub use print::{definition, displayed_items, print_object, print_outcome};
+#[doc(hidden)]
+pub use released::*;
 pub use rule::Unmatchable;
-pub use script::{Located, Script, decode as text, is_utf_16, read_command, read_commands, read_script};
+pub use script::{
+    LocatedCommand, Script, decode as text, is_utf_16, read_command, read_commands, read_script,
+};
 pub use session::{Session, Step};
-pub use source::Place;
+pub use source::SourcePosition;
 pub use table::{Effect, Row, ValueType, row, row_by_selector, rows};
 pub use value::{Value, ValueError};
 pub use verb::Verb;

@@ -25,7 +25,9 @@ pub enum Outcome {
 impl Outcome {
     /// Returns the outcome that reports the success of `command`.
     pub fn done(command: &Command) -> Self {
-        command.done().map_or_else(|| Self::Displayed(Vec::new()), |message| Self::Done { message })
+        command
+            .success_message()
+            .map_or_else(|| Self::Displayed(Vec::new()), |message| Self::Done { message })
     }
 
     /// Returns the outcome of a DISPLAY, which fails if `objects` is empty.

@@ -1,7 +1,7 @@
 //! Splits a command into keywords and their parenthesized, optionally quoted values. `resolve` interprets
 //! them.
 
-use crate::error::Mistake;
+use crate::error::SyntaxErrorKind;
 
 /// An unquoted word or a quoted string.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,10 +33,10 @@ pub(crate) struct Parameter {
 }
 
 /// An error with its byte offset in the command.
-pub(crate) type At = (usize, Mistake);
+pub(crate) type OffsetError = (usize, SyntaxErrorKind);
 
 /// Splits a command into parameters. The first two are the verb and the noun.
-pub(crate) fn parse(command: &str) -> Result<Vec<Parameter>, At> {
+pub(crate) fn parse(command: &str) -> Result<Vec<Parameter>, OffsetError> {
     let mut scanner = Scanner { text: command, at: 0 };
     let mut parameters = Vec::new();
     loop {
@@ -48,7 +48,7 @@ pub(crate) fn parse(command: &str) -> Result<Vec<Parameter>, At> {
         let parameter = scanner.parameter()?;
         if blanks == 0 && after_values {
             let Word { text, offset, .. } = parameter.keyword;
-            return Err((offset, Mistake::BlankMissing { word: text }));
+            return Err((offset, SyntaxErrorKind::BlankMissing { word: text }));
         }
         parameters.push(parameter);
     }
@@ -84,7 +84,7 @@ impl<'a> Scanner<'a> {
         taken
     }
 
-    fn parameter(&mut self) -> Result<Parameter, At> {
+    fn parameter(&mut self) -> Result<Parameter, OffsetError> {
         let offset = self.at;
         let text = self.take_while(|c| !is_separator(c) && !matches!(c, '(' | ')' | '\''));
         if text.is_empty() || matches!(self.peek(), Some(')' | '\'')) {
@@ -93,14 +93,14 @@ impl<'a> Scanner<'a> {
             } else {
                 text.to_owned()
             };
-            return Err((offset, Mistake::Stray { word: stray }));
+            return Err((offset, SyntaxErrorKind::Stray { word: stray }));
         }
         let keyword = Word { text: text.to_owned(), quoted: false, offset };
-        let behind = self.at;
+        let keyword_end = self.at;
         self.take_while(char::is_whitespace);
         if self.peek() != Some('(') {
             // No values follow. Leave the blanks as the separator before the next parameter.
-            self.at = behind;
+            self.at = keyword_end;
             return Ok(Parameter { keyword, values: None, raw: String::new() });
         }
         self.at += 1;
@@ -111,13 +111,13 @@ impl<'a> Scanner<'a> {
     }
 
     /// Parses values up to and including the closing parenthesis.
-    fn values(&mut self, keyword: &Word) -> Result<Vec<Word>, At> {
+    fn values(&mut self, keyword: &Word) -> Result<Vec<Word>, OffsetError> {
         let begin = self.at;
         let mut values: Vec<Word> = Vec::new();
         loop {
             let blanks = self.skip_separators();
             match self.peek() {
-                None => return Err(unclosed(keyword, &values)),
+                None => return Err(unclosed_error(keyword, &values)),
                 Some(')') => {
                     if values.is_empty() && blanks > 0 {
                         values.push(Word { text: " ".to_owned(), quoted: false, offset: begin });
@@ -132,20 +132,20 @@ impl<'a> Scanner<'a> {
     }
 
     /// Parses a quoted string. A doubled quotation mark represents a literal one.
-    fn quoted(&mut self, keyword: &Word) -> Result<Word, At> {
-        let wrong = || (keyword.offset, Mistake::Quotes { word: keyword.text.clone() });
+    fn quoted(&mut self, keyword: &Word) -> Result<Word, OffsetError> {
+        let unbalanced = || (keyword.offset, SyntaxErrorKind::Quotes { word: keyword.text.clone() });
         let offset = self.at;
         let mut text = String::new();
         loop {
             self.at += 1;
             text.push_str(self.take_while(|c| c != '\''));
             if self.peek().is_none() {
-                return Err(wrong());
+                return Err(unbalanced());
             }
             self.at += 1;
             match self.peek() {
                 Some('\'') => text.push('\''),
-                Some(c) if !is_separator(c) && c != ')' => return Err(wrong()),
+                Some(c) if !is_separator(c) && c != ')' => return Err(unbalanced()),
                 _ => return Ok(Word { text, quoted: true, offset }),
             }
         }
@@ -153,7 +153,7 @@ impl<'a> Scanner<'a> {
 
     /// Parses an unquoted word. It may contain balanced parentheses, as in `CONNAME(host(1414))`. IBM MQ
     /// rejects this, but many scripts use it.
-    fn unquoted(&mut self, keyword: &Word) -> Result<Word, At> {
+    fn unquoted(&mut self, keyword: &Word) -> Result<Word, OffsetError> {
         let offset = self.at;
         let mut depth = 0_u32;
         for (at, character) in self.rest().char_indices() {
@@ -161,7 +161,7 @@ impl<'a> Scanner<'a> {
                 '(' => depth += 1,
                 ')' if depth > 0 => depth -= 1,
                 ')' => return Ok(self.word(offset, at)),
-                '\'' => return Err((keyword.offset, Mistake::Quotes { word: keyword.text.clone() })),
+                '\'' => return Err((keyword.offset, SyntaxErrorKind::Quotes { word: keyword.text.clone() })),
                 c if is_separator(c) && depth == 0 => return Ok(self.word(offset, at)),
                 _ => {}
             }
@@ -178,11 +178,11 @@ impl<'a> Scanner<'a> {
 
 /// Builds the error for a missing closing parenthesis. It points at a value that looks like the next
 /// parameter, or else at the keyword.
-fn unclosed(keyword: &Word, values: &[Word]) -> At {
+fn unclosed_error(keyword: &Word, values: &[Word]) -> OffsetError {
     let inner = values.iter().skip(1).find(|value| !value.quoted && value.text.contains('('));
     let word = inner.unwrap_or(keyword);
     let text = word.text.split('(').next().unwrap_or_default().to_owned();
-    (word.offset, Mistake::Unclosed { word: text })
+    (word.offset, SyntaxErrorKind::Unclosed { word: text })
 }
 
 #[cfg(test)]
@@ -192,9 +192,9 @@ mod tests {
     use super::*;
 
     /// Renders the parse result with values in square brackets, keeping their quotation marks.
-    fn shown(command: &str) -> String {
+    fn render(command: &str) -> String {
         match parse(command) {
-            Err((at, mistake)) => format!("{at}: {}", mistake.word()),
+            Err((at, error)) => format!("{at}: {}", error.word()),
             Ok(parameters) => {
                 let parameters = parameters.iter().map(|parameter| {
                     let values = parameter.values.as_ref().map(|values| {
@@ -212,8 +212,8 @@ mod tests {
     }
 
     #[test]
-    fn words_quotes_and_parentheses() {
-        let check = |command: &str, expected: &str| assert_eq!(shown(command), expected, "{command}");
+    fn parses_words_quotes_and_parentheses() {
+        let check = |command: &str, expected: &str| assert_eq!(render(command), expected, "{command}");
         check("", "");
         check("def ql(a)", "DEF QL[A]");
         check(" , def , ql (a) , replace , , ", "DEF QL[A] REPLACE");
@@ -231,8 +231,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_blamed() {
-        let check = |command: &str, expected: &str| assert_eq!(shown(command), expected, "{command}");
+    fn error_points_at_offending_word() {
+        let check = |command: &str, expected: &str| assert_eq!(render(command), expected, "{command}");
         check("X('a')Y(1)", "6: Y");
         check("X('a'b)", "0: X");
         check("X('a", "0: X");

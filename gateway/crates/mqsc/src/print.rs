@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use crate::amq::Amq;
 use crate::attributes::Attributes;
 use crate::command::Name;
-use crate::kind::{ObjectKind, Space};
+use crate::kind::{Namespace, ObjectKind};
 use crate::outcome::{DisplayedObject, Outcome};
 use crate::secret::{HIDDEN, is_sensitive};
 use crate::table::{Row, ValueType, row, rows};
@@ -28,14 +28,17 @@ pub fn print_object(object: &DisplayedObject) -> String {
     format!("{}: {}\n{}", message.with_letter(), message.text(), columns(&displayed_items(object)))
 }
 
-/// Returns the name, type and attributes of an object as DISPLAY shows them, each as `WORD(value)` or a bare
+/// Returns the name, type and attributes of an object as DISPLAY shows them, each as `SECURITY_BODY(value)` or a bare
 /// keyword.
 pub fn displayed_items(object: &DisplayedObject) -> Vec<String> {
     let kind = object.kind;
     let mut items = vec![format!("{}({})", kind.name_word(), object.name)];
     items.extend(kind.type_words().map(|(word, value)| format!("{word}({value})")));
     items.extend(
-        object.attributes.iter().filter_map(|(attribute, value)| Some(shown(row(kind, *attribute)?, value))),
+        object
+            .attributes
+            .iter()
+            .filter_map(|(attribute, value)| Some(format_for_display(row(kind, *attribute)?, value))),
     );
     items
 }
@@ -45,8 +48,8 @@ pub fn displayed_items(object: &DisplayedObject) -> Vec<String> {
 ///
 /// Read-only attributes and passwords are omitted.
 pub fn definition(kind: ObjectKind, name: Name, attributes: &Attributes, replace: bool) -> String {
-    if matches!(kind.space(), Space::ChannelAuth | Space::Authority) {
-        return record(kind, name, attributes);
+    if matches!(kind.namespace(), Namespace::ChannelAuth | Namespace::Authority) {
+        return record_definition(kind, name, attributes);
     }
     let (verb, mut text) = match kind {
         ObjectKind::QueueManager => (Verb::Alter, "ALTER QMGR".to_owned()),
@@ -62,7 +65,7 @@ pub fn definition(kind: ObjectKind, name: Name, attributes: &Attributes, replace
     }
     for row in rows(kind).filter(|row| row.allows(verb) && !row.is_secret()) {
         if let Some(value) = attributes.get(row.attribute()) {
-            _ = write!(text, " +\n   {}", written(row, value));
+            _ = write!(text, " +\n   {}", format_for_script(row, value));
         }
     }
     text.push('\n');
@@ -70,7 +73,7 @@ pub fn definition(kind: ObjectKind, name: Name, attributes: &Attributes, replace
 }
 
 /// Formats a CHLAUTH or AUTHREC record as a SET command that overwrites any existing record.
-fn record(kind: ObjectKind, name: Name, attributes: &Attributes) -> String {
+fn record_definition(kind: ObjectKind, name: Name, attributes: &Attributes) -> String {
     let word = |attribute| attributes.keyword(attribute).map_or("", Keyword::word);
     if kind == ObjectKind::AuthorityRecord {
         let (entity, of) = (attributes.text(Attribute::ENTITY).unwrap_or_default(), word(Attribute::OBJTYPE));
@@ -81,7 +84,7 @@ fn record(kind: ObjectKind, name: Name, attributes: &Attributes) -> String {
         };
         let granted: Vec<_> = attributes.list(Attribute::AUTHLIST).unwrap_or_default().iter().collect();
         let granted: Vec<_> =
-            granted.iter().map(|value| plain(ValueType::Flag, value, str::to_owned)).collect();
+            granted.iter().map(|value| format_value(ValueType::Flag, value, str::to_owned)).collect();
         let (entity, granted) = (quoted(entity), granted.join(","));
         return format!(
             "SET AUTHREC {profile}OBJTYPE({of}) {}({entity}) +\n   AUTHRMV(ALL) AUTHADD({granted})\n",
@@ -97,7 +100,7 @@ fn record(kind: ObjectKind, name: Name, attributes: &Attributes) -> String {
     };
     for row in rows(kind).filter(|row| row.allows(Verb::Set)) {
         if let Some(value) = attributes.get(row.attribute()).filter(|value| !is_blank(value)) {
-            _ = write!(text, " +\n   {}", written(row, value));
+            _ = write!(text, " +\n   {}", format_for_script(row, value));
         }
     }
     text.push('\n');
@@ -111,45 +114,46 @@ pub(crate) fn settings(kind: ObjectKind, attributes: &Attributes) -> String {
         Some(if is_sensitive(attribute) {
             format!(" {attribute}({HIDDEN})")
         } else {
-            format!(" {}", written(row, value))
+            format!(" {}", format_for_script(row, value))
         })
     });
     given.collect()
 }
 
 /// Formats an attribute as DISPLAY shows it.
-fn shown(row: &Row, value: &Value) -> String {
+fn format_for_display(row: &Row, value: &Value) -> String {
     if row.is_secret() && *value != Value::Text(String::new()) {
         return format!("{}({HIDDEN})", row.attribute());
     }
     if let (Attribute::QTIME, Value::List(items)) = (row.attribute(), value) {
-        let items: Vec<_> = items.iter().map(|item| plain(row.values(), item, str::to_owned)).collect();
+        let items: Vec<_> =
+            items.iter().map(|item| format_value(row.values(), item, str::to_owned)).collect();
         return format!("QTIME({})", items.join(", "));
     }
-    item(row, value, |text| if text.is_empty() { " ".to_owned() } else { on_one_line(text) })
+    format_attribute(row, value, |text| if text.is_empty() { " ".to_owned() } else { escape_newlines(text) })
 }
 
 /// Escapes newlines, because applications control some values, such as APPLTAG, and must not be able to add
 /// lines to the output.
-fn on_one_line(text: &str) -> String {
+fn escape_newlines(text: &str) -> String {
     text.replace('\n', "\\n")
 }
 
 /// Formats an attribute as it is written in a script.
-fn written(row: &Row, value: &Value) -> String {
-    item(row, value, quoted)
+fn format_for_script(row: &Row, value: &Value) -> String {
+    format_attribute(row, value, quoted)
 }
 
-fn item(row: &Row, value: &Value, text: fn(&str) -> String) -> String {
+fn format_attribute(row: &Row, value: &Value, text: fn(&str) -> String) -> String {
     let word = row.word();
     match value {
         Value::Flag(true) => word.to_string(),
         Value::Flag(false) => format!("NO{word}"),
-        value => [word, "(", &plain(row.values(), value, text), ")"].concat(),
+        value => [word, "(", &format_value(row.values(), value, text), ")"].concat(),
     }
 }
 
-fn plain(values: ValueType, value: &Value, text: fn(&str) -> String) -> String {
+fn format_value(values: ValueType, value: &Value, text: fn(&str) -> String) -> String {
     match value {
         Value::Int(number) => {
             values.word_of(*number).map_or_else(|| number.to_string(), |keyword| keyword.to_string())
@@ -162,7 +166,7 @@ fn plain(values: ValueType, value: &Value, text: fn(&str) -> String) -> String {
         Value::List(items) if items.is_empty() => text(""),
         Value::List(items) => {
             let of = if let ValueType::List { of, .. } = values { *of } else { values };
-            let items: Vec<_> = items.iter().map(|item| plain(of, item, text)).collect();
+            let items: Vec<_> = items.iter().map(|item| format_value(of, item, text)).collect();
             items.join(",")
         }
     }
@@ -202,8 +206,8 @@ mod tests {
     use crate::read_command;
 
     #[test]
-    fn records_are_written_as_the_commands_that_set_them() {
-        let name = |text: &str| Name::from(QName(Chars::cut(text)));
+    fn records_print_as_set_commands() {
+        let name = |text: &str| Name::from(QName(Chars::truncated(text)));
         let words = |words: &[Keyword]| Value::List(words.iter().copied().map(Value::Keyword).collect());
         let record = [
             (Attribute::OBJTYPE, Value::Keyword(Keyword::QUEUE)),

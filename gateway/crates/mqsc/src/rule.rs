@@ -59,21 +59,21 @@ impl Unmatchable {
         for attribute in [ADDRESS, ADDRLIST, CLNTUSER, MCAUSER, QMNAME, SSLCERTI, SSLPEER, USERLIST] {
             for text in attributes.texts(attribute).filter(|text| !text.is_empty()) {
                 let flaw = match attribute {
-                    ADDRESS | ADDRLIST => address(text),
-                    QMNAME => queue_manager(text),
+                    ADDRESS | ADDRLIST => check_address(text),
+                    QMNAME => check_queue_manager(text),
                     SSLCERTI if text.parse().is_ok_and(|name: PeerName| name.has_serial_number()) => {
                         Some(("an issuer's name has no serial number; put SERIALNUMBER into SSLPEER", true))
                     }
-                    SSLCERTI | SSLPEER => certificate(text),
+                    SSLCERTI | SSLPEER => check_certificate(text),
                     // `*NOACCESS` is the customary value for blocking no user.
                     USERLIST if matches!(text, "*MQADMIN" | "*NOACCESS") => None,
-                    MCAUSER => quotes(text),
-                    _ => entity(text, USER_LENGTH_MAX),
+                    MCAUSER => check_quotes(text),
+                    _ => check_entity(text, USER_LENGTH_MAX),
                 };
                 found.push(Self::new(Some(attribute), text, flaw, blocks));
             }
         }
-        Self::worst(found)
+        Self::most_severe(found)
     }
 
     /// Checks one user or group of an authority record. `entity_type` is PRINCIPAL or GROUP.
@@ -93,8 +93,8 @@ impl Unmatchable {
             is_long.then_some(("channel names have at most 20 characters", true))
         };
         let length_max = if entity_type == Attribute::PRINCIPAL { USER_LENGTH_MAX } else { 64 };
-        let of_entity = Self::new(Some(entity_type), name, entity(name, length_max), false);
-        Self::worst([Self::new(None, &profile, of_profile, false), of_entity])
+        let of_entity = Self::new(Some(entity_type), name, check_entity(name, length_max), false);
+        Self::most_severe([Self::new(None, &profile, of_profile, false), of_entity])
     }
 
     /// Checks the record that a command adds. Removing a record is always allowed.
@@ -107,7 +107,7 @@ impl Unmatchable {
             }
             Command::SetAuthority(set) if !set.delete => {
                 let object_type = set.attributes.keyword(Attribute::OBJTYPE)?;
-                Self::worst([Attribute::PRINCIPAL, Attribute::GROUP].into_iter().flat_map(|of| {
+                Self::most_severe([Attribute::PRINCIPAL, Attribute::GROUP].into_iter().flat_map(|of| {
                     set.attributes
                         .texts(of)
                         .map(move |name| Self::in_authority(set.profile, object_type, of, name))
@@ -126,7 +126,7 @@ impl Unmatchable {
         })
     }
 
-    fn worst(found: impl IntoIterator<Item = Option<Self>>) -> Option<Self> {
+    fn most_severe(found: impl IntoIterator<Item = Option<Self>>) -> Option<Self> {
         found.into_iter().flatten().min_by_key(|found| !found.is_refused)
     }
 
@@ -142,14 +142,14 @@ impl fmt::Display for Unmatchable {
     }
 }
 
-fn quotes(text: &str) -> Option<Flaw> {
+fn check_quotes(text: &str) -> Option<Flaw> {
     let is_quoted = text.starts_with(QUOTES) || text.ends_with(QUOTES);
     is_quoted.then_some(("MQSC quotes with plain single quotation marks, as in 'app'", true))
 }
 
-fn entity(text: &str, length_max: usize) -> Option<Flaw> {
+fn check_entity(text: &str, length_max: usize) -> Option<Flaw> {
     let is_directory_name = text.contains('=');
-    quotes(text).or(if text.is_empty() || text.starts_with(char::is_whitespace) {
+    check_quotes(text).or(if text.is_empty() || text.starts_with(char::is_whitespace) {
         Some(("it is blank or starts with a blank", true))
     } else if text.contains(['*', '?']) {
         Some(("users and groups are not matched by wildcards; only USERLIST has '*MQADMIN'", true))
@@ -163,24 +163,24 @@ fn entity(text: &str, length_max: usize) -> Option<Flaw> {
     })
 }
 
-fn address(text: &str) -> Option<Flaw> {
+fn check_address(text: &str) -> Option<Flaw> {
     AddressPattern::read(text).err()?;
     let is_host_name = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_*".contains(&byte))
         && text.bytes().any(|byte| byte.is_ascii_alphabetic())
         && text.split('.').next().is_none_or(|part| part.parse::<u8>().is_err());
-    quotes(text).or(Some(match is_host_name {
+    check_quotes(text).or(Some(match is_host_name {
         true => ("host names are not resolved; give an address such as 192.0.2.1 or 192.0.2.*", false),
         false => ("it is not an address such as 192.0.2.1, 192.0.2.10-20, 192.0.2.* or 2001:db8:*", true),
     }))
 }
 
-fn queue_manager(text: &str) -> Option<Flaw> {
+fn check_queue_manager(text: &str) -> Option<Flaw> {
     let is_pattern = text.bytes().all(|byte| is_name_byte(byte) || matches!(byte, b'*' | b'?'));
-    quotes(text)
+    check_quotes(text)
         .or((!is_pattern).then_some(("give one name of A-Z a-z 0-9 . / _ %, with * as a wildcard", true)))
 }
 
-fn certificate(text: &str) -> Option<Flaw> {
+fn check_certificate(text: &str) -> Option<Flaw> {
     let has_inner_wildcard = |part: &str| {
         part.split_once('=')
             .is_some_and(|(_, value)| value.trim_matches([' ', '"', '*']).replace("\\*", "").contains('*'))
@@ -202,7 +202,7 @@ mod tests {
     use crate::read_command;
 
     #[test]
-    fn a_rule_that_can_never_match_is_a_syntax_error() {
+    fn unmatchable_rule_is_syntax_error() {
         for (rule, why) in [
             ("CHLAUTH(C) TYPE(BLOCKUSER) USERLIST(\"ann\")", "single quotation marks"),
             ("CHLAUTH(C) TYPE(BLOCKUSER) USERLIST(‘ann’)", "single quotation marks"),
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn foreign_grants_are_kept_and_any_record_can_be_removed() {
+    fn unmatchable_grants_and_removals_are_accepted() {
         for (command, is_reported) in [
             ("SET AUTHREC PROFILE(Q) OBJTYPE(QUEUE) PRINCIPAL('batch.runner@WORKS') AUTHADD(GET)", true),
             ("SET AUTHREC PROFILE(@CLASS) OBJTYPE(QUEUE) GROUP('Domain Users@WORKS') AUTHADD(CRT)", true),

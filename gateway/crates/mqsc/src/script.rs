@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use crate::command::{Alter, Command, Define};
-use crate::error::{Mistake, SyntaxError};
+use crate::error::{SyntaxError, SyntaxErrorKind};
 use crate::kind::ObjectKind;
 use crate::parse::parse;
 use crate::resolve::resolve;
 use crate::secret;
-use crate::source::{COMMAND_CHARACTERS_MAX, Place, Source, commands};
+use crate::source::{COMMAND_CHARACTERS_MAX, Source, SourcePosition, commands};
 
 /// A parsed script.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,16 +17,16 @@ pub struct Script {
     /// The script's name in error messages.
     pub name: Arc<str>,
     /// The commands, up to and including END.
-    pub commands: Vec<Located>,
+    pub commands: Vec<LocatedCommand>,
 }
 
 /// A command with its position in the script.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Located {
+pub struct LocatedCommand {
     /// The command's number in the script, starting at 1.
     pub number: u32,
     /// The position of the command's first character.
-    pub place: Place,
+    pub place: SourcePosition,
     /// The command text, with continuation lines joined.
     pub text: String,
     /// The parsed command, or its errors in text order. The list of errors is never empty.
@@ -44,9 +44,12 @@ impl Script {
 pub fn read_script(name: &str, text: &[u8]) -> Script {
     let name: Arc<str> = name.into();
     if is_utf_16(text) {
-        let (number, place) = (1, Place { line: 1, column: 1 });
-        let command = Err(vec![error(&name, place, Mistake::Utf16)]);
-        return Script { name, commands: vec![Located { number, place, text: String::new(), command }] };
+        let (number, place) = (1, SourcePosition { line: 1, column: 1 });
+        let command = Err(vec![error(&name, place, SyntaxErrorKind::Utf16)]);
+        return Script {
+            name,
+            commands: vec![LocatedCommand { number, place, text: String::new(), command }],
+        };
     }
     let commands = read_commands(name.clone(), &decode(text), None).collect();
     Script { name, commands }
@@ -60,7 +63,7 @@ pub fn read_commands<'a>(
     name: Arc<str>,
     text: &'a str,
     queue_manager: Option<&'a str>,
-) -> impl Iterator<Item = Located> + 'a {
+) -> impl Iterator<Item = LocatedCommand> + 'a {
     let mut has_ended = false;
     (1..).zip(commands(text)).map_while(move |(number, mut source)| {
         if has_ended {
@@ -74,7 +77,7 @@ pub fn read_commands<'a>(
             command = read_source(&name, &source);
         }
         has_ended = command == Ok(Command::End);
-        Some(Located { number, place: source.begin(), text: source.text, command })
+        Some(LocatedCommand { number, place: source.start_position(), text: source.text, command })
     })
 }
 
@@ -88,18 +91,18 @@ fn is_service(command: &Result<Command, Vec<SyntaxError>>) -> bool {
     )
 }
 
-impl Located {
+impl LocatedCommand {
     /// Returns the first unreplaced insert in the command, which will be taken literally.
     pub fn unfilled_insert(&self) -> Option<String> {
-        insert_in(&self.text)?;
-        insert_in(&secret::hidden(&self.text))
+        find_insert(&self.text)?;
+        find_insert(&secret::mask(&self.text))
             .filter(|_| !is_service(&self.command))
             .map(|insert| format!("+{insert}+"))
     }
 }
 
 /// Returns the name of the first insert, which is a placeholder such as `+CONNAME+`.
-pub(crate) fn insert_in(text: &str) -> Option<&str> {
+pub(crate) fn find_insert(text: &str) -> Option<&str> {
     let is_name =
         |part: &&str| part.len() > 2 && part.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_');
     text.rsplit_once('+')?.0.split('+').skip(1).find(is_name)
@@ -110,39 +113,41 @@ pub fn read_command(text: &str) -> Result<Command, Vec<SyntaxError>> {
     let mut script = read_script("command", text.as_bytes());
     match script.commands.len() {
         1 => script.commands.remove(0).command,
-        0 => Err(vec![error(&script.name, Place { line: 1, column: 1 }, Mistake::EndOfInput)]),
+        0 => {
+            Err(vec![error(&script.name, SourcePosition { line: 1, column: 1 }, SyntaxErrorKind::EndOfInput)])
+        }
         _ => {
             let second = &script.commands[1];
-            let word = secret::hidden(&second.text).split_whitespace().next().unwrap_or_default().to_owned();
-            Err(vec![error(&script.name, second.place, Mistake::Stray { word })])
+            let word = secret::mask(&second.text).split_whitespace().next().unwrap_or_default().to_owned();
+            Err(vec![error(&script.name, second.place, SyntaxErrorKind::Stray { word })])
         }
     }
 }
 
 pub(crate) fn read_source(file: &Arc<str>, source: &Source) -> Result<Command, Vec<SyntaxError>> {
     if source.unfinished {
-        return Err(vec![error(file, source.begin(), Mistake::EndOfInput)]);
+        return Err(vec![error(file, source.start_position(), SyntaxErrorKind::EndOfInput)]);
     }
     if source.text.chars().count() > COMMAND_CHARACTERS_MAX {
-        let mistake = Mistake::TooLong { max: COMMAND_CHARACTERS_MAX };
-        return Err(vec![error(file, source.begin(), mistake)]);
+        let mistake = SyntaxErrorKind::TooLong { max: COMMAND_CHARACTERS_MAX };
+        return Err(vec![error(file, source.start_position(), mistake)]);
     }
     let resolved = parse(&source.text).map_err(|mistake| vec![mistake]).and_then(|words| resolve(&words));
-    resolved.map_err(|mut mistakes| {
-        mistakes.sort_by_key(|(offset, _)| *offset);
+    resolved.map_err(|mut errors| {
+        errors.sort_by_key(|(offset, _)| *offset);
         let secrets = secret::ranges(&source.text);
-        let told = |(offset, mistake): (usize, Mistake)| {
+        let to_syntax_error = |(offset, mistake): (usize, SyntaxErrorKind)| {
             let is_secret = secrets.iter().any(|range| range.contains(&offset))
                 || !secret::ranges(mistake.word()).is_empty();
             let mistake =
-                if is_secret { Mistake::Stray { word: secret::HIDDEN.to_owned() } } else { mistake };
-            error(file, source.place(offset), mistake)
+                if is_secret { SyntaxErrorKind::Stray { word: secret::HIDDEN.to_owned() } } else { mistake };
+            error(file, source.position(offset), mistake)
         };
-        mistakes.into_iter().map(told).collect()
+        errors.into_iter().map(to_syntax_error).collect()
     })
 }
 
-fn error(file: &Arc<str>, place: Place, mistake: Mistake) -> SyntaxError {
+fn error(file: &Arc<str>, place: SourcePosition, mistake: SyntaxErrorKind) -> SyntaxError {
     SyntaxError { file: file.clone(), place, mistake }
 }
 

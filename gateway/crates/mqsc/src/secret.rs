@@ -6,7 +6,7 @@ use crate::words::Attribute;
 
 /// The keywords of the secret table rows. SSLCRYP is included because it contains the password of a
 /// cryptographic token.
-const WORDS: [&str; 6] = ["INITKEY", "KEYRPWD", "PASSWORD", "LDAPPWD", "SSLKEYP", "SSLCRYP"];
+const SECRET_KEYWORDS: [&str; 6] = ["INITKEY", "KEYRPWD", "PASSWORD", "LDAPPWD", "SSLKEYP", "SSLCRYP"];
 
 /// The keywords for channel exit data, which may hold a shared secret. DISPLAY and dumps show it to users who
 /// may see the channel, because the channel cannot be reviewed or recreated without it. All other output
@@ -16,7 +16,7 @@ const EXIT_DATA: [&str; 5] = ["SCYDATA", "MSGDATA", "SENDDATA", "RCVDATA", "MRDA
 /// Returns `true` if the attribute's value must be kept out of echoes, errors, events, logs and the audit
 /// trail.
 pub(crate) fn is_sensitive(attribute: Attribute) -> bool {
-    WORDS.iter().chain(&EXIT_DATA).any(|word| *word == attribute.word())
+    SECRET_KEYWORDS.iter().chain(&EXIT_DATA).any(|word| *word == attribute.word())
 }
 
 /// The placeholder for a masked value.
@@ -27,7 +27,7 @@ pub(crate) const HIDDEN: &str = "********";
 pub(crate) fn ranges(command: &str) -> Vec<Range<usize>> {
     let upper = command.to_ascii_uppercase();
     let mut found = Vec::new();
-    for word in WORDS.into_iter().chain(EXIT_DATA) {
+    for word in SECRET_KEYWORDS.into_iter().chain(EXIT_DATA) {
         let mut from = 0;
         while let Some(at) = upper[from..].find(word).map(|at| from + at) {
             from = at + word.len();
@@ -52,7 +52,7 @@ pub(crate) fn ranges(command: &str) -> Vec<Range<usize>> {
 
 /// Returns the command with its sensitive values masked. Each character becomes one `*`, so column numbers
 /// stay valid.
-pub(crate) fn hidden(command: &str) -> String {
+pub(crate) fn mask(command: &str) -> String {
     let mut is_secret = vec![false; command.len()];
     ranges(command).into_iter().for_each(|range| is_secret[range].fill(true));
     command.char_indices().map(|(at, character)| if is_secret[at] { '*' } else { character }).collect()
@@ -77,7 +77,7 @@ mod tests {
     use crate::{ObjectKind, rows};
 
     #[test]
-    fn values_are_hidden_and_nothing_else() {
+    fn masks_only_sensitive_values() {
         for (command, expected) in [
             ("PASSWORD('a)''b') USERID(u)", "PASSWORD(*******) USERID(u)"),
             ("password  (ab) x", "password  (**) x"),
@@ -88,15 +88,15 @@ mod tests {
             ("PASSWORD x", "PASSWORD x"),
             ("DESCR('no word')", "DESCR('no word')"),
         ] {
-            assert_eq!(hidden(command), expected);
+            assert_eq!(mask(command), expected);
         }
     }
 
     #[test]
-    fn every_secret_attribute_has_its_word() {
+    fn every_secret_attribute_is_masked() {
         for kind in ObjectKind::ALL {
             for row in rows(*kind).filter(|row| row.is_secret()) {
-                assert!(WORDS.contains(&row.attribute().word()), "{}", row.attribute());
+                assert!(SECRET_KEYWORDS.contains(&row.attribute().word()), "{}", row.attribute());
             }
         }
     }

@@ -6,10 +6,10 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use crate::command::Command;
-use crate::error::{Mistake, SyntaxError};
+use crate::error::{SyntaxError, SyntaxErrorKind};
 use crate::script::read_source;
 use crate::secret;
-use crate::source::{LineReader, Source, is_passed_over};
+use crate::source::{LineReader, Source, is_comment_or_blank};
 use crate::verb::Verb;
 
 /// The state of a runmqsc session.
@@ -31,7 +31,7 @@ pub struct Session {
 pub enum Step {
     /// Print this text.
     Print(String),
-    /// Execute this command, print its outcome, and call [`Session::answered`].
+    /// Execute this command, print its outcome, and call [`Session::record_result`].
     Do {
         /// The parsed command.
         command: Box<Command>,
@@ -71,7 +71,7 @@ impl Session {
 
     /// Returns `true` if the input is evidently not MQSC, because its first 100 or more commands all have
     /// syntax errors.
-    pub fn is_hopeless(&self) -> bool {
+    pub fn is_not_mqsc(&self) -> bool {
         self.syntax_errors >= 100 && self.syntax_errors == self.read
     }
 
@@ -83,10 +83,10 @@ impl Session {
     /// Processes the next line, given without its line ending.
     pub fn line(&mut self, line: &str) -> Vec<Step> {
         let mut steps = Vec::new();
-        let begins = !self.reader.is_open() && !is_passed_over(line);
+        let begins = !self.reader.is_open() && !is_comment_or_blank(line);
         let complete = self.reader.line(line);
         if self.echo {
-            let shown = self.reader.shown(line, &complete);
+            let shown = self.reader.masked_line(line, &complete);
             let echo = match begins {
                 true => format!("{:6} : {shown}\n", self.number + 1),
                 false => format!("       : {shown}\n"),
@@ -112,7 +112,7 @@ impl Session {
     }
 
     /// Records whether the command of a [`Step::Do`] failed.
-    pub fn answered(&mut self, failed: bool) {
+    pub fn record_result(&mut self, failed: bool) {
         self.not_processed += u32::from(failed);
     }
 
@@ -124,10 +124,10 @@ impl Session {
                 self.read += 1;
                 steps.push(Step::Do { command: Box::new(command), text: source.text.trim().to_owned() });
             }
-            Err(mistakes) => {
+            Err(errors) => {
                 self.read += 1;
                 self.syntax_errors += 1;
-                steps.push(Step::Print(mistakes.iter().map(|mistake| told(source, mistake)).collect()));
+                steps.push(Step::Print(errors.iter().map(|mistake| format_error(source, mistake)).collect()));
             }
         }
     }
@@ -165,18 +165,18 @@ impl Session {
 const SEGMENT_BYTES_MAX: usize = 2_048;
 
 /// Formats a syntax error as runmqsc does, and adds its position, the offending word and what was expected.
-fn told(source: &Source, error: &SyntaxError) -> String {
+fn format_error(source: &Source, error: &SyntaxError) -> String {
     let (amq, mistake, place) = (error.mistake.amq(), &error.mistake, error.place);
     let mut text = format!("{}: {}\n", amq.with_letter(), amq.text());
     let segment = source.text.trim();
     // Do not repeat a line that looks nothing like MQSC, because it may be from a file of tokens.
-    if !segment.is_empty() && (segment.contains('(') || !matches!(mistake, Mistake::Verb { .. })) {
+    if !segment.is_empty() && (segment.contains('(') || !matches!(mistake, SyntaxErrorKind::Verb { .. })) {
         let shown = &segment[..segment.floor_char_boundary(SEGMENT_BYTES_MAX)];
         let more = if shown.len() < segment.len() { " ..." } else { "" };
-        _ = writeln!(text, "{}{more}", secret::hidden(shown));
+        _ = writeln!(text, "{}{more}", secret::mask(shown));
     }
     _ = writeln!(text, "line {}, column {}: {mistake}", place.line, place.column);
-    if matches!(mistake, Mistake::Verb { .. }) {
+    if matches!(mistake, SyntaxErrorKind::Verb { .. }) {
         let verbs: Vec<_> = Verb::WORDS.to_vec();
         _ = writeln!(text, "Valid MQSC commands are: {}", verbs.join(", "));
     }
@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     /// Runs a script through a session. Commands that contain FAIL fail.
-    fn session(script: &str) -> (String, u8) {
+    fn run_session(script: &str) -> (String, u8) {
         let mut session = Session::new("in", true);
         let mut out =
             Session::banner("QM1").lines().skip(1).map(|line| format!("{line}\n")).collect::<String>();
@@ -200,29 +200,29 @@ mod tests {
                 break;
             }
             steps.extend(session.line(line));
-            act(&mut session, &mut steps, &mut out);
+            run_steps(&mut session, &mut steps, &mut out);
         }
         steps.extend(session.finish());
-        act(&mut session, &mut steps, &mut out);
+        run_steps(&mut session, &mut steps, &mut out);
         (out + &session.trailer(), session.exit_status())
     }
 
-    fn act(session: &mut Session, steps: &mut Vec<Step>, out: &mut String) {
+    fn run_steps(session: &mut Session, steps: &mut Vec<Step>, out: &mut String) {
         for step in steps.drain(..) {
             match step {
                 Step::Print(text) => out.push_str(&text),
                 Step::Do { text, .. } => {
                     let failed = text.contains("FAIL");
                     out.push_str(if failed { "failed\n" } else { "done\n" });
-                    session.answered(failed);
+                    session.record_result(failed);
                 }
             }
         }
     }
 
     #[test]
-    fn a_session_is_echoed_numbered_and_counted() {
-        let (out, status) = session(
+    fn echoes_numbers_and_counts_commands() {
+        let (out, status) = run_session(
             "* a comment\ndefine ql(app.q) replace +\n\n  maxdepth(100)\ndis ql(app.q) maxdepth; def ql(b)\nend\nnot read\n",
         );
         let expected = "Starting MQSC for queue manager QM1.\n\n\n       \
@@ -233,8 +233,8 @@ processed.\n";
     }
 
     #[test]
-    fn mistakes_are_told_with_their_place_and_counted() {
-        let (out, status) = session("def ql(a) maxdepth(x)\nfoo\ndef ql(FAIL)\ndef ql(b) +\n");
+    fn reports_error_positions_and_counts() {
+        let (out, status) = run_session("def ql(a) maxdepth(x)\nfoo\ndef ql(FAIL)\ndef ql(b) +\n");
         for part in [
             "AMQ8405E: Syntax error.\ndef ql(a) maxdepth(x)\nline 1, column 11: MAXDEPTH: \"X\" is not a number\n",
             "line 2, column 1: \"foo\" is not a command",
@@ -245,25 +245,26 @@ processed.\n";
             assert!(out.contains(part), "{part}\nis not in\n{out}");
         }
         assert_eq!(status, 10);
-        assert_eq!(session("").0.lines().last(), Some("All valid MQSC commands were processed."));
+        assert_eq!(run_session("").0.lines().last(), Some("All valid MQSC commands were processed."));
     }
 
     #[test]
     fn passwords_are_not_echoed() {
-        let (out, _) = session(
+        let (out, _) = run_session(
             "def chl(c) chltype(sdr) password('hu''sh)') userid(u)\ndef authinfo(a) authtype(crlldap) ldappwd(hush\n",
         );
         assert!(!out.contains("hush") && !out.contains("hu''sh"), "{out}");
         assert!(out.contains("userid(u)"), "{out}");
         // The keyword and its value are split across lines, as in `tests/cases/mqsc/32-split-anywhere.mqsc`.
-        let (out, _) = session(
+        let (out, _) = run_session(
             "def chl(c) chltype(sdr) conname(h) PASSW-\nORD  (+\n  'tulip-\n77') xmitq(x); dis ql(a)\nfoo\n",
         );
         assert!(!out.contains("tulip") && !out.contains("77"), "{out}");
         assert!(out.contains("xmitq(x); dis ql(a)"), "{out}");
         // Syntax errors in a password parameter must not reveal the password.
-        let (out, _) =
-            session("def chl(c) chltype(sdr) password(hush two(x\ndef chl(c) chltype(sdr) password 'hush'\n");
+        let (out, _) = run_session(
+            "def chl(c) chltype(sdr) password(hush two(x\ndef chl(c) chltype(sdr) password 'hush'\n",
+        );
         assert!(!out.contains("hush") && !out.contains("two"), "{out}");
     }
 }

@@ -16,14 +16,14 @@ const SHOWN_BYTES_MAX: usize = 4 * COMMAND_CHARACTERS_MAX;
 
 /// A position in a script. Lines and columns start at 1, and columns count characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Place {
+pub struct SourcePosition {
     /// The line number.
     pub line: u32,
     /// The column number.
     pub column: u32,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for SourcePosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.line, self.column)
     }
@@ -42,27 +42,27 @@ pub(crate) struct Source {
     /// The text, joined according to the continuation characters.
     pub(crate) text: String,
     /// For each line fragment, its byte offset in `text` and its position in the script.
-    pieces: Vec<(usize, Place)>,
+    pieces: Vec<(usize, SourcePosition)>,
     /// Whether the input ended while a continuation line was expected.
     pub(crate) unfinished: bool,
 }
 
 impl Source {
     /// Converts a byte offset in the joined text to a position in the script.
-    pub(crate) fn place(&self, offset: usize) -> Place {
+    pub(crate) fn position(&self, offset: usize) -> SourcePosition {
         let at = self.pieces.partition_point(|(start, _)| *start <= offset).saturating_sub(1);
-        let Some((start, place)) = self.pieces.get(at) else { return Place { line: 1, column: 1 } };
+        let Some((start, place)) = self.pieces.get(at) else { return SourcePosition { line: 1, column: 1 } };
         let before = self.text.get(*start..offset).map_or(0, |text| text.chars().count());
-        Place { line: place.line, column: place.column.saturating_add(before as u32) }
+        SourcePosition { line: place.line, column: place.column.saturating_add(before as u32) }
     }
 
     /// Returns the position of the first nonblank character.
-    pub(crate) fn begin(&self) -> Place {
+    pub(crate) fn start_position(&self) -> SourcePosition {
         let blanks = self.text.len() - self.text.trim_start().len();
-        self.place(blanks)
+        self.position(blanks)
     }
 
-    fn push(&mut self, piece: &str, place: Place) {
+    fn push(&mut self, piece: &str, place: SourcePosition) {
         // Stop accumulating. The command will be rejected anyway, and an unterminated one could span the
         // whole script.
         if self.text.len() > KEPT_BYTES_MAX {
@@ -84,7 +84,7 @@ enum Continuation {
 
 /// A command that is waiting for a continuation line.
 #[derive(Debug)]
-struct Open {
+struct PendingCommand {
     source: Source,
     continuation: Continuation,
     in_quotes: bool,
@@ -102,7 +102,7 @@ pub(crate) fn commands(script: &str) -> impl Iterator<Item = Source> {
 /// Assembles commands from lines incrementally.
 #[derive(Debug, Default)]
 pub(crate) struct LineReader {
-    open: Option<Open>,
+    open: Option<PendingCommand>,
     lines: u32,
 }
 
@@ -111,12 +111,12 @@ impl LineReader {
     pub(crate) fn line(&mut self, line: &str) -> Vec<Source> {
         self.lines += 1;
         let mut complete = Vec::new();
-        if is_passed_over(line) {
+        if is_comment_or_blank(line) {
             return complete;
         }
         let (mut rest, mut column) = (line, 1);
         loop {
-            let place = Place { line: self.lines, column };
+            let place = SourcePosition { line: self.lines, column };
             let (command, used) = read_piece(self.open.take(), rest, place);
             match command {
                 Piece::Complete(source) if source.text.trim().is_empty() => {}
@@ -127,7 +127,7 @@ impl LineReader {
                     break;
                 }
                 Piece::Complete(source) => complete.push(source),
-                Piece::Open(still) => self.open = Some(still),
+                Piece::PendingCommand(pending) => self.open = Some(pending),
             }
             column += rest[..used].chars().count() as u32;
             rest = &rest[used..];
@@ -142,10 +142,10 @@ impl LineReader {
     /// completed.
     ///
     /// Masking uses the whole command, because a secret's keyword may be on an earlier line.
-    pub(crate) fn shown(&self, line: &str, complete: &[Source]) -> String {
+    pub(crate) fn masked_line(&self, line: &str, complete: &[Source]) -> String {
         // Mask secrets in commented-out commands too.
-        if is_passed_over(line) {
-            return secret::hidden(line);
+        if is_comment_or_blank(line) {
+            return secret::mask(line);
         }
         let mut shown: Vec<char> = line.chars().collect();
         for source in complete.iter().chain(self.open.as_ref().map(|open| &open.source)) {
@@ -183,18 +183,18 @@ impl LineReader {
 }
 
 /// Returns `true` for a comment or a blank line.
-pub(crate) fn is_passed_over(line: &str) -> bool {
+pub(crate) fn is_comment_or_blank(line: &str) -> bool {
     line.starts_with('*') || line.trim().is_empty()
 }
 
 enum Piece {
     Complete(Source),
-    Open(Open),
+    PendingCommand(PendingCommand),
 }
 
 /// Appends a line, or the rest of one, to the pending command. Also returns the number of bytes consumed,
 /// which is up to and including a semicolon, or else all of them.
-fn read_piece(open: Option<Open>, line: &str, place: Place) -> (Piece, usize) {
+fn read_piece(open: Option<PendingCommand>, line: &str, place: SourcePosition) -> (Piece, usize) {
     let (mut source, start, mut in_quotes) = match open {
         None => (Source { text: String::new(), pieces: Vec::new(), unfinished: false }, 0, false),
         Some(open) => {
@@ -203,7 +203,7 @@ fn read_piece(open: Option<Open>, line: &str, place: Place) -> (Piece, usize) {
             (open.source, start, open.in_quotes)
         }
     };
-    let place = Place { column: place.column + line[..start].chars().count() as u32, ..place };
+    let place = SourcePosition { column: place.column + line[..start].chars().count() as u32, ..place };
     for (at, character) in line.char_indices().skip_while(|(at, _)| *at < start) {
         match character {
             '\'' => in_quotes = !in_quotes,
@@ -218,7 +218,7 @@ fn read_piece(open: Option<Open>, line: &str, place: Place) -> (Piece, usize) {
     for (sign, continuation) in [('+', Continuation::Nonblank), ('-', Continuation::Column1)] {
         if let Some(body) = body.trim_end().strip_suffix(sign) {
             source.push(body, place);
-            return (Piece::Open(Open { source, continuation, in_quotes }), line.len());
+            return (Piece::PendingCommand(PendingCommand { source, continuation, in_quotes }), line.len());
         }
     }
     source.push(body, place);
@@ -233,12 +233,12 @@ mod tests {
 
     fn check(script: &str, expected: &[(&str, u32)]) {
         let commands: Vec<_> = commands(script).collect();
-        let found: Vec<_> = commands.iter().map(|c| (c.text.trim_end(), c.begin().line)).collect();
+        let found: Vec<_> = commands.iter().map(|c| (c.text.trim_end(), c.start_position().line)).collect();
         assert_eq!(found, expected, "{script:?}");
     }
 
     #[test]
-    fn lines_become_commands() {
+    fn splits_lines_into_commands() {
         check("", &[]);
         check("* only\n\n   \n", &[]);
         check("A\nB", &[("A", 1), ("B", 2)]);
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn plus_goes_on_at_the_first_nonblank_and_minus_at_column_1() {
+    fn plus_and_minus_continue_lines() {
         check("A +\n   B", &[("A B", 1)]);
         check("A -\n   B", &[("A    B", 1)]);
         check("A+  \t\n   B", &[("AB", 1)]);
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_semicolon_ends_a_command() {
+    fn semicolon_ends_command() {
         check("A;", &[("A", 1)]);
         check("A +\n;\nB", &[("A", 1), ("B", 3)]);
         check("A; B +\n C", &[("A", 1), (" B C", 1)]);
@@ -269,18 +269,18 @@ mod tests {
     }
 
     #[test]
-    fn an_open_end_is_noticed() {
+    fn detects_unfinished_command() {
         let found: Vec<_> = commands("A\nB +\n* nothing more").collect();
         assert_eq!(found.iter().map(|c| c.unfinished).collect::<Vec<_>>(), [false, true]);
-        assert_eq!(found[1].begin(), Place { line: 2, column: 1 });
+        assert_eq!(found[1].start_position(), SourcePosition { line: 2, column: 1 });
     }
 
     #[test]
-    fn places_are_those_of_the_script() {
+    fn positions_refer_to_original_lines() {
         let found: Vec<_> = commands("A +\n  B('ø') C\nX; Y").collect();
         let place = |command: usize, text: &str| {
             let command = &found[command];
-            let place = command.place(command.text.find(text).unwrap());
+            let place = command.position(command.text.find(text).unwrap());
             (place.line, place.column)
         };
         assert_eq!(place(0, "A"), (1, 1));

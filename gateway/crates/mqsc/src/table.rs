@@ -17,7 +17,7 @@ use crate::kind::{Kinds, ObjectKind};
 use crate::parse::Word;
 use crate::value::{Value, ValueError};
 use crate::verb::Verb;
-use crate::words::{Added, Attribute, Keyword, is_added};
+use crate::words::{AddedAttribute, Attribute, Keyword, is_added};
 
 /// The description of one attribute for a set of object kinds.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub struct Row {
     kinds: Kinds,
     selector: i32,
     values: ValueType,
-    default: Initial,
+    default: DefaultValue,
     verbs: &'static [Verb],
     effect: Effect,
     secret: bool,
@@ -80,7 +80,7 @@ pub enum Effect {
 
 /// The default value of an attribute.
 #[derive(Debug, Clone, Copy)]
-enum Initial {
+enum DefaultValue {
     /// No default. The queue manager supplies the value, or it is absent until it is set.
     Supplied,
     /// A blank name, an empty string or an empty list.
@@ -103,11 +103,17 @@ pub(crate) fn is_always_shown(kind: ObjectKind, attribute: Attribute) -> bool {
 /// The verbs allowed for a settable attribute.
 const SET: &[Verb] = &[Verb::Define, Verb::Alter, Verb::Set, Verb::Display];
 /// The verbs allowed for a read-only attribute.
-const SHOWN: &[Verb] = &[Verb::Display];
+const READ_ONLY: &[Verb] = &[Verb::Display];
 /// The placeholder selector for an attribute whose selector is not known.
 const UNNUMBERED: i32 = 0;
 
-const fn set(kinds: Kinds, attribute: Attribute, selector: i32, values: ValueType, default: Initial) -> Row {
+const fn set(
+    kinds: Kinds,
+    attribute: Attribute,
+    selector: i32,
+    values: ValueType,
+    default: DefaultValue,
+) -> Row {
     Row {
         attribute,
         word: attribute.word(),
@@ -121,20 +127,20 @@ const fn set(kinds: Kinds, attribute: Attribute, selector: i32, values: ValueTyp
     }
 }
 
-const fn shown(kinds: Kinds, attribute: Attribute, selector: i32, values: ValueType) -> Row {
-    Row { verbs: SHOWN, ..set(kinds, attribute, selector, values, Initial::Supplied) }
+const fn read_only(kinds: Kinds, attribute: Attribute, selector: i32, values: ValueType) -> Row {
+    Row { verbs: READ_ONLY, ..set(kinds, attribute, selector, values, DefaultValue::Supplied) }
 }
 
 /// Builds the row for an attribute that has no effect and exists only on some MQ platforms or versions. An
 /// object has it only if it was specified, so that a dump still loads where the attribute is unknown.
-const fn added(kinds: Kinds, (word, attribute): Added, selector: i32, values: ValueType) -> Row {
-    Row { word, ..set(kinds, attribute, selector, values, Initial::Supplied).never() }
+const fn added(kinds: Kinds, (word, attribute): AddedAttribute, selector: i32, values: ValueType) -> Row {
+    Row { word, ..set(kinds, attribute, selector, values, DefaultValue::Supplied).never() }
 }
 
 /// Builds the row for the size of a queue file or of a part of the log. Monitoring tools request these,
 /// although the gateway has no such files.
-const fn file_size(kinds: Kinds, added: Added, selector: i32) -> Row {
-    Row { word: added.0, ..shown(kinds, added.1, selector, int(0, i32::MAX)) }
+const fn file_size(kinds: Kinds, added: AddedAttribute, selector: i32) -> Row {
+    Row { word: added.0, ..read_only(kinds, added.1, selector, int(0, i32::MAX)) }
 }
 
 impl Row {
@@ -251,7 +257,7 @@ impl Row {
 
     /// Returns `true` if `word` names this row, given that it maps to the row's `Attribute` variant.
     /// Attributes added later reuse the variant of another keyword.
-    pub(crate) fn is_spelt(&self, word: &str) -> bool {
+    pub(crate) fn matches_word(&self, word: &str) -> bool {
         if is_added(self.word) || is_added(word) { self.word == word } else { true }
     }
 
@@ -284,18 +290,18 @@ impl Row {
     /// attributes and others without a default.
     pub fn default_value(&self) -> Option<Value> {
         Some(match self.default {
-            Initial::Supplied => return None,
-            Initial::Blank => match self.values {
+            DefaultValue::Supplied => return None,
+            DefaultValue::Blank => match self.values {
                 ValueType::Name => Value::Name(ObjectName::BLANK),
                 ValueType::List { .. } => Value::List(Vec::new()),
                 _ => Value::Text(String::new()),
             },
-            Initial::Int(number) => Value::Int(number),
-            Initial::Word(keyword) => Value::Keyword(keyword),
-            Initial::Flag(on) => Value::Flag(on),
-            Initial::Words(keyword) => Value::List(vec![Value::Keyword(keyword)]),
-            Initial::Name(name) => Value::Name(ObjectName(Chars::cut(name))),
-            Initial::Text(text) => Value::Text(text.to_owned()),
+            DefaultValue::Int(number) => Value::Int(number),
+            DefaultValue::Word(keyword) => Value::Keyword(keyword),
+            DefaultValue::Flag(on) => Value::Flag(on),
+            DefaultValue::Words(keyword) => Value::List(vec![Value::Keyword(keyword)]),
+            DefaultValue::Name(name) => Value::Name(ObjectName(Chars::truncated(name))),
+            DefaultValue::Text(text) => Value::Text(text.to_owned()),
         })
     }
 
@@ -341,8 +347,8 @@ impl Row {
     pub fn check(&self, value: &Value) -> Result<(), ValueError> {
         self.values.check(value)?;
         match (self.values, value) {
-            (ValueType::Text { max }, Value::Text(text)) if self.is_copied_to_a_field() => {
-                fits_a_field(text, max)
+            (ValueType::Text { max }, Value::Text(text)) if self.is_copied_to_fixed_field() => {
+                check_fixed_field(text, max)
             }
             _ => Ok(()),
         }
@@ -350,7 +356,7 @@ impl Row {
 
     /// Returns `true` if the text is used in a fixed-length field, either in a trigger message or as a user
     /// id. A substituted or truncated character would name a different program or user there.
-    fn is_copied_to_a_field(&self) -> bool {
+    fn is_copied_to_fixed_field(&self) -> bool {
         use Attribute::{APPLICID, CLNTUSER, ENVRDATA, MCAUSER, TRIGDATA, USERDATA};
         matches!(self.attribute, APPLICID | CLNTUSER | ENVRDATA | MCAUSER | TRIGDATA | USERDATA)
     }
@@ -401,7 +407,7 @@ impl ValueType {
         self.added_words().iter().find(|(word, _)| *word == text).map(|(_, number)| *number)
     }
 
-    fn not_choice(&self, value: &str, words: &[(Keyword, i32)]) -> ValueError {
+    fn invalid_choice(&self, value: &str, words: &[(Keyword, i32)]) -> ValueError {
         let added = self.added_words().iter().map(|(word, _)| *word);
         let allowed: Vec<_> = words.iter().map(|(keyword, _)| keyword.word()).chain(added).collect();
         ValueError::NotChoice { value: value.to_owned(), allowed: allowed.join(", ") }
@@ -419,7 +425,7 @@ impl ValueType {
             },
             Self::Choice(words) => {
                 let found = words.iter().find(|(_, known)| *known == number);
-                let (keyword, _) = found.ok_or_else(|| self.not_choice(&number.to_string(), words))?;
+                let (keyword, _) = found.ok_or_else(|| self.invalid_choice(&number.to_string(), words))?;
                 Value::Keyword(*keyword)
             }
             _ => Value::Int(number),
@@ -442,7 +448,7 @@ impl ValueType {
             Self::Choice(_) if self.added_number(text).is_some() => Value::Text(text.to_owned()),
             Self::Choice(words) => {
                 let found = words.iter().find(|(keyword, _)| keyword.word() == text);
-                Value::Keyword(found.ok_or_else(|| self.not_choice(text, words))?.0)
+                Value::Keyword(found.ok_or_else(|| self.invalid_choice(text, words))?.0)
             }
             Self::Flag | Self::List { .. } => return Err(ValueError::WrongType),
         };
@@ -484,7 +490,7 @@ impl ValueType {
             (Self::Name, Value::Name(name)) if name.is_valid() => Ok(()),
             (Self::Choice(words), Value::Keyword(keyword)) => {
                 let known = words.iter().any(|(known, _)| known == keyword);
-                if known { Ok(()) } else { Err(self.not_choice(keyword.word(), words)) }
+                if known { Ok(()) } else { Err(self.invalid_choice(keyword.word(), words)) }
             }
             (Self::Choice(_), Value::Text(text)) if self.added_number(text).is_some() => Ok(()),
             (Self::Flag, Value::Flag(_)) => Ok(()),
@@ -519,7 +525,7 @@ impl ValueType {
 
 /// Checks that `text` fits unchanged in a field of `max` bytes. The field is stored as ISO 8859-1 and may be
 /// written as UTF-8.
-fn fits_a_field(text: &str, max: usize) -> Result<(), ValueError> {
+fn check_fixed_field(text: &str, max: usize) -> Result<(), ValueError> {
     if let Some(found) = text.chars().find(|character| u8::try_from(*character).is_err()) {
         let allowed = "the characters of ISO 8859-1".to_owned();
         return Err(ValueError::NotChoice { value: found.to_string(), allowed });
@@ -568,14 +574,14 @@ mod tests {
     }
 
     #[test]
-    fn every_word_is_used() {
+    fn every_attribute_has_a_row() {
         let rows: Vec<_> = ObjectKind::ALL.iter().flat_map(|kind| rows(*kind)).collect();
         for attribute in Attribute::WORDS {
             assert!(rows.iter().any(|row| row.attribute == *attribute), "{attribute} has no row");
         }
         for attribute in rows.iter().filter(|row| row.values == ValueType::Flag).map(|row| row.attribute) {
             let negated = format!("NO{attribute}");
-            assert_eq!(Attribute::spelt(&negated), Some((attribute, false)));
+            assert_eq!(Attribute::lookup(&negated), Some((attribute, false)));
         }
     }
 }

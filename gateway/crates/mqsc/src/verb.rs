@@ -86,10 +86,10 @@ impl Noun {
 }
 
 /// The verbs for objects that can be defined but not started.
-const DEFINED: &[Verb] = &[Verb::Define, Verb::Alter, Verb::Delete, Verb::Display];
+const DEFINABLE: &[Verb] = &[Verb::Define, Verb::Alter, Verb::Delete, Verb::Display];
 /// The verbs for objects that can also be started and stopped.
-const RUN: &[Verb] = &[Verb::Define, Verb::Alter, Verb::Delete, Verb::Display, Verb::Start, Verb::Stop];
-const SHOWN: &[Verb] = &[Verb::Display];
+const RUNNABLE: &[Verb] = &[Verb::Define, Verb::Alter, Verb::Delete, Verb::Display, Verb::Start, Verb::Stop];
+const DISPLAY_ONLY: &[Verb] = &[Verb::Display];
 
 const fn noun(
     word: &'static str,
@@ -106,10 +106,10 @@ static NOUNS: &[Noun] = {
     use Verb::*;
     &[
         noun("QLOCAL", "QL", &[Define, Alter, Delete, Display, Clear, Move], &[O::LocalQueue], 48),
-        noun("QMODEL", "QM", DEFINED, &[O::ModelQueue], 48),
-        noun("QALIAS", "QA", DEFINED, &[O::AliasQueue], 48),
-        noun("QREMOTE", "QR", DEFINED, &[O::RemoteQueue], 48),
-        Noun { word: "QUEUE", short: "Q", verbs: SHOWN, kinds: Kinds::QUEUES, name_length_max: 48 },
+        noun("QMODEL", "QM", DEFINABLE, &[O::ModelQueue], 48),
+        noun("QALIAS", "QA", DEFINABLE, &[O::AliasQueue], 48),
+        noun("QREMOTE", "QR", DEFINABLE, &[O::RemoteQueue], 48),
+        Noun { word: "QUEUE", short: "Q", verbs: DISPLAY_ONLY, kinds: Kinds::QUEUES, name_length_max: 48 },
         noun("QMGR", "", &[Alter, Display, Ping, Refresh, Reset, Resume, Suspend], &[O::QueueManager], 0),
         Noun {
             word: "CHANNEL",
@@ -118,14 +118,14 @@ static NOUNS: &[Noun] = {
             kinds: Kinds::CHANNELS,
             name_length_max: 20,
         },
-        noun("PROCESS", "PRO", DEFINED, &[O::Process], 48),
-        noun("NAMELIST", "NL", DEFINED, &[O::Namelist], 48),
-        noun("LISTENER", "LSTR", RUN, &[O::Listener], 48),
-        noun("SERVICE", "", RUN, &[O::Service], 48),
-        Noun { word: "AUTHINFO", short: "", verbs: DEFINED, kinds: Kinds::AUTH_INFOS, name_length_max: 48 },
-        noun("TOPIC", "", DEFINED, &[O::Topic], 48),
-        noun("SUB", "", DEFINED, &[O::Subscription], 48),
-        noun("COMMINFO", "", DEFINED, &[O::CommInfo], 48),
+        noun("PROCESS", "PRO", DEFINABLE, &[O::Process], 48),
+        noun("NAMELIST", "NL", DEFINABLE, &[O::Namelist], 48),
+        noun("LISTENER", "LSTR", RUNNABLE, &[O::Listener], 48),
+        noun("SERVICE", "", RUNNABLE, &[O::Service], 48),
+        Noun { word: "AUTHINFO", short: "", verbs: DEFINABLE, kinds: Kinds::AUTH_INFOS, name_length_max: 48 },
+        noun("TOPIC", "", DEFINABLE, &[O::Topic], 48),
+        noun("SUB", "", DEFINABLE, &[O::Subscription], 48),
+        noun("COMMINFO", "", DEFINABLE, &[O::CommInfo], 48),
         Noun {
             word: "CHLAUTH",
             short: "",
@@ -134,29 +134,29 @@ static NOUNS: &[Noun] = {
             name_length_max: 20,
         },
         noun("AUTHREC", "", &[Set, Delete, Display], &[O::AuthorityRecord], 0),
-        noun("ENTAUTH", "", SHOWN, &[O::EntityAuthority], 0),
+        noun("ENTAUTH", "", DISPLAY_ONLY, &[O::EntityAuthority], 0),
         noun("SECURITY", "SEC", &[Refresh], &[], 0),
         noun("CLUSTER", "", &[Refresh, Reset], &[], 48),
         noun("CHINIT", "CHI", &[Start, Stop], &[], 0),
         noun("CMDSERV", "", &[Start, Stop], &[], 0),
         noun("QSTATS", "", &[Reset], &[O::QueueStatistics], 48),
         noun("CONN", "", &[Display, Stop], &[O::Connection, O::ConnectionHandle], 48),
-        noun("QSTATUS", "QS", SHOWN, &[O::QueueStatus, O::QueueHandle], 48),
-        noun("CHSTATUS", "CHS", SHOWN, &[O::ChannelStatus], 20),
-        noun("LSSTATUS", "", SHOWN, &[O::ListenerStatus], 48),
-        noun("SVSTATUS", "", SHOWN, &[O::ServiceStatus], 48),
-        noun("QMSTATUS", "", SHOWN, &[O::QueueManagerStatus], 0),
+        noun("QSTATUS", "QS", DISPLAY_ONLY, &[O::QueueStatus, O::QueueHandle], 48),
+        noun("CHSTATUS", "CHS", DISPLAY_ONLY, &[O::ChannelStatus], 20),
+        noun("LSSTATUS", "", DISPLAY_ONLY, &[O::ListenerStatus], 48),
+        noun("SVSTATUS", "", DISPLAY_ONLY, &[O::ServiceStatus], 48),
+        noun("QMSTATUS", "", DISPLAY_ONLY, &[O::QueueManagerStatus], 0),
         // Nouns of unsupported MQ features. DISPLAY never finds anything for them.
-        noun("APSTATUS", "", SHOWN, &[], 48),
-        noun("AUTHSERV", "", SHOWN, &[], 0),
-        noun("CLUSQMGR", "", SHOWN, &[], 48),
+        noun("APSTATUS", "", DISPLAY_ONLY, &[], 48),
+        noun("AUTHSERV", "", DISPLAY_ONLY, &[], 0),
+        noun("CLUSQMGR", "", DISPLAY_ONLY, &[], 48),
         noun("LOG", "", &[Set], &[], 0),
         noun("POLICY", "", &[Set, Delete, Display], &[], 48),
-        noun("PUBSUB", "", SHOWN, &[], 0),
-        noun("QCLUSTER", "QC", SHOWN, &[], 48),
-        noun("SBSTATUS", "", SHOWN, &[], 48),
-        noun("TCLUSTER", "", SHOWN, &[], 48),
+        noun("PUBSUB", "", DISPLAY_ONLY, &[], 0),
+        noun("QCLUSTER", "QC", DISPLAY_ONLY, &[], 48),
+        noun("SBSTATUS", "", DISPLAY_ONLY, &[], 48),
+        noun("TCLUSTER", "", DISPLAY_ONLY, &[], 48),
         noun("TOPICSTR", "", &[Clear], &[], 48),
-        noun("TPSTATUS", "TPS", SHOWN, &[], 48),
+        noun("TPSTATUS", "TPS", DISPLAY_ONLY, &[], 48),
     ]
 };

@@ -103,12 +103,12 @@ words! {
 ///
 /// It is stored under a variant that its object kinds do not otherwise use. Stored definitions contain that
 /// variant, so the mapping must never change.
-pub(crate) type Added = (&'static str, Attribute);
+pub(crate) type AddedAttribute = (&'static str, Attribute);
 
 macro_rules! added {
     ($($word:ident = $variant:ident;)+) => {
-        $(pub(crate) const $word: Added = (stringify!($word), Attribute::$variant);)+
-        const ADDED: &[Added] = &[$($word),+];
+        $(pub(crate) const $word: AddedAttribute = (stringify!($word), Attribute::$variant);)+
+        const ADDED: &[AddedAttribute] = &[$($word),+];
     };
 }
 
@@ -130,7 +130,7 @@ added! {
     SOCKET = SUBLEVEL;
 }
 
-/// Returns `true` if `word` names an [`Added`] attribute.
+/// Returns `true` if `word` names an [`AddedAttribute`] attribute.
 pub(crate) fn is_added(word: &str) -> bool {
     ADDED.iter().any(|(added, _)| *added == word)
 }
@@ -143,7 +143,7 @@ impl Attribute {
     /// NOSHARE.
     ///
     /// The attribute's row determines whether negation is allowed.
-    pub(crate) fn spelt(word: &str) -> Option<(Self, bool)> {
+    pub(crate) fn lookup(word: &str) -> Option<(Self, bool)> {
         let other = || {
             SYNONYMS.iter().chain(ADDED).find(|(other, _)| *other == word).map(|(_, attribute)| *attribute)
         };
@@ -165,8 +165,8 @@ mod tests {
     }
 
     #[test]
-    fn words_are_found_by_their_spellings() {
-        let check = |word: &str, expected| assert_eq!(Attribute::spelt(word), expected, "{word}");
+    fn lookup_accepts_synonyms_and_negation() {
+        let check = |word: &str, expected| assert_eq!(Attribute::lookup(word), expected, "{word}");
         check("MAXDEPTH", Some((Attribute::MAXDEPTH, true)));
         check("TARGQ", Some((Attribute::TARGET, true)));
         check("NOSHARE", Some((Attribute::SHARE, false)));

@@ -35,7 +35,7 @@ impl Database {
     }
 
     /// Deletes this connection's status report.
-    pub fn leave(&self) -> Result<(), MirrorError> {
+    pub fn remove_report(&self) -> Result<(), MirrorError> {
         let sql = "DELETE FROM node WHERE pid = pg_backend_pid() RETURNING set_config('synchronous_commit', 'local', true)";
         self.query(sql, &[])?;
         Ok(())
@@ -110,7 +110,7 @@ impl Database {
                  WHERE state <> 'importing' RETURNING epoch), \
              marked AS (INSERT INTO file SELECT epoch << 32, 'restored', 0, $1 FROM accepted ON CONFLICT DO NOTHING) \
              SELECT FROM accepted";
-        if self.overrule(sql, &[&EMPTY_CHECKSUM.cast_signed()])?.is_empty() {
+        if self.force_commit(sql, &[&EMPTY_CHECKSUM.cast_signed()])?.is_empty() {
             return Err(MirrorError::Unusable(
                 "the schema holds an incomplete import; run it again".to_owned(),
             ));

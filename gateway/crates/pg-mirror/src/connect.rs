@@ -55,16 +55,16 @@ impl Session {
 
 /// Connects to the primary. All servers are tried concurrently, so that an unresponsive one causes no delay.
 /// The error lists each server's failure.
-pub(crate) async fn primary(
+pub(crate) async fn connect_to_primary(
     options: &Arc<Options>,
     connector: Option<&Connector>,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Session, String> {
     let mut attempts = JoinSet::new();
     for server in &options.servers.list {
         let (options, connector, server) = (Arc::clone(options), connector.cloned(), server.clone());
         attempts.spawn(async move {
-            let outcome = tokio::time::timeout(patience, open(&options, connector, &server)).await;
+            let outcome = tokio::time::timeout(timeout, open(&options, connector, &server)).await;
             let outcome = outcome.unwrap_or_else(|_| Err("no response".into()));
             outcome.map_err(|error| format!("{server}: {}", describe(error.as_ref())))
         });

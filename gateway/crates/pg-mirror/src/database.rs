@@ -175,7 +175,7 @@ impl Database {
         let (session, outcome) = runtime.block_on(async {
             let mut session = match session {
                 Some(session) => session,
-                None => match connect::primary(
+                None => match connect::connect_to_primary(
                     &self.options,
                     self.connector.as_ref(),
                     timeout.max(CONNECT_TIME_MIN),
@@ -206,7 +206,9 @@ impl Database {
     /// Returns an explanation for a statement that timed out, if the cause is a missing replica.
     async fn diagnose(&self) -> Option<String> {
         let session =
-            connect::primary(&self.options, self.connector.as_ref(), self.options.timeout).await.ok()?;
+            connect::connect_to_primary(&self.options, self.connector.as_ref(), self.options.timeout)
+                .await
+                .ok()?;
         let waiting = "SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND usename = current_user";
         let is_waiting = !session.client.query(waiting, &[]).await.ok()?.is_empty();
         is_waiting.then(|| NO_REPLICA.to_owned())

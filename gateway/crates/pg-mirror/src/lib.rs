@@ -8,6 +8,7 @@ mod cluster;
 mod connect;
 mod database;
 mod mirror;
+mod released;
 mod servers;
 
 pub use cluster::NodeRow;

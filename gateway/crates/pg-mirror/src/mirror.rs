@@ -21,7 +21,7 @@ const STATES: [(State, &str); 4] = [
 
 /// Terminates the sessions that hold the lock on `head`. Their commits get an unknown outcome, which their
 /// clients already handle.
-const END_BLOCKERS: &str = "SELECT pg_terminate_backend(pid) FROM (SELECT DISTINCT pid FROM pg_locks \
+const TERMINATE_BLOCKERS: &str = "SELECT pg_terminate_backend(pid) FROM (SELECT DISTINCT pid FROM pg_locks \
      WHERE relation = 'head'::regclass AND mode IN ('RowShareLock', 'RowExclusiveLock') AND granted \
      AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) \
      AND pid <> pg_backend_pid()) AS blockers";
@@ -50,7 +50,7 @@ impl Database {
             &options.schema,
             &VERSION,
             &options.gateway,
-            &name_of(state),
+            &state_name(state),
             &options.is_replicated_externally,
         ];
         let created = self.run(async |session| {
@@ -63,7 +63,7 @@ impl Database {
         created.or_else(|failure| if self.exists()? { Ok(()) } else { Err(failure.into()) })
     }
 
-    fn head_of(&self, row: &Row) -> Result<Head, Failure> {
+    fn parse_head(&self, row: &Row) -> Result<Head, Failure> {
         let unusable = |why: String| Failure::Other(MirrorError::Unusable(why));
         let (schema, version, gateway): (_, i32, &str) =
             (&self.options.schema, row.try_get("version")?, row.try_get("gateway")?);
@@ -91,26 +91,29 @@ impl Database {
         })
     }
 
-    fn first_head(&self, rows: &[Row]) -> Result<Head, Failure> {
+    fn parse_first_head(&self, rows: &[Row]) -> Result<Head, Failure> {
         let empty = || MirrorError::Unusable(format!("the table {}.head is empty", self.options.schema));
-        self.head_of(rows.first().ok_or_else(|| Failure::Other(empty()))?)
+        self.parse_head(rows.first().ok_or_else(|| Failure::Other(empty()))?)
     }
 
     /// Commits a change to `head` that takes precedence over the lease holder's steps.
-    pub(crate) fn overrule(
+    pub(crate) fn force_commit(
         &self,
         sql: &'static str,
         parameters: Parameters<'_>,
     ) -> Result<Vec<Row>, Failure> {
         self.require_durability()?;
-        self.ending_blockers(|| self.commit(sql, parameters, &mut || {}))
+        self.retry_after_terminating_blockers(|| self.commit(sql, parameters, &mut || {}))
     }
 
     /// Runs a change to `head`. If other sessions hold its lock, terminates them and retries once.
-    fn ending_blockers(&self, change: impl Fn() -> Result<Vec<Row>, Failure>) -> Result<Vec<Row>, Failure> {
+    fn retry_after_terminating_blockers(
+        &self,
+        change: impl Fn() -> Result<Vec<Row>, Failure>,
+    ) -> Result<Vec<Row>, Failure> {
         match change() {
             Err(failure) if failure.is(&SqlState::LOCK_NOT_AVAILABLE) => {
-                self.query(END_BLOCKERS, &[])?;
+                self.query(TERMINATE_BLOCKERS, &[])?;
                 change()
             }
             outcome => outcome,
@@ -120,14 +123,14 @@ impl Database {
 
 impl Mirror for Database {
     fn head(&self) -> Result<Head, MirrorError> {
-        Ok(self.first_head(&self.query("SELECT * FROM head", &[])?)?)
+        Ok(self.parse_first_head(&self.query("SELECT * FROM head", &[])?)?)
     }
 
     fn list(&self) -> Result<(Head, Vec<FileEntry>), MirrorError> {
         let sql = "SELECT * FROM head, (SELECT array_agg(id) AS ids, array_agg(path) AS paths, \
              array_agg(length) AS lengths, array_agg(checksum) AS checksums FROM file) AS files";
         let rows = self.query(sql, &[])?;
-        let head = self.first_head(&rows)?;
+        let head = self.parse_first_head(&rows)?;
         let numbers = |name| rows[0].try_get::<_, Option<Vec<i64>>>(name).map(Option::unwrap_or_default);
         let entries = || -> Result<_, Failure> {
             let paths = rows[0].try_get::<_, Option<Vec<String>>>("paths")?.unwrap_or_default();
@@ -162,9 +165,11 @@ impl Mirror for Database {
         let sql = "UPDATE head SET epoch = epoch + (holder IS DISTINCT FROM $1)::integer, holder = $1, node = $2, \
              successor = NULL WHERE store = $3 AND state = $4 AND (holder = $1 OR epoch = $5 AND seq = $6) RETURNING *";
         let [holder, store, epoch, seq] = [holder, seen.store, seen.epoch, seen.seq].map(u64::cast_signed);
-        let rows =
-            self.overrule(sql, &[&holder, &self.options.node, &store, &name_of(seen.state), &epoch, &seq])?;
-        Ok(rows.first().map(|row| self.head_of(row)).transpose()?)
+        let rows = self.force_commit(
+            sql,
+            &[&holder, &self.options.node, &store, &state_name(seen.state), &epoch, &seq],
+        )?;
+        Ok(rows.first().map(|row| self.parse_head(row)).transpose()?)
     }
 
     fn append(&self, step: &Step, meanwhile: &mut dyn FnMut()) -> Result<Receipt, MirrorError> {
@@ -216,17 +221,17 @@ impl Mirror for Database {
         let sql =
             "UPDATE head SET state = $1 WHERE store = $2 AND restored_at = $3 AND epoch = $4 RETURNING true";
         let [store, restored_at, epoch] = [seen.store, seen.restored_at, seen.epoch].map(u64::cast_signed);
-        let parameters: Parameters<'_> = &[&name_of(state), &store, &restored_at, &epoch];
+        let parameters: Parameters<'_> = &[&state_name(state), &store, &restored_at, &epoch];
         // Mark a rolled-back database even without replication, because the mark only stops nodes from
         // serving.
         let rows = match state {
-            State::RolledBack => self.ending_blockers(|| self.query(sql, parameters))?,
-            _ => self.overrule(sql, parameters)?,
+            State::RolledBack => self.retry_after_terminating_blockers(|| self.query(sql, parameters))?,
+            _ => self.force_commit(sql, parameters)?,
         };
         Ok(!rows.is_empty())
     }
 }
 
-fn name_of(state: State) -> &'static str {
+fn state_name(state: State) -> &'static str {
     STATES.iter().find(|(known, _)| *known == state).map_or("", |(_, name)| name)
 }

@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_host_gets_its_port_and_remote_ones_need_tls() {
+    fn resolves_port_and_tls_per_host() {
         let described = |text: &str, has_certificates| {
             let servers: Servers = text.parse().unwrap();
             let describe = |server| format!("{server} {}", servers.uses_tls(server, has_certificates));
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_be_ignored_or_shown_is_refused() {
+    fn rejects_passwords_and_unsupported_options() {
         for (text, expected) in [
             ("host=db user=u password=hush", "password_file"),
             ("postgres://u:hush@db", "password_file"),

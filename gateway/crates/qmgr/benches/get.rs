@@ -14,7 +14,7 @@ use mq_wire::{
     OpenOptions, QMgrName,
 };
 use qmgr::{
-    CallId, ConnId, Connect, Effect, Entrance, GetRequest, Now, OpenRequest, Properties, PutRequest,
+    CallId, ConnId, Connect, ConnectionKind, Effect, GetRequest, Now, OpenRequest, Properties, PutRequest,
     QueueManager, Reply, Rights, Settings, Verb,
 };
 use store::Store;
@@ -24,8 +24,8 @@ const ROUNDS: usize = 10;
 const GETS: u64 = 10_000;
 
 #[derive(Clone, Copy)]
-enum By {
-    Place,
+enum GetBy {
+    First,
     MsgId,
     CorrelId,
 }
@@ -68,21 +68,21 @@ fn id(kind: u8, number: u64) -> [u8; 24] {
 }
 
 /// Returns the time per get in nanoseconds.
-fn measure(bench: &mut Bench, handle: i32, messages: u64, by: By) -> u128 {
+fn measure(bench: &mut Bench, handle: i32, messages: u64, by: GetBy) -> u128 {
     let (mut least, mut number, mut next) = (Duration::MAX, 1_u64, (0..messages).cycle());
     for _ in 0..ROUNDS {
         let mut sum = Duration::ZERO;
         for _ in 0..GETS {
             // Pick messages from the whole queue, in a repeatable sequence.
             number = match by {
-                By::Place => next.next().unwrap(),
+                GetBy::First => next.next().unwrap(),
                 _ => number.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407),
             };
             let number = number % messages;
             let match_options = match by {
-                By::Place => MatchOptions::empty(),
-                By::MsgId => MatchOptions::MSG_ID,
-                By::CorrelId => MatchOptions::CORREL_ID,
+                GetBy::First => MatchOptions::empty(),
+                GetBy::MsgId => MatchOptions::MSG_ID,
+                GetBy::CorrelId => MatchOptions::CORREL_ID,
             };
             let options = GetOptions::NO_SYNCPOINT;
             let gmo = Mqgmo { version: 4, options, match_options, ..Mqgmo::default() };
@@ -105,10 +105,10 @@ fn main() {
     let given: Vec<u64> = std::env::args().filter_map(|word| word.parse().ok()).collect();
     let sizes = if given.is_empty() { vec![1_000, 1_000_000] } else { given };
     for messages in sizes {
-        let name = QMgrName(Chars::cut("QM1"));
+        let name = QMgrName(Chars::truncated("QM1"));
         let settings = Settings {
             hash_key: [1, 2],
-            ..Settings::new(name, Chars::cut("QM1_1"), QMgrName(Chars::cut("GATE1")))
+            ..Settings::new(name, Chars::truncated("QM1_1"), QMgrName(Chars::truncated("GATE1")))
         };
         let now = Now { wall_ms: 1_735_689_600_000, instant: Instant::now() };
         let (mut store, recovered) = MemStore::new(None);
@@ -122,20 +122,22 @@ fn main() {
         bench.store.submit(batch);
         let connect = Connect {
             q_mgr: QMgrName::BLANK,
-            user: Chars::cut("app"),
-            appl_name: Chars::cut("bench"),
+            user: Chars::truncated("app"),
+            appl_name: Chars::truncated("bench"),
             appl_type: ApplType::UNIX,
-            entrance: Entrance::Owner(Rights::Admin),
+            entrance: ConnectionKind::Owner(Rights::Admin),
         };
         bench.call(Verb::Connect(Box::new(connect)));
-        let od = Mqod { object_name: ObjectName(Chars::cut("Q")), ..Mqod::default() };
+        let od = Mqod { object_name: ObjectName(Chars::truncated("Q")), ..Mqod::default() };
         let options = OpenOptions::INPUT_SHARED | OpenOptions::OUTPUT;
         let (Reply::Opened(opened), _) = bench.call(Verb::Open(Box::new(OpenRequest { od, options }))) else {
             panic!("not opened");
         };
         let handle = opened.handle;
         (0..messages).for_each(|number| bench.put(handle, number));
-        for (what, by) in [("first", By::Place), ("by MsgId", By::MsgId), ("by CorrelId", By::CorrelId)] {
+        for (what, by) in
+            [("first", GetBy::First), ("by MsgId", GetBy::MsgId), ("by CorrelId", GetBy::CorrelId)]
+        {
             println!(
                 "{messages:>9} messages, {what:<11} {:>6} ns",
                 measure(&mut bench, handle, messages, by)

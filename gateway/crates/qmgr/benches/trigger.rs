@@ -13,7 +13,7 @@ use mq_wire::{
     ApplType, Chars, GetOptions, Mqgmo, Mqmd, Mqod, Mqpmo, ObjectName, OpenOptions, Persistence, QMgrName,
 };
 use qmgr::{
-    CallId, ConnId, Connect, Effect, Entrance, GetRequest, Now, OpenRequest, Properties, PutRequest,
+    CallId, ConnId, Connect, ConnectionKind, Effect, GetRequest, Now, OpenRequest, Properties, PutRequest,
     QueueManager, Reply, Rights, Settings, Verb,
 };
 use store::Store;
@@ -21,7 +21,7 @@ use store::mem::MemStore;
 
 const ROUNDS: usize = 9;
 const PUTS: usize = 20_000;
-const ME: ConnId = ConnId(1);
+const CONN: ConnId = ConnId(1);
 
 struct Bench {
     qm: QueueManager,
@@ -34,10 +34,10 @@ struct Bench {
 impl Bench {
     /// Creates a queue manager with INIT open for input, as a trigger monitor would have it.
     fn new() -> Self {
-        let name = QMgrName(Chars::cut("QM1"));
+        let name = QMgrName(Chars::truncated("QM1"));
         let settings = Settings {
             hash_key: [1, 2],
-            ..Settings::new(name, Chars::cut("QM1_1"), QMgrName(Chars::cut("GATE1")))
+            ..Settings::new(name, Chars::truncated("QM1_1"), QMgrName(Chars::truncated("GATE1")))
         };
         let now = Now { wall_ms: 1_735_689_600_000, instant: Instant::now() };
         let (mut store, recovered) = MemStore::new(None);
@@ -50,10 +50,10 @@ impl Bench {
         bench.mqsc("DEFINE QLOCAL(INIT) MAXDEPTH(999999999)");
         let connect = Connect {
             q_mgr: QMgrName::BLANK,
-            user: Chars::cut("app"),
-            appl_name: Chars::cut("bench"),
+            user: Chars::truncated("app"),
+            appl_name: Chars::truncated("bench"),
             appl_type: ApplType::UNIX,
-            entrance: Entrance::Owner(Rights::Admin),
+            entrance: ConnectionKind::Owner(Rights::Admin),
         };
         bench.call(Verb::Connect(Box::new(connect)));
         bench.init = bench.open("INIT", OpenOptions::INPUT_SHARED);
@@ -72,7 +72,7 @@ impl Bench {
         self.calls += 1;
         let (mut batch, mut out) = (self.store.begin(), Vec::new());
         let start = Instant::now();
-        self.qm.apply(self.now, ME, CallId(self.calls), verb, &mut batch, &mut out);
+        self.qm.apply(self.now, CONN, CallId(self.calls), verb, &mut batch, &mut out);
         let took = start.elapsed();
         self.store.submit(batch);
         match out.into_iter().next() {
@@ -82,7 +82,7 @@ impl Bench {
     }
 
     fn open(&mut self, queue: &str, options: OpenOptions) -> i32 {
-        let od = Mqod { object_name: ObjectName(Chars::cut(queue)), ..Mqod::default() };
+        let od = Mqod { object_name: ObjectName(Chars::truncated(queue)), ..Mqod::default() };
         match self.call(Verb::Open(Box::new(OpenRequest { od, options }))).0 {
             Reply::Opened(opened) => opened.handle,
             other => panic!("{other:?}"),
@@ -90,7 +90,7 @@ impl Bench {
     }
 
     /// Defines `count` queues with these attributes, and opens them for input and output.
-    fn queues(&mut self, prefix: &str, count: usize, attributes: &str) -> Vec<i32> {
+    fn open_queues(&mut self, prefix: &str, count: usize, attributes: &str) -> Vec<i32> {
         let mut handles = Vec::with_capacity(count);
         for number in 0..count {
             let name = format!("{prefix}.{number}");
@@ -103,7 +103,7 @@ impl Bench {
     }
 
     /// Puts to the queues in rotation, then empties them. Returns the time per put in nanoseconds.
-    fn round(&mut self, queues: &[i32], puts: usize) -> u128 {
+    fn run_round(&mut self, queues: &[i32], puts: usize) -> u128 {
         let mut sum = Duration::ZERO;
         for handle in queues.iter().cycle().take(puts) {
             let md = Mqmd { persistence: Persistence::PERSISTENT, ..Mqmd::default() };
@@ -135,7 +135,7 @@ fn compare(bench: &mut Bench, variants: &[(&str, &[i32])], puts: usize) {
     let mut times = vec![Vec::new(); variants.len()];
     for _ in 0..ROUNDS {
         for ((_, queues), times) in variants.iter().zip(&mut times) {
-            times.push(bench.round(queues, puts));
+            times.push(bench.run_round(queues, puts));
         }
     }
     let medians: Vec<u128> = times
@@ -154,9 +154,9 @@ fn main() {
     let short = std::env::args().any(|word| word == "--short");
     let puts = if short { PUTS / 10 } else { PUTS };
     let mut bench = Bench::new();
-    let plain = bench.queues("PLAIN", 1, "");
-    let first = bench.queues("FIRST", 1, "TRIGGER TRIGTYPE(FIRST)");
-    let every = bench.queues("EVERY", 1, "TRIGGER TRIGTYPE(EVERY)");
+    let plain = bench.open_queues("PLAIN", 1, "");
+    let first = bench.open_queues("FIRST", 1, "TRIGGER TRIGTYPE(FIRST)");
+    let every = bench.open_queues("EVERY", 1, "TRIGGER TRIGTYPE(EVERY)");
     let variants = [
         ("a put on a queue that a program serves", &plain[..]),
         ("with TRIGTYPE(FIRST)", &first[..]),
@@ -165,10 +165,10 @@ fn main() {
     compare(&mut bench, &variants, puts);
 
     let mut bench = Bench::new();
-    let ten = bench.queues("TEN", 10, "TRIGGER TRIGTYPE(EVERY)");
-    let before = bench.round(&ten, puts);
-    let many = bench.queues("MANY", 10_000, "TRIGGER TRIGTYPE(EVERY)");
-    let plain = bench.queues("PLAIN", 10_000, "");
+    let ten = bench.open_queues("TEN", 10, "TRIGGER TRIGTYPE(EVERY)");
+    let before = bench.run_round(&ten, puts);
+    let many = bench.open_queues("MANY", 10_000, "TRIGGER TRIGTYPE(EVERY)");
+    let plain = bench.open_queues("PLAIN", 10_000, "");
     println!("\nten queues with EVERY, and no others: {before} ns");
     let variants = [
         ("the same ten, beside 10,000 with EVERY", &ten[..]),

@@ -42,12 +42,12 @@ use mqsc::{Attribute, Keyword, Unmatchable};
 use store::Commit;
 
 pub(crate) use self::channels::{ChannelRules, PREFIX as CHANNELS};
-pub(crate) use self::connect::self_name;
-pub use self::connect::{Arrival, Login};
+pub(crate) use self::connect::queue_manager_profile;
+pub use self::connect::{ConnectionOrigin, Login};
 pub(crate) use self::granted::ObjectType;
-pub(crate) use self::open::{Asked, is_system};
+pub(crate) use self::open::{AccessRequest, is_system};
 pub(crate) use self::records::{Authorities, PREFIX as RECORDS};
-pub use self::refused::{Refused, RefusedCall};
+pub use self::refused::{AccessRefusal, RefusedCall};
 pub(crate) use self::set::recover as recover_rule;
 pub use self::tls::{TlsRefusal, TlsSession, check_tls, tls_of_channel};
 
@@ -109,7 +109,7 @@ impl Accounts for NoAccounts {
 /// The name of the built-in administrator user, and of the group whose members are administrators.
 pub(crate) const ADMINISTRATORS: &str = "mqm";
 /// The group that contains every user (IBM MQ reference, MQZ_CHECK_AUTHORITY).
-pub(crate) const EVERYBODY: &str = "nobody";
+pub(crate) const PUBLIC_GROUP: &str = "nobody";
 
 /// The AUTHREC and CHLAUTH records.
 #[derive(Debug, Default)]
@@ -117,14 +117,14 @@ pub(crate) struct Rules {
     pub(crate) authorities: Authorities,
     pub(crate) channels: ChannelRules,
     /// The refusals of this step that have not been reported yet.
-    pub(crate) refused: Vec<Refused>,
+    pub(crate) refusals: Vec<AccessRefusal>,
 }
 
 impl QueueManager {
     /// Records a refusal, which the caller receives with the effects of this step, and raises an authority
     /// event if enabled. Every refusal passes through here. The events for opens and closes are raised by
     /// `events`, which knows the call.
-    pub(crate) fn refused(&mut self, refused: Refused) {
+    pub(crate) fn record_refusal(&mut self, refused: AccessRefusal) {
         let qualifier = match refused.call {
             RefusedCall::Connect => Some(Qualifier::ConnectNotAuthorized),
             RefusedCall::Command => Some(Qualifier::CommandNotAuthorized),
@@ -133,9 +133,9 @@ impl QueueManager {
         if let Some(qualifier) = qualifier.filter(|_| !refused.only_warned) {
             let event = Event::new(Attribute::AUTHOREV, Reason::NOT_AUTHORIZED).qualified(qualifier);
             let event = event.chars(ParameterId::CACF_USER_IDENTIFIER, refused.user);
-            self.tell(event.chars(ParameterId::CACF_APPL_NAME, refused.appl_name));
+            self.raise_event(event.chars(ParameterId::CACF_APPL_NAME, refused.appl_name));
         }
-        self.rules.refused.push(refused);
+        self.rules.refusals.push(refused);
     }
 
     /// Describes the first few stored records that can never match, and counts the rest.
@@ -148,8 +148,8 @@ impl QueueManager {
         });
         let authorities = self.rules.authorities.iter().filter_map(|(key, _)| {
             let of =
-                if key.entity.word() == Keyword::GROUP { Attribute::GROUP } else { Attribute::PRINCIPAL };
-            let found = Unmatchable::in_authority(key.profile, key.of.0, of, key.entity.name())?;
+                if key.entity.keyword() == Keyword::GROUP { Attribute::GROUP } else { Attribute::PRINCIPAL };
+            let found = Unmatchable::in_authority(key.profile, key.object_type.0, of, key.entity.name())?;
             Some(format!("AUTHREC {} is not enforced: {found}; remove it with DELETE AUTHREC", key.profile))
         });
         let mut all = channels.chain(authorities);

@@ -16,10 +16,10 @@
 //! SYSTEM.CHANNEL.SYNCQ exists only for scripts, and is never read.
 
 mod auto_definition;
-mod inbound;
 mod client;
 mod display;
 mod exit_names;
+mod inbound;
 mod operate;
 mod progress;
 mod receiving;
@@ -39,27 +39,27 @@ use mq_wire::{ChannelName, Luwid, QMgrName, Reason};
 use mqsc::{Attribute, Attributes, Keyword, Name, ObjectKind};
 use store::{Commit, Id};
 
-use crate::local::Holder;
+use crate::local::LockOwner;
 use crate::monitoring::events::Event;
 use crate::mqi::verb::ConnId;
 
 pub use auto_definition::AutoDefinition;
-pub use inbound::{CallOutcome, CallRefusal, CalledChannel, PartnerCall};
 pub use client::ClientSocket;
 pub use display::ChannelSummary;
 pub use exit_names::ExitNames;
-pub use operate::{DoubtReport, PingPlan};
+pub use inbound::{CallOutcome, CallRefusal, CalledChannel, PartnerCall};
+pub use operate::{InDoubtReport, PingPlan};
 pub use progress::ChannelProgress;
 pub use receiving::{ChannelMessage, ConfirmedBatch};
-pub use run::{ChannelBound, ChannelEnding, Standing, StartedBy, Traffic};
+pub use run::{ChannelEnding, NegotiatedParameters, ResyncInfo, StartedBy, Traffic};
 pub use sending::ChannelBatch;
-pub use undelivered::{ChannelLetter, Disposal, NowhereToGo, UndeliveredCounts};
+pub use undelivered::{Disposal, DisposalError, UndeliverableMessage, UndeliveredCounts};
 
-pub(crate) use record::{REST, Rest, SYNC, Sync};
+pub(crate) use record::{IdleState, STATE_PREFIX, SYNC_PREFIX, SyncState};
 pub(crate) use statistics::ChannelStatistics;
 
 /// The application name that a message channel agent (MCA) writes in dead-letter headers.
-const AGENT: &str = "mqe-gateway";
+const MCA_APPL_NAME: &str = "mqe-gateway";
 
 /// Identifies a running channel instance. A receiver has one instance for each partner. Ids are never reused
 /// during the queue manager's lifetime.
@@ -137,7 +137,7 @@ impl ChannelState {
 
 /// One end of a channel with one partner. This is the key of the channel's durable state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct End {
+pub(crate) struct ChannelEnd {
     pub(crate) channel: Name,
     pub(crate) sends: bool,
     pub(crate) partner: QMgrName,
@@ -146,22 +146,22 @@ pub(crate) struct End {
 /// The state of all active channels, and the saved state of inactive ones.
 #[derive(Debug, Default)]
 pub(crate) struct Channels {
-    pub(crate) syncs: BTreeMap<End, Sync>,
+    pub(crate) syncs: BTreeMap<ChannelEnd, SyncState>,
     /// The channels that are stopped, retrying or requesting.
-    pub(crate) rests: BTreeMap<Name, Rest>,
-    pub(crate) runs: BTreeMap<ChannelRun, Run>,
+    pub(crate) idle: BTreeMap<Name, IdleState>,
+    pub(crate) instances: BTreeMap<ChannelRun, ChannelInstance>,
     /// Whether the caller starts channels. False when it only opens the data directory of a stopped queue
     /// manager.
-    pub(crate) served_by_owner: bool,
+    pub(crate) can_start: bool,
     /// Whether startup has reached the point at which the channel initiator starts. Restored channels may run
     /// before that.
     pub(crate) is_initiator_due: bool,
     last_run: u64,
-    last_holder: u64,
+    last_lock_owner: u64,
     /// The last LUWID issued. LUWIDs are derived from the time, and are never reused.
     last_luwid: u64,
     /// The instance that drains each transmission queue.
-    pub(crate) served: BTreeMap<u64, ChannelRun>,
+    pub(crate) queue_readers: BTreeMap<u64, ChannelRun>,
     /// The instances whose transmission queue has received messages.
     pub(crate) ready: BTreeSet<ChannelRun>,
     /// See [`UndeliveredCounts::retries`].
@@ -172,13 +172,13 @@ pub(crate) struct Channels {
 
 /// A running channel instance.
 #[derive(Debug)]
-pub(crate) struct Run {
+pub(crate) struct ChannelInstance {
     pub(crate) name: Name,
     pub(crate) kind: ObjectKind,
     pub(crate) attributes: Box<Attributes>,
     pub(crate) sends: bool,
     /// Whether this end initiated the connection, and so is the one to reconnect.
-    pub(crate) calls: bool,
+    pub(crate) is_outbound: bool,
     pub(crate) state: ChannelState,
     /// Set once a stop is requested: `true` if the channel then becomes STOPPED, `false` if it becomes
     /// inactive.
@@ -188,19 +188,19 @@ pub(crate) struct Run {
     /// The object number of the transmission queue.
     pub(crate) queue: Option<u64>,
     /// The remaining SHORTRTY and LONGRTY retries.
-    pub(crate) tries: (u32, u32),
+    pub(crate) retries_left: (u32, u32),
     /// The partner's queue manager, or blank until it is known.
     pub(crate) partner: QMgrName,
     pub(crate) connection: String,
     pub(crate) tls: Option<std::sync::Arc<crate::TlsSession>>,
-    pub(crate) bound: Option<ChannelBound>,
-    pub(crate) flight: Flight,
-    pub(crate) figures: Figures,
+    pub(crate) negotiated: Option<NegotiatedParameters>,
+    pub(crate) in_flight: InFlightBatch,
+    pub(crate) stats: InstanceStats,
 }
 
 /// The batch that is being sent or received.
 #[derive(Debug, Default)]
-pub(crate) struct Flight {
+pub(crate) struct InFlightBatch {
     pub(crate) luwid: Luwid,
     /// The sequence number of the batch's last message.
     pub(crate) sequence: u32,
@@ -209,7 +209,7 @@ pub(crate) struct Flight {
     /// The ids of the batch's messages. Used only at the sending end.
     pub(crate) ids: Vec<Id>,
     /// Whether the partner has been asked to confirm. The batch is then in doubt until the partner responds.
-    pub(crate) asked: bool,
+    pub(crate) confirm_requested: bool,
     /// The record that will commit the batch. Used only at the receiving end.
     pub(crate) commit: Option<Commit>,
     pub(crate) dead_letters: u32,
@@ -219,7 +219,7 @@ pub(crate) struct Flight {
 
 /// The counters that DISPLAY CHSTATUS shows.
 #[derive(Debug, Default)]
-pub(crate) struct Figures {
+pub(crate) struct InstanceStats {
     pub(crate) since_ms: u64,
     pub(crate) last_message_ms: u64,
     pub(crate) messages: u64,
@@ -227,7 +227,7 @@ pub(crate) struct Figures {
     pub(crate) traffic: Traffic,
 }
 
-impl Run {
+impl ChannelInstance {
     /// Creates an event for this instance (IBM MQ reference, "Channel Started").
     fn event(&self, reason: Reason) -> Event {
         let event = Event::of_channel(reason, self.name.channel());
@@ -240,33 +240,33 @@ impl Run {
 
     /// Resets the retry counts, after a batch has committed or the queue was found empty. Merely reaching the
     /// partner does not reset them, or a batch that is always refused would never lead to STOPPED.
-    fn has_recovered(&mut self) {
-        self.tries = run::all_tries(&self.attributes);
+    fn reset_retries(&mut self) {
+        self.retries_left = run::retry_limits(&self.attributes);
     }
 
     /// Returns the key of the instance's durable state.
-    pub(crate) fn end(&self) -> End {
-        End { channel: self.name, sends: self.sends, partner: self.partner }
+    pub(crate) fn channel_end(&self) -> ChannelEnd {
+        ChannelEnd { channel: self.name, sends: self.sends, partner: self.partner }
     }
 }
 
 impl Channels {
     /// Seeds the instance ids from the store's start number. The caller's tasks may outlive this queue
     /// manager, so its successor must not issue the same ids.
-    pub(crate) fn begin(&mut self, start: u32) {
+    pub(crate) fn seed_run_ids(&mut self, start: u32) {
         self.last_run = u64::from(start) << 32;
     }
 
-    fn new_run(&mut self) -> ChannelRun {
+    fn new_run_id(&mut self) -> ChannelRun {
         self.last_run += 1;
         ChannelRun(self.last_run)
     }
 
     /// Returns a new lock owner for a channel. These are numbered above the ones that the caller assigns.
-    pub(crate) fn new_holder(&mut self) -> Holder {
+    pub(crate) fn new_lock_owner(&mut self) -> LockOwner {
         const FIRST: u64 = 1 << 32;
-        self.last_holder += 1;
-        Holder(FIRST + self.last_holder)
+        self.last_lock_owner += 1;
+        LockOwner(FIRST + self.last_lock_owner)
     }
 
     /// Returns a strictly increasing LUWID, even within one millisecond or after the clock moves back.
@@ -278,36 +278,40 @@ impl Channels {
 
     /// Returns the durable state of a channel end, and creates it if needed. The first partner inherits any
     /// sequence number that an operator set before it connected.
-    pub(crate) fn sync(&mut self, end: End) -> &mut Sync {
-        let first = End { partner: QMgrName::BLANK, ..end };
+    pub(crate) fn sync_state(&mut self, end: ChannelEnd) -> &mut SyncState {
+        let first = ChannelEnd { partner: QMgrName::BLANK, ..end };
         let known = self.syncs.contains_key(&end);
         let given = if known { None } else { self.syncs.remove(&first) };
-        let holder = self.new_holder();
-        self.syncs.entry(end).or_insert_with(|| given.unwrap_or_else(|| Sync::new(holder)))
+        let holder = self.new_lock_owner();
+        self.syncs.entry(end).or_insert_with(|| given.unwrap_or_else(|| SyncState::new(holder)))
     }
 
     /// Returns the durable state for each partner at one end of a channel.
-    pub(crate) fn syncs_of(&self, channel: Name, sends: bool) -> impl Iterator<Item = (&End, &Sync)> {
-        let first = End { channel, sends, partner: QMgrName::BLANK };
+    pub(crate) fn sync_states(
+        &self,
+        channel: Name,
+        sends: bool,
+    ) -> impl Iterator<Item = (&ChannelEnd, &SyncState)> {
+        let first = ChannelEnd { channel, sends, partner: QMgrName::BLANK };
         self.syncs.range(first..).take_while(move |(end, _)| (end.channel, end.sends) == (channel, sends))
     }
 
     /// Returns the running instances of a channel.
-    pub(crate) fn runs_of(&self, name: Name) -> impl Iterator<Item = (ChannelRun, &Run)> {
-        self.runs.iter().filter(move |(_, run)| run.name == name).map(|(id, run)| (*id, run))
+    pub(crate) fn instances_of(&self, name: Name) -> impl Iterator<Item = (ChannelRun, &ChannelInstance)> {
+        self.instances.iter().filter(move |(_, run)| run.name == name).map(|(id, run)| (*id, run))
     }
 
     /// Returns when the next retry is due, or `None` while the caller does not start channels.
-    pub(crate) fn next_try(&self) -> Option<Instant> {
-        if !self.served_by_owner {
+    pub(crate) fn next_retry(&self) -> Option<Instant> {
+        if !self.can_start {
             return None;
         }
-        self.rests.values().filter_map(Rest::due).min()
+        self.idle.values().filter_map(IdleState::due).min()
     }
 
     /// Marks the instance that drains `queue` as ready, because a message is available.
-    pub(crate) fn arrived(&mut self, queue: u64) {
-        if let Some(run) = self.served.get(&queue) {
+    pub(crate) fn mark_ready(&mut self, queue: u64) {
+        if let Some(run) = self.queue_readers.get(&queue) {
             self.ready.insert(*run);
         }
     }
@@ -319,7 +323,7 @@ pub(crate) fn sends(kind: ObjectKind) -> bool {
 }
 
 /// Returns whether this end may connect to its partner. A server may do so only if it has a CONNAME.
-pub(crate) fn may_call(kind: ObjectKind, attributes: &Attributes) -> bool {
+pub(crate) fn can_connect(kind: ObjectKind, attributes: &Attributes) -> bool {
     match kind {
         ObjectKind::Sender | ObjectKind::Requester => true,
         ObjectKind::Server => !attributes.text(Attribute::CONNAME).unwrap_or_default().is_empty(),

@@ -6,14 +6,14 @@ use jiff::tz::Offset;
 use mq_wire::Chars;
 
 /// Converts to GMT. Times after the year 9999 are clamped.
-fn civil(wall_ms: u64) -> DateTime {
+fn to_gmt(wall_ms: u64) -> DateTime {
     let timestamp = i64::try_from(wall_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
     Offset::UTC.to_datetime(timestamp.unwrap_or(Timestamp::MAX))
 }
 
 /// Returns PutDate and PutTime in GMT, as `YYYYMMDD` and `HHMMSSTH`.
 pub fn put_date_time(wall_ms: u64) -> (Chars<8>, Chars<8>) {
-    let at = civil(wall_ms);
+    let at = to_gmt(wall_ms);
     (
         digits([at.year() / 100, at.year(), at.month().into(), at.day().into()]),
         digits([at.hour().into(), at.minute().into(), at.second().into(), at.millisecond() / 10]),
@@ -28,7 +28,7 @@ fn digits(numbers: [i16; 4]) -> Chars<8> {
 
 /// Returns the date and time in the format of object definitions, `YYYY-MM-DD` and `HH.MM.SS`.
 pub(crate) fn definition_date_time(wall_ms: u64) -> (String, String) {
-    let at = civil(wall_ms);
+    let at = to_gmt(wall_ms);
     (at.date().to_string(), format!("{:02}.{:02}.{:02}", at.hour(), at.minute(), at.second()))
 }
 
@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates() {
+    fn formats_dates_and_times() {
         let check = |wall_ms: u64, date: &str, time: &str| {
             let (put_date, put_time) = put_date_time(wall_ms);
             assert_eq!((put_date.text(), put_time.text()), (date.to_owned(), time.to_owned()), "{wall_ms}");
@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn each_day_follows_the_one_before() {
+    fn dates_increase_with_each_day() {
         let mut last = String::new();
         for day in 0..60_000_u64 {
             let (date, _) = put_date_time(day * 86_400_000);

@@ -7,43 +7,43 @@ use std::ops::Bound;
 use mq_wire::{QName, Reason};
 use mqsc::{Name, Pattern};
 
-use crate::local::{Holder, Locked};
+use crate::local::{LockOwner, LockedMessage};
 use crate::manager::QueueManager;
 use crate::mqi::verb::Now;
-use crate::queue::Object;
+use crate::queue::QueueObject;
 
 /// The set of queues that the caller drains.
 #[derive(Debug, Default)]
-pub(crate) struct Drained {
+pub(crate) struct DrainSet {
     /// The main queue, which is drained regardless of its USAGE.
     queue: QName,
     /// The name patterns of further transmission queues to drain.
     names: Vec<Pattern>,
     /// The queues that may have messages, in round-robin order and without duplicates.
-    turns: VecDeque<u64>,
-    waiting: BTreeSet<u64>,
+    ready_order: VecDeque<u64>,
+    ready: BTreeSet<u64>,
 }
 
-impl Drained {
-    pub(crate) fn has(&self, object: &Object) -> bool {
+impl DrainSet {
+    pub(crate) fn contains(&self, object: &QueueObject) -> bool {
         if self.names.is_empty() {
             return false;
         }
         let name = object.definition.queue_name();
         let is_named = || self.names.iter().any(|pattern| pattern.matches(Name::from(name)));
-        name == self.queue || object.facts.transmission && is_named()
+        name == self.queue || object.attrs.transmission && is_named()
     }
 
     /// Records that a message is available on this queue.
-    pub(crate) fn arrived(&mut self, number: u64) {
-        if self.waiting.insert(number) {
-            self.turns.push_back(number);
+    pub(crate) fn mark_ready(&mut self, number: u64) {
+        if self.ready.insert(number) {
+            self.ready_order.push_back(number);
         }
     }
 
-    fn next(&mut self) -> Option<u64> {
-        let number = self.turns.pop_front()?;
-        self.waiting.remove(&number);
+    fn pop_ready(&mut self) -> Option<u64> {
+        let number = self.ready_order.pop_front()?;
+        self.ready.remove(&number);
         Some(number)
     }
 }
@@ -57,13 +57,13 @@ impl QueueManager {
         if self.drained.queue == queue && self.drained.names == names {
             return;
         }
-        self.drained = Drained { queue, names: names.to_owned(), ..Drained::default() };
-        let found = self.directory.from(Bound::Unbounded).filter(|object| self.drained.has(object));
-        let filled: Vec<u64> = found
+        self.drained = DrainSet { queue, names: names.to_owned(), ..DrainSet::default() };
+        let found = self.directory.iter_from(Bound::Unbounded).filter(|object| self.drained.contains(object));
+        let non_empty: Vec<u64> = found
             .filter(|object| object.local.as_ref().is_some_and(|local| local.index.len() > 0))
-            .map(Object::number)
+            .map(QueueObject::number)
             .collect();
-        filled.into_iter().for_each(|number| self.drained.arrived(number));
+        non_empty.into_iter().for_each(|number| self.drained.mark_ready(number));
     }
 
     /// Locks the next messages of the drained queues, round-robin across queues and in order within each.
@@ -72,39 +72,40 @@ impl QueueManager {
     pub fn lock_next_of_drained(
         &mut self,
         now: Now,
-        holder: Holder,
+        holder: LockOwner,
         messages_max: usize,
         bytes_max: usize,
-    ) -> Result<Vec<Locked>, Reason> {
-        let one = self.directory.by_name(self.drained.queue).ok_or(Reason::UNKNOWN_OBJECT_NAME)?;
-        if one.local.is_none() {
+    ) -> Result<Vec<LockedMessage>, Reason> {
+        let main_queue = self.directory.by_name(self.drained.queue).ok_or(Reason::UNKNOWN_OBJECT_NAME)?;
+        if main_queue.local.is_none() {
             return Err(Reason::OPTION_NOT_VALID_FOR_TYPE);
         }
-        if !one.facts.get {
+        if !main_queue.attrs.get_enabled {
             return Err(Reason::GET_INHIBITED);
         }
-        if one.is_held_exclusively() {
+        if main_queue.is_held_exclusively() {
             return Err(Reason::OBJECT_IN_USE);
         }
         let (mut all, mut bytes) = (Vec::new(), 0);
-        for _ in 0..self.drained.turns.len() {
+        for _ in 0..self.drained.ready_order.len() {
             if all.len() >= messages_max || bytes >= bytes_max && !all.is_empty() {
                 break;
             }
-            let Some(number) = self.drained.next() else { break };
+            let Some(number) = self.drained.pop_ready() else { break };
             // The queue may have been altered or deleted. It is scheduled again when it becomes readable.
-            let is_readable = |object: &Object| object.facts.get && !object.is_held_exclusively();
+            let is_readable =
+                |object: &QueueObject| object.attrs.get_enabled && !object.is_held_exclusively();
             if !self
                 .directory
                 .get(number)
-                .is_some_and(|object| is_readable(object) && self.drained.has(object))
+                .is_some_and(|object| is_readable(object) && self.drained.contains(object))
             {
                 continue;
             }
             let before = all.len();
             self.lock_more(now, number, holder, (messages_max, bytes_max), &mut all, &mut bytes);
             if self.directory.local(number).is_some_and(|local| local.index.len() > 0) {
-                self.drained.arrived(number);
+                self.drained.mark_ready(number);
                 if all.len() == before {
                     // The queue's next message exceeds the remaining byte limit.
                     break;

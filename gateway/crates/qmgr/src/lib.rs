@@ -64,6 +64,7 @@ mod monitoring;
 mod mqi;
 mod object;
 mod queue;
+mod released;
 mod selector;
 mod settings;
 mod start;
@@ -75,33 +76,35 @@ mod tests;
 pub use admin::display::DisplayCursor;
 pub use admin::running::{RunRequest, RunState};
 pub use authority::{
-    Accounts, Arrival, Login, NoAccounts, Refused, RefusedCall, Rights, TlsRefusal, TlsSession, check_tls,
-    tls_of_channel,
+    AccessRefusal, Accounts, ConnectionOrigin, Login, NoAccounts, RefusedCall, Rights, TlsRefusal,
+    TlsSession, check_tls, tls_of_channel,
 };
 pub use channels::{
-    AutoDefinition, CallOutcome, CallRefusal, CalledChannel, ChannelBatch, ChannelBound, ChannelEnding,
-    ChannelLetter, ChannelMessage, ChannelProgress, ChannelRequest, ChannelRun, ChannelState, ChannelSummary,
-    ClientSocket, ConfirmedBatch, Disposal, DoubtReport, ExitNames, NowhereToGo, PartnerCall, PingPlan,
-    Standing, StartedBy, Traffic, UndeliveredCounts,
+    AutoDefinition, CallOutcome, CallRefusal, CalledChannel, ChannelBatch, ChannelEnding, ChannelMessage,
+    ChannelProgress, ChannelRequest, ChannelRun, ChannelState, ChannelSummary, ClientSocket, ConfirmedBatch,
+    Disposal, DisposalError, ExitNames, InDoubtReport, NegotiatedParameters, PartnerCall, PingPlan,
+    ResyncInfo, StartedBy, Traffic, UndeliverableMessage, UndeliveredCounts,
 };
 pub use clock::put_date_time;
 pub use error::{RecordError, StartError};
-pub use local::{ChannelView, Holder, Locked, PutContext, PutOutcome, Putter, QueueView, UnitPut};
+pub use local::{ChannelView, LockOwner, LockedMessage, PutContext, PutOutcome, Putter, QueueView, UnitPut};
 pub use manager::QueueManager;
-pub use message::report::{DroppedReport, ReportKind, ReportMessage, Undelivered, report_message};
+pub use message::report::{DroppedReport, ReportKind, ReportMessage, UndeliveredAction, report_message};
 pub use monitoring::events::{Event, Qualifier};
 pub use mqi::mismatch::Mismatch;
 pub use mqi::scan::{Scan, ScannedMessage};
 pub use mqi::verb::{
-    CallExtras, CallId, ConnId, Connect, Connected, Context, Effect, Entrance, GetRequest, Got, IdCheck,
-    Inquired, NotGot, Now, OpenRequest, Opened, Part, Properties, Put1Request, PutDone, PutRequest,
-    QueueDefaults, ReadFirst, Reply, SetRequest, Verb,
+    CallExtras, CallId, ConnId, Connect, Connected, ConnectionKind, Context, Effect, GetRequest, GetResult,
+    IdCheck, InquireResult, NoMessage, Now, OpenRequest, Opened, Part, Properties, Put1Request, PutDone,
+    PutRequest, QueueDefaults, ReadFirst, Reply, SetRequest, Verb,
 };
 pub use object::defaults::DEVICES;
 pub use object::route::{RouteExplanation, RouteOutcome};
+#[doc(hidden)]
+pub use released::*;
 pub use selector::{MessageSelector, SelectorError};
 pub use settings::{Limits, Settings};
 pub use trigger::initiator::NotTriggered;
 pub use trigger::{
-    Condition, ConditionFound, TriggerCause, TriggerEvent, TriggerExplanation, TriggerOutcome, TriggerRecord,
+    Condition, ConditionStatus, TriggerCause, TriggerEvent, TriggerExplanation, TriggerOutcome, TriggerRecord,
 };

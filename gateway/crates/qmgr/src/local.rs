@@ -8,27 +8,27 @@ use bytes::Bytes;
 use mq_wire::{
     ApplName, ApplType, ChannelName, Mqmd, Mqod, OpenOptions, PutOptions, QMgrName, QName, Reason, UserId,
 };
-use store::{Batch, BodyFile, Commit, Id, Place, UnitId};
+use store::{Batch, BodyFile, Commit, Id, Location, UnitId};
 
 use crate::manager::QueueManager;
-use crate::message::context::{Chosen, Sender};
+use crate::message::context::{ContextSource, Sender};
 use crate::mqi::put::Message;
 use crate::mqi::verb::{Effect, Now, Properties, Rights};
-use crate::queue::held::{Ended, Held};
-use crate::queue::index::Want;
-use crate::queue::{Object, bury};
+use crate::queue::held::{HeldMessage, UnitMessages};
+use crate::queue::index::MatchCriteria;
+use crate::queue::{QueueObject, delete_message};
 
 /// Identifies the owner of message locks. The caller assigns the numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Holder(pub u64);
+pub struct LockOwner(pub u64);
 
 /// A locked message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Locked {
+pub struct LockedMessage {
     /// The message's id in the store.
     pub id: Id,
     /// The message's location in the journal.
-    pub place: Place,
+    pub place: Location,
     /// The message's order key within its queue and priority.
     pub order: u64,
     /// The priority, from 0 to 9.
@@ -149,13 +149,13 @@ pub struct UnitPut {
 
 /// A unit of work of the caller: the messages that it puts, and the locked messages that it deletes.
 #[derive(Debug, Default)]
-pub(crate) struct OwnUnit {
+pub(crate) struct CallerUnit {
     puts: Vec<Id>,
-    taken: Vec<(Holder, Id)>,
+    taken: Vec<(LockOwner, Id)>,
 }
 
 /// The number of header bytes by which a put from the gateway itself may exceed the queue manager's MAXMSGL.
-const HEADERS_MAX: u32 = 4_000;
+const HEADER_ALLOWANCE: u32 = 4_000;
 
 impl QueueManager {
     /// Locks the next messages of a queue, in order. Stops at `messages_max` or `bytes_max`, but the first
@@ -165,11 +165,11 @@ impl QueueManager {
         &mut self,
         now: Now,
         queue: &QName,
-        holder: Holder,
+        holder: LockOwner,
         messages_max: usize,
         bytes_max: usize,
-    ) -> Result<Vec<Locked>, Reason> {
-        if self.directory.by_name(*queue).is_some_and(Object::is_held_exclusively) {
+    ) -> Result<Vec<LockedMessage>, Reason> {
+        if self.directory.by_name(*queue).is_some_and(QueueObject::is_held_exclusively) {
             return Err(Reason::OBJECT_IN_USE);
         }
         self.lock_next_as_opener(now, queue, holder, messages_max, bytes_max)
@@ -180,13 +180,13 @@ impl QueueManager {
         &mut self,
         now: Now,
         queue: &QName,
-        holder: Holder,
+        holder: LockOwner,
         messages_max: usize,
         bytes_max: usize,
-    ) -> Result<Vec<Locked>, Reason> {
+    ) -> Result<Vec<LockedMessage>, Reason> {
         let number = self.directory.number(*queue).ok_or(Reason::UNKNOWN_OBJECT_NAME)?;
         let object = self.directory.get(number).ok_or(Reason::UNKNOWN_OBJECT_NAME)?;
-        if !object.facts.get {
+        if !object.attrs.get_enabled {
             return Err(Reason::GET_INHIBITED);
         }
         if object.local.is_none() {
@@ -204,17 +204,17 @@ impl QueueManager {
         &mut self,
         now: Now,
         number: u64,
-        holder: Holder,
+        holder: LockOwner,
         (messages_max, bytes_max): (usize, usize),
-        locked: &mut Vec<Locked>,
+        locked: &mut Vec<LockedMessage>,
         bytes: &mut usize,
     ) {
         let mut expired = Vec::new();
         let before = locked.len();
         let Some(local) = self.directory.local_mut(number) else { return };
         while locked.len() < messages_max {
-            let found = local.index.find(&Want::default(), None, now.wall_ms, &mut expired);
-            self.expired.take(number, local, &expired);
+            let found = local.index.find(&MatchCriteria::default(), None, now.wall_ms, &mut expired);
+            self.expired.expire(number, local, &expired);
             expired.clear();
             let Some(key) = found else { break };
             let length = local.index.get(key).map_or(0, |entry| entry.body_length as usize);
@@ -224,9 +224,9 @@ impl QueueManager {
             let Some(entry) = local.remove(key) else { break };
             *bytes += length;
             local.uncommitted_gets += 1;
-            let id = self.held.add(Held { queue: number, key, entry });
+            let id = self.held.add(HeldMessage { queue: number, key, entry });
             self.locks.insert((holder, id));
-            locked.push(Locked {
+            locked.push(LockedMessage {
                 id: entry.id,
                 place: entry.place,
                 order: key.order,
@@ -238,20 +238,27 @@ impl QueueManager {
             });
         }
         if locked.len() > before {
-            self.went(now, number, locked[before..].iter().map(|locked| locked.id));
+            self.monitor_gets(now, number, locked[before..].iter().map(|locked| locked.id));
         }
     }
 
     /// Returns locked messages to their positions on the queue. Ignores ids that `holder` has not locked.
-    pub fn unlock(&mut self, now: Now, holder: Holder, ids: &[Id], batch: &mut Batch, out: &mut Vec<Effect>) {
+    pub fn unlock(
+        &mut self,
+        now: Now,
+        holder: LockOwner,
+        ids: &[Id],
+        batch: &mut Batch,
+        out: &mut Vec<Effect>,
+    ) {
         let ids = ids.iter().copied().filter(|id| self.locks.remove(&(holder, *id))).collect();
         let held = self.held.take_all(ids);
-        self.put_back(now, held, batch, out);
-        self.finish(now, batch, out);
+        self.requeue_backed_out(now, held, batch, out);
+        self.finish_step(now, batch, out);
     }
 
     /// Unlocks all messages that `holder` has locked.
-    pub fn unlock_all(&mut self, now: Now, holder: Holder, batch: &mut Batch, out: &mut Vec<Effect>) {
+    pub fn unlock_all(&mut self, now: Now, holder: LockOwner, batch: &mut Batch, out: &mut Vec<Effect>) {
         let all = self.locks.range((holder, Id::from_u64(0))..=(holder, Id::from_u64(u64::MAX)));
         let ids: Vec<Id> = all.map(|(_, id)| *id).collect();
         self.unlock(now, holder, &ids, batch, out);
@@ -259,25 +266,25 @@ impl QueueManager {
 
     /// Returns whether `holder` still has the message locked. Check this before writing anything for the
     /// message.
-    pub fn is_locked(&self, holder: Holder, id: Id) -> bool {
+    pub fn is_locked(&self, holder: LockOwner, id: Id) -> bool {
         self.locks.contains(&(holder, id))
     }
 
     /// Adds the deletions of locked messages to the caller's commit record, after checking each lock again.
-    /// Returns whether each message was locked. The deletions take effect with [`Self::unit_is_real`], or
+    /// Returns whether each message was locked. The deletions take effect with [`Self::on_commit`], or
     /// immediately if the record belongs to no unit.
-    pub fn take_locked(&mut self, holder: Holder, ids: &[Id], commit: &mut Commit) -> Vec<bool> {
+    pub fn take_locked(&mut self, holder: LockOwner, ids: &[Id], commit: &mut Commit) -> Vec<bool> {
         let mut taken = Vec::with_capacity(ids.len());
         for id in ids {
             let held = self.held.get(*id).filter(|_| self.locks.remove(&(holder, *id)));
             taken.push(held.is_some());
             let Some(held) = held.copied() else { continue };
-            bury(&held.entry, commit);
+            delete_message(&held.entry, commit);
             if let Some(unit) = commit.unit {
                 self.units.entry(unit).or_default().taken.push((holder, *id));
                 continue;
             }
-            self.specials.forget(&held.entry);
+            self.specials.remove(&held.entry);
             self.held.take(*id);
             if let Some(local) = self.directory.local_mut(held.queue) {
                 local.uncommitted_gets = local.uncommitted_gets.saturating_sub(1);
@@ -291,21 +298,21 @@ impl QueueManager {
     pub fn put_in_unit(
         &mut self,
         now: Now,
-        who: &Putter,
+        putter: &Putter,
         put: UnitPut,
         commit: &mut Commit,
         batch: &mut Batch,
     ) -> Result<PutOutcome, Reason> {
-        self.put_in_unit_with_file(now, who, put, None, commit, batch)
+        self.put_in_unit_with_file(now, putter, put, None, commit, batch)
     }
 
     /// Puts a message in the unit of the caller's commit record. It stays hidden until
-    /// [`Self::unit_is_real`]. If there is a `file`, it holds the rest of the data, and the record refers to
+    /// [`Self::on_commit`]. If there is a `file`, it holds the rest of the data, and the record refers to
     /// it instead of copying it.
     pub fn put_in_unit_with_file(
         &mut self,
         now: Now,
-        who: &Putter,
+        putter: &Putter,
         put: UnitPut,
         file: Option<BodyFile>,
         commit: &mut Commit,
@@ -313,30 +320,31 @@ impl QueueManager {
     ) -> Result<PutOutcome, Reason> {
         let unit = commit.unit.ok_or(Reason::UOW_NOT_AVAILABLE)?;
         let od = Mqod { object_name: put.queue.into(), object_q_mgr_name: put.q_mgr, ..Mqod::default() };
-        let route = self.route(&od, OpenOptions::OUTPUT, who.rights)?;
+        let route = self.route(&od, OpenOptions::OUTPUT, putter.rights)?;
         self.check_not_model(&route)?;
         // A command runs as the user in its descriptor, so the right to put one must not allow impersonating
         // any user.
-        if let (Rights::User(user), PutContext::SetAll) = (who.rights, who.context)
+        if let (Rights::User(user), PutContext::SetAll) = (putter.rights, putter.context)
             && user != put.md.user_identifier
             && route.queue == Self::command_queue()
         {
-            self.route(&od, OpenOptions::OUTPUT | OpenOptions::SET_ALL_CONTEXT, who.rights)?;
+            self.route(&od, OpenOptions::OUTPUT | OpenOptions::SET_ALL_CONTEXT, putter.rights)?;
         }
-        let context = match who.context {
-            PutContext::Default => Chosen::Default,
-            PutContext::SetIdentity => Chosen::SetIdentity,
-            PutContext::SetAll => Chosen::SetAll,
+        let context = match putter.context {
+            PutContext::Default => ContextSource::Default,
+            PutContext::SetIdentity => ContextSource::SetIdentity,
+            PutContext::SetAll => ContextSource::SetAll,
         };
-        let sender = Sender { user: who.user, appl_name: who.appl_name, appl_type: who.appl_type, context };
+        let sender =
+            Sender { user: putter.user, appl_name: putter.appl_name, appl_type: putter.appl_type, context };
         let message = Message {
             md: put.md,
             body: put.body,
             file,
             options: PutOptions::SYNCPOINT,
-            kept: None,
-            headers: HEADERS_MAX,
-            any_descriptor: who.context == PutContext::SetAll,
+            put_order: None,
+            header_allowance: HEADER_ALLOWANCE,
+            skip_descriptor_checks: putter.context == PutContext::SetAll,
             check_headers: false,
             properties: Properties::default(),
         };
@@ -344,12 +352,12 @@ impl QueueManager {
         let (md, reason) = (prepared.md.clone(), prepared.reason);
         let held = self.write(now, &route, prepared, Some(unit), batch)?;
         let id = held.first().ok_or(Reason::UNEXPECTED_ERROR)?.entry.id;
-        self.hold_for_owner(unit, held, commit);
+        self.hold_until_commit(unit, held, commit);
         Ok(PutOutcome { queue: route.queue, q_mgr: route.q_mgr, md, reason, id })
     }
 
     /// Hides messages that were written in the caller's unit until that unit commits.
-    pub(crate) fn hold_for_owner(&mut self, unit: UnitId, held: Vec<Held>, commit: &mut Commit) {
+    pub(crate) fn hold_until_commit(&mut self, unit: UnitId, held: Vec<HeldMessage>, commit: &mut Commit) {
         for held in held {
             self.specials.write(&held.entry, commit);
             let id = self.held.add(held);
@@ -359,18 +367,18 @@ impl QueueManager {
 
     /// Completes a unit after the caller has added its commit record to the batch. The unit's puts become
     /// visible, and the messages that it took are deleted.
-    pub fn unit_is_real(&mut self, now: Now, unit: UnitId, batch: &mut Batch, out: &mut Vec<Effect>) {
+    pub fn on_commit(&mut self, now: Now, unit: UnitId, batch: &mut Batch, out: &mut Vec<Effect>) {
         self.tallies.commit(unit);
-        let Some(OwnUnit { puts, taken }) = self.units.remove(&unit) else { return };
+        let Some(CallerUnit { puts, taken }) = self.units.remove(&unit) else { return };
         let taken = taken.into_iter().map(|(_, id)| id).collect();
         let (puts, gets) = (self.held.take_all(puts), self.held.take_all(taken));
         let mut lost = Commit::default();
         for held in puts.iter().filter(|held| self.directory.local(held.queue).is_none()) {
-            bury(&held.entry, &mut lost);
+            delete_message(&held.entry, &mut lost);
         }
         batch.commit(lost);
-        self.settle(now, Ended { id: Some(unit), puts, gets }, batch, out);
-        self.finish(now, batch, out);
+        self.apply_committed_unit(now, UnitMessages { id: Some(unit), puts, gets }, batch, out);
+        self.finish_step(now, batch, out);
     }
 
     /// Backs out a unit. Its puts are discarded, and the messages that it took are locked again. This writes
@@ -378,9 +386,9 @@ impl QueueManager {
     /// their own records.
     pub fn unit_dropped(&mut self, unit: UnitId, batch: &mut Batch) {
         self.tallies.back_out(unit);
-        let Some(OwnUnit { puts, taken }) = self.units.remove(&unit) else { return };
+        let Some(CallerUnit { puts, taken }) = self.units.remove(&unit) else { return };
         let puts = self.held.take_all(puts);
-        self.forget_puts(&Ended { id: Some(unit), puts, gets: Vec::new() }, batch);
+        self.discard_puts(&UnitMessages { id: Some(unit), puts, gets: Vec::new() }, batch);
         // The messages never left the held table, so only their locks need restoring.
         self.locks.extend(taken);
     }

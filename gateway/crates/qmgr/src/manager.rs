@@ -4,32 +4,34 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use mq_wire::{Ccsid, ChannelName, CompCode, GetOptions, MsgId, QMgrName, QName, Reason, UserId};
-use mqsc::{Attribute, Name, ObjectKind, Space};
-use store::{Batch, Commit, Id, Position, Room, UnitId};
+use mqsc::{Attribute, Name, Namespace, ObjectKind};
+use store::{Batch, Commit, DiskSpace, Id, Position, UnitId};
 
-use crate::admin::running::Running;
-use crate::authority::{Refused, Rules};
+use crate::admin::running::RunningObjects;
+use crate::authority::{AccessRefusal, Rules};
 use crate::channels::Channels;
-use crate::drain::Drained;
-use crate::local::{ChannelView, Holder, OwnUnit, QueueView};
-use crate::monitoring::settings::Asked;
-use crate::monitoring::events::{Event, Qualifier, Subject, Told};
-use crate::monitoring::statistics::{Ending, Statistics};
+use crate::drain::DrainSet;
+use crate::local::{CallerUnit, ChannelView, LockOwner, QueueView};
+use crate::monitoring::events::{CallTarget, Event, PendingEvent, Qualifier};
+use crate::monitoring::settings::MonitoringSettings;
+use crate::monitoring::statistics::{DisconnectType, Statistics};
 use crate::mqi::connection::Connection;
-use crate::mqi::read_first::Reading;
+use crate::mqi::read_first::PendingRead;
 use crate::mqi::scan::Scans;
-use crate::mqi::verb::{CallExtras, CallId, ConnId, Connect, Connected, Effect, Entrance, Now, Reply, Verb};
+use crate::mqi::verb::{
+    CallExtras, CallId, ConnId, Connect, Connected, ConnectionKind, Effect, Now, Reply, Verb,
+};
 use crate::mqi::waiting::{Turn, Waiter};
 use crate::object::resolve::Resolver;
 use crate::object::{Definition, key};
 use crate::queue::ages::Ages;
-use crate::queue::clearing::Clearing;
-use crate::queue::delayed::Delayed;
+use crate::queue::clearing::ClearedMessages;
+use crate::queue::delayed::DelayedMessages;
 use crate::queue::hash::hash;
-use crate::queue::held::Table;
-use crate::queue::special::Specials;
+use crate::queue::held::HeldTable;
+use crate::queue::special::SpecialsTable;
 use crate::queue::sweep::Sweep;
-use crate::queue::{Directory, Expired, Local, needs};
+use crate::queue::{Directory, ExpiredMessages, LocalQueue, position_to_await};
 use crate::settings::Settings;
 use crate::trigger::Triggers;
 
@@ -39,11 +41,11 @@ pub struct QueueManager {
     pub(crate) settings: Settings,
     /// The key for the hashes in the index and in the store.
     pub(crate) hash_key: [u64; 2],
-    pub(crate) this: Definition,
-    pub(crate) this_position: Position,
+    pub(crate) own_definition: Definition,
+    pub(crate) own_definition_position: Position,
     pub(crate) directory: Directory,
     /// The definitions of all objects other than queues.
-    pub(crate) others: BTreeMap<(Space, Name), Definition>,
+    pub(crate) others: BTreeMap<(Namespace, Name), Definition>,
     pub(crate) connections: BTreeMap<ConnId, Connection>,
     /// The connections that an operator has stopped, kept until their sockets close.
     pub(crate) stopped: BTreeSet<ConnId>,
@@ -52,11 +54,11 @@ pub struct QueueManager {
     /// The sockets of client connections.
     pub(crate) client_sockets: BTreeMap<ConnId, std::sync::Arc<crate::ClientSocket>>,
     /// The caller's open units of work ([`crate::local`]).
-    pub(crate) units: BTreeMap<UnitId, OwnUnit>,
+    pub(crate) units: BTreeMap<UnitId, CallerUnit>,
     /// All messages that are temporarily held off their queues.
-    pub(crate) held: Table,
+    pub(crate) held: HeldTable,
     /// The messages that are locked through [`crate::local`].
-    pub(crate) locks: BTreeSet<(Holder, Id)>,
+    pub(crate) locks: BTreeSet<(LockOwner, Id)>,
     /// The deadlines of waiting gets.
     pub(crate) deadlines: BTreeSet<(Instant, u64, Turn)>,
     pub(crate) next_turn: Turn,
@@ -64,20 +66,20 @@ pub struct QueueManager {
     pub(crate) next_number: u64,
     pub(crate) numbers_reserved: u64,
     /// The counter for message ids generated since the start. See [`QueueManager::new_msg_id`].
-    pub(crate) unique: u64,
+    pub(crate) msg_id_counter: u64,
     /// The counter for MsgId bases given to clients since the start.
-    pub(crate) reserved: u32,
-    pub(crate) expired: Expired,
-    pub(crate) delayed: Delayed,
+    pub(crate) id_base_counter: u32,
+    pub(crate) expired: ExpiredMessages,
+    pub(crate) delayed: DelayedMessages,
     pub(crate) scans: Scans,
     /// The gets that have taken a message and are waiting for its record to be read.
-    pub(crate) reading: BTreeMap<(ConnId, CallId), Reading>,
+    pub(crate) reading: BTreeMap<(ConnId, CallId), PendingRead>,
     /// The time at which the first co-operative mark expires, for each queue.
-    pub(crate) marks_end: BTreeSet<(Instant, u64)>,
+    pub(crate) mark_deadlines: BTreeSet<(Instant, u64)>,
     /// The rarely used message attributes that are stored apart from the index entries.
-    pub(crate) specials: Specials,
+    pub(crate) specials: SpecialsTable,
     /// The running listeners, services and channel initiators.
-    pub(crate) running: Running,
+    pub(crate) running: RunningObjects,
     /// The pending trigger messages and trigger checks.
     pub(crate) triggers: Triggers,
     pub(crate) channels: Channels,
@@ -86,7 +88,7 @@ pub struct QueueManager {
     /// The names of the queues that the caller watches, whether or not they exist.
     pub(crate) watched: BTreeSet<QName>,
     /// The queues that the caller drains by generic name.
-    pub(crate) drained: Drained,
+    pub(crate) drained: DrainSet,
     /// See [`Self::divert`].
     pub(crate) diverted: Option<QName>,
     /// The watched queues on which a message has become available since the last notification.
@@ -99,10 +101,10 @@ pub struct QueueManager {
     pub(crate) quiescing: bool,
     pub(crate) stopping: bool,
     /// Whether the store has enough disk space for new messages.
-    pub(crate) room: Room,
+    pub(crate) disk_space: DiskSpace,
     pub(crate) sweep: Sweep,
     /// The cleared messages that still have to be deleted. `clear_at` is the time of the next step.
-    pub(crate) clearing: Clearing,
+    pub(crate) clearing: ClearedMessages,
     pub(crate) clear_at: Option<Instant>,
     /// The id of the newest message since the start.
     pub(crate) highest_id: Id,
@@ -112,14 +114,14 @@ pub struct QueueManager {
     pub(crate) serves_commands: bool,
     pub(crate) tallies: crate::monitoring::tally::Tallies,
     /// The event, statistics and accounting messages to put at the end of this step.
-    pub(crate) told: Vec<Told>,
-    pub(crate) asked: Asked,
+    pub(crate) pending_events: Vec<PendingEvent>,
+    pub(crate) monitoring: MonitoringSettings,
     pub(crate) statistics: Statistics,
     pub(crate) ages: Ages,
     /// The user who issued the next command, if it arrived in a message.
-    pub(crate) giver: Option<UserId>,
+    pub(crate) command_user: Option<UserId>,
     /// The time of the last step.
-    pub(crate) seen: Instant,
+    pub(crate) last_step: Instant,
 }
 
 impl QueueManager {
@@ -148,10 +150,10 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
-        self.clean(batch);
+        self.update_dirty_positions(batch);
         let delay_ms = extras.delay_ms;
-        let (subject, counted) = (Subject::of(&verb), self.counted(conn, &verb));
-        let done = match verb {
+        let (subject, counted) = (CallTarget::of(&verb), self.classify_call(conn, &verb));
+        let result = match verb {
             Verb::Connect(connect) => self.connect(now, conn, &connect),
             _ if self.stopped.contains(&conn) => Err(Reason::CONNECTION_BROKEN),
             _ if !self.connections.contains_key(&conn) => Err(Reason::HCONN_ERROR),
@@ -166,54 +168,62 @@ impl QueueManager {
                 self.put1(now, conn, (*request, Some(file)), delay_ms, batch, out)
             }
             Verb::Get(request) => match self.get(now, conn, call, (&request, &extras), None, batch, out) {
-                Ok(None) => return self.finish(now, batch, out),
-                Ok(Some(answer)) => Ok(answer),
+                Ok(None) => return self.finish_step(now, batch, out),
+                Ok(Some(response)) => Ok(response),
                 Err(reason) => Err(reason),
             },
             Verb::Inquire { handle, selectors, int_count, char_length } => {
                 self.inquire(conn, handle, &selectors, int_count, char_length)
             }
             Verb::Set(request) => self.set(now, conn, &request, batch, out),
-            Verb::Reserve => Ok(self.reserve(batch.start())),
+            Verb::Reserve => Ok(self.reserve_id_base(batch.start())),
             Verb::Commit => Ok(self.commit(now, conn, batch, out)),
-            Verb::Back => Ok(self.back(now, conn, batch, out)),
+            Verb::Back => Ok(self.handle_mqback(now, conn, batch, out)),
         };
-        self.count_call(conn, counted, done.as_ref().map(|answer| &answer.reply).map_err(|reason| *reason));
-        if let Err(reason) = &done {
-            self.name_refused(conn);
-            self.tell_failed(conn, subject, *reason);
+        self.count_call(
+            conn,
+            counted,
+            result.as_ref().map(|response| &response.reply).map_err(|reason| *reason),
+        );
+        if let Err(reason) = &result {
+            self.add_appl_name_to_refusals(conn);
+            self.raise_failed_call_event(conn, subject, *reason);
         }
-        let answer = done.unwrap_or_else(|reason| Answer::now(failed(reason)));
-        out.push(Effect::Answer { conn, call, needs: answer.needs, reply: answer.reply });
-        self.finish(now, batch, out);
+        let response = result.unwrap_or_else(|reason| Response::immediate(failure_reply(reason)));
+        out.push(Effect::Answer { conn, call, needs: response.after_durable, reply: response.reply });
+        self.finish_step(now, batch, out);
     }
 
     /// Handles a closed socket. Backs out the connection's unit of work, closes its handles and drops its
     /// waiting gets.
     pub fn closed(&mut self, now: Now, conn: ConnId, batch: &mut Batch, out: &mut Vec<Effect>) {
         self.drop_waits(conn);
-        self.drop_reading(now, conn, batch, out);
+        self.cancel_reads(now, conn, batch, out);
         self.back_out(now, conn, batch, out);
         self.close_all(now, conn, batch, out);
-        self.tell_account(now, conn, Some(Ending::Implicit));
+        self.publish_accounting(now, conn, Some(DisconnectType::Implicit));
         self.connections.remove(&conn);
         self.stopped.remove(&conn);
         self.tls_sessions.remove(&conn);
         self.client_sockets.remove(&conn);
-        self.finish(now, batch, out);
+        self.finish_step(now, batch, out);
     }
 
     /// Returns when [`Self::handle_timeout`] must next be called.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let wait = self.deadlines.first().map(|(deadline, ..)| *deadline);
-        let marks = self.marks_end.first().map(|(at, _)| *at);
-        let channel = self.channels.next_try();
-        let events = (!self.told.is_empty()).then_some(self.seen);
+        let marks = self.mark_deadlines.first().map(|(at, _)| *at);
+        let channel = self.channels.next_retry();
+        let events = (!self.pending_events.is_empty()).then_some(self.last_step);
         // Pending trigger checks are due immediately, so use a time in the past.
         let triggers = (!self.triggers.is_idle()).then_some(self.triggers.started);
         let Statistics { due, accounts_due, .. } = self.statistics;
         let others = [events, triggers, due, accounts_due, channel];
-        [wait, marks, self.sweep.at, self.clear_at, self.delayed.at].into_iter().chain(others).flatten().min()
+        [wait, marks, self.sweep.next_step, self.clear_at, self.delayed.next_check]
+            .into_iter()
+            .chain(others)
+            .flatten()
+            .min()
     }
 
     /// Runs everything that is due: wait and mark timeouts, delayed messages, statistics, the expiry sweep,
@@ -223,65 +233,68 @@ impl QueueManager {
             self.deadlines.first().copied().filter(|(at, ..)| *at <= now.instant)
         {
             self.deadlines.pop_first();
-            self.wait_is_over(number, turn, out);
+            self.on_wait_timeout(number, turn, out);
         }
-        if self.delayed.at.is_some_and(|at| at <= now.instant) {
+        if self.delayed.next_check.is_some_and(|at| at <= now.instant) {
             self.release_due(now, batch, out);
         }
-        self.end_marks(now, batch, out);
-        self.tell_counted(now);
-        if self.sweep.at.is_some_and(|at| at <= now.instant) {
+        self.expire_marks(now, batch, out);
+        self.publish_due_statistics(now);
+        if self.sweep.next_step.is_some_and(|at| at <= now.instant) {
             self.sweep(now);
         }
         if self.clear_at.is_some_and(|at| at <= now.instant) {
-            self.clear_some(now, batch);
+            self.clear_step(now, batch);
         }
-        if self.channels.next_try().is_some_and(|at| at <= now.instant) {
-            self.try_channels(now, batch, out);
+        if self.channels.next_retry().is_some_and(|at| at <= now.instant) {
+            self.retry_due_channels(now, batch, out);
         }
-        self.finish(now, batch, out);
+        self.finish_step(now, batch, out);
     }
 
     /// Begins a controlled shutdown, in which new connections are refused. Calls with a FAIL_IF_QUIESCING
     /// option fail with 2161, including waiting gets. Other calls continue, so that applications can finish.
     pub fn quiesce(&mut self, out: &mut Vec<Effect>) {
-        self.tell_end(Qualifier::QueueManagerQuiescing);
+        self.raise_stop_event(Qualifier::QueueManagerQuiescing);
         self.quiescing = true;
-        let asks = |waiter: &Waiter| waiter.plan.has(GetOptions::FAIL_IF_QUIESCING);
-        self.end_waits_of(|waiter, _| asks(waiter), Reason::Q_MGR_QUIESCING, out);
+        let fails_if_quiescing = |waiter: &Waiter| waiter.plan.has(GetOptions::FAIL_IF_QUIESCING);
+        self.end_waits_where(|waiter, _| fails_if_quiescing(waiter), Reason::Q_MGR_QUIESCING, out);
     }
 
     /// Like [`Self::quiesce`], for one connection. Its calls fail with 2202.
     pub fn quiesce_connection(&mut self, conn: ConnId, out: &mut Vec<Effect>) {
         let Some(connection) = self.connections.get_mut(&conn) else { return };
         connection.quiescing = true;
-        let asks = |waiter: &Waiter| waiter.conn == conn && waiter.plan.has(GetOptions::FAIL_IF_QUIESCING);
-        self.end_waits_of(|waiter, _| asks(waiter), Reason::CONNECTION_QUIESCING, out);
+        let fails_if_quiescing =
+            |waiter: &Waiter| waiter.conn == conn && waiter.plan.has(GetOptions::FAIL_IF_QUIESCING);
+        self.end_waits_where(|waiter, _| fails_if_quiescing(waiter), Reason::CONNECTION_QUIESCING, out);
     }
 
     /// Stops the queue manager immediately. All waiting gets fail with 2162, as does every later call but
     /// MQDISC.
     pub fn stopping(&mut self, out: &mut Vec<Effect>) {
-        self.tell_end(Qualifier::QueueManagerStopping);
+        self.raise_stop_event(Qualifier::QueueManagerStopping);
         (self.quiescing, self.stopping) = (true, true);
-        self.end_waits(|_| true, Reason::Q_MGR_STOPPING, out);
+        self.end_waits_by_route(|_| true, Reason::Q_MGR_STOPPING, out);
     }
 
     /// Raises the queue manager's stop event, once.
-    fn tell_end(&mut self, how: Qualifier) {
+    fn raise_stop_event(&mut self, how: Qualifier) {
         if !self.quiescing {
-            self.tell(Event::new(Attribute::STRSTPEV, Reason::Q_MGR_NOT_ACTIVE).qualified(how));
+            self.raise_event(Event::new(Attribute::STRSTPEV, Reason::Q_MGR_NOT_ACTIVE).qualified(how));
         }
     }
 
     /// Fails with 2161 or 2202 if the call has FAIL_IF_QUIESCING, and the queue manager or connection is
     /// quiescing.
-    pub(crate) fn check_quiescing(&self, conn: ConnId, asks: bool) -> Result<(), Reason> {
-        if self.quiescing && asks {
+    pub(crate) fn check_quiescing(&self, conn: ConnId, fails_if_quiescing: bool) -> Result<(), Reason> {
+        if self.quiescing && fails_if_quiescing {
             return Err(Reason::Q_MGR_QUIESCING);
         }
         match self.connections.get(&conn) {
-            Some(connection) if connection.quiescing && asks => Err(Reason::CONNECTION_QUIESCING),
+            Some(connection) if connection.quiescing && fails_if_quiescing => {
+                Err(Reason::CONNECTION_QUIESCING)
+            }
             _ => Ok(()),
         }
     }
@@ -290,8 +303,8 @@ impl QueueManager {
     /// 2192, and definitions and MQSET with 2071 (store.md#a-full-or-failing-disk). Everything that drains
     /// queues continues: gets, browses, commits (including those of earlier puts), back-outs, closes and
     /// DELETE.
-    pub fn set_room(&mut self, room: Room) {
-        self.room = room;
+    pub fn set_disk_space(&mut self, disk_space: DiskSpace) {
+        self.disk_space = disk_space;
     }
 
     /// Notifies the caller with [`Effect::Arrived`] whenever a message becomes available on the local queue
@@ -313,7 +326,7 @@ impl QueueManager {
 
     /// Returns the DEADQ, if it is set and names a local queue.
     pub fn dead_letter_queue(&self) -> Option<QName> {
-        let name = QName::from(self.this.attributes.name(Attribute::DEADQ)?);
+        let name = QName::from(self.own_definition.attributes.name(Attribute::DEADQ)?);
         self.directory.by_name(name).filter(|object| object.local.is_some()).map(|_| name)
     }
 
@@ -324,12 +337,12 @@ impl QueueManager {
 
     /// Returns the queue manager's character set.
     pub fn ccsid(&self) -> Ccsid {
-        Ccsid(self.this.attributes.int(Attribute::CCSID).unwrap_or(Ccsid::LATIN_1.0))
+        Ccsid(self.own_definition.attributes.int(Attribute::CCSID).unwrap_or(Ccsid::LATIN_1.0))
     }
 
     /// Returns the attributes of a channel that the listener needs.
     pub fn channel(&self, name: &ChannelName) -> Option<ChannelView> {
-        let definition = self.others.get(&(Space::Channel, Name::from(*name)))?;
+        let definition = self.others.get(&(Namespace::Channel, Name::from(*name)))?;
         let int = |attribute| definition.attributes.int(attribute).unwrap_or_default();
         Some(ChannelView {
             name: *name,
@@ -352,9 +365,9 @@ impl QueueManager {
             QueueView {
                 name: object.definition.queue_name(),
                 q_type: object.definition.kind.type_number().unwrap_or_default(),
-                transmission: object.facts.transmission,
-                depth: local.map_or(0, Local::depth),
-                uncommitted: local.map_or(0, Local::uncommitted),
+                transmission: object.attrs.transmission,
+                depth: local.map_or(0, LocalQueue::depth),
+                uncommitted: local.map_or(0, LocalQueue::uncommitted),
                 open_input: local.map_or(0, |local| local.open_input),
                 open_output: local.map_or(0, |local| local.open_output),
                 waiting: local.map_or(0, |local| local.waiting.len() as u64),
@@ -374,7 +387,7 @@ impl QueueManager {
         self.orphans
     }
 
-    fn connect(&mut self, now: Now, conn: ConnId, connect: &Connect) -> Result<Answer, Reason> {
+    fn connect(&mut self, now: Now, conn: ConnId, connect: &Connect) -> Result<Response, Reason> {
         if self.stopping {
             return Err(Reason::Q_MGR_STOPPING);
         }
@@ -391,67 +404,67 @@ impl QueueManager {
             return Err(Reason::ALREADY_CONNECTED);
         }
         let rights = match &connect.entrance {
-            Entrance::Owner(rights) => *rights,
+            ConnectionKind::Owner(rights) => *rights,
             // This is a new conversation on a socket that was opened before the channel stopped.
-            Entrance::Channel(arrival) if self.is_channel_stopped(&arrival.channel) => {
+            ConnectionKind::Channel(arrival) if self.is_channel_stopped(&arrival.channel) => {
                 return Err(Reason::CHANNEL_NOT_AVAILABLE);
             }
-            Entrance::Channel(arrival) => {
+            ConnectionKind::Channel(arrival) => {
                 let tls = self.tls_sessions.get(&conn).cloned();
                 self.admit(connect, arrival, tls.as_deref()).ok_or(Reason::NOT_AUTHORIZED)?
             }
         };
         self.connections.insert(conn, Connection::new(connect, rights, now.wall_ms));
         let connected = Connected { q_mgr: self.settings.name, id: self.settings.id, ccsid: self.ccsid() };
-        Ok(Answer::now(Reply::Connected(Box::new(connected))))
+        Ok(Response::immediate(Reply::Connected(Box::new(connected))))
     }
 
     /// Adds the connection's application name to the pending refusals.
-    fn name_refused(&mut self, conn: ConnId) {
+    fn add_appl_name_to_refusals(&mut self, conn: ConnId) {
         let Some(connection) = self.connections.get(&conn) else { return };
-        for refused in &mut self.rules.refused {
+        for refused in &mut self.rules.refusals {
             refused.appl_name = connection.appl_name;
         }
     }
 
-    fn disconnect(&mut self, now: Now, conn: ConnId, batch: &mut Batch, out: &mut Vec<Effect>) -> Answer {
+    fn disconnect(&mut self, now: Now, conn: ConnId, batch: &mut Batch, out: &mut Vec<Effect>) -> Response {
         self.drop_waits(conn);
-        self.drop_reading(now, conn, batch, out);
-        let answer = self.commit(now, conn, batch, out);
+        self.cancel_reads(now, conn, batch, out);
+        let response = self.commit(now, conn, batch, out);
         self.close_all(now, conn, batch, out);
-        self.tell_account(now, conn, Some(Ending::Normal));
+        self.publish_accounting(now, conn, Some(DisconnectType::Normal));
         self.connections.remove(&conn);
-        answer
+        response
     }
 
     /// Finishes a step. Puts event and trigger messages, writes the deletions of expired messages, and
     /// notifies the caller of available messages and refusals.
-    pub(crate) fn finish(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<Effect>) {
-        self.seen = now.instant;
-        self.put_told(now, batch, out);
+    pub(crate) fn finish_step(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<Effect>) {
+        self.last_step = now.instant;
+        self.put_pending_events(now, batch, out);
         if !self.triggers.is_idle() {
-            self.trigger(now, batch, out);
+            self.process_triggers(now, batch, out);
         }
         if !batch.is_empty()
-            && let Some(record) = self.ages.record(now)
+            && let Some(record) = self.ages.encode_if_due(now)
         {
             let mut commit = Commit::default();
             commit.set(key::AGES, record);
             batch.commit(commit);
         }
-        self.clean(batch);
-        self.expired.write(&mut self.directory, &mut self.specials, batch);
-        let unread = self.expired.tell();
+        self.update_dirty_positions(batch);
+        self.expired.write_deletions(&mut self.directory, &mut self.specials, batch);
+        let unread = self.expired.take_read_requests();
         out.extend(unread.into_iter().map(|(id, place)| Effect::ReadExpired { id, place }));
         self.sweep_soon(now);
-        self.tell_arrived(out);
-        let refused = self.rules.refused.drain(..);
-        out.extend(refused.map(|refused: Refused| Effect::Refused(Box::new(refused))));
+        self.notify_arrivals(out);
+        let refused = self.rules.refusals.drain(..);
+        out.extend(refused.map(|refused: AccessRefusal| Effect::Refused(Box::new(refused))));
     }
 
     /// Updates the change position of the queues in `dirty`. The record that deleted their messages is in
     /// this batch, or in the previous one if this batch is still empty. An empty batch never becomes durable.
-    fn clean(&mut self, batch: &Batch) {
+    fn update_dirty_positions(&mut self, batch: &Batch) {
         let mut position = batch.position();
         if batch.is_empty() {
             position.batch = position.batch.saturating_sub(1);
@@ -463,74 +476,78 @@ impl QueueManager {
         }
     }
 
-    pub(crate) fn tell_arrived(&mut self, out: &mut Vec<Effect>) {
+    pub(crate) fn notify_arrivals(&mut self, out: &mut Vec<Effect>) {
         for number in std::mem::take(&mut self.arrived) {
             if let Some(object) = self.directory.get(number) {
-                if self.drained.has(object) {
-                    self.drained.arrived(number);
+                if self.drained.contains(object) {
+                    self.drained.mark_ready(number);
                 }
-                self.channels.arrived(number);
+                self.channels.mark_ready(number);
                 out.push(Effect::Arrived { queue: object.definition.queue_name() });
             }
         }
     }
 
     pub(crate) fn resolver(&self) -> Resolver<'_> {
-        let default_xmitq = self.this.attributes.name(Attribute::DEFXMITQ).unwrap_or_default();
-        Resolver { directory: &self.directory, this: self.settings.name, default_xmitq: default_xmitq.into() }
+        let default_xmitq = self.own_definition.attributes.name(Attribute::DEFXMITQ).unwrap_or_default();
+        Resolver {
+            directory: &self.directory,
+            local_q_mgr: self.settings.name,
+            default_xmitq: default_xmitq.into(),
+        }
     }
 
     /// Checks that there is disk space to write a definition (2071).
-    pub(crate) fn may_define(&self) -> Result<(), Reason> {
-        match self.room {
-            Room::Enough => Ok(()),
-            Room::Short => Err(Reason::STORAGE_NOT_AVAILABLE),
+    pub(crate) fn check_space_for_definition(&self) -> Result<(), Reason> {
+        match self.disk_space {
+            DiskSpace::Enough => Ok(()),
+            DiskSpace::Short => Err(Reason::STORAGE_NOT_AVAILABLE),
         }
     }
 
     /// Returns an integer attribute of the queue manager.
-    pub(crate) fn number(&self, attribute: Attribute) -> i32 {
-        self.this.attributes.int(attribute).unwrap_or_default()
+    pub(crate) fn int_attribute(&self, attribute: Attribute) -> i32 {
+        self.own_definition.attributes.int(attribute).unwrap_or_default()
     }
 
     /// Returns MAXUMSGS.
     pub(crate) fn unit_messages_max(&self) -> usize {
-        self.number(Attribute::MAXUMSGS).try_into().unwrap_or_default()
+        self.int_attribute(Attribute::MAXUMSGS).try_into().unwrap_or_default()
     }
 
     /// Returns a unique MsgId: `AMQ `, the start of the queue manager's name, the store's start number (3
     /// bytes, because the store allows 2^24 starts) and a counter (5 bytes).
     pub(crate) fn new_msg_id(&mut self, start: u32) -> MsgId {
-        self.unique += 1;
+        self.msg_id_counter += 1;
         let mut id = [b' '; 24];
         id[..4].copy_from_slice(b"AMQ ");
         id[4..16].copy_from_slice(&self.settings.name.0.as_bytes()[..12]);
         id[16..19].copy_from_slice(&start.to_be_bytes()[1..]);
-        id[19..].copy_from_slice(&self.unique.to_be_bytes()[3..]);
+        id[19..].copy_from_slice(&self.msg_id_counter.to_be_bytes()[3..]);
         MsgId(id)
     }
 
     /// Reserves a base for MsgIds that a client generates itself. The client counts in the last two bytes,
     /// and the others are unique.
-    fn reserve(&mut self, start: u32) -> Answer {
+    fn reserve_id_base(&mut self, start: u32) -> Response {
         // Setting the top bit avoids collisions, because the counter of `new_msg_id` never reaches it.
         const RESERVED: u32 = 0x80_0000;
-        self.reserved = (self.reserved + 1) % RESERVED;
+        self.id_base_counter = (self.id_base_counter + 1) % RESERVED;
         let mut base = self.new_msg_id(start);
-        base.0[19..22].copy_from_slice(&(RESERVED | self.reserved).to_be_bytes()[1..]);
+        base.0[19..22].copy_from_slice(&(RESERVED | self.id_base_counter).to_be_bytes()[1..]);
         base.0[22..].fill(0);
-        Answer::now(Reply::Reserved { base })
+        Response::immediate(Reply::Reserved { base })
     }
 
     /// Returns the hash of a MsgId or CorrelId.
-    pub(crate) fn tag(&self, id: &[u8; 24]) -> u64 {
+    pub(crate) fn hash_id(&self, id: &[u8; 24]) -> u64 {
         hash(self.hash_key, id)
     }
 
     /// Returns a unique object number. Numbers are reserved durably in blocks, so that a temporary dynamic
     /// queue needs no record. The caller must always add `commit` to the batch, because later numbers may
     /// depend on its reservation.
-    pub(crate) fn new_number(&mut self, commit: &mut Commit) -> u64 {
+    pub(crate) fn new_object_number(&mut self, commit: &mut Commit) -> u64 {
         const RESERVE: u64 = 1_000;
         let number = self.next_number;
         self.next_number += 1;
@@ -543,45 +560,45 @@ impl QueueManager {
 
     /// Returns the position that must be durable before a response may show this queue's definition and
     /// messages.
-    pub(crate) fn position_of(&self, number: u64) -> Option<Position> {
+    pub(crate) fn required_position(&self, number: u64) -> Option<Position> {
         let object = self.directory.get(number)?;
         let changed = object.local.as_ref().map_or(Position::default(), |local| local.changed);
-        needs(object.position.max(changed))
+        position_to_await(object.position.max(changed))
     }
 
     /// Returns the kind of the queue with this name.
-    pub(crate) fn kind_of(&self, name: QName) -> Option<ObjectKind> {
+    pub(crate) fn queue_kind(&self, name: QName) -> Option<ObjectKind> {
         self.directory.by_name(name).map(|object| object.definition.kind)
     }
 }
 
 /// A reply, with the journal position that must be durable before it is sent.
 #[derive(Debug)]
-pub(crate) struct Answer {
-    pub(crate) needs: Option<Position>,
+pub(crate) struct Response {
+    pub(crate) after_durable: Option<Position>,
     pub(crate) reply: Reply,
 }
 
-impl Answer {
+impl Response {
     /// Creates a response that can be sent immediately.
-    pub(crate) fn now(reply: Reply) -> Self {
-        Self { needs: None, reply }
+    pub(crate) fn immediate(reply: Reply) -> Self {
+        Self { after_durable: None, reply }
     }
 
-    pub(crate) fn at(needs: Option<Position>, reply: Reply) -> Self {
-        Self { needs, reply }
+    pub(crate) fn after(after_durable: Option<Position>, reply: Reply) -> Self {
+        Self { after_durable, reply }
     }
 }
 
 /// Returns the position of the batch, or `None` if it is empty, because an empty batch never becomes durable.
-pub(crate) fn written(batch: &Batch) -> Option<Position> {
+pub(crate) fn written_position(batch: &Batch) -> Option<Position> {
     (!batch.is_empty()).then(|| batch.position())
 }
 
-pub(crate) fn failed(reason: Reason) -> Reply {
+pub(crate) fn failure_reply(reason: Reason) -> Reply {
     Reply::Plain { cc: CompCode::FAILED, reason }
 }
 
-pub(crate) fn done() -> Reply {
+pub(crate) fn success_reply() -> Reply {
     Reply::Plain { cc: CompCode::OK, reason: Reason::NONE }
 }

@@ -2,8 +2,8 @@
 
 pub(super) mod context;
 pub(super) mod envelope;
+pub(super) mod generated;
 pub(super) mod headers;
 pub(super) mod order;
-pub(super) mod generated;
 pub(super) mod report;
 pub(super) mod segment;

@@ -2,8 +2,8 @@
 
 pub(super) mod browse;
 pub(super) mod connection;
-pub(super) mod get;
 pub(super) mod delivery;
+pub(super) mod get;
 pub(super) mod inquire;
 pub(super) mod marks;
 pub(super) mod mismatch;

@@ -41,15 +41,15 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use mq_wire::{Chars, ObjectName, QName};
-use mqsc::{Attribute, Attributes, Keyword, Name, ObjectKind, Space, Value};
+use mqsc::{Attribute, Attributes, Keyword, Name, Namespace, ObjectKind, Value};
 
 use crate::error::RecordError;
-use crate::monitoring::settings::own;
-use crate::trigger::TriggerFacts;
+use crate::monitoring::settings::own_setting;
+use crate::trigger::TriggerAttributes;
 
 /// How a queue was created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Dynamic {
+pub(crate) enum DefinitionType {
     /// Created by DEFINE.
     Predefined,
     /// Created from a model queue, and kept until it is deleted.
@@ -67,15 +67,15 @@ pub(crate) struct Definition {
     pub(crate) number: u64,
     pub(crate) created_ms: u64,
     pub(crate) altered_ms: u64,
-    pub(crate) dynamic: Dynamic,
+    pub(crate) dynamic: DefinitionType,
     pub(crate) attributes: Attributes,
 }
 
 /// Frequently used attributes, extracted once from a definition.
 #[derive(Debug, Clone)]
-pub(crate) struct Facts {
-    pub(crate) put: bool,
-    pub(crate) get: bool,
+pub(crate) struct CachedAttributes {
+    pub(crate) put_enabled: bool,
+    pub(crate) get_enabled: bool,
     pub(crate) def_priority: u8,
     pub(crate) def_persistent: bool,
     pub(crate) max_depth: u64,
@@ -86,7 +86,7 @@ pub(crate) struct Facts {
     pub(crate) transmission: bool,
     pub(crate) harden: bool,
     /// NPMCLASS(HIGH): non-persistent messages survive a restart if they reached the store.
-    pub(crate) class_high: bool,
+    pub(crate) npm_class_high: bool,
     pub(crate) target: QName,
     pub(crate) rname: QName,
     pub(crate) rqmname: QName,
@@ -95,17 +95,17 @@ pub(crate) struct Facts {
     pub(crate) monitoring: Option<bool>,
     pub(crate) statistics: Option<bool>,
     pub(crate) accounting: Option<bool>,
-    pub(crate) trigger: TriggerFacts,
+    pub(crate) trigger: TriggerAttributes,
 }
 
-impl Facts {
-    pub(crate) fn of(attributes: &Attributes) -> Self {
+impl CachedAttributes {
+    pub(crate) fn from_attributes(attributes: &Attributes) -> Self {
         let enabled = |attribute| !attributes.is(attribute, Keyword::DISABLED);
         let number = |attribute| attributes.int(attribute).unwrap_or_default();
         let name = |attribute| QName::from(attributes.name(attribute).unwrap_or_default());
         Self {
-            put: enabled(Attribute::PUT),
-            get: enabled(Attribute::GET),
+            put_enabled: enabled(Attribute::PUT),
+            get_enabled: enabled(Attribute::GET),
             def_priority: number(Attribute::DEFPRTY).clamp(0, 9) as u8,
             def_persistent: attributes.is(Attribute::DEFPSIST, Keyword::YES),
             max_depth: number(Attribute::MAXDEPTH).max(0) as u64,
@@ -114,16 +114,16 @@ impl Facts {
             def_exclusive: attributes.is(Attribute::DEFSOPT, Keyword::EXCL),
             fifo: attributes.is(Attribute::MSGDLVSQ, Keyword::FIFO),
             transmission: attributes.is(Attribute::USAGE, Keyword::XMITQ),
-            class_high: attributes.is(Attribute::NPMCLASS, Keyword::HIGH),
+            npm_class_high: attributes.is(Attribute::NPMCLASS, Keyword::HIGH),
             harden: attributes.flag(Attribute::HARDENBO).unwrap_or(true),
             target: name(Attribute::TARGET),
             rname: name(Attribute::RNAME),
             rqmname: name(Attribute::RQMNAME),
             xmitq: name(Attribute::XMITQ),
-            monitoring: own(attributes, Attribute::MONQ),
-            statistics: own(attributes, Attribute::STATQ),
-            accounting: own(attributes, Attribute::ACCTQ),
-            trigger: TriggerFacts::of(attributes),
+            monitoring: own_setting(attributes, Attribute::MONQ),
+            statistics: own_setting(attributes, Attribute::STATQ),
+            accounting: own_setting(attributes, Attribute::ACCTQ),
+            trigger: TriggerAttributes::from_attributes(attributes),
         }
     }
 
@@ -175,25 +175,25 @@ const KINDS: &[(u8, ObjectKind)] = &[
 ];
 
 /// The key prefix for the definitions of each namespace that has stored definitions.
-const PREFIXES: &[(Space, &[u8])] = &[
-    (Space::QueueManager, b"qM"),
-    (Space::Queue, b"qQ"),
-    (Space::Channel, b"qC"),
-    (Space::ClientChannel, b"qV"),
-    (Space::Process, b"qP"),
-    (Space::Namelist, b"qN"),
-    (Space::Listener, b"qL"),
-    (Space::Service, b"qS"),
-    (Space::AuthInfo, b"qA"),
-    (Space::Topic, b"qT"),
-    (Space::Subscription, b"qU"),
-    (Space::CommInfo, b"qI"),
+const PREFIXES: &[(Namespace, &[u8])] = &[
+    (Namespace::QueueManager, b"qM"),
+    (Namespace::Queue, b"qQ"),
+    (Namespace::Channel, b"qC"),
+    (Namespace::ClientChannel, b"qV"),
+    (Namespace::Process, b"qP"),
+    (Namespace::Namelist, b"qN"),
+    (Namespace::Listener, b"qL"),
+    (Namespace::Service, b"qS"),
+    (Namespace::AuthInfo, b"qA"),
+    (Namespace::Topic, b"qT"),
+    (Namespace::Subscription, b"qU"),
+    (Namespace::CommInfo, b"qI"),
 ];
 
 /// Returns `true` if `key` belongs to an object other than a queue or the queue manager.
-pub(crate) fn is_other(key: &[u8]) -> bool {
+pub(crate) fn is_other_object_key(key: &[u8]) -> bool {
     let space = PREFIXES.iter().find(|(_, prefix)| key.get(..2) == Some(prefix)).map(|(space, _)| *space);
-    space.is_some_and(|space| !matches!(space, Space::QueueManager | Space::Queue))
+    space.is_some_and(|space| !matches!(space, Namespace::QueueManager | Namespace::Queue))
 }
 
 /// The store keys for state other than definitions.
@@ -224,7 +224,7 @@ pub(crate) mod key {
     }
 
     /// Returns the number that follows the prefix in a key built by this module.
-    pub(crate) fn number_of(key: &[u8]) -> Option<u64> {
+    pub(crate) fn parse_number(key: &[u8]) -> Option<u64> {
         Some(u64::from_be_bytes(key.get(2..)?.try_into().ok()?))
     }
 }
@@ -236,7 +236,7 @@ impl Definition {
 
     /// Returns the definition's key in the store.
     pub(crate) fn key(&self) -> Vec<u8> {
-        let space = self.kind.space();
+        let space = self.kind.namespace();
         let prefix =
             PREFIXES.iter().find(|(known, _)| *known == space).map_or(&b"q?"[..], |(_, prefix)| prefix);
         [prefix, self.name.object().0.trimmed()].concat()
@@ -250,10 +250,10 @@ impl Definition {
         out.put_u64_le(self.number);
         out.put_u64_le(self.created_ms);
         out.put_u64_le(self.altered_ms);
-        out.put_u8(u8::from(self.dynamic == Dynamic::Permanent));
+        out.put_u8(u8::from(self.dynamic == DefinitionType::Permanent));
         out.put_u16_le(self.attributes.len() as u16);
         for (attribute, value) in self.attributes.iter() {
-            put_short(&mut out, attribute.word().as_bytes());
+            put_short_string(&mut out, attribute.word().as_bytes());
             put_value(&mut out, value);
         }
         out.freeze()
@@ -271,17 +271,19 @@ impl Definition {
         record: &'a [u8],
         LastDecoded(last): &mut LastDecoded<'a>,
     ) -> Result<Self, RecordError> {
-        let mut reader = Record { key, rest: record };
+        let mut reader = RecordReader { key, rest: record };
         let version = reader.byte()?;
         if version != VERSION {
-            return Err(RecordError::Version { key: shown(key), version });
+            return Err(RecordError::Version { key: key_to_string(key), version });
         }
         let code = reader.byte()?;
         let kind = KINDS.iter().find(|(known, _)| *known == code).map(|(_, kind)| *kind);
         let kind = kind.ok_or_else(|| reader.damaged("its kind is not known"))?;
-        let name = Name::from(QName(Chars::cut(&String::from_utf8_lossy(key.get(2..).unwrap_or_default()))));
+        let name =
+            Name::from(QName(Chars::truncated(&String::from_utf8_lossy(key.get(2..).unwrap_or_default()))));
         let (number, created_ms, altered_ms) = (reader.number()?, reader.number()?, reader.number()?);
-        let dynamic = if reader.byte()? == 0 { Dynamic::Predefined } else { Dynamic::Permanent };
+        let dynamic =
+            if reader.byte()? == 0 { DefinitionType::Predefined } else { DefinitionType::Permanent };
         let count = u16::from_le_bytes(reader.take()?);
         let mut attributes = Attributes::with_capacity(count.into());
         for at in 0..usize::from(count) {
@@ -296,7 +298,7 @@ impl Definition {
     }
 }
 
-fn put_short(out: &mut BytesMut, text: &[u8]) {
+fn put_short_string(out: &mut BytesMut, text: &[u8]) {
     let text = &text[..text.len().min(usize::from(u8::MAX))];
     out.put_u8(text.len() as u8);
     out.put_slice(text);
@@ -316,7 +318,7 @@ fn put_value(out: &mut BytesMut, value: &Value) {
         }
         Value::Keyword(keyword) => {
             out.put_u8(2);
-            put_short(out, keyword.word().as_bytes());
+            put_short_string(out, keyword.word().as_bytes());
         }
         Value::Flag(on) => {
             out.put_u8(3);
@@ -324,7 +326,7 @@ fn put_value(out: &mut BytesMut, value: &Value) {
         }
         Value::Name(name) => {
             out.put_u8(4);
-            put_short(out, name.0.trimmed());
+            put_short_string(out, name.0.trimmed());
         }
         Value::List(values) => {
             match u8::try_from(values.len()) {
@@ -355,14 +357,14 @@ struct Decoded<'a> {
 }
 
 /// A cursor over a record that is being decoded.
-struct Record<'a> {
+struct RecordReader<'a> {
     key: &'a [u8],
     rest: &'a [u8],
 }
 
-impl<'a> Record<'a> {
+impl<'a> RecordReader<'a> {
     fn damaged(&self, what: &'static str) -> RecordError {
-        RecordError::Damaged { key: shown(self.key), what }
+        RecordError::Damaged { key: key_to_string(self.key), what }
     }
 
     fn slice(&mut self, length: usize) -> Result<&'a [u8], RecordError> {
@@ -390,15 +392,15 @@ impl<'a> Record<'a> {
         std::str::from_utf8(self.slice(length)?).map_err(|_| self.damaged("a text is not UTF-8"))
     }
 
-    fn short(&mut self) -> Result<&'a str, RecordError> {
+    fn short_string(&mut self) -> Result<&'a str, RecordError> {
         let length = self.byte()?;
         self.text(length.into())
     }
 
     fn attribute(&mut self) -> Result<Decoded<'a>, RecordError> {
         let before = self.rest;
-        let attribute =
-            Attribute::from_word(self.short()?).ok_or_else(|| self.damaged("an attribute is not known"))?;
+        let attribute = Attribute::from_word(self.short_string()?)
+            .ok_or_else(|| self.damaged("an attribute is not known"))?;
         let value = Arc::new(self.value(0)?);
         Ok(Decoded { bytes: &before[..before.len() - self.rest.len()], attribute, value })
     }
@@ -411,11 +413,11 @@ impl<'a> Record<'a> {
                 Value::Text(self.text(length.into())?.to_owned())
             }
             2 => {
-                let keyword = Keyword::from_word(self.short()?);
+                let keyword = Keyword::from_word(self.short_string()?);
                 Value::Keyword(keyword.ok_or_else(|| self.damaged("a keyword is not known"))?)
             }
             3 => Value::Flag(self.byte()? != 0),
-            4 => Value::Name(ObjectName(Chars::cut(self.short()?))),
+            4 => Value::Name(ObjectName(Chars::truncated(self.short_string()?))),
             5 if depth == 0 => {
                 let count = self.byte()?;
                 Value::List((0..count).map(|_| self.value(1)).collect::<Result<_, _>>()?)
@@ -429,7 +431,7 @@ impl<'a> Record<'a> {
     }
 }
 
-fn shown(key: &[u8]) -> String {
+fn key_to_string(key: &[u8]) -> String {
     String::from_utf8_lossy(key).into_owned()
 }
 
@@ -438,21 +440,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_read_back_and_every_truncation_is_refused() {
+    fn records_round_trip_and_reject_truncation() {
         for kind in ObjectKind::ALL.iter().filter(|kind| kind.is_defined()) {
             let mut attributes = Attributes::defaults(*kind);
             let text = Value::Text("it's \u{fc}".to_owned());
             attributes.set(Attribute::DESCR, text.clone());
             attributes.set(Attribute::SENDEXIT, Value::List(vec![text, Value::Int(-1), Value::Flag(true)]));
-            let names = Value::List(vec![Value::Name(ObjectName(Chars::cut("A"))); 256]);
+            let names = Value::List(vec![Value::Name(ObjectName(Chars::truncated("A"))); 256]);
             attributes.set(Attribute::NAMES, names);
             let definition = Definition {
                 kind: *kind,
-                name: Name::from(QName(Chars::cut("A.NAME"))),
+                name: Name::from(QName(Chars::truncated("A.NAME"))),
                 number: 7,
                 created_ms: 1,
                 altered_ms: u64::MAX,
-                dynamic: Dynamic::Permanent,
+                dynamic: DefinitionType::Permanent,
                 attributes,
             };
             let (key, record) = (definition.key(), definition.encode());
@@ -473,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_record_is_refused() {
+    fn newer_record_version_is_rejected() {
         let error = Definition::decode(b"qQX", &[2]).unwrap_err();
         assert_eq!(error, RecordError::Version { key: "qQX".to_owned(), version: 2 });
     }

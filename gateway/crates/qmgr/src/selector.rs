@@ -68,7 +68,7 @@ impl MessageSelector {
 
     /// Returns whether the condition is true for a message. False and unknown both reject it.
     pub(crate) fn matches(&self, fields: &Fields) -> bool {
-        self.condition.truth(&|field| fields.get(field)) == Some(true)
+        self.condition.evaluate_condition(&|field| fields.get(field)) == Some(true)
     }
 
     /// Returns whether every message matches, so that none has to be read.
@@ -78,19 +78,19 @@ impl MessageSelector {
 
     /// Returns the MsgId that every matching message has, if the selector requires one.
     pub(crate) fn required_msg_id(&self) -> Option<MsgId> {
-        required(&self.condition, &Field::MessageId).map(|text| MsgId(fields::id_bytes(text)))
+        required_value(&self.condition, &Field::MessageId).map(|text| MsgId(fields::id_bytes(text)))
     }
 
     /// Returns the CorrelId that every matching message has, if the selector requires one.
     pub(crate) fn required_correl_id(&self) -> Option<CorrelId> {
-        required(&self.condition, &Field::CorrelationId).map(|text| CorrelId(fields::id_bytes(text)))
+        required_value(&self.condition, &Field::CorrelationId).map(|text| CorrelId(fields::id_bytes(text)))
     }
 }
 
 /// Finds `field = 'text'` among the terms that must all be true.
-fn required<'a>(condition: &'a Expr, wanted: &Field) -> Option<&'a str> {
+fn required_value<'a>(condition: &'a Expr, wanted: &Field) -> Option<&'a str> {
     match condition {
-        Expr::And(terms) => terms.iter().find_map(|term| required(term, wanted)),
+        Expr::And(terms) => terms.iter().find_map(|term| required_value(term, wanted)),
         Expr::Compare(Comparison::Equal, sides) => match &**sides {
             [Expr::Field(field), Expr::Literal(Value::Text(text))]
             | [Expr::Literal(Value::Text(text)), Expr::Field(field)] => (field == wanted).then_some(text),

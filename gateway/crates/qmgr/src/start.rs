@@ -5,31 +5,31 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use mq_wire::QMgrName;
 use mqsc::{Attribute, Attributes, Name, ObjectKind};
-use store::{Batch, Commit, Id, Position, Recovered, RecoveredMessage, Room};
+use store::{Batch, Commit, DiskSpace, Id, Position, Recovered, RecoveredMessage};
 
 use crate::admin::command_server;
-use crate::admin::running::Running;
+use crate::admin::running::RunningObjects;
 use crate::authority::{self, Rules};
 use crate::channels::{self, Channels};
-use crate::drain::Drained;
+use crate::drain::DrainSet;
 use crate::error::{RecordError, StartError};
-use crate::local::Holder;
+use crate::local::LockOwner;
 use crate::manager::QueueManager;
-use crate::monitoring::settings::Asked;
+use crate::monitoring::settings::MonitoringSettings;
 use crate::monitoring::statistics::Statistics;
 use crate::mqi::scan::Scans;
 use crate::mqi::verb::Now;
 use crate::object::defaults;
-use crate::object::{Definition, Dynamic, LastDecoded, is_other, key};
+use crate::object::{Definition, DefinitionType, LastDecoded, is_other_object_key, key};
 use crate::queue::ages::Ages;
 use crate::queue::clearing;
-use crate::queue::clearing::Clearing;
-use crate::queue::delayed::Delayed;
-use crate::queue::held::{Held, Table};
+use crate::queue::clearing::ClearedMessages;
+use crate::queue::delayed::DelayedMessages;
+use crate::queue::held::{HeldMessage, HeldTable};
 use crate::queue::index::{Entry, Flags};
-use crate::queue::special::{Special, Specials};
+use crate::queue::special::{SpecialAttributes, SpecialsTable};
 use crate::queue::sweep::Sweep;
-use crate::queue::{Directory, Expired, Object};
+use crate::queue::{Directory, ExpiredMessages, QueueObject};
 use crate::settings::Settings;
 use crate::trigger::Triggers;
 
@@ -43,17 +43,17 @@ impl QueueManager {
         now: Now,
         batch: &mut Batch,
     ) -> Result<Self, StartError> {
-        let read = Read::all(recovered, now)?;
+        let stored = StoredState::decode(recovered, now)?;
         let mut commit = Commit::default();
-        let first = read.this.is_none();
-        if let Some(this) = &read.this {
-            let (found, wanted) = (QMgrName(this.queue_name().0), settings.name);
-            if found != wanted {
-                return Err(StartError::OtherName { found, wanted });
+        let first = stored.q_mgr.is_none();
+        if let Some(this) = &stored.q_mgr {
+            let (found, expected) = (QMgrName(this.queue_name().0), settings.name);
+            if found != expected {
+                return Err(StartError::OtherName { found, wanted: expected });
             }
         }
-        let this = read.this.unwrap_or_else(|| first_definition(&settings, now));
-        let hash_key = read.hash_key.unwrap_or_else(|| {
+        let this = stored.q_mgr.unwrap_or_else(|| initial_definition(&settings, now));
+        let hash_key = stored.hash_key.unwrap_or_else(|| {
             let key: Vec<u8> = settings.hash_key.iter().flat_map(|half| half.to_le_bytes()).collect();
             commit.set(key::HASH, key);
             settings.hash_key
@@ -61,103 +61,107 @@ impl QueueManager {
         if first {
             commit.set(this.key(), this.encode());
         }
-        let asked = Asked::of(&this.attributes);
+        let monitoring = MonitoringSettings::from_attributes(&this.attributes);
         let mut manager = Self {
             hash_key,
-            serves_commands: command_server::starts(&this.attributes),
-            this,
-            this_position: if first { batch.position() } else { Position::default() },
-            directory: read.directory,
+            serves_commands: command_server::starts_automatically(&this.attributes),
+            own_definition: this,
+            own_definition_position: if first { batch.position() } else { Position::default() },
+            directory: stored.directory,
             others: BTreeMap::new(),
             connections: BTreeMap::new(),
             stopped: BTreeSet::new(),
             tls_sessions: BTreeMap::new(),
             client_sockets: BTreeMap::new(),
             units: BTreeMap::new(),
-            held: Table::default(),
+            held: HeldTable::default(),
             locks: BTreeSet::new(),
             deadlines: BTreeSet::new(),
             next_turn: 0,
             // Start above every number in use, even if the reservation is lower. Reusing a number would merge
             // the messages of two queues.
-            next_number: read.numbers_reserved.max(read.highest_number.saturating_add(1)),
-            numbers_reserved: read.numbers_reserved,
-            unique: 0,
-            reserved: 0,
-            expired: Expired::default(),
-            delayed: Delayed::default(),
+            next_number: stored.numbers_reserved.max(stored.highest_number.saturating_add(1)),
+            numbers_reserved: stored.numbers_reserved,
+            msg_id_counter: 0,
+            id_base_counter: 0,
+            expired: ExpiredMessages::default(),
+            delayed: DelayedMessages::default(),
             scans: Scans::default(),
             reading: BTreeMap::new(),
-            marks_end: BTreeSet::new(),
-            specials: Specials::default(),
-            running: Running::default(),
+            mark_deadlines: BTreeSet::new(),
+            specials: SpecialsTable::default(),
+            running: RunningObjects::default(),
             triggers: Triggers::new(now.instant),
-            channels: read.channels,
-            rules: read.rules,
+            channels: stored.channels,
+            rules: stored.rules,
             watched: BTreeSet::new(),
-            drained: Drained::default(),
+            drained: DrainSet::default(),
             diverted: None,
             arrived: BTreeSet::new(),
             dirty: BTreeSet::new(),
             started_ms: now.wall_ms,
             quiescing: false,
             stopping: false,
-            room: Room::Enough,
+            disk_space: DiskSpace::Enough,
             sweep: Sweep::default(),
-            clearing: Clearing::default(),
+            clearing: ClearedMessages::default(),
             clear_at: None,
             highest_id: Id::new(batch.start(), 0),
             orphans: 0,
             tallies: crate::monitoring::tally::Tallies::default(),
-            told: Vec::new(),
-            asked,
+            pending_events: Vec::new(),
+            monitoring,
             statistics: Statistics::default(),
             ages: Ages::new(now),
-            giver: None,
-            seen: now.instant,
+            command_user: None,
+            last_step: now.instant,
             settings,
         };
-        for definition in read.others {
-            manager.others.insert((definition.kind.space(), definition.name), definition);
+        for definition in stored.others {
+            manager.others.insert((definition.kind.namespace(), definition.name), definition);
         }
-        if let Some(record) = &read.ages {
+        if let Some(record) = &stored.ages {
             manager.ages.recover(key::AGES, record)?;
         }
-        manager.channels.begin(batch.start());
+        manager.channels.seed_run_ids(batch.start());
         let in_doubt = manager.channels.in_doubt();
-        manager.take_messages(
+        manager.recover_messages(
             (now, recovered),
-            &read.backouts,
-            &read.specials,
-            &read.clearing,
+            &stored.backouts,
+            &stored.specials,
+            &stored.clearing,
             &in_doubt,
             &mut commit,
         );
-        manager.sweep.at = Some(now.instant);
+        manager.sweep.next_step = Some(now.instant);
         manager.clear_at = (!manager.clearing.is_empty()).then_some(now.instant);
         let (mut missing, mut new_rules) = (Vec::new(), None);
         // Add only the default objects that are newer than the stored version, so that objects deleted by an
         // administrator stay deleted.
-        if read.defaults < defaults::VERSION {
+        if stored.defaults < defaults::VERSION {
             commit.set(key::DEFAULTS, vec![defaults::VERSION]);
-            missing = defaults::objects(&manager.settings, read.defaults.max(u8::from(!first)));
+            missing = defaults::objects(&manager.settings, stored.defaults.max(u8::from(!first)));
             missing.retain(|(kind, name, _)| match kind.is_queue() {
                 true => manager.directory.number(name.queue()).is_none(),
-                false => !manager.others.contains_key(&(kind.space(), *name)),
+                false => !manager.others.contains_key(&(kind.namespace(), *name)),
             });
-            new_rules = Some(read.defaults);
+            new_rules = Some(stored.defaults);
         }
         // Stores older than version 3 of the defaults required no credentials. With developer objects, keep
         // them optional.
         let default = Attributes::defaults(ObjectKind::QueueManager);
-        let untouched = |of: &Attributes| of.get(Attribute::CONNAUTH) == default.get(Attribute::CONNAUTH);
-        if !first && read.defaults < 3 && manager.settings.dev_objects && untouched(&manager.this.attributes)
+        let has_default_conn_auth =
+            |of: &Attributes| of.get(Attribute::CONNAUTH) == default.get(Attribute::CONNAUTH);
+        if !first
+            && stored.defaults < 3
+            && manager.settings.dev_objects
+            && has_default_conn_auth(&manager.own_definition.attributes)
         {
-            manager.this.attributes.set(Attribute::CONNAUTH, defaults::dev_conn_auth());
-            commit.set(manager.this.key(), manager.this.encode());
+            manager.own_definition.attributes.set(Attribute::CONNAUTH, defaults::dev_conn_auth());
+            commit.set(manager.own_definition.key(), manager.own_definition.encode());
         }
         // The gateway needs its transmission queue, so recreate it if it was deleted.
-        let gateway = defaults::gateway(&manager.settings);
+        let gateway = defaults::gateway_queue(&manager.settings);
         if manager.directory.number(gateway.1.queue()).is_none() {
             missing.push(gateway);
         }
@@ -166,27 +170,27 @@ impl QueueManager {
             attributes.merge(&given);
             manager.add_definition(now, kind, name, attributes, batch.position(), &mut commit);
         }
-        if let Some(has) = new_rules {
-            manager.add_default_rules(now.wall_ms, has, &mut commit);
+        if let Some(installed_version) = new_rules {
+            manager.add_default_rules(now.wall_ms, installed_version, &mut commit);
         }
         batch.commit(commit);
         Ok(manager)
     }
 
-    fn take_messages(
+    fn recover_messages(
         &mut self,
         (now, recovered): (Now, &Recovered),
         backouts: &BTreeMap<u64, u16>,
-        specials: &BTreeMap<u64, Special>,
+        specials: &BTreeMap<u64, SpecialAttributes>,
         clearing: &BTreeMap<u64, Id>,
-        in_doubt: &BTreeMap<Id, Holder>,
+        in_doubt: &BTreeMap<Id, LockOwner>,
         commit: &mut Commit,
     ) {
         for message in recovered.messages.iter().filter(|message| message.owner.0 >> 63 == 0) {
             // Non-persistent messages that reached the disk survive only with NPMCLASS(HIGH).
-            let kept = |object: &Object| object.facts.class_high && object.local.is_some();
+            let kept = |object: &QueueObject| object.attrs.npm_class_high && object.local.is_some();
             if !message.persistent && !self.directory.get(message.owner.0).is_some_and(kept) {
-                commit.kill(message.id, message.place);
+                commit.delete(message.id, message.place);
                 continue;
             }
             let backouts = backouts.get(&message.id.as_u64()).copied().unwrap_or_default();
@@ -195,7 +199,7 @@ impl QueueManager {
                 entry.flags = special
                     .flags()
                     .with(Flags::PERSISTENT, message.persistent)
-                    .with(Flags::KEPT, !message.persistent);
+                    .with(Flags::NPM_HIGH, !message.persistent);
                 self.specials.add(message.id, *special);
             }
             if clearing.get(&number).is_some_and(|up_to| message.id <= *up_to) {
@@ -215,17 +219,17 @@ impl QueueManager {
                 // The channel partner may have received the message, so lock it until the in-doubt batch is
                 // resolved.
                 local.uncommitted_gets += 1;
-                let id = self.held.add(Held { queue: number, key, entry });
+                let id = self.held.add(HeldMessage { queue: number, key, entry });
                 self.locks.insert((*holder, id));
                 continue;
             }
-            if let Some(due_ms) = self.specials.due_after(&entry, now) {
-                self.delay(now, Held { queue: number, key, entry }, due_ms);
+            if let Some(due_ms) = self.specials.pending_due_time(&entry, now) {
+                self.delay(now, HeldMessage { queue: number, key, entry }, due_ms);
                 continue;
             }
             local.insert(key, entry, &self.specials);
             if entry.expiry_ms != 0 {
-                self.sweep.note(number, local, entry.expiry_ms);
+                self.sweep.schedule(number, local, entry.expiry_ms);
             }
         }
         // Remove the special attributes of messages that no longer exist.
@@ -252,28 +256,28 @@ fn recovered_entry(message: &RecoveredMessage, backouts: u16) -> Entry {
         priority: message.priority,
         flags: Flags::default()
             .with(Flags::PERSISTENT, message.persistent)
-            .with(Flags::KEPT, !message.persistent),
+            .with(Flags::NPM_HIGH, !message.persistent),
     }
 }
 
-fn first_definition(settings: &Settings, now: Now) -> Definition {
+fn initial_definition(settings: &Settings, now: Now) -> Definition {
     let mut attributes = Attributes::defaults(ObjectKind::QueueManager);
-    attributes.merge(&defaults::queue_manager(settings));
+    attributes.merge(&defaults::queue_manager_attributes(settings));
     Definition {
         kind: ObjectKind::QueueManager,
         name: Name::from(QMgrName(settings.name.0)),
         number: 0,
         created_ms: now.wall_ms,
         altered_ms: now.wall_ms,
-        dynamic: Dynamic::Predefined,
+        dynamic: DefinitionType::Predefined,
         attributes,
     }
 }
 
 /// The queue manager's keyed state, decoded from the store.
 #[derive(Default)]
-struct Read {
-    this: Option<Definition>,
+struct StoredState {
+    q_mgr: Option<Definition>,
     directory: Directory,
     others: Vec<Definition>,
     hash_key: Option<[u64; 2]>,
@@ -288,15 +292,15 @@ struct Read {
     /// The backout counts, by message id.
     backouts: BTreeMap<u64, u16>,
     /// The special attributes, by message id.
-    specials: BTreeMap<u64, Special>,
+    specials: BTreeMap<u64, SpecialAttributes>,
     /// For each queue number, the message id up to which the queue was cleared.
     clearing: BTreeMap<u64, Id>,
     channels: Channels,
 }
 
-impl Read {
-    fn all(recovered: &Recovered, now: Now) -> Result<Self, RecordError> {
-        let mut read = Self { numbers_reserved: 1, ..Self::default() };
+impl StoredState {
+    fn decode(recovered: &Recovered, now: Now) -> Result<Self, RecordError> {
+        let mut stored = Self { numbers_reserved: 1, ..Self::default() };
         let (mut expired, mut last) = (BTreeMap::new(), LastDecoded::default());
         for (key, value) in &recovered.keyed {
             let damaged =
@@ -305,65 +309,67 @@ impl Read {
             match key.get(..2) {
                 Some(b"qQ") => {
                     let definition = Definition::decode_next(key, value, &mut last)?;
-                    read.highest_number = read.highest_number.max(definition.number);
-                    read.directory.add(Object::new(definition, Position::default()));
+                    stored.highest_number = stored.highest_number.max(definition.number);
+                    stored.directory.add(QueueObject::new(definition, Position::default()));
                 }
-                _ if is_other(key) => {
+                _ if is_other_object_key(key) => {
                     let definition = Definition::decode_next(key, value, &mut last)?;
-                    read.highest_number = read.highest_number.max(definition.number);
-                    read.others.push(definition);
+                    stored.highest_number = stored.highest_number.max(definition.number);
+                    stored.others.push(definition);
                 }
-                Some(b"qM") => read.this = Some(Definition::decode(key, value)?),
+                Some(b"qM") => stored.q_mgr = Some(Definition::decode(key, value)?),
                 Some(key::HASH) => {
                     let (halves, rest) = value.as_chunks::<8>();
                     match (halves, rest) {
                         ([one, two], []) => {
-                            read.hash_key = Some([u64::from_le_bytes(*one), u64::from_le_bytes(*two)]);
+                            stored.hash_key = Some([u64::from_le_bytes(*one), u64::from_le_bytes(*two)]);
                         }
                         _ => return Err(damaged("expected two numbers")),
                     }
                 }
                 Some(key::DEFAULTS) => {
-                    read.defaults = *value.first().ok_or_else(|| damaged("expected a version"))?;
+                    stored.defaults = *value.first().ok_or_else(|| damaged("expected a version"))?;
                 }
-                Some(key::AGES) => read.ages = Some(value.clone()),
-                Some(authority::RECORDS) => read.rules.authorities.recover(key, value)?,
+                Some(key::AGES) => stored.ages = Some(value.clone()),
+                Some(authority::RECORDS) => stored.rules.authorities.recover(key, value)?,
                 Some(authority::CHANNELS) => {
                     let (number, rule) = authority::recover_rule(key, value)?;
-                    read.highest_number = read.highest_number.max(number);
-                    read.rules.channels.insert(number, rule);
+                    stored.highest_number = stored.highest_number.max(number);
+                    stored.rules.channels.insert(number, rule);
                 }
                 Some(key::NUMBER) => {
-                    read.numbers_reserved = number().map_err(|_| damaged("expected a number"))?;
+                    stored.numbers_reserved = number().map_err(|_| damaged("expected a number"))?;
                 }
                 Some(b"qb") => {
                     let count = <[u8; 2]>::try_from(&value[..]).map(u16::from_le_bytes);
-                    let id = key::number_of(key).ok_or_else(|| damaged("its key has no id"))?;
-                    read.backouts.insert(id, count.map_err(|_| damaged("expected a count"))?);
+                    let id = key::parse_number(key).ok_or_else(|| damaged("its key has no id"))?;
+                    stored.backouts.insert(id, count.map_err(|_| damaged("expected a count"))?);
                 }
                 Some(b"qs") => {
-                    let id = key::number_of(key).ok_or_else(|| damaged("its key has no id"))?;
-                    read.specials.insert(id, Special::decode(key, value)?);
+                    let id = key::parse_number(key).ok_or_else(|| damaged("its key has no id"))?;
+                    stored.specials.insert(id, SpecialAttributes::decode(key, value)?);
                 }
                 Some(b"qc") => {
-                    let queue = key::number_of(key).ok_or_else(|| damaged("its key has no number"))?;
-                    read.highest_number = read.highest_number.max(queue);
-                    read.clearing.insert(queue, clearing::decode(key, value)?);
+                    let queue = key::parse_number(key).ok_or_else(|| damaged("its key has no number"))?;
+                    stored.highest_number = stored.highest_number.max(queue);
+                    stored.clearing.insert(queue, clearing::decode(key, value)?);
                 }
                 Some(b"qx") => {
-                    let queue = key::number_of(key).ok_or_else(|| damaged("its key has no number"))?;
+                    let queue = key::parse_number(key).ok_or_else(|| damaged("its key has no number"))?;
                     expired.insert(queue, number().map_err(|_| damaged("expected a number"))?);
                 }
-                Some(channels::SYNC | channels::REST) => read.channels.recover(key, value, now.instant)?,
+                Some(channels::SYNC_PREFIX | channels::STATE_PREFIX) => {
+                    stored.channels.recover(key, value, now.instant)?
+                }
                 // The key belongs to another component, or comes from a later release and may be ignored.
                 _ => {}
             }
         }
         for (number, count) in expired {
-            if let Some(local) = read.directory.local_mut(number) {
+            if let Some(local) = stored.directory.local_mut(number) {
                 local.expired = count;
             }
         }
-        Ok(read)
+        Ok(stored)
     }
 }

@@ -1,7 +1,7 @@
 //! Triggering: puts messages on initiation queues to announce that a queue has work.
 //!
 //! The conditions in `condition` are evaluated for each trigger event. A put is evaluated when it is written
-//! (in `put/store`). Other events are recorded with `look_at` and evaluated at the end of the call. A
+//! (in `put/store`). Other events are recorded with `queue_trigger_event` and evaluated at the end of the call. A
 //! resulting [`Trigger`] waits for the unit of work of the message that caused it, and then for the end of
 //! the call (`trigger`, called by `finish`).
 //!
@@ -13,9 +13,9 @@
 
 mod condition;
 mod explain;
+mod history;
 pub(super) mod initiator;
 mod message;
-mod history;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -26,19 +26,19 @@ use mqsc::{Attribute, Value};
 use store::{Batch, Commit, Id};
 
 pub use self::condition::{Condition, TriggerEvent};
-pub(crate) use self::condition::{Situation, TriggerFacts, TriggerType};
-pub use self::explain::{ConditionFound, TriggerExplanation};
-pub(crate) use self::message::is_dead_trigger_of;
-pub(crate) use self::history::Past;
+pub(crate) use self::condition::{TriggerAttributes, TriggerContext, TriggerType};
+pub use self::explain::{ConditionStatus, TriggerExplanation};
+pub(crate) use self::history::TriggerHistory;
 pub use self::history::{TriggerCause, TriggerOutcome, TriggerRecord};
+pub(crate) use self::message::is_dead_lettered_trigger_for;
 use crate::manager::QueueManager;
 use crate::mqi::verb::{Effect, Now, Rights};
-use crate::object::Dynamic;
-use crate::queue::Object;
-use crate::queue::held::Held;
+use crate::object::DefinitionType;
+use crate::queue::QueueObject;
+use crate::queue::held::HeldMessage;
 
 /// The maximum number of queues to evaluate per call, because very many queues can share an initiation queue.
-const LOOKS_MAX: usize = 1_000;
+const EVALUATIONS_MAX: usize = 1_000;
 
 /// A trigger message that has yet to be put.
 #[derive(Debug)]
@@ -51,14 +51,14 @@ pub(crate) struct Trigger {
     body: Bytes,
     /// Whether to put the trigger message even if the causing unit of work is backed out, because other puts
     /// may rely on it.
-    lasting: bool,
+    survives_backout: bool,
     /// Whether the cause was the dead letter of another trigger message.
-    second: bool,
+    from_dead_letter: bool,
 }
 
 /// The kind of message that `put_trigger` is currently putting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Putting {
+enum PutInProgress {
     TriggerMessage,
     DeadLetter,
 }
@@ -72,8 +72,8 @@ pub(crate) struct Triggers {
     waiting: BTreeMap<Id, Trigger>,
     ready: VecDeque<Trigger>,
     /// Events other than puts that await evaluation, by queue.
-    looks: BTreeMap<u64, TriggerEvent>,
-    putting: Option<Putting>,
+    pending_events: BTreeMap<u64, TriggerEvent>,
+    putting: Option<PutInProgress>,
     /// Warnings to log for the administrator.
     warnings: Vec<String>,
     /// The number of trigger messages that neither their initiation queue nor the dead-letter queue accepted.
@@ -82,23 +82,23 @@ pub(crate) struct Triggers {
 
 impl Triggers {
     pub(crate) fn new(started: Instant) -> Self {
-        let (waiting, ready, looks) = (BTreeMap::new(), VecDeque::new(), BTreeMap::new());
-        Self { started, waiting, ready, looks, putting: None, warnings: Vec::new(), dropped: 0 }
+        let (waiting, ready, pending_events) = (BTreeMap::new(), VecDeque::new(), BTreeMap::new());
+        Self { started, waiting, ready, pending_events, putting: None, warnings: Vec::new(), dropped: 0 }
     }
 
     /// Returns `true` if there is nothing to do.
     pub(crate) fn is_idle(&self) -> bool {
-        self.ready.is_empty() && self.looks.is_empty() && self.warnings.is_empty()
+        self.ready.is_empty() && self.pending_events.is_empty() && self.warnings.is_empty()
     }
 
-    /// Resolves the trigger caused by message `id`, which was committed if `real` is `true` and otherwise
+    /// Resolves the trigger caused by message `id`, which was committed if `committed` is `true` and otherwise
     /// backed out. Queues the trigger to be put, or returns it if the backout cancels it.
-    pub(crate) fn settled(&mut self, id: Id, real: bool) -> Option<Trigger> {
+    pub(crate) fn resolve(&mut self, id: Id, committed: bool) -> Option<Trigger> {
         if self.waiting.is_empty() {
             return None;
         }
         let trigger = self.waiting.remove(&id)?;
-        if !real && !trigger.lasting {
+        if !committed && !trigger.survives_backout {
             return Some(trigger);
         }
         self.ready.push_back(trigger);
@@ -106,7 +106,7 @@ impl Triggers {
     }
 
     /// Returns the number of pending triggers that these messages caused.
-    pub(crate) fn made_by(&self, messages: &[Held]) -> usize {
+    pub(crate) fn count_caused_by(&self, messages: &[HeldMessage]) -> usize {
         if self.waiting.is_empty() {
             return 0;
         }
@@ -123,81 +123,91 @@ impl QueueManager {
 
     /// Returns the trigger interval (TRIGINT).
     pub(crate) fn trigger_interval(&self) -> Duration {
-        Duration::from_millis(self.number(Attribute::TRIGINT).max(0) as u64)
+        Duration::from_millis(self.int_attribute(Attribute::TRIGINT).max(0) as u64)
     }
 
     /// Returns `true` if the queue has a consumer: a handle that is open for input, or the gateway itself.
-    pub(crate) fn is_read(&self, object: &Object) -> bool {
+    pub(crate) fn has_consumer(&self, object: &QueueObject) -> bool {
         let open = object.local.as_ref().is_some_and(|local| local.open_input > 0);
         open || self.is_watched(object.number())
     }
 
     /// Returns the number of messages that count for triggering before a put, or `None` if triggering is off.
     /// Expired messages do not count.
-    pub(crate) fn counted_before(&mut self, now: Now, number: u64) -> Option<u64> {
-        let object = self.directory.get(number).filter(|object| object.facts.trigger.on)?;
-        if object.local.as_ref()?.due.is_some_and(|due| due <= now.wall_ms) {
+    pub(crate) fn trigger_depth_before_put(&mut self, now: Now, number: u64) -> Option<u64> {
+        let object = self.directory.get(number).filter(|object| object.attrs.trigger.on)?;
+        if object.local.as_ref()?.next_expiry.is_some_and(|due| due <= now.wall_ms) {
             self.sweep_queue(now, number);
         }
-        Some(self.directory.get(number)?.counted())
+        Some(self.directory.get(number)?.trigger_depth())
     }
 
     /// Evaluates triggering for a put of `messages` segments, starting with `first`, to a queue that had
     /// `before` qualifying messages.
-    pub(crate) fn trigger_by_put(
+    pub(crate) fn evaluate_put_trigger(
         &mut self,
         now: Now,
-        first: &Held,
+        first: &HeldMessage,
         before: u64,
         messages: u64,
         batch: &mut Batch,
     ) {
-        if self.triggers.putting == Some(Putting::TriggerMessage) {
+        if self.triggers.putting == Some(PutInProgress::TriggerMessage) {
             return;
         }
         let event = TriggerEvent::Put { priority: first.entry.priority, before, messages };
-        if let Some(trigger) = self.decide(now, first.queue, event, batch) {
+        if let Some(trigger) = self.evaluate_trigger(now, first.queue, event, batch) {
             self.triggers.waiting.insert(first.entry.id, trigger);
         }
     }
 
     /// Handles the backout of a put. With TRIGTYPE(EVERY), its trigger message is cancelled too.
     pub(crate) fn trigger_backed_out(&mut self, message: Id) {
-        if let Some(Trigger { queue, cause, .. }) = self.triggers.settled(message, false)
+        if let Some(Trigger { queue, cause, .. }) = self.triggers.resolve(message, false)
             && let Some(local) = self.directory.local_mut(queue)
         {
-            local.past.note_backed_out(cause);
+            local.trigger_history.record_backout(cause);
         }
     }
 
     /// Records a trigger event other than a put, to be evaluated at the end of the call.
-    pub(crate) fn look_at(&mut self, number: u64, event: TriggerEvent) {
-        if self.directory.get(number).is_some_and(|object| object.facts.trigger.on && object.counted() > 0) {
-            self.triggers.looks.entry(number).or_insert(event);
+    pub(crate) fn queue_trigger_event(&mut self, number: u64, event: TriggerEvent) {
+        if self
+            .directory
+            .get(number)
+            .is_some_and(|object| object.attrs.trigger.on && object.trigger_depth() > 0)
+        {
+            self.triggers.pending_events.entry(number).or_insert(event);
         }
     }
 
     /// Records a trigger event for every queue that uses `init_q`, which has just gained its first consumer.
-    pub(crate) fn look_at_served(&mut self, init_q: QName) {
-        for number in self.directory.initiated_by(init_q) {
-            self.look_at(number, TriggerEvent::Served);
+    pub(crate) fn on_init_q_opened(&mut self, init_q: QName) {
+        for number in self.directory.queues_with_init_q(init_q) {
+            self.queue_trigger_event(number, TriggerEvent::Served);
         }
     }
 
     /// Returns the queue's trigger message if all conditions hold, and records that the queue has triggered.
-    fn decide(&mut self, now: Now, number: u64, event: TriggerEvent, batch: &mut Batch) -> Option<Trigger> {
+    fn evaluate_trigger(
+        &mut self,
+        now: Now,
+        number: u64,
+        event: TriggerEvent,
+        batch: &mut Batch,
+    ) -> Option<Trigger> {
         let object = self.directory.get(number)?;
-        let situation = Situation { manager: self, object, event, now: now.instant };
-        if let Some(unmet) = situation.unmet() {
-            self.note_unmet(now, number, event, unmet);
+        let context = TriggerContext { manager: self, object, event, now: now.instant };
+        if let Some(unmet) = context.first_unmet() {
+            self.record_unmet_condition(now, number, event, unmet);
             return None;
         }
-        let body = message::body(&situation, self.ccsid());
-        let TriggerFacts { init_q, kind, .. } = object.facts.trigger;
-        let second = self.triggers.putting == Some(Putting::DeadLetter);
+        let body = message::body(&context, self.ccsid());
+        let TriggerAttributes { init_q, kind, .. } = object.attrs.trigger;
+        let from_dead_letter = self.triggers.putting == Some(PutInProgress::DeadLetter);
         if let Some(local) = self.directory.local_mut(number) {
-            (local.past.triggered, local.past.told) = (Some(now.instant), None);
-            local.past.note(now.wall_ms, event.into(), TriggerOutcome::Triggered);
+            (local.trigger_history.triggered, local.trigger_history.last_warning) = (Some(now.instant), None);
+            local.trigger_history.record(now.wall_ms, event.into(), TriggerOutcome::Triggered);
         }
         if kind == TriggerType::Depth {
             self.turn_trigger_off(number, batch);
@@ -207,24 +217,25 @@ impl QueueManager {
             cause: event.into(),
             init_q,
             body,
-            lasting: kind != TriggerType::Every,
-            second,
+            survives_backout: kind != TriggerType::Every,
+            from_dead_letter,
         })
     }
 
     /// Records why no trigger message was generated. A missing process, initiation queue or trigger monitor
     /// would otherwise go unnoticed, so it is also logged, once per condition.
-    fn note_unmet(&mut self, now: Now, number: u64, event: TriggerEvent, unmet: Condition) {
+    fn record_unmet_condition(&mut self, now: Now, number: u64, event: TriggerEvent, unmet: Condition) {
         let Some(local) = self.directory.local_mut(number) else { return };
-        local.past.note(now.wall_ms, event.into(), TriggerOutcome::Unmet(unmet));
-        let around = matches!(unmet, Condition::Process | Condition::InitiationQueue | Condition::Monitor);
-        if !around || local.past.told == Some(unmet) {
+        local.trigger_history.record(now.wall_ms, event.into(), TriggerOutcome::Unmet(unmet));
+        let is_setup_problem =
+            matches!(unmet, Condition::Process | Condition::InitiationQueue | Condition::Monitor);
+        if !is_setup_problem || local.trigger_history.last_warning == Some(unmet) {
             return;
         }
-        local.past.told = Some(unmet);
+        local.trigger_history.last_warning = Some(unmet);
         let Some(object) = self.directory.get(number) else { return };
-        let ConditionFound { found, advice, .. } =
-            Situation { manager: self, object, event, now: now.instant }.found(unmet);
+        let ConditionStatus { found, advice, .. } =
+            TriggerContext { manager: self, object, event, now: now.instant }.condition_status(unmet);
         let queue = object.definition.queue_name();
         self.triggers.warnings.push(format!("{queue} does not trigger: {found}; {advice}"));
     }
@@ -234,8 +245,8 @@ impl QueueManager {
     fn turn_trigger_off(&mut self, number: u64, batch: &mut Batch) {
         let Some(object) = self.directory.get_mut(number) else { return };
         object.definition.attributes.set(Attribute::TRIGGER, Value::Flag(false));
-        object.facts.trigger.on = false;
-        if object.definition.dynamic != Dynamic::Temporary {
+        object.attrs.trigger.on = false;
+        if object.definition.dynamic != DefinitionType::Temporary {
             object.position = batch.position();
             let mut commit = Commit::default();
             commit.set(object.definition.key(), object.definition.encode());
@@ -245,16 +256,16 @@ impl QueueManager {
 
     /// Runs at the end of each call. Puts the ready trigger messages, and evaluates the recorded trigger
     /// events one at a time.
-    pub(crate) fn trigger(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<Effect>) {
+    pub(crate) fn process_triggers(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<Effect>) {
         for looks in 0.. {
             while let Some(trigger) = self.triggers.ready.pop_front() {
                 self.put_trigger(now, trigger, batch, out);
             }
-            if looks == LOOKS_MAX {
+            if looks == EVALUATIONS_MAX {
                 break;
             }
-            let Some((number, event)) = self.triggers.looks.pop_first() else { break };
-            let trigger = self.decide(now, number, event, batch);
+            let Some((number, event)) = self.triggers.pending_events.pop_first() else { break };
+            let trigger = self.evaluate_trigger(now, number, event, batch);
             self.triggers.ready.extend(trigger);
         }
         out.extend(std::mem::take(&mut self.triggers.warnings).into_iter().map(Effect::Warn));
@@ -263,15 +274,16 @@ impl QueueManager {
     /// Puts a trigger message on its initiation queue or, failing that, on the dead-letter queue. If both
     /// fail, the message is dropped and counted.
     fn put_trigger(&mut self, now: Now, trigger: Trigger, batch: &mut Batch, out: &mut Vec<Effect>) {
-        let Trigger { queue, cause, init_q, body, second, .. } = trigger;
+        let Trigger { queue, cause, init_q, body, from_dead_letter, .. } = trigger;
         let md = message::descriptor(now, self.settings.name, self.ccsid(), self.new_msg_id(batch.start()));
         let (to, mut held) = ((init_q, QMgrName::BLANK), Vec::new());
-        self.triggers.putting = Some(Putting::TriggerMessage);
-        let put = self.put_own(now, to, Rights::Admin, (md.clone(), body.clone()), None, batch, &mut held);
+        self.triggers.putting = Some(PutInProgress::TriggerMessage);
+        let put =
+            self.put_generated(now, to, Rights::Admin, (md.clone(), body.clone()), None, batch, &mut held);
         if let Err(reason) = put {
-            self.triggers.putting = Some(Putting::DeadLetter);
+            self.triggers.putting = Some(PutInProgress::DeadLetter);
             let to = (init_q, self.settings.name);
-            let dead = match second {
+            let dead = match from_dead_letter {
                 true => Err(reason),
                 false => self.dead_letter(now, to, reason, (md, body), None, batch, &mut held),
             };
@@ -284,7 +296,7 @@ impl QueueManager {
                 let name = object.definition.queue_name();
                 self.triggers.warnings.push(format!("{name}, initiation queue {init_q}: {outcome}"));
                 if let Some(local) = object.local.as_deref_mut() {
-                    local.past.note(now.wall_ms, cause, outcome);
+                    local.trigger_history.record(now.wall_ms, cause, outcome);
                 }
             }
         }

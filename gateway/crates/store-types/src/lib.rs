@@ -3,9 +3,14 @@
 //! `store` re-exports them. They have their own crate so that a device can use message ids without linking
 //! the journal or sled.
 
+mod released;
+
 use std::fmt;
 use std::num::ParseIntError;
 use std::str::FromStr;
+
+#[doc(hidden)]
+pub use released::*;
 
 /// A message id, made of a start number and a counter. A *start* is one opening of the store for writing.
 ///
@@ -61,9 +66,9 @@ impl FromStr for Id {
     type Err = IdError;
 
     fn from_str(text: &str) -> Result<Self, IdError> {
-        let wrong = |_: ParseIntError| IdError;
+        let invalid = |_: ParseIntError| IdError;
         let (start, counter) = text.split_once('-').ok_or(IdError)?;
-        let id = Self::new(start.parse().map_err(wrong)?, counter.parse().map_err(wrong)?);
+        let id = Self::new(start.parse().map_err(invalid)?, counter.parse().map_err(invalid)?);
         // Require a round trip, because `new` would truncate an out-of-range part to a different id.
         if id.to_string() == text { Ok(id) } else { Err(IdError) }
     }
@@ -91,7 +96,7 @@ pub struct OwnerId(pub u64);
 
 /// The location of a record in the journal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct Place {
+pub struct Location {
     /// The segment number.
     pub segment: u32,
     /// The byte offset of the record in the segment.
@@ -100,7 +105,7 @@ pub struct Place {
     pub record: u32,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:08}.seg+{}", self.segment, self.offset)
     }
@@ -127,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_is_read_as_it_is_printed_and_nothing_else_is() {
+    fn id_parses_only_its_display_format() {
         for id in [Id::new(0, 0), Id::new(3, 17), Id::new((1 << 24) - 1, COUNTER_MASK)] {
             assert_eq!(id.to_string().parse(), Ok(id));
         }

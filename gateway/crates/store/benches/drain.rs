@@ -17,7 +17,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Instant;
 
-use rig::baseline::{FloorFile, Mode};
+use rig::baseline::{BaselineFile, Mode};
 use rig::{Args, Core};
 use store::{Id, Position};
 
@@ -46,20 +46,28 @@ fn main() {
     let ids = core.load(devices * DEVICE_MESSAGES, devices, &rig::body(BODY_BYTES));
     let log = Log::create(&args.path("log"), devices * DEVICE_MESSAGES);
     let order = rig::shuffled(devices);
-    let mut ours = order.iter().copied();
-    let mut floors = Mode::ALL.map(|mode| FloorFile::create(&args.path(mode.name()), mode));
-    let mut floor_rows: [[Row; 3]; 2] = Default::default();
+    let mut store_order = order.iter().copied();
+    let mut baselines = Mode::ALL.map(|mode| BaselineFile::create(&args.path(mode.name()), mode));
+    let mut baseline_rows: [[Row; 3]; 2] = Default::default();
     let mut rows: [[Row; 2]; 2] = Default::default();
     for run in 0..args.runs {
-        for (kind, (together, slice)) in COMMIT_DEVICES.into_iter().zip(slices).enumerate() {
-            let theirs = &order[run * slice..(run + 1) * slice];
-            for (floor, row) in floors.iter_mut().zip(&mut floor_rows[kind]) {
-                floor.renew();
-                log.drain(theirs, devices, together, floor, row);
+        for (kind, (devices_per_commit, slice)) in COMMIT_DEVICES.into_iter().zip(slices).enumerate() {
+            let baseline_devices = &order[run * slice..(run + 1) * slice];
+            for (baseline, row) in baselines.iter_mut().zip(&mut baseline_rows[kind]) {
+                baseline.reset_if_large();
+                log.drain(baseline_devices, devices, devices_per_commit, baseline, row);
             }
             for (index, in_flight) in IN_FLIGHT.into_iter().enumerate() {
-                let some: Vec<usize> = ours.by_ref().take(slice).collect();
-                drain(&mut core, &ids, devices, &some, together, in_flight, &mut rows[kind][index]);
+                let selected: Vec<usize> = store_order.by_ref().take(slice).collect();
+                drain(
+                    &mut core,
+                    &ids,
+                    devices,
+                    &selected,
+                    devices_per_commit,
+                    in_flight,
+                    &mut rows[kind][index],
+                );
             }
         }
     }
@@ -75,10 +83,10 @@ fn main() {
         "preallocated msg/s, ratio",
         "overwritten msg/s, ratio"
     );
-    for (kind, together) in COMMIT_DEVICES.into_iter().enumerate() {
+    for (kind, devices_per_commit) in COMMIT_DEVICES.into_iter().enumerate() {
         for (in_flight, row) in IN_FLIGHT.into_iter().zip(&rows[kind]) {
             print!(
-                "{together:>7} {in_flight:>7} {:>10.0} {:>9.5}",
+                "{devices_per_commit:>7} {in_flight:>7} {:>10.0} {:>9.5}",
                 rig::median(&row.rates),
                 rig::median(&row.syncs)
             );
@@ -87,11 +95,11 @@ fn main() {
                 [] => print!(" {:>7} {:>7}", "", ""),
                 times => print!(" {:>7.2} {:>7.2}", rig::median(times), rig::percentile(times, 99)),
             }
-            for floor in &floor_rows[kind] {
+            for baseline in &baseline_rows[kind] {
                 print!(
                     " | {:>20.0}, {:>6.2}",
-                    rig::median(&floor.rates),
-                    rig::ratio(&row.rates, &floor.rates)
+                    rig::median(&baseline.rates),
+                    rig::ratio(&row.rates, &baseline.rates)
                 );
             }
             println!();
@@ -104,30 +112,30 @@ fn drain(
     core: &mut Core,
     ids: &[Id],
     devices: usize,
-    some: &[usize],
-    together: usize,
+    selected: &[usize],
+    devices_per_commit: usize,
     in_flight: u64,
     row: &mut Row,
 ) {
     let before = core.stat().syncs;
     let (begun, mut last) = (Instant::now(), Position::default());
-    for group in some.chunks(together) {
+    for group in selected.chunks(devices_per_commit) {
         let commit_begun = Instant::now();
-        let mine: Vec<Vec<Id>> = group
+        let group_ids: Vec<Vec<Id>> = group
             .iter()
             .map(|device| (0..DEVICE_MESSAGES).map(|message| ids[message * devices + device]).collect())
             .collect();
-        for id in mine.iter().flatten() {
+        for id in group_ids.iter().flatten() {
             black_box(core.read(*id));
         }
-        last = core.turn(|filling| mine.iter().for_each(|ids| filling.kill(ids)));
+        last = core.turn(|builder| group_ids.iter().for_each(|ids| builder.delete(ids)));
         core.wait(last, in_flight);
         if in_flight == 1 {
             row.commit_ms.push(commit_begun.elapsed().as_secs_f64() * 1e3);
         }
     }
     core.wait(last, 1);
-    let messages = (some.len() * DEVICE_MESSAGES) as f64;
+    let messages = (selected.len() * DEVICE_MESSAGES) as f64;
     row.rates.push(messages / begun.elapsed().as_secs_f64());
     row.syncs.push((core.stat().syncs - before) as f64 / messages);
 }
@@ -157,10 +165,17 @@ impl Log {
         Self { file }
     }
 
-    fn drain(&self, some: &[usize], devices: usize, together: usize, floor: &mut FloorFile, row: &mut Row) {
+    fn drain(
+        &self,
+        selected: &[usize],
+        devices: usize,
+        devices_per_commit: usize,
+        baseline: &mut BaselineFile,
+        row: &mut Row,
+    ) {
         let begun = Instant::now();
         let mut acknowledgements = Vec::new();
-        for group in some.chunks(together) {
+        for group in selected.chunks(devices_per_commit) {
             acknowledgements.clear();
             for number in
                 group.iter().flat_map(|device| (0..DEVICE_MESSAGES).map(move |m| m * devices + device))
@@ -175,8 +190,8 @@ impl Log {
                 let checksum = crc32fast::hash(&acknowledgements[begin..]);
                 acknowledgements.extend_from_slice(&checksum.to_le_bytes());
             }
-            floor.append(&acknowledgements);
+            baseline.append(&acknowledgements);
         }
-        row.rates.push((some.len() * DEVICE_MESSAGES) as f64 / begun.elapsed().as_secs_f64());
+        row.rates.push((selected.len() * DEVICE_MESSAGES) as f64 / begun.elapsed().as_secs_f64());
     }
 }

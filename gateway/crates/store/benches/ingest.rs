@@ -13,7 +13,7 @@ mod rig;
 
 use std::time::{Duration, Instant};
 
-use rig::baseline::{FloorFile, Mode};
+use rig::baseline::{BaselineFile, Mode};
 use rig::{Args, Core};
 use store::{KeyedChange, Position};
 
@@ -41,24 +41,24 @@ fn main() {
     );
     for body_bytes in BODY_BYTES {
         for batch_messages in BATCH_MESSAGES {
-            cell(&args, slice, body_bytes, batch_messages);
+            run_case(&args, slice, body_bytes, batch_messages);
         }
     }
 }
 
-fn cell(args: &Args, slice: Duration, body_bytes: usize, batch_messages: usize) {
-    let mut floors = Mode::ALL.map(|mode| FloorFile::create(&args.path(mode.name()), mode));
-    let mut floor_rates = [const { Vec::new() }; Mode::ALL.len()];
+fn run_case(args: &Args, slice: Duration, body_bytes: usize, batch_messages: usize) {
+    let mut baselines = Mode::ALL.map(|mode| BaselineFile::create(&args.path(mode.name()), mode));
+    let mut baseline_rates = [const { Vec::new() }; Mode::ALL.len()];
     let (mut rates, mut syncs) = ([const { Vec::new() }; 2], [const { Vec::new() }; 2]);
     let (mut core, _) = Core::open(&args.path("store"));
     let bytes = vec![b'b'; batch_messages * (rig::ENVELOPE_BYTES + body_bytes)];
     let body = rig::body(body_bytes);
     for _ in 0..args.runs {
-        for (floor, rates) in floors.iter_mut().zip(&mut floor_rates) {
-            floor.renew();
+        for (baseline, rates) in baselines.iter_mut().zip(&mut baseline_rates) {
+            baseline.reset_if_large();
             let (begun, mut messages) = (Instant::now(), 0);
             while begun.elapsed() < slice {
-                floor.append(&bytes);
+                baseline.append(&bytes);
                 messages += batch_messages;
             }
             rates.push(messages as f64 / begun.elapsed().as_secs_f64());
@@ -67,11 +67,11 @@ fn cell(args: &Args, slice: Duration, body_bytes: usize, batch_messages: usize) 
             let before = core.stat().syncs;
             let (begun, mut messages, mut last) = (Instant::now(), 0, Position::default());
             while begun.elapsed() < slice {
-                last = core.turn(|filling| {
+                last = core.turn(|builder| {
                     for number in messages..messages + batch_messages {
-                        filling.message(number as u64 % OWNERS, &body);
+                        builder.message(number as u64 % OWNERS, &body);
                     }
-                    filling.batch.keyed(None, mark(messages as u64));
+                    builder.batch.keyed(None, mark_change(messages as u64));
                 });
                 messages += batch_messages;
                 core.wait(last, in_flight);
@@ -90,15 +90,15 @@ fn cell(args: &Args, slice: Duration, body_bytes: usize, batch_messages: usize) 
             rate * (body_bytes + rig::ENVELOPE_BYTES) as f64 / 1e6,
             rig::median(&syncs[index])
         );
-        for floor in &floor_rates {
-            print!(" | {:>20.0}, {:>6.2}", rig::median(floor), rig::ratio(&rates[index], floor));
+        for baseline in &baseline_rates {
+            print!(" | {:>20.0}, {:>6.2}", rig::median(baseline), rig::ratio(&rates[index], baseline));
         }
         println!();
     }
 }
 
 /// Returns the key change that accompanies a device's put.
-fn mark(number: u64) -> KeyedChange {
+fn mark_change(number: u64) -> KeyedChange {
     let key = [b"mark/".as_slice(), &(number % OWNERS).to_be_bytes()].concat();
     KeyedChange { key, value: Some(number.to_le_bytes().repeat(2).into()) }
 }

@@ -31,7 +31,7 @@ fn main() {
     let (messages, owners) = args.pick((1_000_000, 100_000), (100_000, 10_000));
     println!("{messages} messages of {BODY_BYTES} bytes, {owners} owners");
     for (number, (_, drained, closed)) in KINDS.into_iter().enumerate() {
-        make(&args.path(&number.to_string()), messages, owners, drained, closed);
+        create_store(&args.path(&number.to_string()), messages, owners, drained, closed);
     }
     let (mut opens, mut firsts) = ([const { Vec::new() }; 4], [const { Vec::new() }; 4]);
     for _ in 0..args.runs {
@@ -61,13 +61,13 @@ fn main() {
     }
 }
 
-fn make(directory: &Path, messages: usize, owners: usize, drained: bool, closed: bool) {
+fn create_store(directory: &Path, messages: usize, owners: usize, drained: bool, closed: bool) {
     let (mut core, _) = Core::open(directory);
     let body = rig::body(BODY_BYTES);
     if drained {
         for _ in 0..TIMES_BEFORE {
             let ids = core.load(messages, owners, &body);
-            core.kill_all(&ids);
+            core.delete_all(&ids);
         }
     }
     core.load(messages, owners, &body);

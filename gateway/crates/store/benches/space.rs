@@ -33,12 +33,12 @@ const BATCH_MESSAGES: usize = 256;
 
 fn main() {
     let Some(args) = Args::parse("space") else { return };
-    come_back(&args);
+    measure_reclaim(&args);
     println!();
-    go_through(&args, if args.long { 10 << 30 } else { args.pick(1 << 30, 512 << 20) });
+    measure_churn(&args, if args.long { 10 << 30 } else { args.pick(1 << 30, 512 << 20) });
 }
 
-fn come_back(args: &Args) {
+fn measure_reclaim(args: &Args) {
     let bytes: usize = args.pick(1 << 30, 128 << 20);
     let seconds: &[u64] = args.pick(&[0, 1, 2, 5, 10, 15, 20, 30, 45, 60], &[0, 1, 5, 10, 15]);
     let directory = args.path("back");
@@ -49,7 +49,7 @@ fn come_back(args: &Args) {
     let (stored, stored_s) = (rig::disk_bytes(&directory), begun.elapsed().as_secs_f64());
     let live = core.stat().live_bytes;
     let begun = Instant::now();
-    core.kill_all(&ids);
+    core.delete_all(&ids);
     println!(
         "1. {} MiB of bodies stored in {stored_s:.1} s and drained in {:.1} s, then at rest",
         bytes >> 20,
@@ -69,7 +69,7 @@ fn come_back(args: &Args) {
     println!("{:>22} {:>10.2} of the live records", "", stored as f64 / live as f64);
     let begun = Instant::now();
     for second in seconds {
-        core.rest((begun + Duration::from_secs(*second)).saturating_duration_since(Instant::now()));
+        core.idle((begun + Duration::from_secs(*second)).saturating_duration_since(Instant::now()));
         row(&format!("{second} s after the drain"), rig::disk_bytes(&directory), &core.stat());
     }
     print_files(&directory);
@@ -91,79 +91,79 @@ fn print_files(directory: &Path) {
 
 /// Samples of the disk usage.
 #[derive(Debug, Default)]
-struct Seen {
+struct DiskSamples {
     disk_max: u64,
     /// The maximum disk usage in excess of 1.15 times the live bytes, measured in segments.
-    beyond_max: f64,
-    beyond: Vec<f64>,
+    excess_max: f64,
+    excess: Vec<f64>,
 }
 
-impl Seen {
-    fn look(&mut self, directory: &Path, stat: &Stat) -> (u64, f64) {
+impl DiskSamples {
+    fn sample(&mut self, directory: &Path, stat: &Stat) -> (u64, f64) {
         let disk = rig::disk_bytes(directory);
-        let beyond = (disk as f64 - 1.15 * stat.live_bytes as f64) / SEGMENT_BYTES;
+        let excess = (disk as f64 - 1.15 * stat.live_bytes as f64) / SEGMENT_BYTES;
         self.disk_max = self.disk_max.max(disk);
-        self.beyond_max = self.beyond_max.max(beyond);
-        self.beyond.push(beyond);
-        (disk, beyond)
+        self.excess_max = self.excess_max.max(excess);
+        self.excess.push(excess);
+        (disk, excess)
     }
 }
 
-fn go_through(args: &Args, bytes: u64) {
-    const LOOK_EVERY: Duration = Duration::from_millis(250);
+fn measure_churn(args: &Args, bytes: u64) {
+    const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
     let directory = args.path("through");
     let (mut core, _) = Core::open(&directory);
     let body = rig::body(BODY_BYTES);
     let mut window: VecDeque<Id> = VecDeque::new();
-    let (mut segment, mut stay) = (0, 0_u64);
-    let mut seen = Seen::default();
-    let (begun, mut looked, mut stored) = (Instant::now(), Instant::now(), 0_u64);
+    let (mut segment, mut retained) = (0, 0_u64);
+    let mut samples = DiskSamples::default();
+    let (begun, mut sampled_at, mut stored) = (Instant::now(), Instant::now(), 0_u64);
     while stored * (BODY_BYTES as u64) < bytes {
-        let die: Vec<Id> = window.drain(..window.len().saturating_sub(WINDOW_MESSAGES)).collect();
-        let last = core.turn(|filling| {
+        let to_delete: Vec<Id> = window.drain(..window.len().saturating_sub(WINDOW_MESSAGES)).collect();
+        let last = core.turn(|builder| {
             for _ in 0..BATCH_MESSAGES {
-                let new = filling.message(stored % OWNERS as u64, &body);
+                let new = builder.message(stored % OWNERS as u64, &body);
                 stored += 1;
                 // Never delete the first message of each segment.
                 if new.place.segment == segment {
                     window.push_back(new.id);
                 } else {
-                    (segment, stay) = (new.place.segment, stay + 1);
+                    (segment, retained) = (new.place.segment, retained + 1);
                 }
             }
-            if !die.is_empty() {
-                filling.kill(&die);
+            if !to_delete.is_empty() {
+                builder.delete(&to_delete);
             }
         });
         core.wait(last, 2);
-        if looked.elapsed() >= LOOK_EVERY {
-            looked = Instant::now();
-            seen.look(&directory, &core.stat());
+        if sampled_at.elapsed() >= SAMPLE_INTERVAL {
+            sampled_at = Instant::now();
+            samples.sample(&directory, &core.stat());
         }
     }
     let seconds = begun.elapsed().as_secs_f64();
     println!(
         "2. {:.1} GiB of bodies through the store in {seconds:.1} s ({:.0} msg/s), {WINDOW_MESSAGES} messages live, \
-         and {stay} that never die",
+         and {retained} that never die",
         bytes as f64 / (1 << 30) as f64,
         stored as f64 / seconds
     );
-    let figures = |when: &str, seen: &mut Seen, core: &Core| {
+    let print_stats = |when: &str, samples: &mut DiskSamples, core: &Core| {
         let stat = core.stat();
-        let (disk, beyond) = seen.look(&directory, &stat);
+        let (disk, excess) = samples.sample(&directory, &stat);
         println!(
-            "{when:>22}: disk {:.1} MiB, live {:.1} MiB, beyond 1.15 x live: {beyond:.2} segments",
+            "{when:>22}: disk {:.1} MiB, live {:.1} MiB, beyond 1.15 x live: {excess:.2} segments",
             disk as f64 / (1 << 20) as f64,
             stat.live_bytes as f64 / (1 << 20) as f64
         );
     };
-    figures("at the end", &mut seen, &core);
+    print_stats("at the end", &mut samples, &core);
     println!(
         "{:>22}: disk {:.1} MiB, beyond 1.15 x live: {:.2} segments at most, {:.2} in the middle",
         "meanwhile",
-        seen.disk_max as f64 / (1 << 20) as f64,
-        seen.beyond_max,
-        rig::median(&seen.beyond)
+        samples.disk_max as f64 / (1 << 20) as f64,
+        samples.excess_max,
+        rig::median(&samples.excess)
     );
     let stat = core.stat();
     println!(
@@ -177,8 +177,8 @@ fn go_through(args: &Args, bytes: u64) {
         stat.checkpoints
     );
     for seconds in [args.pick(5, 2), args.pick(15, 2), args.pick(40, 10)] {
-        core.rest(Duration::from_secs(seconds));
-        figures(&format!("{seconds} s of rest later"), &mut seen, &core);
+        core.idle(Duration::from_secs(seconds));
+        print_stats(&format!("{seconds} s of rest later"), &mut samples, &core);
     }
     print_files(&directory);
     core.close();

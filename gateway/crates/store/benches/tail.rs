@@ -33,7 +33,7 @@ const BODY_BYTES: usize = 1024;
 const OWNERS: usize = 10_000;
 const BATCH_MESSAGES: [usize; 2] = [1, 32];
 /// The body size of the preloaded messages, which is small because they are numerous.
-const MANY_BODY_BYTES: usize = 100;
+const PRELOAD_BODY_BYTES: usize = 100;
 const STEP_MESSAGES: usize = 1000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,7 +59,7 @@ impl Load {
 
 /// Put latencies in milliseconds, with one entry for each time slice.
 #[derive(Debug, Default)]
-struct Waits {
+struct Latencies {
     p50: Vec<f64>,
     p99: Vec<f64>,
     max: Vec<f64>,
@@ -67,7 +67,7 @@ struct Waits {
     touched_percent: Vec<f64>,
 }
 
-impl Waits {
+impl Latencies {
     fn add(&mut self, puts: &[(f64, bool)]) {
         let all: Vec<f64> = puts.iter().map(|put| put.0).collect();
         let touched: Vec<f64> = puts.iter().filter(|put| put.1).map(|put| put.0).collect();
@@ -99,13 +99,13 @@ fn main() {
 }
 
 fn measure(args: &Args, load: Load, batch_messages: usize) {
-    let many = args.pick(1_000_000, 100_000);
+    let preload_count = args.pick(1_000_000, 100_000);
     let directory = args.path(load.name());
     let (mut core, _) = Core::open(&directory);
     if matches!(load, Load::Checkpoints | Load::Backup) {
-        core.load(many, OWNERS, &rig::body(MANY_BODY_BYTES));
+        core.load(preload_count, OWNERS, &rig::body(PRELOAD_BODY_BYTES));
     }
-    let (mut quiet, mut busy) = (Waits::default(), Waits::default());
+    let (mut quiet, mut busy) = (Latencies::default(), Latencies::default());
     let mut bench = Bench {
         core,
         body: rig::body(BODY_BYTES),
@@ -113,24 +113,24 @@ fn measure(args: &Args, load: Load, batch_messages: usize) {
         slice: Duration::from_millis(args.pick(1000, 300)),
         directory: directory.clone(),
         target: args.path("target"),
-        purged: Vec::new(),
+        to_purge: Vec::new(),
     };
-    let mut did = Vec::new();
+    let mut work_done = Vec::new();
     for run in 0..args.runs {
-        bench.prepare(load, args.pick(256 << 20, 192 << 20), many);
+        bench.prepare(load, args.pick(256 << 20, 192 << 20), preload_count);
         // Alternate the order, so that neither measurement is favoured.
         for quiet_now in [run % 2 == 0, run % 2 == 1] {
             bench.core.settle();
             if quiet_now {
-                quiet.add(&bench.quiet());
+                quiet.add(&bench.measure_quiet());
             } else {
-                let (puts, done) = bench.busy(load);
+                let (puts, done) = bench.measure_loaded(load);
                 busy.add(&puts);
-                did.push(done);
+                work_done.push(done);
             }
         }
     }
-    let of = |waits: &Waits| [&waits.p50, &waits.p99, &waits.max].map(|values| rig::median(values));
+    let of = |waits: &Latencies| [&waits.p50, &waits.p99, &waits.max].map(|values| rig::median(values));
     let ([p50, p99, max], [busy_p50, busy_p99, busy_max]) = (of(&quiet), of(&busy));
     let unit = match load {
         Load::Compaction => "MiB moved",
@@ -146,7 +146,7 @@ fn measure(args: &Args, load: Load, batch_messages: usize) {
         rig::ratio(&busy.p99, &quiet.p99),
         rig::median(&busy.touched_percent),
         rig::median(&busy.touched_p99),
-        rig::median(&did)
+        rig::median(&work_done)
     );
     bench.core.close();
     std::fs::remove_dir_all(&directory).unwrap();
@@ -160,30 +160,32 @@ struct Bench {
     directory: PathBuf,
     target: PathBuf,
     /// The messages that remain to be purged.
-    purged: Vec<Id>,
+    to_purge: Vec<Id>,
 }
 
 impl Bench {
     /// Stores the messages that the background load needs. This is not timed.
-    fn prepare(&mut self, load: Load, sparse_bytes: usize, many: usize) {
+    fn prepare(&mut self, load: Load, sparse_bytes: usize, preload_count: usize) {
         match load {
             Load::Compaction => {
                 let ids = self.core.load(sparse_bytes / BODY_BYTES, OWNERS, &self.body);
                 let half: Vec<Id> = ids.into_iter().step_by(2).collect();
-                self.core.kill_all(&half);
+                self.core.delete_all(&half);
             }
-            Load::Purge => self.purged = self.core.load(many, OWNERS, &rig::body(MANY_BODY_BYTES)),
+            Load::Purge => {
+                self.to_purge = self.core.load(preload_count, OWNERS, &rig::body(PRELOAD_BODY_BYTES))
+            }
             Load::Checkpoints | Load::Backup => {}
         }
     }
 
     /// Measures puts without background work.
-    fn quiet(&mut self) -> Vec<(f64, bool)> {
+    fn measure_quiet(&mut self) -> Vec<(f64, bool)> {
         let (begun, mut puts) = (Instant::now(), Vec::new());
         while begun.elapsed() < self.slice {
             let put = Instant::now();
-            let last = self.core.bare_turn(|filling| {
-                (0..self.batch_messages).for_each(|owner| _ = filling.message(owner as u64, &self.body));
+            let last = self.core.bare_turn(|builder| {
+                (0..self.batch_messages).for_each(|owner| _ = builder.message(owner as u64, &self.body));
             });
             self.core.wait(last, 1);
             puts.push((put.elapsed().as_secs_f64() * 1e3, false));
@@ -192,7 +194,7 @@ impl Bench {
     }
 
     /// Measures puts under a background load. Also returns the amount of background work done.
-    fn busy(&mut self, load: Load) -> (Vec<(f64, bool)>, f64) {
+    fn measure_loaded(&mut self, load: Load) -> (Vec<(f64, bool)>, f64) {
         let (mut moved, mut checkpoints) = (self.core.stat().moved_bytes, self.core.stat().checkpoints);
         let copier = (load == Load::Backup).then(|| Copier::start(&self.directory, &self.target));
         let (moved_before, checkpoints_before) = (moved, checkpoints);
@@ -203,12 +205,12 @@ impl Bench {
         loop {
             let in_time = begun.elapsed() < self.slice;
             // A purge or backup is measured until it completes.
-            let goes_on = match (load, &copier) {
-                (Load::Purge, _) => !self.purged.is_empty(),
+            let keep_running = match (load, &copier) {
+                (Load::Purge, _) => !self.to_purge.is_empty(),
                 (_, Some(copier)) => in_time || copier.is_busy(),
                 _ => in_time,
             };
-            if !goes_on {
+            if !keep_running {
                 break;
             }
             let put = Instant::now();
@@ -216,16 +218,16 @@ impl Bench {
                 self.core.maintain();
             }
             let step: Vec<Id> = match load {
-                Load::Purge => self.purged.split_off(self.purged.len().saturating_sub(STEP_MESSAGES)),
+                Load::Purge => self.to_purge.split_off(self.to_purge.len().saturating_sub(STEP_MESSAGES)),
                 _ => Vec::new(),
             };
             if let Some(copier) = copier.as_ref().filter(|_| in_time) {
-                copier.give(&mut self.core);
+                copier.request_snapshot(&mut self.core);
             }
-            let last = self.core.turn(|filling| {
-                (0..self.batch_messages).for_each(|owner| _ = filling.message(owner as u64, &self.body));
+            let last = self.core.turn(|builder| {
+                (0..self.batch_messages).for_each(|owner| _ = builder.message(owner as u64, &self.body));
                 if !step.is_empty() {
-                    filling.kill(&step);
+                    builder.delete(&step);
                 }
             });
             self.core.wait(last, 1);
@@ -243,13 +245,13 @@ impl Bench {
             }
             (moved, checkpoints) = (stat.moved_bytes, stat.checkpoints);
         }
-        let did = match load {
+        let work_done = match load {
             Load::Compaction => (moved - moved_before) as f64 / (1 << 20) as f64,
             Load::Checkpoints => (checkpoints - checkpoints_before) as f64,
             Load::Backup => copier.map(Copier::stop).unwrap_or_default() as f64 / (1 << 20) as f64,
             Load::Purge => purged as f64 / 1e3,
         };
-        (puts, did)
+        (puts, work_done)
     }
 }
 
@@ -268,7 +270,7 @@ impl Copier {
         let thread = std::thread::spawn(move || {
             let mut bytes = 0;
             for (number, ticket) in queue.iter().enumerate() {
-                let point = Snapshot::of(ticket, &directory, 0).unwrap();
+                let point = Snapshot::from_ticket(ticket, &directory, 0).unwrap();
                 bytes += point.copy_to(&target.join(number.to_string()), false).unwrap().bytes_copied;
                 done.store(false, Ordering::Release);
             }
@@ -285,7 +287,7 @@ impl Copier {
     }
 
     /// Requests another snapshot if the previous one has been copied.
-    fn give(&self, core: &mut Core) {
+    fn request_snapshot(&self, core: &mut Core) {
         if !self.is_busy() {
             self.busy.store(true, Ordering::Release);
             self.tickets.send(core.store.snapshot()).unwrap();

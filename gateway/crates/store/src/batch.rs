@@ -9,10 +9,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::format::record;
-use crate::head::Head;
-use crate::layout::{GroupPlan, Layout, Spot};
+use crate::head::JournalHead;
+use crate::layout::{GroupPlan, JournalOffset, Layout};
 use crate::{
-    BodyFile, BodyRef, Id, OwnerId, Place, Position, ReadRecord, Record, RecoveredMessage, StoreError, UnitId,
+    BodyFile, BodyRef, Id, Location, OwnerId, Position, ReadRecord, Record, RecoveredMessage, StoreError,
+    UnitId,
 };
 
 /// A message to be stored.
@@ -67,16 +68,16 @@ pub struct Stored {
     /// The order key.
     pub order: u64,
     /// The location at which the record will be written.
-    pub place: Place,
+    pub place: Location,
 }
 
 /// The deletion of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Kill {
+pub struct Deletion {
     /// The message id.
     pub id: Id,
     /// The location of the message's record.
-    pub place: Place,
+    pub place: Location,
 }
 
 /// A change of keyed state, which sets or removes one key.
@@ -94,15 +95,15 @@ pub struct Commit {
     /// The unit to commit, or `None` if no records were written ahead.
     pub unit: Option<UnitId>,
     /// The messages to delete.
-    pub kills: Vec<Kill>,
+    pub kills: Vec<Deletion>,
     /// The keys to set or remove.
     pub changes: Vec<KeyedChange>,
 }
 
 impl Commit {
     /// Deletes a message as part of this commit.
-    pub fn kill(&mut self, id: Id, place: Place) {
-        self.kills.push(Kill { id, place });
+    pub fn delete(&mut self, id: Id, place: Location) {
+        self.kills.push(Deletion { id, place });
     }
 
     /// Sets a key.
@@ -127,7 +128,7 @@ pub struct Prepare {
     /// The unit to prepare, including all records already written in it.
     pub unit: UnitId,
     /// The messages that the commit will delete.
-    pub kills: Vec<Kill>,
+    pub kills: Vec<Deletion>,
     /// The caller's description of the unit, such as the transaction manager's id for it.
     pub note: Bytes,
 }
@@ -142,7 +143,7 @@ pub enum Op {
     /// A commit record.
     Commit(Commit),
     /// The rollback of a unit, with the messages that were written in it.
-    BackOut(UnitId, Vec<Kill>),
+    BackOut(UnitId, Vec<Deletion>),
     /// A prepare record.
     Prepare(Prepare),
     /// Copies of live records that compaction is moving. Only [`crate::Store::compact`] adds this.
@@ -153,26 +154,26 @@ pub enum Op {
 #[derive(Debug, Clone)]
 pub struct MovedRecord {
     /// The old location.
-    pub(crate) from: Place,
+    pub(crate) from: Location,
     pub(crate) bytes: Bytes,
     /// Whether the record's unit is still open or prepared.
     pub(crate) undecided: bool,
-    pub(crate) what: MovedWhat,
+    pub(crate) kind: MovedKind,
 }
 
 /// The kind of record that was copied.
 #[derive(Debug, Clone)]
-pub(crate) enum MovedWhat {
+pub(crate) enum MovedKind {
     Message {
         id: Id,
         /// The unit in which the message was written, even if that has since committed.
         unit: Option<UnitId>,
         /// Whether the caller still refers to the old location.
-        kept: bool,
+        old_location_in_use: bool,
     },
     Keyed(Vec<u8>),
     /// A keyed change or the prepare record of an open or prepared unit.
-    OfUnit(UnitId),
+    UnitRecord(UnitId),
 }
 
 /// The records of one iteration of the core's loop.
@@ -185,39 +186,39 @@ pub struct Batch {
     pub(crate) next_unit: u64,
     pub(crate) ops: Vec<Op>,
     /// The location of each operation's record.
-    pub(crate) places: Vec<Place>,
+    pub(crate) locations: Vec<Location>,
     /// The index in `ops` of each message. The messages have consecutive ids.
     pub(crate) messages: Vec<u32>,
     pub(crate) groups: Vec<GroupPlan>,
     /// The end offsets of the segments that this batch fills.
-    pub(crate) left: Vec<Spot>,
+    pub(crate) segment_ends: Vec<JournalOffset>,
     pub(crate) bytes: usize,
     /// The length of the body parts that are stored in body files, which the batch also keeps in memory.
     pub(crate) file_bytes: usize,
     /// Taken from `head` when the first record is added. Until then the committer may still append a mark
     /// group.
     layout: Option<Layout>,
-    head: Arc<Head>,
+    head: Arc<JournalHead>,
 }
 
 impl Batch {
     /// Creates a batch that belongs to no store, for testing state machines that write to a batch.
     pub fn detached(start: u32) -> Self {
-        let layout = Layout::new(DETACHED_SEGMENT_BYTES, Spot { segment: 1, offset: 0 }, 0, 0);
-        Self::new(Position { start, batch: 1 }, 1, 1, Arc::new(Head::new(layout)))
+        let layout = Layout::new(DETACHED_SEGMENT_BYTES, JournalOffset { segment: 1, offset: 0 }, 0, 0);
+        Self::new(Position { start, batch: 1 }, 1, 1, Arc::new(JournalHead::new(layout)))
     }
 
     /// Creates a batch whose message and unit ids begin at the given counters.
-    pub(crate) fn new(position: Position, next_id: u64, next_unit: u64, head: Arc<Head>) -> Self {
+    pub(crate) fn new(position: Position, next_id: u64, next_unit: u64, head: Arc<JournalHead>) -> Self {
         Self {
             position,
             next_id,
             next_unit,
             ops: Vec::new(),
-            places: Vec::new(),
+            locations: Vec::new(),
             messages: Vec::new(),
             groups: Vec::new(),
-            left: Vec::new(),
+            segment_ends: Vec::new(),
             bytes: 0,
             file_bytes: 0,
             layout: None,
@@ -247,7 +248,7 @@ impl Batch {
         let id = Id::new(self.position.start, self.next_id);
         self.next_id += 1;
         let order = message.order.unwrap_or(id.as_u64());
-        let place = self.place(record::message_length(&message), 1, record::MESSAGE_LINE);
+        let place = self.allocate(record::message_length(&message), 1, record::MESSAGE_LINE);
         let stored = Stored { id, order, place };
         self.messages.push(self.ops.len() as u32);
         if let Some(file) = &message.file {
@@ -259,7 +260,7 @@ impl Batch {
 
     /// Adds a change of keyed state. It takes effect when `unit` commits, or immediately without a unit.
     pub fn keyed(&mut self, unit: Option<UnitId>, change: KeyedChange) {
-        let place = self.place(record::keyed_length(&change), 1, record::SHORT_LINE);
+        let place = self.allocate(record::keyed_length(&change), 1, record::SHORT_LINE);
         self.push(Op::Keyed(unit, change), place);
     }
 
@@ -268,28 +269,28 @@ impl Batch {
         if !commit.is_empty() {
             let records = 1 + commit.changes.len() as u32;
             let lines = u64::from(records) * record::SHORT_LINE;
-            let place = self.place(record::commit_length(&commit), records, lines);
+            let place = self.allocate(record::commit_length(&commit), records, lines);
             self.push(Op::Commit(commit), place);
         }
     }
 
     /// Rolls back a unit. `written` lists the messages that were written in it.
-    pub fn back_out(&mut self, unit: UnitId, written: Vec<Kill>) {
-        let place = self.place(record::SHORT_HEAD, 1, record::SHORT_LINE);
+    pub fn back_out(&mut self, unit: UnitId, written: Vec<Deletion>) {
+        let place = self.allocate(record::SHORT_HEAD, 1, record::SHORT_LINE);
         self.push(Op::BackOut(unit, written), place);
     }
 
     /// Adds a prepare record, which makes the unit survive a restart.
     pub fn prepare(&mut self, prepare: Prepare) {
-        let place = self.place(record::prepare_length(&prepare), 1, record::SHORT_LINE);
+        let place = self.allocate(record::prepare_length(&prepare), 1, record::SHORT_LINE);
         self.push(Op::Prepare(prepare), place);
     }
 
     /// Adds copies of records for compaction, and returns their new locations.
-    pub(crate) fn moved(&mut self, moved: Vec<MovedRecord>) -> Vec<Place> {
+    pub(crate) fn add_moved(&mut self, moved: Vec<MovedRecord>) -> Vec<Location> {
         let lines = record::moved_lines_length(&moved);
-        let place = self.place(record::moved_length(&moved), 1 + moved.len() as u32, lines);
-        let places = record::moved_places(&moved, place).collect();
+        let place = self.allocate(record::moved_length(&moved), 1 + moved.len() as u32, lines);
+        let places = record::moved_locations(&moved, place).collect();
         self.push(Op::Moved(moved), place);
         places
     }
@@ -314,7 +315,7 @@ impl Batch {
         let (stored, message) = self.find(id)?;
         let NewMessage { owner, envelope, body, file, .. } = message.clone();
         let record = Record { owner, envelope, body, file };
-        Some(BodyRef::new(id, stored.place, Arc::new(Added(record))))
+        Some(BodyRef::new(id, stored.place, Arc::new(UnsubmittedRecord(record))))
     }
 
     /// Returns the message with this id, if it is in this batch.
@@ -331,40 +332,40 @@ impl Batch {
     pub(crate) fn seal(&mut self) {
         if let Some(mut layout) = self.layout.take() {
             layout.close();
-            self.head.give_back(layout);
+            self.head.finish_batch(layout);
         }
     }
 
-    fn place(&mut self, bytes: u64, records: u32, lines: u64) -> Place {
+    fn allocate(&mut self, bytes: u64, records: u32, lines: u64) -> Location {
         self.bytes = self.bytes.saturating_add(usize::try_from(bytes).unwrap_or(usize::MAX));
-        let layout = self.layout.get_or_insert_with(|| self.head.take());
+        let layout = self.layout.get_or_insert_with(|| self.head.begin_batch());
         let before = layout.end_of_group();
-        let (place, opened) = layout.place(bytes, records, lines);
+        let (place, opened) = layout.allocate(bytes, records, lines);
         if place.segment != before.segment {
-            self.left.push(before);
+            self.segment_ends.push(before);
         }
-        if let Some(spot) = opened {
-            self.groups.push(GroupPlan { spot, first_record: place.record, first_op: self.ops.len() });
+        if let Some(position) = opened {
+            self.groups.push(GroupPlan { position, first_record: place.record, first_op: self.ops.len() });
         }
         place
     }
 
-    fn push(&mut self, op: Op, place: Place) {
+    fn push(&mut self, op: Op, place: Location) {
         self.ops.push(op);
-        self.places.push(place);
+        self.locations.push(place);
     }
 }
 
 /// A message in a batch that has not been submitted yet.
 #[derive(Debug)]
-struct Added(Record);
+struct UnsubmittedRecord(Record);
 
-impl ReadRecord for Added {
-    fn read(&self, _id: Id, _place: Place) -> Result<Record, StoreError> {
+impl ReadRecord for UnsubmittedRecord {
+    fn read(&self, _id: Id, _place: Location) -> Result<Record, StoreError> {
         Ok(self.0.clone())
     }
 
-    fn is_cached(&self, _place: Place) -> bool {
+    fn is_cached(&self, _place: Location) -> bool {
         true
     }
 }
@@ -377,15 +378,15 @@ mod tests {
 
     /// The core limits a batch by its size, so every kind of record must count towards it.
     #[test]
-    fn every_record_counts() {
+    fn every_record_adds_to_batch_size() {
         let mut batch = Batch::detached(1);
         let unit = batch.new_unit();
-        let (id, place) = (Id::new(1, 1), Place::default());
+        let (id, place) = (Id::new(1, 1), Location::default());
         let change = KeyedChange { key: vec![b'k'; 10], value: Some(Bytes::from(vec![0; 1_000])) };
         let mut commit = Commit::default();
         commit.set(vec![b'k'; 10], vec![0; 1_000]);
-        (0..100).for_each(|_| commit.kill(id, place));
-        let kills = vec![Kill { id, place }; 100];
+        (0..100).for_each(|_| commit.delete(id, place));
+        let kills = vec![Deletion { id, place }; 100];
         let message = NewMessage {
             unit: Some(unit),
             owner: OwnerId(1),
@@ -411,7 +412,7 @@ mod tests {
             assert!(batch.bytes() - before >= least, "{:?}", batch.ops().last());
         }
         // The size equals the distance from the first record to where the next one would begin.
-        let end = batch.place(1, 1, 1);
-        assert_eq!(batch.places[0].offset as usize + batch.bytes() - 1, end.offset as usize);
+        let end = batch.allocate(1, 1, 1);
+        assert_eq!(batch.locations[0].offset as usize + batch.bytes() - 1, end.offset as usize);
     }
 }

@@ -25,7 +25,7 @@ pub(crate) fn path_of(number: u64) -> String {
 
 /// A record's reference to a body file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct BodyName {
+pub(crate) struct BodyFileRef {
     pub(crate) number: u64,
     pub(crate) length: u64,
     pub(crate) checksum: u32,
@@ -35,8 +35,8 @@ pub(crate) struct BodyName {
 /// to it.
 #[derive(Debug, Clone)]
 pub struct BodyFile {
-    pub(crate) name: BodyName,
-    pub(crate) guard: Arc<Guard>,
+    pub(crate) name: BodyFileRef,
+    pub(crate) guard: Arc<RemovalGuard>,
 }
 
 impl PartialEq for BodyFile {
@@ -54,7 +54,7 @@ impl BodyFile {
     }
 
     /// Returns whether other handles to the file exist.
-    pub(crate) fn is_held(&self) -> bool {
+    pub(crate) fn is_shared(&self) -> bool {
         Arc::strong_count(&self.guard) > 1
     }
 
@@ -62,16 +62,19 @@ impl BodyFile {
     pub(crate) fn remove(&self) {
         let (files, path) = (self.guard.files.as_ref(), path_of(self.name.number));
         if let Err(error) = files.remove(&path) {
-            tracing::warn!(%error, path = files.show(&path), "cannot remove an unused body file");
+            tracing::warn!(%error, path = files.display_path(&path), "cannot remove an unused body file");
         }
     }
 
     /// Reads the file, and verifies its length and checksum.
     pub(crate) fn read(&self) -> Result<Vec<u8>, StoreError> {
-        let BodyName { number, length, checksum } = self.name;
+        let BodyFileRef { number, length, checksum } = self.name;
         let (files, path) = (self.guard.files.as_ref(), path_of(number));
-        let damaged =
-            |what: &str| StoreError::Damaged { path: files.show(&path), offset: 0, what: what.to_owned() };
+        let damaged = |what: &str| StoreError::Damaged {
+            path: files.display_path(&path),
+            offset: 0,
+            what: what.to_owned(),
+        };
         let file = files.open(&path).map_err(failed(files, "open", &path))?;
         let file = file.ok_or_else(|| damaged("a body file is missing"))?;
         if file.length().map_err(failed(files, "read", &path))? != length {
@@ -88,27 +91,27 @@ impl BodyFile {
 
 /// Removes a body file when its last handle is dropped, unless a record has referred to it.
 #[derive(Debug)]
-pub(crate) struct Guard {
+pub(crate) struct RemovalGuard {
     files: Arc<dyn Files>,
     number: u64,
     /// Whether a record has referred to the file, so that the journal is responsible for removing it.
-    named: AtomicBool,
+    is_referenced: AtomicBool,
 }
 
-impl Guard {
+impl RemovalGuard {
     /// Marks the file as referenced by a record, which makes the journal responsible for removing it.
-    pub(crate) fn name(&self) {
-        self.named.store(true, Ordering::Release);
+    pub(crate) fn mark_referenced(&self) {
+        self.is_referenced.store(true, Ordering::Release);
     }
 }
 
-impl Drop for Guard {
+impl Drop for RemovalGuard {
     fn drop(&mut self) {
-        if !self.named.load(Ordering::Acquire) {
+        if !self.is_referenced.load(Ordering::Acquire) {
             let (files, path) = (Arc::clone(&self.files), path_of(self.number));
             let remove = move || {
                 if let Err(error) = files.remove(&path) {
-                    tracing::warn!(%error, path = files.show(&path), "cannot remove an unused body file");
+                    tracing::warn!(%error, path = files.display_path(&path), "cannot remove an unused body file");
                 }
             };
             // Removing a large file can be slow, and this may be the core's thread. Tests remove it inline,
@@ -142,7 +145,7 @@ impl BodyFiles {
     pub fn write(&self, bytes: &[u8]) -> Result<BodyFile, StoreError> {
         let number = Id::new(self.start, self.next.fetch_add(1, Ordering::Relaxed)).as_u64();
         let (files, path) = (self.files.as_ref(), path_of(number));
-        let name = BodyName { number, length: bytes.len() as u64, checksum: crc32fast::hash(bytes) };
+        let name = BodyFileRef { number, length: bytes.len() as u64, checksum: crc32fast::hash(bytes) };
         let file = files.create(&path, name.length).map_err(failed(files, "create", &path))?;
         // Create the handle first, so that any failure below removes the file.
         let body = self.handle(name);
@@ -156,11 +159,15 @@ impl BodyFiles {
     }
 
     /// Returns a handle to an existing file.
-    pub(crate) fn handle(&self, name: BodyName) -> BodyFile {
+    pub(crate) fn handle(&self, name: BodyFileRef) -> BodyFile {
         let files = Arc::clone(&self.files);
         BodyFile {
             name,
-            guard: Arc::new(Guard { files, number: name.number, named: AtomicBool::new(false) }),
+            guard: Arc::new(RemovalGuard {
+                files,
+                number: name.number,
+                is_referenced: AtomicBool::new(false),
+            }),
         }
     }
 }

@@ -32,7 +32,7 @@ pub(crate) trait Files: Send + Sync + Debug {
     /// Locks a file until the guard is dropped. Returns `None` if another process holds the lock.
     fn lock(&self, path: &str) -> io::Result<Option<Box<dyn Lock>>>;
     /// Returns the full path, for error messages and logs.
-    fn show(&self, path: &str) -> String;
+    fn display_path(&self, path: &str) -> String;
     /// Returns whether the files exceed a size limit other than the disk's capacity. Writes still succeed.
     fn is_over_quota(&self) -> bool {
         false
@@ -53,8 +53,8 @@ pub(crate) trait Lock: Send + Sync + Debug {
 /// Fails if the data directory is not the one that was locked. Call this before using a path: if the
 /// directory was replaced, open handles keep writing to the unreachable old one, while paths resolve to the
 /// new one.
-pub(crate) fn still_ours(files: &dyn Files, lock: &dyn Lock) -> Result<(), StoreError> {
-    if lock.is_in_place() { Ok(()) } else { Err(StoreError::Replaced { directory: files.show("") }) }
+pub(crate) fn check_not_replaced(files: &dyn Files, lock: &dyn Lock) -> Result<(), StoreError> {
+    if lock.is_in_place() { Ok(()) } else { Err(StoreError::Replaced { directory: files.display_path("") }) }
 }
 
 /// An open file, which stays readable after its removal.
@@ -88,6 +88,6 @@ pub(crate) fn failed(
     action: &'static str,
     path: &str,
 ) -> impl FnOnce(io::Error) -> StoreError + use<> {
-    let path = files.show(path);
+    let path = files.display_path(path);
     move |error| StoreError::Io { action, path, error: error.to_string() }
 }

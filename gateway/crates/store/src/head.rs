@@ -3,11 +3,11 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::layout::{Layout, Spot};
+use crate::layout::{JournalOffset, Layout};
 
 /// The offset of the next group, and the reservations that prevent it from moving.
 #[derive(Debug)]
-pub(crate) struct Head {
+pub(crate) struct JournalHead {
     state: Mutex<State>,
 }
 
@@ -15,41 +15,41 @@ pub(crate) struct Head {
 struct State {
     layout: Layout,
     /// Whether the core is laying out a batch at this offset.
-    taken: bool,
+    has_open_batch: bool,
     /// The number of checkpoints taken at this offset that the committer has not received yet.
-    promised: u32,
+    pending_checkpoints: u32,
 }
 
-impl Head {
+impl JournalHead {
     pub(crate) fn new(layout: Layout) -> Self {
-        Self { state: Mutex::new(State { layout, taken: false, promised: 0 }) }
+        Self { state: Mutex::new(State { layout, has_open_batch: false, pending_checkpoints: 0 }) }
     }
 
     /// Reserves the layout for a batch, when its first record is added.
-    pub(crate) fn take(&self) -> Layout {
+    pub(crate) fn begin_batch(&self) -> Layout {
         let mut state = self.lock();
-        state.taken = true;
+        state.has_open_batch = true;
         state.layout
     }
 
     /// Stores the layout as it is after a submitted batch, and ends the reservation.
-    pub(crate) fn give_back(&self, layout: Layout) {
+    pub(crate) fn finish_batch(&self, layout: Layout) {
         let mut state = self.lock();
         state.layout = layout;
-        state.taken = false;
+        state.has_open_batch = false;
     }
 
     /// Ends the reservation of a batch that was dropped without being submitted. Called when a new batch
     /// begins.
-    pub(crate) fn release(&self) {
-        self.lock().taken = false;
+    pub(crate) fn cancel_batch(&self) {
+        self.lock().has_open_batch = false;
     }
 
     /// Allocates a block for a mark group, if the journal is written up to `written` and that offset is not
     /// reserved.
-    pub(crate) fn take_mark(&self, written: Spot) -> Option<Spot> {
+    pub(crate) fn take_mark(&self, written: JournalOffset) -> Option<JournalOffset> {
         let mut state = self.lock();
-        if state.taken || state.promised > 0 || state.layout.spot() != written {
+        if state.has_open_batch || state.pending_checkpoints > 0 || state.layout.next_offset() != written {
             return None;
         }
         state.layout.take_mark()
@@ -57,31 +57,31 @@ impl Head {
 
     /// Switches to the next segment, whose first block is for a mark group, and returns the end of the old
     /// segment. Returns `None` while a batch or a pending checkpoint has reserved the current offset.
-    pub(crate) fn leave_segment(&self) -> Option<Spot> {
+    pub(crate) fn roll_segment(&self) -> Option<JournalOffset> {
         let mut state = self.lock();
-        if state.taken || state.promised > 0 {
+        if state.has_open_batch || state.pending_checkpoints > 0 {
             return None;
         }
-        Some(state.layout.leave_segment())
+        Some(state.layout.roll_segment())
     }
 
     /// Returns the offset of the next group for a checkpoint. No mark group is appended until
-    /// [`Head::captured`] is called.
-    pub(crate) fn promise(&self) -> Spot {
+    /// [`JournalHead::unpin`] is called.
+    pub(crate) fn pin_for_checkpoint(&self) -> JournalOffset {
         let mut state = self.lock();
-        state.promised += 1;
-        state.layout.spot()
+        state.pending_checkpoints += 1;
+        state.layout.next_offset()
     }
 
     /// Ends a checkpoint's reservation, once the committer has received the checkpoint.
-    pub(crate) fn captured(&self) {
+    pub(crate) fn unpin(&self) {
         let mut state = self.lock();
-        state.promised = state.promised.saturating_sub(1);
+        state.pending_checkpoints = state.pending_checkpoints.saturating_sub(1);
     }
 
     /// Returns the offset of the next group.
-    pub(crate) fn spot(&self) -> Spot {
-        self.lock().layout.spot()
+    pub(crate) fn next_offset(&self) -> JournalOffset {
+        self.lock().layout.next_offset()
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -106,22 +106,22 @@ impl History {
         let (Some([first_ms, ..]), Some([last_ms, ..])) = (events.first(), events.last()) else {
             return Ok(());
         };
-        let has_room = |extent: &Extent| {
+        let has_capacity = |extent: &Extent| {
             extent.disk_bytes < self.bytes_max / DATABASES
                 && last_ms.saturating_sub(extent.first_ms) < self.age_ms_max / DATABASES
         };
         // After an error `self.newest` stays empty, so the next call starts a new database.
-        let (table, mut extent) = match self.newest.take().zip(self.extents.back().copied().filter(has_room))
-        {
-            Some(newest) => newest,
-            None => {
-                let number = self.folder.tables().last().map_or(1, |last| last.wrapping_add(1));
-                let table = self.folder.open(number).inspect_err(|_| self.folder.delete(number))?;
-                let extent = Extent { number, first_ms: *first_ms, ..Extent::default() };
-                self.extents.push_back(extent);
-                (table, extent)
-            }
-        };
+        let (table, mut extent) =
+            match self.newest.take().zip(self.extents.back().copied().filter(has_capacity)) {
+                Some(newest) => newest,
+                None => {
+                    let number = self.folder.tables().last().map_or(1, |last| last.wrapping_add(1));
+                    let table = self.folder.open(number).inspect_err(|_| self.folder.delete(number))?;
+                    let extent = Extent { number, first_ms: *first_ms, ..Extent::default() };
+                    self.extents.push_back(extent);
+                    (table, extent)
+                }
+            };
         for pack in events.chunks(PACK_EVENTS) {
             let key = extent.packs.to_be_bytes();
             table.put(&key, packing::pack(&key, pack.iter().copied()))?;
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn events_survive_a_restart_until_they_are_too_old() {
+    fn events_survive_restart_until_expired() {
         let directory = tempfile::tempdir().unwrap();
         let open = || History::open(directory.path(), Duration::from_millis(4_000), 1 << 30);
         let events: Vec<Event> = (0..3_000).map(|at| [at, at * 7, 1, 2]).collect();
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_events_make_room_and_a_damaged_part_is_dropped() {
+    fn oldest_and_damaged_databases_are_dropped() {
         const BYTES_MAX: u64 = 4 << 20;
         let directory = tempfile::tempdir().unwrap();
         let mut history = History::open(directory.path(), Duration::MAX, BYTES_MAX);

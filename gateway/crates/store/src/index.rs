@@ -24,21 +24,21 @@ use std::time::{Duration, Instant};
 pub(crate) use buffer::Buffer;
 pub(crate) use indexer::rebuild_at_start;
 use indexer::{Flush, Indexer, Shared, Worker};
-use lookup::Wanted;
+use lookup::Query;
 pub use lookup::{Candidates, Lookup};
 pub use manifest::IndexStat;
 pub(crate) use manifest::{IndexedSegment, stopped_stat};
 pub(crate) use row::Row;
-pub(crate) use saved::Saved;
+pub(crate) use saved::SavedIndex;
 pub use scratch::ColdIndex;
 
 use crate::format::checkpoint::Checkpoint;
 use crate::journal::Segments;
-use crate::layout::Spot;
+use crate::layout::JournalOffset;
 use crate::ledger::Ledger;
 use crate::planted::{Bug, is_planted};
 use crate::table::Folder;
-use crate::{Batch, Id, Op, OwnerId, RecoveredMessage, Room, StoreError};
+use crate::{Batch, DiskSpace, Id, Op, OwnerId, RecoveredMessage, StoreError};
 
 pub(crate) const DIRECTORY: &str = "index";
 /// The default memory budget for a rebuild.
@@ -51,7 +51,7 @@ thread_local! {
     /// The number of starts on this thread that found an outdated index.
     pub(crate) static STALE_INDEXES: std::cell::Cell<u32> = const { std::cell::Cell::new(0) };
     /// The number of starts on this thread whose rebuilt index did not match the journal.
-    pub(crate) static WRONG_REBUILDS: std::cell::Cell<u32> = const { std::cell::Cell::new(0) };
+    pub(crate) static MISMATCHED_REBUILDS: std::cell::Cell<u32> = const { std::cell::Cell::new(0) };
 }
 
 /// A summary of an owner's offloaded messages, which are all of its live messages with an id up to `last`.
@@ -87,7 +87,7 @@ impl Summary {
 
 /// The configuration of the index: its folder, and the owners whose messages it covers.
 #[derive(Debug, Clone)]
-pub(crate) struct Setup {
+pub(crate) struct IndexConfig {
     pub(crate) folder: Arc<dyn Folder>,
     pub(crate) owners: RangeInclusive<u64>,
     /// The memory budget of a rebuild.
@@ -117,9 +117,9 @@ pub(crate) struct Index {
 
 /// The initial state of the index, produced by recovery.
 #[derive(Debug)]
-pub(crate) struct Resumed {
+pub(crate) struct RecoveredIndex {
     /// The existing index, or `None` if it must be rebuilt.
-    pub(crate) saved: Option<Saved>,
+    pub(crate) saved: Option<SavedIndex>,
     /// The rows for records that the saved index does not cover.
     pub(crate) buffer: Buffer,
     /// The owners whose messages recovery returns to the caller.
@@ -127,8 +127,12 @@ pub(crate) struct Resumed {
 }
 
 impl Index {
-    pub(crate) fn start(setup: &Setup, resumed: Resumed, has_thread: bool) -> Result<Self, StoreError> {
-        let Resumed { mut saved, buffer, open } = resumed;
+    pub(crate) fn start(
+        setup: &IndexConfig,
+        resumed: RecoveredIndex,
+        has_thread: bool,
+    ) -> Result<Self, StoreError> {
+        let RecoveredIndex { mut saved, buffer, open } = resumed;
         let summaries = saved.iter_mut().flat_map(|saved| std::mem::take(&mut saved.summaries));
         let recovered = summaries.map(|(owner, summary)| (OwnerId(owner), summary)).collect();
         let changed =
@@ -150,8 +154,8 @@ impl Index {
     }
 
     /// Buffers the rows of a batch that is being submitted.
-    pub(crate) fn enter(&mut self, batch: &Batch) {
-        for (op, place) in batch.ops.iter().zip(&batch.places) {
+    pub(crate) fn add_batch(&mut self, batch: &Batch) {
+        for (op, place) in batch.ops.iter().zip(&batch.locations) {
             self.buffer.add_op(op, *place);
             if let Op::Message(_, message) = op
                 && self.buffer.is_indexed(message.owner)
@@ -168,7 +172,7 @@ impl Index {
     }
 
     /// Returns whether the index needs a checkpoint, to flush its buffer or to retry after a failure.
-    pub(crate) fn wants_checkpoint(&mut self, is_idle: bool) -> bool {
+    pub(crate) fn needs_checkpoint(&mut self, is_idle: bool) -> bool {
         let is_behind = self.shared.is_damaged.load(Ordering::Relaxed) || self.shared.published().is_unsaved;
         if is_behind && self.frozen.is_empty() && self.last_retry.is_none_or(|at| at.elapsed() >= RETRY_AFTER)
         {
@@ -179,7 +183,7 @@ impl Index {
     }
 
     /// Prepares the flush for a new checkpoint, and merges in the flush of an abandoned checkpoint.
-    pub(crate) fn stage(&mut self, ledger: &Ledger, position: Spot) {
+    pub(crate) fn stage(&mut self, ledger: &Ledger, position: JournalOffset) {
         self.release_buffers();
         let buffer = Arc::new(self.buffer.take());
         self.frozen.push_back((self.epoch, Arc::clone(&buffer)));
@@ -191,16 +195,16 @@ impl Index {
             summaries: self.changed.drain().collect(),
             open: self.open.iter().copied().collect(),
             rebuild_from: None,
-            has_room: true,
+            has_disk_space: true,
         };
         self.changed.shrink_to_fit();
         self.open.shrink_to(2 * self.open.len());
         self.epoch += 1;
-        self.staged = Some(flush.after(self.staged.take()));
+        self.staged = Some(flush.merge_earlier(self.staged.take()));
     }
 
     /// Starts the staged flush. Its checkpoint must be durable.
-    pub(crate) fn flush(&mut self, checkpoint: Checkpoint, segments: &Segments, room: Room) {
+    pub(crate) fn flush(&mut self, checkpoint: Checkpoint, segments: &Segments, disk_space: DiskSpace) {
         // During shutdown, a second checkpoint can be staged before the first is durable. If the second
         // fails, nothing is flushed.
         let Some(flush) = self.staged.take_if(|flush| flush.checkpoint.position == checkpoint.position)
@@ -212,7 +216,12 @@ impl Index {
             .is_damaged
             .swap(false, Ordering::Relaxed)
             .then(|| checkpoint.segments.iter().filter_map(|entry| segments.get(entry.number)).collect());
-        self.worker.send(Flush { checkpoint, rebuild_from, has_room: room == Room::Enough, ..flush });
+        self.worker.send(Flush {
+            checkpoint,
+            rebuild_from,
+            has_disk_space: disk_space == DiskSpace::Enough,
+            ..flush
+        });
     }
 
     /// Waits for the flushes that were started, and closes sled.
@@ -230,13 +239,13 @@ impl Index {
         stat
     }
 
-    fn look_up(&mut self, wanted: Wanted) -> Option<Lookup> {
+    fn look_up(&mut self, query: Query) -> Option<Lookup> {
         let published = self.shared.published();
         let view = published.view?;
         let frozen = self.frozen.iter().filter(|(epoch, _)| *epoch > published.epoch);
         let buffers = frozen.map(|(_, buffer)| &**buffer).chain([&self.buffer]);
-        let buffered = buffers.flat_map(|buffer| buffer.find(wanted)).collect();
-        Some(Lookup { wanted, view, buffered, shared: Arc::clone(&self.shared), epoch: self.epoch })
+        let buffered = buffers.flat_map(|buffer| buffer.find(query)).collect();
+        Some(Lookup { query, view, buffered, shared: Arc::clone(&self.shared), epoch: self.epoch })
     }
 }
 
@@ -280,12 +289,12 @@ impl QueueIndex<'_> {
             self.index.changed.insert(owner.0, Summary::EMPTY);
         }
         self.index.lookups += 1;
-        self.index.look_up(Wanted::Owner(owner.0))
+        self.index.look_up(Query::Owner(owner.0))
     }
 
     /// Starts a search for one message. It may scan much of the index.
     pub fn search(&mut self, id: Id) -> Option<Lookup> {
-        self.index.look_up(Wanted::Id(id))
+        self.index.look_up(Query::Id(id))
     }
 
     /// Returns the candidates that are still live, sorted by id. This includes messages of open and prepared

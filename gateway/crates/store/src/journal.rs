@@ -33,8 +33,8 @@ use std::time::{Duration, Instant};
 
 use committer::Committer;
 use compaction::Compactor;
-use reader::{Missing, Recent, Slot, Stored};
-use shared::{Job, Shared, Submitted, Taken, Work};
+use reader::{CachedSource, MissingSource, SegmentSource, Slot};
+use shared::{Job, PendingCheckpoint, Shared, SubmittedBatch, WaitResult};
 use upkeep::Upkeep;
 
 pub(crate) use compaction::visit_records;
@@ -45,16 +45,16 @@ pub use snapshot::SnapshotTicket;
 
 use crate::batch::Batch;
 use crate::files::real::RealFiles;
-use crate::files::{Files, Lock, failed, still_ours};
-use crate::format::record::{self, change_places};
-use crate::head::Head;
-use crate::index::{self, ColdIndex, Index, IndexStat, QueueIndex, Setup};
-use crate::layout::{Layout, Spot};
+use crate::files::{Files, Lock, check_not_replaced, failed};
+use crate::format::record::{self, change_locations};
+use crate::head::JournalHead;
+use crate::index::{self, ColdIndex, Index, IndexConfig, IndexStat, QueueIndex};
+use crate::layout::{JournalOffset, Layout};
 use crate::ledger::Ledger;
 use crate::table::SledFolder;
 use crate::{
-    BodyFiles, BodyRef, Id, Moved, Op, OwnerId, Place, Position, Recovered, Room, SegmentStat, Stat, Store,
-    StoreError, Watch,
+    BodyFiles, BodyRef, DiskSpace, Id, Location, Moved, Op, OwnerId, Position, Recovered, SegmentStat, Stat,
+    Store, StoreError, Watch,
 };
 
 const LOCK: &str = "lock";
@@ -103,7 +103,7 @@ pub struct Journal {
     upkeep: Upkeep,
     scratch: Option<ColdIndex>,
     index: Option<Index>,
-    index_setup: Option<Setup>,
+    index_setup: Option<IndexConfig>,
     ledger: Ledger,
     start: u32,
     nonce: u64,
@@ -116,14 +116,14 @@ pub struct Journal {
     recent_bytes: usize,
     /// The old locations of the messages moved by each batch. They are read from there until the batch is
     /// durable.
-    moving: VecDeque<(Position, HashMap<Id, Place>)>,
+    moving: VecDeque<(Position, HashMap<Id, Location>)>,
     checkpoints: u64,
     recoveries: u64,
     index_rebuilds: u64,
     /// Whether the committer has a checkpoint that it has not finished yet.
-    checkpoint_in_work: bool,
+    checkpoint_in_progress: bool,
     /// The journal offset of the latest durable checkpoint.
-    covered: Spot,
+    last_checkpoint: JournalOffset,
     uncovered_since_ms: Option<u64>,
     /// Snapshot requests that wait for a checkpoint.
     snapshots: VecDeque<snapshot::Request>,
@@ -154,7 +154,7 @@ enum Threads {
 impl Journal {
     /// Opens or creates a data directory. The new start is durable when this returns.
     pub fn open(options: OpenOptions) -> Result<(Self, Recovered), StoreError> {
-        Self::open_on(standalone(&options)?, options, None, Threads::Own)
+        Self::open_on(standalone_files(&options)?, options, None, Threads::Own)
     }
 
     /// Like [`Journal::open`], with a [`QueueIndex`] for the messages of these owners.
@@ -172,7 +172,7 @@ impl Journal {
         owners: RangeInclusive<u64>,
         bytes_max: u64,
     ) -> Result<(Self, Recovered), StoreError> {
-        Self::open_indexed_on(standalone(&options)?, options, owners, bytes_max)
+        Self::open_indexed_on(standalone_files(&options)?, options, owners, bytes_max)
     }
 
     pub(crate) fn open_indexed_on(
@@ -182,7 +182,7 @@ impl Journal {
         bytes_max: u64,
     ) -> Result<(Self, Recovered), StoreError> {
         let folder = Arc::new(SledFolder(options.directory.join(index::DIRECTORY)));
-        Self::open_on(files, options, Some(Setup { folder, owners, bytes_max }), Threads::Own)
+        Self::open_on(files, options, Some(IndexConfig { folder, owners, bytes_max }), Threads::Own)
     }
 
     /// Opens a data directory without modifying it. All writes by recovery and by the caller stay in memory,
@@ -195,7 +195,7 @@ impl Journal {
     fn open_on(
         files: Arc<dyn Files>,
         mut options: OpenOptions,
-        index_setup: Option<Setup>,
+        index_setup: Option<IndexConfig>,
         threads: Threads,
     ) -> Result<(Self, Recovered), StoreError> {
         options.segment_bytes = options.segment_bytes.clamp(SEGMENT_BYTES_MIN, u64::from(u32::MAX / 2));
@@ -203,24 +203,25 @@ impl Journal {
         Self::begin_start(files, lock, options, index_setup, threads, None)
     }
 
-    /// Begins a new start on a locked directory. For a recovery in a running process, `cut` is the last
+    /// Begins a new start on a locked directory. For a recovery in a running process, `truncate_at` is the last
     /// synced offset.
     fn begin_start(
         files: Arc<dyn Files>,
         lock: Arc<dyn Lock>,
         options: OpenOptions,
-        index_setup: Option<Setup>,
+        index_setup: Option<IndexConfig>,
         threads: Threads,
-        cut: Option<Spot>,
+        truncate_at: Option<JournalOffset>,
     ) -> Result<(Self, Recovered), StoreError> {
         let segment_bytes = options.segment_bytes;
-        let (opened, nonce) = recover::open(&files, lock.as_ref(), segment_bytes, index_setup.as_ref(), cut)?;
-        let recover::Opened { writer, segments, ledger, recovered, index } = opened;
+        let (opened, nonce) =
+            recover::open(&files, lock.as_ref(), segment_bytes, index_setup.as_ref(), truncate_at)?;
+        let recover::OpenedJournal { writer, segments, ledger, recovered, index } = opened;
         let (start, written) = (writer.start, writer.written);
         let layout = Layout::new(segment_bytes, written, writer.records(), writer.lines_length());
-        let shared = Shared::new(Arc::new(Head::new(layout)), Arc::clone(&options.watch), start);
+        let shared = Shared::new(Arc::new(JournalHead::new(layout)), Arc::clone(&options.watch), start);
         let shared = Arc::new(shared);
-        shared.set_figures(&writer, std::iter::empty());
+        shared.publish_stats(&writer, std::iter::empty());
         let scratch = options.index.then(|| ColdIndex::new(&options.directory));
         let index = index_setup.as_ref().zip(index);
         let index = index
@@ -257,8 +258,8 @@ impl Journal {
             checkpoints: 1,
             recoveries: 0,
             index_rebuilds: 0,
-            checkpoint_in_work: false,
-            covered: written,
+            checkpoint_in_progress: false,
+            last_checkpoint: written,
             uncovered_since_ms: None,
             snapshots: VecDeque::new(),
             restored: recovered.restored,
@@ -269,42 +270,42 @@ impl Journal {
         };
         if let Some(index) = &mut journal.index {
             // Reconstruct the checkpoint that recovery has already written.
-            let checkpoint = recover::take_checkpoint(&journal.ledger, (start, nonce), written, (1, 1));
+            let checkpoint = recover::build_checkpoint(&journal.ledger, (start, nonce), written, (1, 1));
             index.stage(&journal.ledger, written);
-            index.flush(checkpoint, &journal.segments, journal.shared.room());
+            index.flush(checkpoint, &journal.segments, journal.shared.disk_space());
         }
         Ok((journal, recovered))
     }
 
     /// Applies a batch's records to the ledger and the index.
-    fn enter(&mut self, batch: &Batch) {
+    fn apply_batch(&mut self, batch: &Batch) {
         // Only replay uses the list of committed changes.
-        let mut real = Vec::new();
+        let mut committed = Vec::new();
         let ledger = &mut self.ledger;
         ledger.release_last_bodies();
-        for (op, place) in batch.ops.iter().zip(&batch.places) {
+        for (op, place) in batch.ops.iter().zip(&batch.locations) {
             let place = *place;
             match op {
                 Op::Message(_, message) => {
                     let bytes = record::message_length(message);
-                    ledger.message(message.unit, place, bytes, message.file.as_ref());
+                    ledger.add_message(message.unit, place, bytes, message.file.as_ref());
                 }
-                Op::Keyed(unit, change) => ledger.keyed(*unit, change.clone(), place, &mut real),
+                Op::Keyed(unit, change) => ledger.add_keyed(*unit, change.clone(), place, &mut committed),
                 Op::Commit(commit) => {
-                    let kills = commit.kills.iter().copied();
-                    let changes = commit.changes.iter().cloned().zip(change_places(commit, place));
-                    ledger.commit(commit.unit, place, kills, changes, &mut real);
+                    let deletions = commit.kills.iter().copied();
+                    let changes = commit.changes.iter().cloned().zip(change_locations(commit, place));
+                    ledger.commit(commit.unit, place, deletions, changes, &mut committed);
                 }
                 Op::BackOut(unit, written) => ledger.back_out(*unit, Some(place), written),
                 Op::Prepare(prepare) => ledger.prepare(prepare.unit, place),
-                Op::Moved(copies) => ledger.moved(place, copies, record::moved_places(copies, place)),
+                Op::Moved(copies) => ledger.moved(place, copies, record::moved_locations(copies, place)),
             }
         }
-        for left in &batch.left {
-            self.ledger.set_end(left.segment, left.offset);
+        for segment_end in &batch.segment_ends {
+            self.ledger.set_end(segment_end.segment, segment_end.offset);
         }
         if let Some(index) = &mut self.index {
-            index.enter(batch);
+            index.add_batch(batch);
         }
     }
 
@@ -318,7 +319,7 @@ impl Journal {
         while self.recent_bytes > bytes
             && let Some(oldest) = self.recent.pop_front_if(|batch| batch.position <= durable)
         {
-            self.recent_bytes -= memory_of(&oldest);
+            self.recent_bytes -= batch_memory(&oldest);
         }
         while self.moving.front().is_some_and(|moving| moving.0 <= durable) {
             self.moving.pop_front();
@@ -327,11 +328,11 @@ impl Journal {
 
     /// Captures a checkpoint of the current state. The caller must queue it for the committer in the same
     /// loop iteration.
-    fn take_checkpoint(&mut self) -> Taken {
-        let position = self.shared.head.promise();
+    fn take_checkpoint(&mut self) -> PendingCheckpoint {
+        let position = self.shared.head.pin_for_checkpoint();
         self.ledger.set_end(position.segment, position.offset);
         self.uncovered_since_ms = None;
-        self.checkpoint_in_work = true;
+        self.checkpoint_in_progress = true;
         let counters = (self.next_id, self.next_unit);
         let start = (self.start, self.nonce);
         let mut snapshot = self.snapshots.pop_front();
@@ -341,25 +342,25 @@ impl Journal {
         if let Some(index) = &mut self.index {
             index.stage(&self.ledger, position);
         }
-        Taken {
-            checkpoint: recover::take_checkpoint(&self.ledger, start, position, counters),
-            droppable: self.ledger.wholly_dead(position.segment),
+        PendingCheckpoint {
+            checkpoint: recover::build_checkpoint(&self.ledger, start, position, counters),
+            droppable: self.ledger.dead_segments(position.segment),
             dead_bodies: self.ledger.take_dead_bodies(),
             snapshot,
         }
     }
 
     /// Processes the result of a checkpoint, if the committer has finished one.
-    fn settle_checkpoint(&mut self) {
+    fn finish_checkpoint(&mut self) {
         let Some(outcome) = self.shared.take_checkpointed() else { return };
-        self.checkpoint_in_work = false;
-        if let Some(Taken { checkpoint, droppable, .. }) = outcome {
+        self.checkpoint_in_progress = false;
+        if let Some(PendingCheckpoint { checkpoint, droppable, .. }) = outcome {
             self.checkpoints += 1;
-            self.covered = checkpoint.position;
-            self.ledger.forget(&droppable);
-            self.forget_restore();
+            self.last_checkpoint = checkpoint.position;
+            self.ledger.remove_segments(&droppable);
+            self.remove_restore_marker();
             if let Some(index) = &mut self.index {
-                index.flush(checkpoint, &self.segments, self.shared.room());
+                index.flush(checkpoint, &self.segments, self.shared.disk_space());
             }
         }
     }
@@ -367,7 +368,7 @@ impl Journal {
     /// Removes the restore marker once the caller's first batch, which holds the new identity, is durable.
     /// This must precede any later batch, because a start that finds the marker treats the store's entire
     /// content as coming from the backup.
-    fn forget_restore(&mut self) {
+    fn remove_restore_marker(&mut self) {
         if self.restored && self.shared.durable_position().batch > 0 {
             self.restored = false;
             // A mirror receives the removal with its next step at the latest, and the core must not wait for
@@ -379,12 +380,12 @@ impl Journal {
         }
     }
 
-    fn all_index_rebuilds(&self) -> u64 {
+    fn total_index_rebuilds(&self) -> u64 {
         self.index_rebuilds + self.index_stat().map_or(0, |stat| stat.rebuilds)
     }
 
-    fn by_segment(&self) -> Vec<SegmentStat> {
-        let current = self.shared.head.spot();
+    fn segment_stats(&self) -> Vec<SegmentStat> {
+        let current = self.shared.head.next_offset();
         let mut all: Vec<SegmentStat> = self.ledger.segments().map(|(n, segment)| segment.stat(n)).collect();
         // The ledger's end offset for the current segment is outdated. It is updated only at a checkpoint or
         // a segment switch.
@@ -418,13 +419,13 @@ impl Store for Journal {
     fn begin(&mut self) -> Batch {
         let head = Arc::clone(&self.shared.head);
         // Discard the reservation of an earlier batch that was never submitted.
-        head.release();
+        head.cancel_batch();
         let position = Position { start: self.start, batch: self.batch + 1 };
         Batch::new(position, self.next_id, self.next_unit, head)
     }
 
     fn submit(&mut self, mut batch: Batch) -> Position {
-        self.forget_restore();
+        self.remove_restore_marker();
         if batch.position.start != self.start {
             // The batch predates a recovery. None of its records were acknowledged, so it can be dropped.
             return Position { start: self.start, batch: self.batch };
@@ -437,19 +438,19 @@ impl Store for Journal {
         self.batch = batch.position.batch;
         self.next_id = batch.next_id;
         if self.upkeep.touched() {
-            self.shared.want_turn();
+            self.shared.request_turn();
         }
-        self.enter(&batch);
+        self.apply_batch(&batch);
         let position = batch.position;
         let batch = Arc::new(batch);
-        self.recent_bytes += memory_of(&batch);
+        self.recent_bytes += batch_memory(&batch);
         self.recent.push_back(Arc::clone(&batch));
-        self.shared.push(Job::Batch(Submitted { batch, since: Instant::now() }));
+        self.shared.push(Job::Batch(SubmittedBatch { batch, since: Instant::now() }));
         self.trim_recent();
         position
     }
 
-    fn body(&self, id: Id, place: Place) -> BodyRef {
+    fn body(&self, id: Id, place: Location) -> BodyRef {
         let place = self.ledger.resolve(id, place);
         let file = self.ledger.body_at(place);
         if id.start() == self.start {
@@ -459,7 +460,7 @@ impl Store for Journal {
             {
                 let (batch, place) = (Arc::clone(batch), stored.place);
                 return match self.segments.slot(place.segment) {
-                    Some(slot) => BodyRef::new(id, place, Arc::new(Recent::new(&batch, slot, file))),
+                    Some(slot) => BodyRef::new(id, place, Arc::new(CachedSource::new(&batch, slot, file))),
                     // The message was deleted or moved and its segment was removed, so only the cached batch
                     // has it.
                     None => BodyRef::new(id, place, batch),
@@ -475,11 +476,11 @@ impl Store for Journal {
             && let Some(segment) = self.segments.get(from.segment)
         {
             let segment = Arc::new(Slot::from(segment));
-            return BodyRef::new(id, from, Arc::new(Stored { segment, file }));
+            return BodyRef::new(id, from, Arc::new(SegmentSource { segment, file }));
         }
         match self.segments.slot(place.segment) {
-            Some(segment) => BodyRef::new(id, place, Arc::new(Stored { segment, file })),
-            None => BodyRef::new(id, place, Arc::new(Missing)),
+            Some(segment) => BodyRef::new(id, place, Arc::new(SegmentSource { segment, file })),
+            None => BodyRef::new(id, place, Arc::new(MissingSource)),
         }
     }
 
@@ -493,27 +494,27 @@ impl Store for Journal {
 
     fn maintain(&mut self, monotonic_ms: u64) {
         if self.shared.failure().is_none()
-            && let Err(error) = still_ours(self.files.as_ref(), self.lock.as_ref())
+            && let Err(error) = check_not_replaced(self.files.as_ref(), self.lock.as_ref())
         {
             self.shared.fail(error);
         }
         self.trim_recent();
-        self.settle_checkpoint();
-        self.keep_up(monotonic_ms);
-        if !self.checkpoint_in_work && self.is_checkpoint_due(monotonic_ms) {
-            let taken = self.take_checkpoint();
-            self.shared.push(Job::Checkpoint(taken));
+        self.finish_checkpoint();
+        self.run_upkeep(monotonic_ms);
+        if !self.checkpoint_in_progress && self.is_checkpoint_due(monotonic_ms) {
+            let pending = self.take_checkpoint();
+            self.shared.push(Job::Checkpoint(pending));
         }
     }
 
     fn compact(&mut self, batch: &mut Batch, moved: &mut dyn FnMut(&Moved) -> bool) {
         if batch.position.start == self.start {
-            self.move_some(batch, moved);
+            self.compact_chunk(batch, moved);
         }
     }
 
-    fn room(&self) -> Room {
-        self.shared.room()
+    fn room(&self) -> DiskSpace {
+        self.shared.disk_space()
     }
 
     fn body_files(&self) -> BodyFiles {
@@ -567,20 +568,26 @@ impl Store for Journal {
         };
         self.worker = None;
         self.close_indexes();
-        let cut = self.shared.synced();
+        let truncate_at = self.shared.synced();
         let (files, lock) = (Arc::clone(&self.files), Arc::clone(&self.lock));
-        let (mut next, recovered) =
-            Self::begin_start(files, lock, self.options.clone(), self.index_setup.clone(), threads, cut)?;
+        let (mut next, recovered) = Self::begin_start(
+            files,
+            lock,
+            self.options.clone(),
+            self.index_setup.clone(),
+            threads,
+            truncate_at,
+        )?;
         next.recoveries = self.recoveries + 1;
-        next.index_rebuilds += self.all_index_rebuilds();
+        next.index_rebuilds += self.total_index_rebuilds();
         next.checkpoints += self.checkpoints;
         *self = next;
         Ok(recovered)
     }
 
     fn stat(&self) -> Stat {
-        let figures = self.shared.figures();
-        let written = figures.written;
+        let stats = self.shared.stats();
+        let written = stats.written;
         let (segments, segment_bytes) = self.segments.sizes();
         let (body_files, body_bytes) = self.ledger.bodies();
         let moved = written.by_kind.last().copied().unwrap_or_default();
@@ -589,7 +596,7 @@ impl Store for Journal {
             keys: self.ledger.keys() as u64,
             live_bytes: self.ledger.live_bytes(),
             segments,
-            disk_bytes: segment_bytes + figures.kept_bytes + body_bytes,
+            disk_bytes: segment_bytes + stats.reserved_bytes + body_bytes,
             body_files,
             body_bytes,
             groups: written.groups,
@@ -599,28 +606,28 @@ impl Store for Journal {
             written_bytes: written.bytes,
             moved_bytes: moved,
             compacted: self.upkeep.compacted,
-            recycled: figures.recycled,
+            recycled: stats.recycled,
             group_bytes: written.group_bytes,
             sync_us: written.sync_us,
-            wait_us: figures.wait_us,
+            wait_us: stats.wait_us,
             checkpoints: self.checkpoints,
             recoveries: self.recoveries,
-            index_rebuilds: self.all_index_rebuilds(),
+            index_rebuilds: self.total_index_rebuilds(),
             memory_bytes: self.ledger.memory() + self.recent_bytes as u64,
             room: self.room(),
             damaged: self.upkeep.damaged.clone(),
             start: self.start,
-            by_segment: self.by_segment(),
+            by_segment: self.segment_stats(),
         }
     }
 
     fn close(mut self: Box<Self>) -> Result<(), StoreError> {
-        let taken = self.take_checkpoint();
-        self.shared.push(Job::Close(taken));
+        let pending = self.take_checkpoint();
+        self.shared.push(Job::Close(pending));
         #[cfg(test)]
         self.turn_inline();
         self.stop();
-        self.settle_checkpoint();
+        self.finish_checkpoint();
         match self.shared.failure() {
             Some(error) => Err(error),
             None => Ok(()),
@@ -639,14 +646,14 @@ impl Drop for Journal {
 pub(crate) fn lock_directory(files: &dyn Files) -> Result<Arc<dyn Lock>, StoreError> {
     files.make_directory("").map_err(failed(files, "create", ""))?;
     let lock = files.lock(LOCK).map_err(failed(files, "lock", LOCK))?;
-    lock.map(Arc::from).ok_or_else(|| StoreError::InUse { directory: files.show("") })
+    lock.map(Arc::from).ok_or_else(|| StoreError::InUse { directory: files.display_path("") })
 }
 
 /// Returns the file layer for a standalone data directory. Fails if the directory is a replica.
-fn standalone(options: &OpenOptions) -> Result<Arc<dyn Files>, StoreError> {
+fn standalone_files(options: &OpenOptions) -> Result<Arc<dyn Files>, StoreError> {
     let files = RealFiles::new(&options.directory);
     if crate::mirror::is_replica(&options.directory) {
-        return Err(StoreError::Mirrored { directory: files.show("") });
+        return Err(StoreError::Mirrored { directory: files.display_path("") });
     }
     Ok(Arc::new(files))
 }
@@ -654,7 +661,7 @@ fn standalone(options: &OpenOptions) -> Result<Arc<dyn Files>, StoreError> {
 fn start_thread(shared: &Arc<Shared>, committer: Committer) -> Result<Worker, StoreError> {
     let shared = Arc::clone(shared);
     let thread = std::thread::Builder::new().name("store-committer".to_owned());
-    let thread = thread.spawn(move || run(&shared, committer)).map_err(|error| StoreError::Io {
+    let thread = thread.spawn(move || run_committer(&shared, committer)).map_err(|error| StoreError::Io {
         action: "start",
         path: "the committer's thread".to_owned(),
         error: error.to_string(),
@@ -663,13 +670,13 @@ fn start_thread(shared: &Arc<Shared>, committer: Committer) -> Result<Worker, St
 }
 
 /// Runs the committer's loop until the store stops or fails.
-fn run(shared: &Shared, mut committer: Committer) {
-    let _told = TellOfPanic(shared);
+fn run_committer(shared: &Shared, mut committer: Committer) {
+    let _guard = PanicGuard(shared);
     loop {
-        let result = match shared.wait(committer.wants_idle().then_some(MARK_AFTER)) {
-            Work::Jobs(jobs) => committer.turn(jobs),
-            Work::Idle => committer.idle(),
-            Work::Stop => return,
+        let result = match shared.wait(committer.has_idle_work().then_some(MARK_AFTER)) {
+            WaitResult::Jobs(jobs) => committer.turn(jobs),
+            WaitResult::Idle => committer.idle(),
+            WaitResult::Stop => return,
         };
         if let Err(error) = result {
             shared.fail(error);
@@ -679,9 +686,9 @@ fn run(shared: &Shared, mut committer: Committer) {
 }
 
 /// Fails the store if the committer or compactor panics, so that the caller starts a recovery.
-struct TellOfPanic<'a>(&'a Shared);
+struct PanicGuard<'a>(&'a Shared);
 
-impl Drop for TellOfPanic<'_> {
+impl Drop for PanicGuard<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.0.fail(StoreError::Stopped);
@@ -690,12 +697,12 @@ impl Drop for TellOfPanic<'_> {
 }
 
 /// Returns a snapshot ticket that always fails, for a store that cannot be copied.
-pub(crate) fn no_snapshot() -> SnapshotTicket {
+pub(crate) fn failed_snapshot() -> SnapshotTicket {
     snapshot::pair().1
 }
 
 /// Estimates the memory used by a cached batch.
-fn memory_of(batch: &Batch) -> usize {
-    let each = size_of::<Op>() + size_of::<Place>();
+fn batch_memory(batch: &Batch) -> usize {
+    let each = size_of::<Op>() + size_of::<Location>();
     batch.bytes + batch.file_bytes + batch.ops.capacity() * each
 }

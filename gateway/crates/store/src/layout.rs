@@ -5,17 +5,17 @@
 //! segment if it does not fit. `format` encodes the bytes, and the committer checks that they match the
 //! layout.
 
-use crate::Place;
+use crate::Location;
 use crate::format::{BLOCK, footer, group};
 
 /// A segment number and a byte offset in it, normally a boundary between groups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Hash)]
-pub(crate) struct Spot {
+pub(crate) struct JournalOffset {
     pub(crate) segment: u32,
     pub(crate) offset: u32,
 }
 
-impl std::fmt::Display for Spot {
+impl std::fmt::Display for JournalOffset {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{:08}.seg+{}", self.segment, self.offset)
     }
@@ -24,7 +24,7 @@ impl std::fmt::Display for Spot {
 /// The planned position of a group in a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct GroupPlan {
-    pub(crate) spot: Spot,
+    pub(crate) position: JournalOffset,
     pub(crate) first_record: u32,
     /// The index of the group's first operation in the batch.
     pub(crate) first_op: usize,
@@ -50,13 +50,13 @@ pub(crate) struct Layout {
 const MARK_BLOCKS: u64 = 2;
 
 impl Layout {
-    /// Creates a layout that continues at `spot`, in a segment that already has `record` records and `lines`
+    /// Creates a layout that continues at `position`, in a segment that already has `record` records and `lines`
     /// bytes of footer lines.
-    pub(crate) fn new(segment_bytes: u64, spot: Spot, record: u32, lines: u64) -> Self {
+    pub(crate) fn new(segment_bytes: u64, position: JournalOffset, record: u32, lines: u64) -> Self {
         Self {
             segment_bytes,
-            segment: spot.segment,
-            at: u64::from(spot.offset),
+            segment: position.segment,
+            at: u64::from(position.offset),
             open: false,
             record,
             lines,
@@ -66,20 +66,25 @@ impl Layout {
 
     /// Allocates `bytes` for a record that counts as `records` records and needs `lines` bytes in the footer.
     /// Returns its location, and the offset of the new group if it opens one.
-    pub(crate) fn place(&mut self, bytes: u64, records: u32, lines: u64) -> (Place, Option<Spot>) {
+    pub(crate) fn allocate(
+        &mut self,
+        bytes: u64,
+        records: u32,
+        lines: u64,
+    ) -> (Location, Option<JournalOffset>) {
         let begin = if self.open { self.at } else { self.at + group::HEADER };
-        let need = size_of_segment(begin + bytes, self.lines + lines);
+        let need = required_segment_size(begin + bytes, self.lines + lines);
         let fresh = self.at == 0 && !self.open;
         if need > self.segment_bytes && !fresh {
             *self = Self { open: false, at: 0, record: 0, lines: 0, segment: self.segment + 1, ..*self };
         }
         let opened = (!self.open).then(|| {
-            let spot = self.spot();
+            let position = self.next_offset();
             self.at += group::HEADER;
             self.open = true;
-            spot
+            position
         });
-        let place = Place { segment: self.segment, offset: self.at as u32, record: self.record };
+        let place = Location { segment: self.segment, offset: self.at as u32, record: self.record };
         self.at += bytes;
         self.record += records;
         self.lines += lines;
@@ -88,8 +93,8 @@ impl Layout {
 
     /// Switches to the next segment, whose first block is for a mark group. Returns the end of the old
     /// segment. No group may be open.
-    pub(crate) fn leave_segment(&mut self) -> Spot {
-        let left = self.end_of_group();
+    pub(crate) fn roll_segment(&mut self) -> JournalOffset {
+        let segment_end = self.end_of_group();
         *self = Self {
             segment: self.segment + 1,
             at: BLOCK,
@@ -99,7 +104,7 @@ impl Layout {
             mark_free: false,
             ..*self
         };
-        left
+        segment_end
     }
 
     /// Closes the open group, so that the next one begins at the next block boundary.
@@ -112,24 +117,24 @@ impl Layout {
     }
 
     /// Allocates the block for a mark group, if it is available.
-    pub(crate) fn take_mark(&mut self) -> Option<Spot> {
+    pub(crate) fn take_mark(&mut self) -> Option<JournalOffset> {
         if self.open || !self.mark_free {
             return None;
         }
-        let spot = self.spot();
+        let position = self.next_offset();
         self.mark_free = false;
         self.at += BLOCK;
-        Some(spot)
+        Some(position)
     }
 
     /// Returns the aligned end of the open group, or else of the last group.
-    pub(crate) fn end_of_group(&self) -> Spot {
-        Spot { segment: self.segment, offset: align(self.at) as u32 }
+    pub(crate) fn end_of_group(&self) -> JournalOffset {
+        JournalOffset { segment: self.segment, offset: align(self.at) as u32 }
     }
 
     /// Returns the offset of the next group, or of the next record if a group is open.
-    pub(crate) fn spot(&self) -> Spot {
-        Spot { segment: self.segment, offset: self.at as u32 }
+    pub(crate) fn next_offset(&self) -> JournalOffset {
+        JournalOffset { segment: self.segment, offset: self.at as u32 }
     }
 }
 
@@ -140,7 +145,7 @@ pub(crate) fn align(offset: u64) -> u64 {
 
 /// Returns the size that a segment needs if its last group ends at `end` and its footer lines take `lines`
 /// bytes.
-pub(crate) fn size_of_segment(end: u64, lines: u64) -> u64 {
+pub(crate) fn required_segment_size(end: u64, lines: u64) -> u64 {
     align(end) + MARK_BLOCKS * BLOCK + footer::TRAILER + lines
 }
 
@@ -149,49 +154,49 @@ mod tests {
     use super::*;
 
     fn layout() -> Layout {
-        Layout::new(64 * 1024, Spot { segment: 3, offset: 0 }, 0, 0)
+        Layout::new(64 * 1024, JournalOffset { segment: 3, offset: 0 }, 0, 0)
     }
 
     #[test]
     fn groups_begin_at_boundaries() {
         let mut layout = layout();
-        let (first, opened) = layout.place(100, 1, 10);
-        assert_eq!(opened, Some(Spot { segment: 3, offset: 0 }));
-        assert_eq!(first, Place { segment: 3, offset: 80, record: 0 });
-        let (second, opened) = layout.place(100, 2, 10);
-        assert_eq!((second, opened), (Place { segment: 3, offset: 180, record: 1 }, None));
+        let (first, opened) = layout.allocate(100, 1, 10);
+        assert_eq!(opened, Some(JournalOffset { segment: 3, offset: 0 }));
+        assert_eq!(first, Location { segment: 3, offset: 80, record: 0 });
+        let (second, opened) = layout.allocate(100, 2, 10);
+        assert_eq!((second, opened), (Location { segment: 3, offset: 180, record: 1 }, None));
         layout.close();
-        let (third, opened) = layout.place(100, 1, 10);
-        assert_eq!(opened, Some(Spot { segment: 3, offset: 4096 }));
+        let (third, opened) = layout.allocate(100, 1, 10);
+        assert_eq!(opened, Some(JournalOffset { segment: 3, offset: 4096 }));
         assert_eq!(third.record, 3);
     }
 
     #[test]
-    fn what_does_not_fit_goes_into_the_next_segment() {
+    fn overflowing_record_starts_next_segment() {
         let mut layout = layout();
-        layout.place(40_000, 1, 10);
-        let (place, opened) = layout.place(20_000, 1, 10);
-        assert_eq!(place, Place { segment: 4, offset: 80, record: 0 });
-        assert_eq!(opened, Some(Spot { segment: 4, offset: 0 }));
+        layout.allocate(40_000, 1, 10);
+        let (place, opened) = layout.allocate(20_000, 1, 10);
+        assert_eq!(place, Location { segment: 4, offset: 80, record: 0 });
+        assert_eq!(opened, Some(JournalOffset { segment: 4, offset: 0 }));
     }
 
     #[test]
-    fn a_record_larger_than_a_segment_gets_one_of_its_own() {
+    fn oversized_record_gets_own_segment() {
         let mut layout = layout();
-        layout.place(10, 1, 10);
-        assert_eq!(layout.place(1_000_000, 1, 10).0.segment, 4);
-        assert_eq!(layout.place(10, 1, 10).0.segment, 5);
+        layout.allocate(10, 1, 10);
+        assert_eq!(layout.allocate(1_000_000, 1, 10).0.segment, 4);
+        assert_eq!(layout.allocate(10, 1, 10).0.segment, 5);
     }
 
     #[test]
-    fn a_mark_takes_one_block_and_only_once_behind_a_group() {
+    fn one_mark_block_per_closed_group() {
         let mut layout = layout();
         assert_eq!(layout.take_mark(), None);
-        layout.place(10, 1, 10);
+        layout.allocate(10, 1, 10);
         assert_eq!(layout.take_mark(), None, "a group is open");
         layout.close();
-        assert_eq!(layout.take_mark(), Some(Spot { segment: 3, offset: 4096 }));
+        assert_eq!(layout.take_mark(), Some(JournalOffset { segment: 3, offset: 4096 }));
         assert_eq!(layout.take_mark(), None);
-        assert_eq!(layout.place(10, 1, 10).1, Some(Spot { segment: 3, offset: 8192 }));
+        assert_eq!(layout.allocate(10, 1, 10).1, Some(JournalOffset { segment: 3, offset: 8192 }));
     }
 }

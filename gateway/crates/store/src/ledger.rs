@@ -10,13 +10,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use bytes::Bytes;
 
-use crate::batch::{MovedRecord, MovedWhat};
+use crate::batch::{MovedKind, MovedRecord};
 use crate::bodies::BodyFile;
 use crate::format::checkpoint::SegmentEntry;
-use crate::format::record::{Parsed, ParsedCopy};
+use crate::format::record::{ParsedCopy, ParsedRecord};
 use crate::index::IndexedSegment;
 use crate::planted::{Bug, is_planted};
-use crate::{Id, KeyedChange, Kill, Place, UnitId};
+use crate::{Deletion, Id, KeyedChange, Location, UnitId};
 
 use bodies::Bodies;
 use keys::Keys;
@@ -32,23 +32,23 @@ pub(crate) struct Ledger {
     /// The nonce of the start that writes new segments.
     nonce: u64,
     /// The current locations of moved messages whose old location the caller still uses.
-    moved: HashMap<Id, Place>,
+    moved: HashMap<Id, Location>,
     bodies: Bodies,
 }
 
 /// The records written in an undecided unit.
 #[derive(Debug, Default)]
 struct Unit {
-    messages: BTreeSet<Place>,
-    keyed: Vec<(KeyedChange, Place)>,
-    prepared: Option<Place>,
+    messages: BTreeSet<Location>,
+    keyed: Vec<(KeyedChange, Location)>,
+    prepared: Option<Location>,
 }
 
 /// A committed change of a key: the new value and its location, or `None` for a removal.
 #[derive(Debug, Clone)]
-pub(crate) struct RealChange {
+pub(crate) struct CommittedChange {
     pub(crate) key: Vec<u8>,
-    pub(crate) value: Option<(Bytes, Place)>,
+    pub(crate) value: Option<(Bytes, Location)>,
 }
 
 impl Ledger {
@@ -63,34 +63,34 @@ impl Ledger {
     }
 
     /// Adds a live record that is not a message.
-    fn add(&mut self, place: Place) {
+    fn add(&mut self, place: Location) {
         self.segment(place.segment).add(place.record);
     }
 
     /// Marks a record that is not a message as dead. Returns whether it was live.
-    fn kill(&mut self, place: Place) -> bool {
-        self.segments.get_mut(&place.segment).is_some_and(|segment| segment.kill(place.record))
+    fn mark_dead(&mut self, place: Location) -> bool {
+        self.segments.get_mut(&place.segment).is_some_and(|segment| segment.mark_dead(place.record))
     }
 
     /// Adds a record that is immediately dead. The ledger holds its effect, so it is not needed after the
     /// next checkpoint.
-    pub(crate) fn pass(&mut self, place: Place) {
+    pub(crate) fn add_dead(&mut self, place: Location) {
         self.add(place);
-        self.kill(place);
+        self.mark_dead(place);
     }
 
     /// Adds a live message whose record is `bytes` long.
-    pub(crate) fn message(
+    pub(crate) fn add_message(
         &mut self,
         unit: Option<UnitId>,
-        place: Place,
+        place: Location,
         bytes: u64,
         file: Option<&BodyFile>,
     ) {
         self.segment(place.segment).add_message(place.record, bytes);
         self.messages += 1;
         if let Some(file) = file {
-            self.bodies.used(place, file);
+            self.bodies.add_reference(place, file);
         }
         if let Some(unit) = unit {
             self.units.entry(unit).or_default().messages.insert(place);
@@ -98,30 +98,34 @@ impl Ledger {
     }
 
     /// Deletes a message. `place` may be its location from before a move.
-    pub(crate) fn kill_message(&mut self, id: Id, place: Place) {
+    pub(crate) fn delete_message(&mut self, id: Id, place: Location) {
         let place = self.moved.remove(&id).unwrap_or(place);
-        self.kill_message_at(place);
+        self.delete_message_at(place);
     }
 
-    fn kill_message_at(&mut self, place: Place) {
-        if self.segments.get_mut(&place.segment).is_some_and(|segment| segment.kill_message(place.record)) {
+    fn delete_message_at(&mut self, place: Location) {
+        if self
+            .segments
+            .get_mut(&place.segment)
+            .is_some_and(|segment| segment.mark_message_dead(place.record))
+        {
             self.messages -= 1;
-            self.bodies.released(place);
+            self.bodies.remove_reference(place);
         }
     }
 
-    /// Applies a keyed record. Without a unit, the change is committed and appended to `real`.
-    pub(crate) fn keyed(
+    /// Applies a keyed record. Without a unit, the change is committed and appended to `committed`.
+    pub(crate) fn add_keyed(
         &mut self,
         unit: Option<UnitId>,
         change: KeyedChange,
-        place: Place,
-        real: &mut Vec<RealChange>,
+        place: Location,
+        committed: &mut Vec<CommittedChange>,
     ) {
         self.add(place);
         match unit {
             Some(unit) => self.units.entry(unit).or_default().keyed.push((change, place)),
-            None => self.set(change, place, real),
+            None => self.set(change, place, committed),
         }
     }
 
@@ -129,78 +133,78 @@ impl Ledger {
     pub(crate) fn commit(
         &mut self,
         unit: Option<UnitId>,
-        place: Place,
-        kills: impl IntoIterator<Item = Kill>,
-        changes: impl IntoIterator<Item = (KeyedChange, Place)>,
-        real: &mut Vec<RealChange>,
+        place: Location,
+        deletions: impl IntoIterator<Item = Deletion>,
+        changes: impl IntoIterator<Item = (KeyedChange, Location)>,
+        committed: &mut Vec<CommittedChange>,
     ) {
-        self.pass(place);
+        self.add_dead(place);
         if let Some(unit) = unit.and_then(|u| self.units.remove(&u)) {
             for (change, place) in unit.keyed {
-                self.set(change, place, real);
+                self.set(change, place, committed);
             }
             if let Some(place) = unit.prepared {
-                self.kill(place);
+                self.mark_dead(place);
             }
         }
-        for kill in kills {
-            self.kill_message(kill.id, kill.place);
+        for deletion in deletions {
+            self.delete_message(deletion.id, deletion.place);
         }
         for (change, place) in changes {
             self.add(place);
             if is_planted(Bug::CommitKeysUncounted) {
-                self.kill(place);
+                self.mark_dead(place);
             }
-            self.set(change, place, real);
+            self.set(change, place, committed);
         }
     }
 
     /// Backs out a unit, and marks its records as dead. `place` is the location of the back-out record, if
     /// there is one.
-    pub(crate) fn back_out(&mut self, unit: UnitId, place: Option<Place>, written: &[Kill]) {
+    pub(crate) fn back_out(&mut self, unit: UnitId, place: Option<Location>, written: &[Deletion]) {
         if let Some(place) = place {
-            self.pass(place);
+            self.add_dead(place);
         }
         if let Some(unit) = self.units.remove(&unit) {
             for place in unit.messages {
-                self.kill_message_at(place);
+                self.delete_message_at(place);
             }
             for place in unit.keyed.iter().map(|k| k.1).chain(unit.prepared) {
-                self.kill(place);
+                self.mark_dead(place);
             }
         }
-        for kill in written {
-            self.kill_message(kill.id, kill.place);
+        for deletion in written {
+            self.delete_message(deletion.id, deletion.place);
         }
     }
 
-    pub(crate) fn prepare(&mut self, unit: UnitId, place: Place) {
+    pub(crate) fn prepare(&mut self, unit: UnitId, place: Location) {
         self.add(place);
         // If the unit is prepared again, the newer record replaces the older one.
         if let Some(older) = self.units.entry(unit).or_default().prepared.replace(place) {
-            self.kill(older);
+            self.mark_dead(older);
         }
     }
 
     /// Commits a keyed change, and marks the key's previous record as dead. A removal is dead immediately,
     /// because the previous record's dead bit is enough to represent it.
-    fn set(&mut self, change: KeyedChange, place: Place, real: &mut Vec<RealChange>) {
+    fn set(&mut self, change: KeyedChange, place: Location, committed: &mut Vec<CommittedChange>) {
         let KeyedChange { key, value } = change;
-        if is_planted(Bug::KeyOrderOfRecords) && self.keys.get(&key).is_some_and(|there| there > place) {
-            self.kill(place);
+        if is_planted(Bug::KeyOrderOfRecords) && self.keys.get(&key).is_some_and(|current| current > place) {
+            self.mark_dead(place);
             return;
         }
         let older = match value {
             Some(_) => self.keys.insert(&key, place),
             None => {
-                self.kill(place);
+                self.mark_dead(place);
                 self.keys.remove(&key)
             }
         };
         if let Some(older) = older {
-            self.kill(older);
+            self.mark_dead(older);
         }
-        real.push(RealChange { key, value: value.map(|v| (v, place)) });
+        committed.push(CommittedChange { key, value: value.map(|v| (v, place)) });
     }
 
     /// Applies a moved record, whose copies are at `places`. A copy is live only if its original was still
@@ -208,54 +212,56 @@ impl Ledger {
     /// (store.md#checkpoints-and-compaction).
     pub(crate) fn moved(
         &mut self,
-        place: Place,
+        place: Location,
         copies: &[MovedRecord],
-        places: impl Iterator<Item = Place>,
+        places: impl Iterator<Item = Location>,
     ) {
-        self.pass(place);
+        self.add_dead(place);
         for (copy, to) in copies.iter().zip(places) {
             let from = copy.from;
-            match &copy.what {
-                MovedWhat::Message { id, unit, kept } => {
+            match &copy.kind {
+                MovedKind::Message { id, unit, old_location_in_use } => {
                     if self.move_message(*unit, from, to, copy.bytes.len() as u64) {
-                        if *kept {
+                        if *old_location_in_use {
                             self.moved.insert(*id, to);
                         } else {
                             self.moved.remove(id);
                         }
                     }
                 }
-                MovedWhat::Keyed(key) => self.move_keyed(key, from, to),
-                MovedWhat::OfUnit(unit) => self.move_of_unit(*unit, from, to),
+                MovedKind::Keyed(key) => self.move_keyed(key, from, to),
+                MovedKind::UnitRecord(unit) => self.move_unit_record(*unit, from, to),
             }
         }
     }
 
     /// Applies one copy of a moved record during replay. For a live message, returns its id and new location.
-    pub(crate) fn replay_moved(&mut self, copy: &ParsedCopy) -> Option<(Id, Place)> {
+    pub(crate) fn replay_moved(&mut self, copy: &ParsedCopy) -> Option<(Id, Location)> {
         let (from, to) = (copy.from, copy.to);
         match &copy.parsed {
-            Parsed::Message(entry, unit, _) => {
+            ParsedRecord::Message(entry, unit, _) => {
                 return self.move_message(*unit, from, to, copy.bytes).then_some((entry.id, to));
             }
-            Parsed::Keyed(Some(unit), _) if self.is_undecided(*unit) => self.move_of_unit(*unit, from, to),
-            Parsed::Keyed(_, change) => self.move_keyed(&change.key, from, to),
-            Parsed::Prepare { unit, .. } => self.move_of_unit(*unit, from, to),
+            ParsedRecord::Keyed(Some(unit), _) if self.is_undecided(*unit) => {
+                self.move_unit_record(*unit, from, to)
+            }
+            ParsedRecord::Keyed(_, change) => self.move_keyed(&change.key, from, to),
+            ParsedRecord::Prepare { unit, .. } => self.move_unit_record(*unit, from, to),
             _ => {}
         }
         None
     }
 
     /// Moves a message to `to`. Returns whether it was live at `from`.
-    fn move_message(&mut self, unit: Option<UnitId>, from: Place, to: Place, bytes: u64) -> bool {
+    fn move_message(&mut self, unit: Option<UnitId>, from: Location, to: Location, bytes: u64) -> bool {
         self.segment(to.segment).add_message(to.record, bytes);
-        let lived = self.segments.get_mut(&from.segment).is_some_and(|s| s.kill_message(from.record))
+        let was_live = self.segments.get_mut(&from.segment).is_some_and(|s| s.mark_message_dead(from.record))
             || is_planted(Bug::MoveWithoutRecheck);
-        if !lived {
-            self.segment(to.segment).kill_message(to.record);
+        if !was_live {
+            self.segment(to.segment).mark_message_dead(to.record);
             return false;
         }
-        self.bodies.moved(from, to);
+        self.bodies.move_reference(from, to);
         if let Some(unit) = unit.and_then(|unit| self.units.get_mut(&unit))
             && unit.messages.remove(&from)
         {
@@ -264,17 +270,17 @@ impl Ledger {
         true
     }
 
-    fn move_keyed(&mut self, key: &[u8], from: Place, to: Place) {
+    fn move_keyed(&mut self, key: &[u8], from: Location, to: Location) {
         self.add(to);
         if self.keys.get(key) == Some(from) {
             self.keys.insert(key, to);
-            self.kill(from);
+            self.mark_dead(from);
         } else {
-            self.kill(to);
+            self.mark_dead(to);
         }
     }
 
-    fn move_of_unit(&mut self, unit: UnitId, from: Place, to: Place) {
+    fn move_unit_record(&mut self, unit: UnitId, from: Location, to: Location) {
         self.add(to);
         let held = self.units.get_mut(&unit).and_then(|unit| {
             let prepared = unit.prepared.as_mut().filter(|place| **place == from);
@@ -284,21 +290,21 @@ impl Ledger {
             Some(place) => std::mem::replace(place, to),
             None => to,
         };
-        self.kill(dead);
+        self.mark_dead(dead);
     }
 
     /// Returns whether the record at `place` is live.
-    pub(crate) fn is_live(&self, place: Place) -> bool {
+    pub(crate) fn is_live(&self, place: Location) -> bool {
         self.segments.get(&place.segment).is_some_and(|segment| segment.is_live(place.record))
     }
 
     /// Returns the current location of a message that the caller last saw at `place`.
-    pub(crate) fn resolve(&self, id: Id, place: Place) -> Place {
+    pub(crate) fn resolve(&self, id: Id, place: Location) -> Location {
         if self.moved.is_empty() { place } else { self.moved.get(&id).copied().unwrap_or(place) }
     }
 
     /// Returns the keyed changes of an undecided unit, in order, with their locations.
-    pub(crate) fn keyed_of(&self, unit: UnitId) -> &[(KeyedChange, Place)] {
+    pub(crate) fn unit_changes(&self, unit: UnitId) -> &[(KeyedChange, Location)] {
         self.units.get(&unit).map(|u| u.keyed.as_slice()).unwrap_or_default()
     }
 
@@ -319,8 +325,8 @@ impl Ledger {
     }
 
     /// Returns copies of the keyed changes of an undecided unit, in order.
-    pub(crate) fn changes_of(&self, unit: UnitId) -> Vec<KeyedChange> {
-        self.keyed_of(unit).iter().map(|k| k.0.clone()).collect()
+    pub(crate) fn cloned_unit_changes(&self, unit: UnitId) -> Vec<KeyedChange> {
+        self.unit_changes(unit).iter().map(|k| k.0.clone()).collect()
     }
 
     /// Returns the number of live messages, including those of undecided units.
@@ -361,8 +367,8 @@ impl Ledger {
 
     /// Undoes [`Self::restore_indexed`] for one record, so that it can be restored individually with its
     /// actual kind.
-    pub(crate) fn unrestore(&mut self, place: Place, message_bytes: Option<u64>) {
-        self.kill_message_at(place);
+    pub(crate) fn undo_restore_indexed(&mut self, place: Location, message_bytes: Option<u64>) {
+        self.delete_message_at(place);
         if let Some(bytes) = message_bytes {
             self.segment(place.segment).uncount_message(bytes);
         }
@@ -383,23 +389,23 @@ impl Ledger {
     pub(crate) fn restore_message(
         &mut self,
         unit: Option<UnitId>,
-        place: Place,
+        place: Location,
         bytes: u64,
         file: Option<&BodyFile>,
     ) {
-        self.segment(place.segment).revive(place.record);
-        self.message(unit, place, bytes, file);
+        self.segment(place.segment).clear_dead_bit(place.record);
+        self.add_message(unit, place, bytes, file);
     }
 
     /// Restores a keyed record that is live in the checkpoint.
-    pub(crate) fn restore_keyed(&mut self, unit: Option<UnitId>, change: KeyedChange, place: Place) {
-        self.segment(place.segment).revive(place.record);
-        self.keyed(unit, change, place, &mut Vec::new());
+    pub(crate) fn restore_keyed(&mut self, unit: Option<UnitId>, change: KeyedChange, place: Location) {
+        self.segment(place.segment).clear_dead_bit(place.record);
+        self.add_keyed(unit, change, place, &mut Vec::new());
     }
 
     /// Restores a prepare record that is live in the checkpoint.
-    pub(crate) fn restore_prepare(&mut self, unit: UnitId, place: Place) {
-        self.segment(place.segment).revive(place.record);
+    pub(crate) fn restore_prepare(&mut self, unit: UnitId, place: Location) {
+        self.segment(place.segment).clear_dead_bit(place.record);
         self.prepare(unit, place);
     }
 
@@ -417,13 +423,13 @@ impl Ledger {
     }
 
     /// Returns the segments before `current` that have no live records.
-    pub(crate) fn wholly_dead(&self, current: u32) -> Vec<u32> {
+    pub(crate) fn dead_segments(&self, current: u32) -> Vec<u32> {
         let dead = self.segments.range(..current).filter(|(_, segment)| segment.live() == 0);
         dead.map(|(number, _)| *number).collect()
     }
 
     /// Returns whether the segment exists and has live records.
-    pub(crate) fn segment_lives(&self, number: u32) -> bool {
+    pub(crate) fn has_live_records(&self, number: u32) -> bool {
         self.segments.get(&number).is_some_and(|segment| segment.live() > 0)
     }
 
@@ -433,7 +439,7 @@ impl Ledger {
     }
 
     /// Removes segments whose files are no longer needed.
-    pub(crate) fn forget(&mut self, segments: &[u32]) {
+    pub(crate) fn remove_segments(&mut self, segments: &[u32]) {
         for segment in segments {
             self.segments.remove(segment);
         }
@@ -461,7 +467,7 @@ impl Ledger {
     }
 
     /// Returns the body file of the message at `place`, if it has one.
-    pub(crate) fn body_at(&self, place: Place) -> Option<BodyFile> {
+    pub(crate) fn body_at(&self, place: Location) -> Option<BodyFile> {
         self.bodies.at(place)
     }
 
@@ -472,7 +478,7 @@ impl Ledger {
 
     /// Returns the number and total size of the body files in use.
     pub(crate) fn bodies(&self) -> (u64, u64) {
-        self.bodies.figures()
+        self.bodies.stats()
     }
 
     /// Returns the body files in use.
@@ -483,7 +489,7 @@ impl Ledger {
     /// Estimates the ledger's memory usage in bytes.
     pub(crate) fn memory(&self) -> u64 {
         let segments: usize = self.segments.values().map(Segment::memory).sum();
-        (segments + self.keys.memory() + self.moved.capacity() * (size_of::<(Id, Place)>() + 1)) as u64
+        (segments + self.keys.memory() + self.moved.capacity() * (size_of::<(Id, Location)>() + 1)) as u64
     }
 }
 
@@ -492,8 +498,8 @@ mod tests {
     use super::*;
     use crate::Id;
 
-    fn at(segment: u32, record: u32) -> Place {
-        Place { segment, offset: 80 + record * 100, record }
+    fn at(segment: u32, record: u32) -> Location {
+        Location { segment, offset: 80 + record * 100, record }
     }
 
     fn set(key: &str, value: &str) -> KeyedChange {
@@ -501,48 +507,48 @@ mod tests {
     }
 
     #[test]
-    fn the_value_committed_last_lives_not_the_record_written_last() {
-        let (mut ledger, mut real) = (Ledger::default(), Vec::new());
+    fn last_committed_value_wins() {
+        let (mut ledger, mut committed) = (Ledger::default(), Vec::new());
         let unit = UnitId(Id::new(1, 1));
-        ledger.keyed(Some(unit), set("k", "of the unit"), at(1, 0), &mut real);
-        ledger.keyed(None, set("k", "written later"), at(2, 0), &mut real);
-        ledger.commit(Some(unit), at(2, 1), [], [], &mut real);
+        ledger.add_keyed(Some(unit), set("k", "of the unit"), at(1, 0), &mut committed);
+        ledger.add_keyed(None, set("k", "written later"), at(2, 0), &mut committed);
+        ledger.commit(Some(unit), at(2, 1), [], [], &mut committed);
         assert_eq!((ledger.live(1), ledger.live(2)), (1, 0));
-        assert_eq!(real.len(), 2);
+        assert_eq!(committed.len(), 2);
     }
 
     #[test]
-    fn a_removal_leaves_nothing_alive() {
-        let (mut ledger, mut real) = (Ledger::default(), Vec::new());
-        ledger.keyed(None, set("k", "v"), at(1, 0), &mut real);
-        ledger.keyed(None, KeyedChange { key: "k".into(), value: None }, at(1, 1), &mut real);
+    fn key_removal_leaves_no_live_records() {
+        let (mut ledger, mut committed) = (Ledger::default(), Vec::new());
+        ledger.add_keyed(None, set("k", "v"), at(1, 0), &mut committed);
+        ledger.add_keyed(None, KeyedChange { key: "k".into(), value: None }, at(1, 1), &mut committed);
         assert_eq!(ledger.live(1), 0);
-        assert_eq!(ledger.wholly_dead(2), [1]);
+        assert_eq!(ledger.dead_segments(2), [1]);
     }
 
     #[test]
-    fn a_backed_out_unit_leaves_nothing_alive() {
-        let (mut ledger, mut real) = (Ledger::default(), Vec::new());
+    fn back_out_leaves_no_live_records() {
+        let (mut ledger, mut committed) = (Ledger::default(), Vec::new());
         let unit = UnitId(Id::new(1, 1));
-        ledger.message(Some(unit), at(1, 0), 100, None);
-        ledger.keyed(Some(unit), set("k", "v"), at(1, 1), &mut real);
+        ledger.add_message(Some(unit), at(1, 0), 100, None);
+        ledger.add_keyed(Some(unit), set("k", "v"), at(1, 1), &mut committed);
         ledger.prepare(unit, at(1, 2));
         assert_eq!(ledger.units(), (vec![], vec![unit]));
-        ledger.back_out(unit, Some(at(1, 3)), &[Kill { id: Id::new(1, 1), place: at(1, 0) }]);
+        ledger.back_out(unit, Some(at(1, 3)), &[Deletion { id: Id::new(1, 1), place: at(1, 0) }]);
         assert_eq!((ledger.live(1), ledger.messages()), (0, 0));
-        assert!(real.is_empty());
+        assert!(committed.is_empty());
     }
 
     #[test]
-    fn a_checkpoint_lists_what_lives_and_the_current_segment() {
+    fn checkpoint_lists_live_and_current_segments() {
         let mut ledger = Ledger::default();
         for record in 0..10 {
-            ledger.message(None, at(1, record), 100, None);
+            ledger.add_message(None, at(1, record), 100, None);
         }
-        ledger.message(None, at(2, 0), 100, None);
-        ledger.kill_message(Id::new(1, 20), at(2, 0));
+        ledger.add_message(None, at(2, 0), 100, None);
+        ledger.delete_message(Id::new(1, 20), at(2, 0));
         ledger.set_end(3, 0);
-        ledger.kill_message(Id::new(1, 9), at(1, 9));
+        ledger.delete_message(Id::new(1, 9), at(1, 9));
         let entries = ledger.entries(3);
         assert_eq!(entries.iter().map(|e| e.number).collect::<Vec<_>>(), [1, 3]);
         assert!(entries[0].is_dead(9) && !entries[0].is_dead(8));

@@ -27,6 +27,7 @@ pub mod mem;
 pub mod mirror;
 mod packing;
 mod planted;
+mod released;
 mod stat;
 mod table;
 #[cfg(test)]
@@ -37,12 +38,14 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 
-pub use batch::{Batch, Commit, KeyedChange, Kill, NewMessage, Op, Prepare, Stored};
+pub use batch::{Batch, Commit, Deletion, KeyedChange, NewMessage, Op, Prepare, Stored};
 pub use bodies::{BODY_FILE_BYTES, BodyFile, BodyFiles};
 pub use index::{Candidates, ColdIndex, IndexStat, Lookup, QueueIndex, Summary};
 pub use journal::{EntriesTicket, Journal, OpenOptions, SnapshotTicket};
+#[doc(hidden)]
+pub use released::*;
 pub use stat::{Histogram, SegmentStat, Stat};
-pub use store_types::{Id, IdError, OwnerId, Place, Position, UnitId};
+pub use store_types::{Id, IdError, Location, OwnerId, Position, UnitId};
 
 /// A durable store of messages, keyed state and units.
 pub trait Store: Send + Debug {
@@ -59,7 +62,7 @@ pub trait Store: Send + Debug {
 
     /// Returns a handle to a stored message. The handle stays readable while it is held, even if the message
     /// is deleted.
-    fn body(&self, id: Id, place: Place) -> BodyRef;
+    fn body(&self, id: Id, place: Location) -> BodyRef;
 
     /// Returns the latest durable position.
     fn durable(&self) -> Position;
@@ -82,7 +85,7 @@ pub trait Store: Send + Debug {
 
     /// Returns whether there is disk space for new messages. Operations that drain the store may continue in
     /// either case, because space is reserved for them.
-    fn room(&self) -> Room;
+    fn room(&self) -> DiskSpace;
 
     /// Returns the writer for the files that hold large bodies.
     fn body_files(&self) -> BodyFiles;
@@ -138,7 +141,7 @@ pub trait Watch: Send + Sync + Debug {
 
 /// Whether the disk has space for new messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Room {
+pub enum DiskSpace {
     /// New messages are accepted.
     #[default]
     Enough,
@@ -159,9 +162,9 @@ pub struct Moved {
     /// The priority.
     pub priority: u8,
     /// The old location.
-    pub from: Place,
+    pub from: Location,
     /// The new location.
-    pub to: Place,
+    pub to: Location,
 }
 
 /// The contents of a store, returned to the core once when the store is opened.
@@ -190,7 +193,7 @@ pub struct PreparedUnit {
     /// The keyed changes written in the unit.
     pub changes: Vec<KeyedChange>,
     /// The messages that the commit will delete. They are also in [`Recovered::messages`].
-    pub kills: Vec<Kill>,
+    pub kills: Vec<Deletion>,
     /// The caller's description of the unit, from [`Prepare::note`].
     pub note: Bytes,
 }
@@ -213,7 +216,7 @@ pub struct RecoveredMessage {
     /// Two hashes chosen by the caller (of MsgId and CorrelId).
     pub tags: [u64; 2],
     /// The location of the record.
-    pub place: Place,
+    pub place: Location,
     /// The length of the envelope in bytes.
     pub envelope_length: u32,
     /// The length of the body in bytes.
@@ -225,12 +228,12 @@ pub struct RecoveredMessage {
 pub struct BodyRef {
     id: Id,
     source: std::sync::Arc<dyn ReadRecord>,
-    place: Place,
+    place: Location,
 }
 
 impl BodyRef {
     /// Creates a handle to the record at `place` in `source`.
-    pub fn new(id: Id, place: Place, source: std::sync::Arc<dyn ReadRecord>) -> Self {
+    pub fn new(id: Id, place: Location, source: std::sync::Arc<dyn ReadRecord>) -> Self {
         Self { id, source, place }
     }
 
@@ -260,11 +263,11 @@ impl BodyRef {
 /// A source of message records, such as a segment file or a batch in memory.
 pub trait ReadRecord: Send + Sync + Debug {
     /// Reads and verifies the message `id` at `place`.
-    fn read(&self, id: Id, place: Place) -> Result<Record, StoreError>;
+    fn read(&self, id: Id, place: Location) -> Result<Record, StoreError>;
     /// Returns whether the record at `place` is in memory.
-    fn is_cached(&self, place: Place) -> bool;
+    fn is_cached(&self, place: Location) -> bool;
     /// Reads the message if that is possible without blocking. See [`BodyRef::try_read`].
-    fn try_read(&self, id: Id, place: Place) -> Option<Record> {
+    fn try_read(&self, id: Id, place: Location) -> Option<Record> {
         self.is_cached(place).then(|| self.read(id, place).ok())?
     }
 }
@@ -360,7 +363,7 @@ pub enum StoreError {
         /// The message id.
         id: Id,
         /// The expected location.
-        place: Place,
+        place: Location,
         /// A description of what was found instead.
         what: &'static str,
     },

@@ -9,12 +9,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 
 use crate::files::mem::MemFiles;
-use crate::head::Head;
-use crate::layout::{Layout, Spot};
+use crate::head::JournalHead;
+use crate::layout::{JournalOffset, Layout};
 use crate::{
-    Batch, BodyFiles, BodyRef, ColdIndex, Commit, EntriesTicket, Id, KeyedChange, Moved, NewMessage, Op,
-    OwnerId, Place, Position, Prepare, PreparedUnit, ReadRecord, Record, Recovered, RecoveredMessage, Room,
-    SnapshotTicket, Stat, Store, StoreError, UnitId, Watch,
+    Batch, BodyFiles, BodyRef, ColdIndex, Commit, DiskSpace, EntriesTicket, Id, KeyedChange, Location, Moved,
+    NewMessage, Op, OwnerId, Position, Prepare, PreparedUnit, ReadRecord, Record, Recovered,
+    RecoveredMessage, SnapshotTicket, Stat, Store, StoreError, UnitId, Watch,
 };
 
 /// The nominal segment size, used only to compute record locations.
@@ -28,14 +28,14 @@ pub struct MemStore {
     records: u64,
     next_id: u64,
     next_unit: u64,
-    head: Arc<Head>,
+    head: Arc<JournalHead>,
     keyed: BTreeMap<Vec<u8>, Bytes>,
     messages: BTreeMap<Id, RecoveredMessage>,
     units: BTreeMap<UnitId, Unit>,
     shared: Arc<Shared>,
     watch: Option<Arc<dyn Watch>>,
     files: BodyFiles,
-    room: Room,
+    room: DiskSpace,
     recoveries: u64,
 }
 
@@ -59,11 +59,11 @@ impl Shared {
 }
 
 impl ReadRecord for Shared {
-    fn read(&self, id: Id, place: Place) -> Result<Record, StoreError> {
+    fn read(&self, id: Id, place: Location) -> Result<Record, StoreError> {
         self.lock().get(&id).cloned().ok_or(StoreError::NotThere { id, place, what: "nothing" })
     }
 
-    fn is_cached(&self, _place: Place) -> bool {
+    fn is_cached(&self, _place: Location) -> bool {
         true
     }
 }
@@ -71,28 +71,28 @@ impl ReadRecord for Shared {
 impl MemStore {
     /// Creates an empty store.
     pub fn new(watch: Option<Arc<dyn Watch>>) -> (Self, Recovered) {
-        let layout = Layout::new(SEGMENT_BYTES, Spot { segment: 1, offset: 0 }, 0, 0);
+        let layout = Layout::new(SEGMENT_BYTES, JournalOffset { segment: 1, offset: 0 }, 0, 0);
         let store = Self {
             start: 1,
             batches: 0,
             records: 0,
             next_id: 1,
             next_unit: 1,
-            head: Arc::new(Head::new(layout)),
+            head: Arc::new(JournalHead::new(layout)),
             keyed: BTreeMap::new(),
             messages: BTreeMap::new(),
             units: BTreeMap::new(),
             shared: Arc::default(),
             watch,
             files: BodyFiles::new(Arc::<MemFiles>::default(), 1),
-            room: Room::Enough,
+            room: DiskSpace::Enough,
             recoveries: 0,
         };
         (store, Recovered::default())
     }
 
     /// Sets the value that [`Store::room`] returns.
-    pub fn set_room(&mut self, room: Room) {
+    pub fn set_room(&mut self, room: DiskSpace) {
         self.room = room;
     }
 
@@ -136,10 +136,10 @@ impl MemStore {
     /// state. Open units are discarded, and the start number is incremented.
     pub fn start_from(&mut self) -> (Self, Recovered) {
         let recovered = self.begin_start();
-        let layout = Layout::new(SEGMENT_BYTES, Spot { segment: self.start, offset: 0 }, 0, 0);
+        let layout = Layout::new(SEGMENT_BYTES, JournalOffset { segment: self.start, offset: 0 }, 0, 0);
         let records = self.shared.lock().clone();
         let store = Self {
-            head: Arc::new(Head::new(layout)),
+            head: Arc::new(JournalHead::new(layout)),
             keyed: self.keyed.clone(),
             messages: self.messages.clone(),
             units: self.units.clone(),
@@ -170,7 +170,7 @@ impl MemStore {
                 }
                 let NewMessage { owner, envelope, body, file, .. } = message;
                 if let Some(file) = &file {
-                    file.guard.name();
+                    file.guard.mark_referenced();
                 }
                 let record = Record { owner, envelope, body, file };
                 self.shared.lock().insert(stored.id, record);
@@ -211,7 +211,7 @@ impl MemStore {
 
 impl Store for MemStore {
     fn begin(&mut self) -> Batch {
-        self.head.release();
+        self.head.cancel_batch();
         let position = Position { start: self.start, batch: self.batches + 1 };
         Batch::new(position, self.next_id, self.next_unit, Arc::clone(&self.head))
     }
@@ -235,7 +235,7 @@ impl Store for MemStore {
         position
     }
 
-    fn body(&self, id: Id, place: Place) -> BodyRef {
+    fn body(&self, id: Id, place: Location) -> BodyRef {
         BodyRef::new(id, place, Arc::clone(&self.shared) as Arc<dyn ReadRecord>)
     }
 
@@ -251,7 +251,7 @@ impl Store for MemStore {
 
     fn compact(&mut self, _batch: &mut Batch, _moved: &mut dyn FnMut(&Moved) -> bool) {}
 
-    fn room(&self) -> Room {
+    fn room(&self) -> DiskSpace {
         self.room
     }
 
@@ -270,7 +270,7 @@ impl Store for MemStore {
 
     fn snapshot(&mut self) -> SnapshotTicket {
         // There are no files to copy, so the ticket fails immediately.
-        crate::journal::no_snapshot()
+        crate::journal::failed_snapshot()
     }
 
     fn recover(&mut self) -> Result<Recovered, StoreError> {

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_come_back_and_damage_is_noticed() {
+    fn rows_round_trip_and_detect_damage() {
         let rows = vec![[0, u64::MAX, 1 << 63], [0, u64::MAX, 1 << 63], [0x0100_0000_0000_ff01, 7, 0]];
         let value = pack(b"key", rows.clone());
         assert_eq!(unpack(b"key", &value), Some(rows));

@@ -25,7 +25,7 @@ pub(crate) enum Bug {
     /// A failed segment sync is retried, and the second result is trusted.
     RetriedSync,
     /// Recovery in a running process keeps all valid groups, instead of stopping at the last successful sync.
-    CutAtValid,
+    UnsyncedTailTrusted,
     /// A body file is removed before the deletion of its last message is durable.
     BodyUnlinkedEarly,
     /// A body file is not synced.
@@ -43,9 +43,9 @@ pub(crate) enum Bug {
     /// The keyed changes within a commit record are not counted as live.
     CommitKeysUncounted,
     /// A footer is accepted even if it belongs to another segment.
-    FooterUnnamed,
+    FooterSegmentUnchecked,
     /// Sync claims are ignored, so an invalid group is always treated as a torn tail.
-    NothingClaims,
+    ClaimsIgnored,
     /// The index is used without checking that its manifest matches the checkpoint.
     IndexUnchecked,
     /// Recovery does not compare the index's summaries with the journal.
@@ -62,7 +62,7 @@ pub(crate) enum Bug {
 
 #[cfg(test)]
 impl Bug {
-    pub(crate) const OF_MIRROR: [Self; 3] =
+    pub(crate) const MIRROR_BUGS: [Self; 3] =
         [Self::LocalFilesTrusted, Self::SettledByReading, Self::WarningIgnored];
 
     pub(crate) const ALL: [Self; 24] = [
@@ -76,7 +76,7 @@ impl Bug {
         Self::MarkBeforeSync,
         Self::IgnoredSyncError,
         Self::RetriedSync,
-        Self::CutAtValid,
+        Self::UnsyncedTailTrusted,
         Self::BodyUnlinkedEarly,
         Self::BodyNotSynced,
         Self::OrphansEarly,
@@ -85,8 +85,8 @@ impl Bug {
         Self::CheckpointNotResynced,
         Self::KeyOrderOfRecords,
         Self::CommitKeysUncounted,
-        Self::FooterUnnamed,
-        Self::NothingClaims,
+        Self::FooterSegmentUnchecked,
+        Self::ClaimsIgnored,
         Self::IndexUnchecked,
         Self::SummariesUncounted,
         Self::SummaryKeptOnLoad,

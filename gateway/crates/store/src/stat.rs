@@ -1,6 +1,6 @@
 //! Store statistics for status reports, metrics and benchmarks.
 
-use crate::Room;
+use crate::DiskSpace;
 
 /// Statistics of a store. Cumulative counters begin at the current start, unless noted otherwise.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -51,7 +51,7 @@ pub struct Stat {
     /// The estimated memory usage of the ledger and the batch cache, in bytes.
     pub memory_bytes: u64,
     /// Whether there is disk space for new messages.
-    pub room: Room,
+    pub room: DiskSpace,
     /// The error messages for the damaged records that compaction has found.
     pub damaged: Vec<String>,
     /// The current start number.
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_are_right_to_a_factor_of_two() {
+    fn percentiles_are_within_factor_of_two() {
         let mut histogram = Histogram::default();
         assert_eq!(histogram.percentile(99), 0);
         (1..=100).for_each(|value| histogram.add(value));

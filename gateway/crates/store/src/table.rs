@@ -76,7 +76,7 @@ impl Folder for SledFolder {
         let path = self.0.join(number.to_string());
         let config = sled::Config::new().path(&path).cache_capacity(CACHE_BYTES);
         let db = guarded(|| config.flush_every_ms(Some(FLUSH_EVERY_MS)).open()).map_err(TableError::Write)?;
-        Ok(Arc::new(Sled { db, folder: Removal { path, is_wanted: AtomicBool::new(false) } }))
+        Ok(Arc::new(Sled { db, folder: RemoveOnDrop { path, is_armed: AtomicBool::new(false) } }))
     }
 
     fn delete(&self, number: u32) {
@@ -106,7 +106,7 @@ impl Folder for SledFolder {
 /// An open sled database. Fields drop in order, so the database is closed before its folder is removed.
 struct Sled {
     db: sled::Db,
-    folder: Removal,
+    folder: RemoveOnDrop,
 }
 
 impl Debug for Sled {
@@ -115,14 +115,14 @@ impl Debug for Sled {
     }
 }
 
-struct Removal {
+struct RemoveOnDrop {
     path: PathBuf,
-    is_wanted: AtomicBool,
+    is_armed: AtomicBool,
 }
 
-impl Drop for Removal {
+impl Drop for RemoveOnDrop {
     fn drop(&mut self) {
-        if *self.is_wanted.get_mut() {
+        if *self.is_armed.get_mut() {
             remove(&self.path);
         }
     }
@@ -168,7 +168,7 @@ impl Table for Sled {
     }
 
     fn discard(&self) {
-        self.folder.is_wanted.store(true, Ordering::Relaxed);
+        self.folder.is_armed.store(true, Ordering::Relaxed);
     }
 }
 

@@ -7,12 +7,11 @@ mod backup;
 mod bodies;
 mod check;
 mod contents;
-mod lookahead;
 mod generation;
 mod inventory;
 mod json;
+mod lookahead;
 mod manifest;
-mod stale;
 mod probe;
 mod progress;
 mod rebuild;
@@ -21,6 +20,7 @@ mod salvage;
 mod segment;
 mod snapshot;
 mod source;
+mod stale;
 mod stat;
 mod survey;
 #[cfg(test)]
@@ -28,14 +28,18 @@ mod tests;
 mod unfinished;
 mod walk;
 
+#[doc(hidden)]
+pub use crate::released::tools::*;
 pub use backup::{BackupReport, backup};
-pub use check::{Affected, CheckReport, Finding, Severity, check};
+pub use check::{AffectedMessages, CheckReport, Finding, Severity, check};
 pub use generation::{link_backup, remove_backup};
 pub(crate) use inventory::LOST_AND_FOUND;
-pub use inventory::{ADMIN_SOCKET, LAST_BACKUP_FILE, OPERATORS_FILE, REPLAY_FILE, USERS_FILE, left_out};
-pub use probe::{check_format, is_data_directory, is_in_use, value_of};
+pub use inventory::{
+    ADMIN_SOCKET, LAST_BACKUP_FILE, OPERATORS_FILE, REPLAY_FILE, USERS_FILE, excluded_files,
+};
+pub use probe::{check_format, is_data_directory, is_in_use, read_key};
 pub use progress::{Progress, progress};
 pub use restore::{RestoreReport, predict_restore, restore};
-pub use salvage::{Doubt, LostPart, SalvageReport, Saved, predict_salvage, salvage};
+pub use salvage::{DoubtfulMessage, LostPart, SalvageReport, SavedMessage, predict_salvage, salvage};
 pub use snapshot::Snapshot;
 pub use stat::{StoppedStat, index_stat, stat};

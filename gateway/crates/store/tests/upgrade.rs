@@ -15,9 +15,9 @@ use store::{
 };
 
 #[derive(Debug)]
-struct Deaf;
+struct PanicOnFailure;
 
-impl Watch for Deaf {
+impl Watch for PanicOnFailure {
     fn durable(&self, _position: Position) {}
     fn failed(&self, error: StoreError) {
         panic!("{error}");
@@ -60,25 +60,25 @@ impl Expected {
     fn read(path: &Path) -> Self {
         let mut expected = Self::default();
         for line in std::fs::read_to_string(path).unwrap().lines() {
-            let words: Vec<&str> = line.split(' ').collect();
-            let owned = |words: &[&str]| words.iter().map(|w| (*w).to_owned()).collect::<Vec<String>>();
-            match words[0] {
+            let fields: Vec<&str> = line.split(' ').collect();
+            let owned = |fields: &[&str]| fields.iter().map(|w| (*w).to_owned()).collect::<Vec<String>>();
+            match fields[0] {
                 "#" => {}
-                "message" => drop(expected.messages.insert(number(words[1]), owned(&words[1..]))),
-                "keyed" => drop(expected.keyed.insert(hex(words[1]), hex(words[2]))),
+                "message" => drop(expected.messages.insert(number(fields[1]), owned(&fields[1..]))),
+                "keyed" => drop(expected.keyed.insert(hex(fields[1]), hex(fields[2]))),
                 "prepared" => {
-                    let unit = expected.prepared.entry(number(words[1])).or_default();
-                    unit.note = hex(words[2]);
-                    unit.kills = words[3].split(',').map(number).collect();
+                    let unit = expected.prepared.entry(number(fields[1])).or_default();
+                    unit.note = hex(fields[2]);
+                    unit.kills = fields[3].split(',').map(number).collect();
                 }
                 "of-prepared" => {
-                    let unit = expected.prepared.entry(number(words[1])).or_default();
-                    unit.messages.insert(number(words[2]), owned(&words[2..]));
+                    let unit = expected.prepared.entry(number(fields[1])).or_default();
+                    unit.messages.insert(number(fields[2]), owned(&fields[2..]));
                 }
                 "change" => {
-                    let unit = expected.prepared.entry(number(words[1])).or_default();
-                    let value = (words[3] != "removed").then(|| hex(words[3]));
-                    unit.changes.push((hex(words[2]), value));
+                    let unit = expected.prepared.entry(number(fields[1])).or_default();
+                    let value = (fields[3] != "removed").then(|| hex(fields[3]));
+                    unit.changes.push((hex(fields[2]), value));
                 }
                 word => panic!("{word}"),
             }
@@ -106,7 +106,7 @@ impl Expected {
 
 /// Reads each message from the store, and formats it as the fields of its line in `expected.txt`.
 fn read_all(store: &Journal, messages: &[RecoveredMessage]) -> BTreeMap<u64, Vec<String>> {
-    let words = |m: &RecoveredMessage| {
+    let fields = |m: &RecoveredMessage| {
         let record = store.body(m.id, m.place).read().unwrap();
         assert_eq!(record.owner, m.owner);
         assert_eq!(record.envelope.len(), m.envelope_length as usize);
@@ -127,7 +127,7 @@ fn read_all(store: &Journal, messages: &[RecoveredMessage]) -> BTreeMap<u64, Vec
             crc32fast::hash(&record.body).to_string(),
         ]
     };
-    messages.iter().map(|m| (m.id.as_u64(), words(m))).collect()
+    messages.iter().map(|m| (m.id.as_u64(), fields(m))).collect()
 }
 
 fn fixture(name: &str) -> PathBuf {
@@ -148,7 +148,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 fn open(directory: &Path) -> Result<(Box<Journal>, Recovered), StoreError> {
-    let mut options = OpenOptions::new(directory, Arc::new(Deaf));
+    let mut options = OpenOptions::new(directory, Arc::new(PanicOnFailure));
     options.segment_bytes = 64 << 10;
     Journal::open(options).map(|(journal, recovered)| (Box::new(journal), recovered))
 }
@@ -171,17 +171,17 @@ fn check(name: &str) {
 }
 
 #[test]
-fn a_store_of_format_1_that_was_closed_is_taken_over() {
+fn upgrades_closed_format_1_store() {
     check("format-1-closed");
 }
 
 #[test]
-fn a_store_of_format_1_that_was_killed_is_taken_over() {
+fn upgrades_killed_format_1_store() {
     check("format-1-killed");
 }
 
 #[test]
-fn a_newer_format_is_refused_by_number_and_left_alone() {
+fn newer_format_is_rejected_and_unmodified() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     copy(&fixture("format-1-closed"), &data);

@@ -14,7 +14,7 @@ use crate::value;
 /// invalid number or address suggests a valid spelling.
 pub fn parse(command: Command, args: impl IntoIterator<Item = OsString>) -> Result<ArgMatches, clap::Error> {
     lenient(command).try_get_matches_from(args).map_err(|mut error| {
-        if let Some(spelling) = spelling(&error) {
+        if let Some(spelling) = suggest_spelling(&error) {
             let tip = format!("write {spelling}");
             error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
         }
@@ -33,7 +33,7 @@ fn lenient(command: Command) -> Command {
     })
 }
 
-fn spelling(error: &clap::Error) -> Option<String> {
+fn suggest_spelling(error: &clap::Error) -> Option<String> {
     let text = |kind| {
         error.get(kind).filter(|_| error.kind() == ErrorKind::ValueValidation).map(ToString::to_string)
     };

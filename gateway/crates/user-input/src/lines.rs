@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn an_endless_line_is_refused() {
+    fn rejects_endless_line() {
         let mut lines = Lines::new(io::repeat(b'x'), Kind::MESSAGE.at_most_mib(1));
         assert!(matches!(lines.next(), Some(Err(ReadError::TooLarge { mib: 1, .. }))));
         assert!(lines.next().is_none());

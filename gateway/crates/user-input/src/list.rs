@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::fmt::Display;
 use std::hash::Hash;
 
-use crate::Capped;
+use crate::CappedErrors;
 
 const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
 /// The number of leading rows that are searched for the header.
@@ -19,7 +19,7 @@ const DEVICES_MAX: usize = 2_000_000;
 const LINE_BYTES_MAX: usize = 64 << 10;
 /// A sentinel that is appended as the last row. If it is not read back, a quotation mark was left open.
 /// Decoded text never contains a zero byte.
-const END: &str = "\0";
+const SENTINEL: &str = "\0";
 
 /// The headings of a device name column, in lower case and without punctuation.
 const NAME_HEADINGS: &str = "name names device devices devicename devicenames deviceid deviceids id clientid thingname iotcdeviceid \
@@ -71,32 +71,32 @@ pub fn parse<D: Hash + Eq>(
     text: &str,
     device: impl Fn(&str) -> Option<D>,
     check_token: impl Fn(&str) -> Result<(), String>,
-) -> Result<List, Capped> {
+) -> Result<List, CappedErrors> {
     let at = |line: usize, problem: &str| format!("{file}:{line}: {problem}");
-    let fail = |(line, problem): (usize, String)| Capped::from_iter([at(line, &problem)]);
+    let fail = |(line, problem): (usize, String)| CappedErrors::from_iter([at(line, &problem)]);
     let (text, declared) = without_comments(text).map_err(fail)?;
     let header = find_header(&text, declared, |name| device(name).is_some()).map_err(fail)?;
     let separator =
-        header.as_ref().map(|header| header.separator).or(declared).unwrap_or_else(|| guess(&text));
-    let (mut entries, mut problems, mut seen) = (Vec::new(), Capped::default(), HashMap::new());
+        header.as_ref().map(|header| header.separator).or(declared).unwrap_or_else(|| guess_separator(&text));
+    let (mut entries, mut problems, mut seen) = (Vec::new(), CappedErrors::default(), HashMap::new());
     let (mut last_line, mut has_ended) = (0, false);
     for row in rows(&text, separator).filter(|row| header.as_ref().is_none_or(|of| row.line > of.row.line)) {
         let line = row.line;
-        has_ended = row.cells == [END];
+        has_ended = row.cells == [SENTINEL];
         if has_ended || header.as_ref().is_some_and(|header| header.row.cells == row.cells) {
             continue;
         }
         last_line = line;
         let cells = match &header {
-            Some(header) => header.cells_of(&row),
+            Some(header) => header.name_and_token(&row),
             None => cells_without_header(&row, separator),
         };
         let entry = cells.and_then(|(name, token)| {
             let Some(device) = device(name) else {
                 let hint = header.is_none().then(|| format!("; if this is a title or heading, {ADD_HEADER}"));
-                return Err(format!("not a valid device name{}{}", invalid_because(name), hint.unwrap_or_default()));
+                return Err(format!("not a valid device name{}{}", invalid_name_reason(name), hint.unwrap_or_default()));
             };
-            if header.is_none() && token.is_some_and(|token| looks_alike(name, token)) {
+            if header.is_none() && token.is_some_and(|token| follow_same_scheme(name, token)) {
                 return Err(format!("the second column looks like another device, not a token; put each name on its own line, or {ADD_HEADER}"));
             }
             token.map(&check_token).transpose().map_err(|problem| match header {
@@ -119,7 +119,7 @@ pub fn parse<D: Hash + Eq>(
     if !has_ended {
         problems.push(at(last_line.max(1), "a quotation mark is not closed"));
     }
-    if let Some((line, problem)) = stray_label(&entries, header.is_some()) {
+    if let Some((line, problem)) = find_stray_label(&entries, header.is_some()) {
         problems.push(at(line, &problem));
     }
     if problems.count() == 0 && entries.is_empty() {
@@ -132,7 +132,7 @@ pub fn parse<D: Hash + Eq>(
     if problems.count() > 0 { Err(problems) } else { Ok(List { entries, note }) }
 }
 
-/// Blanks out comments, table ruler lines and Excel's `sep=` line, and appends [`END`]. Also returns the
+/// Blanks out comments, table ruler lines and Excel's `sep=` line, and appends [`SENTINEL`]. Also returns the
 /// separator that `sep=` declared.
 fn without_comments(text: &str) -> Result<(String, Option<char>), (usize, String)> {
     let (mut kept, mut declared) = (String::with_capacity(text.len() + 2), None);
@@ -151,7 +151,7 @@ fn without_comments(text: &str) -> Result<(String, Option<char>), (usize, String
         }
         kept.push('\n');
     }
-    Ok((kept + END, declared))
+    Ok((kept + SENTINEL, declared))
 }
 
 /// Returns the rows that are not empty, without trailing empty cells.
@@ -180,7 +180,7 @@ fn unquote(cell: &str) -> &str {
 }
 
 /// Guesses the separator from the first one that directly follows a name. Defaults to a comma.
-fn guess(text: &str) -> char {
+fn guess_separator(text: &str) -> char {
     let after_name = |line: &str| {
         let line = line.trim_start_matches(' ');
         let rest = &line[line.find(|c| c == ' ' || SEPARATORS.contains(&c))?..];
@@ -190,11 +190,11 @@ fn guess(text: &str) -> char {
 }
 
 fn is_one_of(words: &str, cell: &str) -> bool {
-    let heading = heading(cell);
+    let heading = normalize_heading(cell);
     words.split(' ').any(|word| word == heading)
 }
 
-fn heading(cell: &str) -> String {
+fn normalize_heading(cell: &str) -> String {
     cell.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
 }
 
@@ -213,11 +213,11 @@ pub fn name_columns(headings: &[impl AsRef<str>]) -> Vec<usize> {
 /// Returns `true` if a heading labels the token column.
 #[doc(hidden)]
 pub fn is_token_heading(text: &str) -> bool {
-    heading(text).ends_with("token") || is_one_of(TOKEN_HEADINGS, text)
+    normalize_heading(text).ends_with("token") || is_one_of(TOKEN_HEADINGS, text)
 }
 
 /// Returns the reason that a name is invalid, without quoting the name.
-fn invalid_because(name: &str) -> String {
+fn invalid_name_reason(name: &str) -> String {
     const ALLOWED: &str = "A-Z a-z 0-9 . _ % - :";
     match name.chars().find(|c| !c.is_ascii_alphanumeric() && !"._%-:".contains(*c)) {
         Some(' ') => format!(": it contains a blank, and only {ALLOWED} are allowed"),
@@ -229,7 +229,7 @@ fn invalid_because(name: &str) -> String {
 
 /// Returns `true` if two cells follow the same naming scheme, with a similar length and the same short
 /// sequence of character classes.
-fn looks_alike(name: &str, token: &str) -> bool {
+fn follow_same_scheme(name: &str, token: &str) -> bool {
     const RUNS_MAX: usize = 8;
     let runs = |cell: &str| {
         let class = |c: char| match c {
@@ -327,7 +327,7 @@ fn find_header(
 }
 
 impl Header {
-    fn cells_of<'a>(&self, row: &'a Row) -> Result<(&'a str, Option<&'a str>), String> {
+    fn name_and_token<'a>(&self, row: &'a Row) -> Result<(&'a str, Option<&'a str>), String> {
         if row.cells.len() > self.row.cells.len() {
             return Err("the row has more columns than the header".to_owned());
         }
@@ -395,14 +395,15 @@ fn is_public_identifier(cell: &str) -> bool {
 
 /// Finds an unknown heading in the first row or a total in the last row, either of which would be mistaken
 /// for a device.
-fn stray_label(entries: &[Entry], has_header: bool) -> Option<(usize, String)> {
+fn find_stray_label(entries: &[Entry], has_header: bool) -> Option<(usize, String)> {
     let [first, .., last] = entries else { return None };
     let is_label = |entry: &Entry| entry.token.is_none() && !has_digit(&entry.name);
     if is_label(last) && is_one_of(TOTALS, &last.name) {
         return Some((last.line, "this looks like a total, not a device; remove the row".to_owned()));
     }
     let is_title_case = first.name.starts_with(char::is_uppercase) && first.name.contains(char::is_lowercase);
-    (!has_header && is_title_case && is_only_word(entries)).then(|| (first.line, UNKNOWN_HEADING.to_owned()))
+    (!has_header && is_title_case && only_first_name_lacks_digit(entries))
+        .then(|| (first.line, UNKNOWN_HEADING.to_owned()))
 }
 
 /// Returns the line and an error message if the first row of a list without a header looks unlike all the
@@ -411,12 +412,12 @@ fn stray_label(entries: &[Entry], has_header: bool) -> Option<(usize, String)> {
 pub fn unlike_first_row(entries: &[Entry]) -> Option<(usize, &'static str)> {
     let [first, others @ ..] = entries else { return None };
     let is_unrelated = |start: &str| others.iter().all(|entry| !entry.name.starts_with(start));
-    (is_only_word(entries) && first.name.get(..3).is_some_and(is_unrelated))
+    (only_first_name_lacks_digit(entries) && first.name.get(..3).is_some_and(is_unrelated))
         .then_some((first.line, UNKNOWN_HEADING))
 }
 
 /// Returns `true` if the first of several names has no token and is the only one without a digit.
-fn is_only_word(entries: &[Entry]) -> bool {
+fn only_first_name_lacks_digit(entries: &[Entry]) -> bool {
     let [first, others @ ..] = entries else { return false };
     first.token.is_none()
         && !has_digit(&first.name)
@@ -439,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn every_layout_gives_the_same_devices() {
+    fn all_layouts_parse_to_same_devices() {
         for text in [
             "A1 tok1\n\n# comment\n  B2\n",
             "A1,tok1\nB2,\n",
@@ -459,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ambiguous_list_is_refused_by_line_without_its_cells() {
+    fn rejects_ambiguous_list_without_quoting_cells() {
         for (text, expected) in [
             ("A1,Harbour-East\nB2,Harbour-West", "f:1: the second column looks like a place"),
             ("A1,00-1A-2B-3C-4D-5E", "f:1: the second column looks like an address"),

@@ -47,12 +47,12 @@ pub fn is_keyword_like(word: &str) -> bool {
 /// A list of errors that keeps the first few dozen and counts the rest. It displays one error per line,
 /// followed by the number omitted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Capped {
+pub struct CappedErrors {
     shown: Vec<String>,
     count: usize,
 }
 
-impl Capped {
+impl CappedErrors {
     /// Adds an error.
     pub fn push(&mut self, error: impl fmt::Display) {
         self.count += 1;
@@ -77,7 +77,7 @@ impl Capped {
     }
 }
 
-impl<T: fmt::Display> FromIterator<T> for Capped {
+impl<T: fmt::Display> FromIterator<T> for CappedErrors {
     fn from_iter<I: IntoIterator<Item = T>>(errors: I) -> Self {
         let mut capped = Self::default();
         errors.into_iter().for_each(|error| capped.push(error));
@@ -85,13 +85,13 @@ impl<T: fmt::Display> FromIterator<T> for Capped {
     }
 }
 
-impl fmt::Display for Capped {
+impl fmt::Display for CappedErrors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.lines().collect::<Vec<_>>().join("\n"))
     }
 }
 
-impl std::error::Error for Capped {}
+impl std::error::Error for CappedErrors {}
 
 #[cfg(test)]
 mod tests {
@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn errors_are_capped_in_number_and_length() {
-        let errors: Capped = std::iter::repeat_n("x".repeat(5_000), 100).collect();
+        let errors: CappedErrors = std::iter::repeat_n("x".repeat(5_000), 100).collect();
         let lines: Vec<_> = errors.lines().collect();
         assert_eq!((lines.len(), lines[0].len(), &*lines[40]), (41, 1_003, "and 60 more"));
     }

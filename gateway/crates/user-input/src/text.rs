@@ -223,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn concatenated_files_and_mixed_line_endings() {
+    fn decodes_concatenated_files_and_mixed_endings() {
         let text = decode(b"\xef\xbb\xbfa\r\r\nb\rc\r\n\x1a\xef\xbb\xbfd\xe9\x80\xc3\xa9\x1a", Kind::SCRIPT);
         assert_eq!(text.unwrap(), "a\nb\nc\ndé€é");
     }

@@ -96,10 +96,11 @@ pub fn size(text: &str) -> Option<u64> {
     let (number, unit) = number_and_rest(&text)?;
     let unit = ["bytes", "ib", "b", "i"].iter().find_map(|suffix| unit.strip_suffix(suffix)).unwrap_or(unit);
     let power = ["", "k", "m", "g", "t"].iter().position(|prefix| *prefix == unit)?;
-    whole((number * (1_u64 << (10 * power)) as f64).round()).filter(|_| power > 0 || number.fract() == 0.0)
+    to_exact_integer((number * (1_u64 << (10 * power)) as f64).round())
+        .filter(|_| power > 0 || number.fract() == 0.0)
 }
 
-fn whole(number: f64) -> Option<u64> {
+fn to_exact_integer(number: f64) -> Option<u64> {
     (number.fract() == 0.0 && number < (1_u64 << 53) as f64).then_some(number as u64)
 }
 
@@ -109,7 +110,7 @@ pub fn integer_for(name: &str, text: &str) -> Option<u64> {
     let name = name.to_ascii_lowercase();
     let count = |milliseconds: u64| {
         let total = duration(text, Duration::from_millis(milliseconds))?.as_secs_f64() * 1_000.0;
-        whole(total.round() / milliseconds as f64)
+        to_exact_integer(total.round() / milliseconds as f64)
     };
     let words: Vec<_> = name.split(|c: char| !c.is_ascii_alphabetic()).collect();
     // In a rate such as `puts_per_minute`, the period is not the unit.
@@ -125,9 +126,9 @@ pub fn integer_for(name: &str, text: &str) -> Option<u64> {
         }
     }
     match number_and_rest(text.trim())? {
-        (number, "") => whole(number),
-        (number, "k" | "K") => whole(number * 1e3),
-        (number, "M") => whole(number * 1e6),
+        (number, "") => to_exact_integer(number),
+        (number, "k" | "K") => to_exact_integer(number * 1e3),
+        (number, "M") => to_exact_integer(number * 1e6),
         _ => None,
     }
 }
@@ -137,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn integers_take_the_unit_of_their_option() {
+    fn integers_use_option_unit() {
         for (name, text, expected) in [
             ("bytes_max", "1.5 GiB", Some(3 << 29)),
             ("bytes_per_second_max", "64KB", Some(65_536)),
@@ -156,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses() {
+    fn parses_address_forms() {
         for text in ["localhost:1414", "127.0.0.1(1414)", "1414", ":1414", "tcp://127.0.0.1:1414/"] {
             assert_eq!(listen_address(text), "127.0.0.1:1414".parse().ok(), "{text}");
         }
@@ -165,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn paths() {
+    fn expands_home_and_rejects_other_prefixes() {
         assert_eq!(path(Path::new("~/a")).ok(), std::env::home_dir().map(|home| home.join("a")));
         assert_eq!(path(Path::new("a/~b")), Ok("a/~b".into()));
         for typed in ["~ann/a", "$DATA/a", "%APPDATA%\\a", "C:\\mq", "file:///a"] {

@@ -69,27 +69,28 @@ struct Plan {
     body: Value,
     next: String,
     /// The title and consequence that the operator must confirm.
-    question: Option<(String, &'static str)>,
+    confirmation: Option<(String, &'static str)>,
     /// A new device token, which is shown once.
     token: Option<String>,
 }
 
 impl Plan {
     fn new(path: &'static str, body: Value, next: &str) -> Self {
-        Self { path, body, next: next.to_owned(), question: None, token: None }
+        Self { path, body, next: next.to_owned(), confirmation: None, token: None }
     }
 
-    fn asking(self, title: String, consequence: &'static str) -> Self {
-        Self { question: Some((title, consequence)), ..self }
+    fn with_confirmation(self, title: String, consequence: &'static str) -> Self {
+        Self { confirmation: Some((title, consequence)), ..self }
     }
 }
 
 /// Performs the form's action, or returns the confirmation page if it has not been confirmed yet.
-pub(super) async fn take(form: &Fields, api: &ApiClient) -> Result<Step, Problem> {
+pub(super) async fn perform(form: &Fields, api: &ApiClient) -> Result<Step, Problem> {
     let action = Action::deserialize(json!(form)).map_err(|error| Problem::malformed(error.to_string()))?;
-    let Plan { path, body, next, question, token } = plan(&action, &form["do"])?;
+    let Plan { path, body, next, confirmation, token } = plan(&action, &form["do"])?;
     // A read-only operator goes straight to the API, which refuses and audits the attempt.
-    if let Some((title, consequence)) = question.filter(|_| api.is_admin() && !form.contains_key("confirmed"))
+    if let Some((title, consequence)) =
+        confirmation.filter(|_| api.is_admin() && !form.contains_key("confirmed"))
     {
         let preview = preview(&action, body, api).await?;
         let page = json!({ "title": title, "consequence": consequence, "preview": preview, "form": form, "back": next });
@@ -121,46 +122,46 @@ fn plan(action: &Action, operation: &str) -> Result<Plan, Problem> {
         Action::PauseDevice { device }
         | Action::ResumeDevice { device }
         | Action::EnableDevice { device } => on(device),
-        Action::DisableDevice { device } => on(device).asking(
+        Action::DisableDevice { device } => on(device).with_confirmation(
             format!("Disable {device}"),
             "The device is disconnected and cannot connect until it is enabled. Its messages are kept.",
         ),
-        Action::ResetDevice { device } => on(device).asking(
+        Action::ResetDevice { device } => on(device).with_confirmation(
             format!("Reset {device}"),
             "Its next login is accepted whatever its stored state. Messages in doubt may be delivered twice.",
         ),
-        Action::RevokeDevice { device } => on(device).asking(
+        Action::RevokeDevice { device } => on(device).with_confirmation(
             format!("Revoke the token of {device}"),
             "The device is locked out until it is issued a new token. Its messages are kept.",
         ),
-        Action::PurgeDevice { device } => on(device).asking(
+        Action::PurgeDevice { device } => on(device).with_confirmation(
             format!("Purge the messages of {device}"),
             "Every waiting message is deleted, except those in doubt. This cannot be undone.",
         ),
-        Action::EnrolDevices { device } => Plan { next: "devices".to_owned(), ..with_token(device)? }.asking(
+        Action::EnrolDevices { device } => Plan { next: "devices".to_owned(), ..with_token(device)? }.with_confirmation(
             format!("Enrol {device}"),
             "The device is added if it is new. From then on it needs its token to connect.",
         ),
-        Action::RotateTokens { device } => with_token(device)?.asking(
+        Action::RotateTokens { device } => with_token(device)?.with_confirmation(
             format!("Issue a new token for {device}"),
             "The old token stops working when the device first uses the new one.",
         ),
         Action::RemoveMessage { device, id } => {
             operate(device, json!({ "do": operation, "device": device, "id": id }))
-                .asking(format!("Delete message {id} of {device}"), "This cannot be undone.")
+                .with_confirmation(format!("Delete message {id} of {device}"), "This cannot be undone.")
         }
-        Action::ReleaseParked { device } => park(device, "release").asking(
+        Action::ReleaseParked { device } => park(device, "release").with_confirmation(
             format!("Release the messages parked for {device}"),
             "The device is added, and the messages are queued for it.",
         ),
-        Action::PurgeParked { device } => park(device, "purge").asking(
+        Action::PurgeParked { device } => park(device, "purge").with_confirmation(
             format!("Purge the messages parked for {device}"),
             "They are deleted. This cannot be undone.",
         ),
         Action::ReDrive { id, patterns } => {
             let body = json!({ "id": id, "where": patterns.as_deref().unwrap_or_default() });
             let title = if id.is_some() { "Re-drive the dead letter" } else { "Re-drive dead letters" };
-            Plan::new("/re-drive", body, "dead-letters").asking(
+            Plan::new("/re-drive", body, "dead-letters").with_confirmation(
                 title.to_owned(),
                 "Each letter is put to its original destination. One that is refused stays a dead letter.",
             )
@@ -168,19 +169,19 @@ fn plan(action: &Action, operation: &str) -> Result<Plan, Problem> {
         Action::Source { name, act } => {
             let plan = Plan::new("/operate", json!({ "do": operation, "name": name, "act": act }), "sources");
             match act {
-                SourceAct::Stop => plan.asking(
+                SourceAct::Stop => plan.with_confirmation(
                     format!("Stop source {name}"),
                     "Messages wait on its transmission queue and in its outbox until it is started.",
                 ),
                 _ => plan,
             }
         }
-        Action::ReloadExits => Plan::new("/operate", json!({ "do": operation }), "sources").asking(
+        Action::ReloadExits => Plan::new("/operate", json!({ "do": operation }), "sources").with_confirmation(
             "Restart the exits".to_owned(),
             "The exits are read from the configuration file again. If one fails to start, the old ones stay.",
         ),
-        Action::StartChannel { name } => mqsc(format!("START CHANNEL({})", quoted(name)?), "channels"),
-        Action::StopChannel { name } => mqsc(format!("STOP CHANNEL({})", quoted(name)?), "channels").asking(
+        Action::StartChannel { name } => mqsc(format!("START CHANNEL({})", quote_name(name)?), "channels"),
+        Action::StopChannel { name } => mqsc(format!("STOP CHANNEL({})", quote_name(name)?), "channels").with_confirmation(
             format!("Stop channel {name}"),
             "Its connections end, and new ones are refused until it is started.",
         ),
@@ -192,10 +193,10 @@ fn plan(action: &Action, operation: &str) -> Result<Plan, Problem> {
                 QueueChange::StopGets => ("GET(DISABLED)", Some("gets from")),
             };
             let kind = format!("{kind:?}").to_uppercase();
-            let plan = mqsc(format!("ALTER {kind}({}) {attribute}", quoted(name)?), "queues");
+            let plan = mqsc(format!("ALTER {kind}({}) {attribute}", quote_name(name)?), "queues");
             match stopped {
                 Some(calls) => plan
-                    .asking(format!("Stop {calls} {name}"), "These calls fail until they are started again."),
+                    .with_confirmation(format!("Stop {calls} {name}"), "These calls fail until they are started again."),
                 None => plan,
             }
         }
@@ -236,6 +237,6 @@ fn mq_name(device: &str) -> Result<String, Problem> {
 }
 
 /// Validates and quotes an object name for an MQSC command. A valid name has no quotes or wildcards.
-fn quoted(name: &str) -> Result<String, Problem> {
+fn quote_name(name: &str) -> Result<String, Problem> {
     QName::new(name).map(|name| format!("'{name}'")).map_err(|error| Problem::malformed(error.to_string()))
 }

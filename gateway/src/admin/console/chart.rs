@@ -10,7 +10,7 @@ const SIZE: (u32, u32) = (400, 190);
 const COLOURS: [RGBColor; 3] = [BLUE, GREEN, RED];
 
 /// Renders a line chart. Returns `None` until there are two points to connect.
-pub(super) fn lines(series: &[Series]) -> Option<String> {
+pub(super) fn line_chart(series: &[Series]) -> Option<String> {
     series.first()?.get(1)?;
     let points = || series.iter().flatten();
     let earliest = points().map(|(at, _)| *at).fold(-60.0, f64::min);

@@ -29,7 +29,7 @@ struct Sample {
 }
 
 impl Sample {
-    fn of(status: &StatusReport) -> Self {
+    fn from_status(status: &StatusReport) -> Self {
         let count = |name: &str| status.area.ends.get(name).copied().unwrap_or(0);
         Self {
             at: clock::now().instant,
@@ -61,7 +61,7 @@ impl History {
             if samples.len() == SAMPLES_MAX {
                 samples.pop_front();
             }
-            samples.push_back(Sample::of(&status));
+            samples.push_back(Sample::from_status(&status));
             *lock(&self.gateway) = status.gateway;
         }
     }
@@ -96,9 +96,9 @@ impl History {
                 "exits": latest(&rate(|s| s.exit_calls)),
             },
             "charts": {
-                "rates": chart::lines(&rates),
-                "backlog": chart::lines(&[level(|s| s.backlog)]),
-                "connected": chart::lines(&[level(|s| s.connected)]),
+                "rates": chart::line_chart(&rates),
+                "backlog": chart::line_chart(&[level(|s| s.backlog)]),
+                "connected": chart::line_chart(&[level(|s| s.connected)]),
             },
         })
     }

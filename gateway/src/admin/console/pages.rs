@@ -1,7 +1,7 @@
 //! The data of each page, gathered from the admin API.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use mq_wire::{Ccsid, Described, Encoding, FormatName};
+use mq_wire::{Ccsid, DataDescription, Encoding, FormatName};
 use serde_json::{Value, json};
 
 use super::Fields;
@@ -26,7 +26,7 @@ pub(super) fn is_page(link: &str) -> bool {
 }
 
 /// Returns the context for the template of the same name.
-pub(super) async fn data(
+pub(super) async fn page_data(
     page: &str,
     query: &Fields,
     api: &ApiClient,
@@ -125,8 +125,8 @@ fn message(content: Value) -> Result<Value, Problem> {
         serde_json::from_value(content).map_err(|error| Problem::unavailable(error.to_string()))?;
     let data = BASE64_STANDARD.decode(std::mem::take(&mut message.payload_base64)).unwrap_or_default();
     let (shown, ccsid) = (&data[..data.len().min(CONTENT_BYTES_MAX)], Ccsid(message.ccsid));
-    let format = FormatName::cut(&message.format);
-    let text = as_text(shown, Described { format, encoding: Encoding(message.encoding), ccsid });
+    let format = FormatName::truncated(&message.format);
+    let text = as_text(shown, DataDescription { format, encoding: Encoding(message.encoding), ccsid });
     let mut hex = Vec::new();
     // Writing to a vector cannot fail.
     let _ = dump(shown, ccsid, &mut hex);

@@ -20,7 +20,7 @@ pub(super) struct Session {
     pub(super) token: String,
     /// The CSRF token that every form must carry.
     pub(super) csrf: String,
-    ends: Instant,
+    expires_at: Instant,
     /// The outcome of the last action, until a page has shown it.
     notice: Mutex<Option<Value>>,
 }
@@ -51,22 +51,23 @@ impl Sessions {
     pub(super) fn begin(&self, token: &str) -> io::Result<String> {
         let (id, csrf, now) = (new_token()?, new_token()?, clock::now().instant);
         let mut sessions = lock(&self.by_id);
-        sessions.retain(|_, session| session.ends > now);
+        sessions.retain(|_, session| session.expires_at > now);
         let own = || sessions.iter().filter(|(_, session)| session.token == token);
         if own().count() >= SESSIONS_PER_TOKEN_MAX
-            && let Some(oldest) = own().min_by_key(|(_, session)| session.ends).map(|(id, _)| id.clone())
+            && let Some(oldest) =
+                own().min_by_key(|(_, session)| session.expires_at).map(|(id, _)| id.clone())
         {
             sessions.remove(&oldest);
         }
         let session =
-            Session { token: token.to_owned(), csrf, ends: now + LIFETIME, notice: Mutex::default() };
+            Session { token: token.to_owned(), csrf, expires_at: now + LIFETIME, notice: Mutex::default() };
         sessions.insert(id.clone(), Arc::new(session));
         Ok(self.cookie(&id))
     }
 
     pub(super) fn find(&self, headers: &HeaderMap) -> Option<Arc<Session>> {
         let session = lock(&self.by_id).get(self.id(headers)?).cloned();
-        session.filter(|session| session.ends > clock::now().instant)
+        session.filter(|session| session.expires_at > clock::now().instant)
     }
 
     /// Ends the request's session, and returns the `Set-Cookie` value that deletes the cookie.

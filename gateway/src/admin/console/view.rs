@@ -50,7 +50,7 @@ impl View {
         environment.set_loader(|name| {
             Ok(TEMPLATES.iter().find(|(known, _)| *known == name).map(|(_, source)| (*source).to_owned()))
         });
-        environment.add_filter("number", number);
+        environment.add_filter("number", format_count);
         environment.add_filter("bytes", human::bytes);
         environment.add_filter("date_time", human::date_time);
         environment.add_filter("age", |at_ms: u64| human::age(at_ms, clock::now().wall_ms));
@@ -79,9 +79,9 @@ impl View {
 }
 
 /// Formats a count with thousands separators.
-fn number(count: u64) -> String {
+fn format_count(count: u64) -> String {
     match count {
         ..1_000 => count.to_string(),
-        _ => format!("{},{:03}", number(count / 1_000), count % 1_000),
+        _ => format!("{},{:03}", format_count(count / 1_000), count % 1_000),
     }
 }

@@ -25,7 +25,7 @@ pub(in crate::cli) struct AcceptClockArgs {
 }
 
 pub(in crate::cli) fn run(args: &AcceptClockArgs) -> anyhow::Result<()> {
-    if args.dry_run || args.confirm.must_ask() {
+    if args.dry_run || args.confirm.needs_confirmation() {
         let health: HealthReport = response::parse(&args.service.get_json("/health")?)?;
         anyhow::ensure!(
             health.clock_jump_s != 0,
@@ -38,7 +38,7 @@ pub(in crate::cli) fn run(args: &AcceptClockArgs) -> anyhow::Result<()> {
         if args.dry_run {
             return Ok(writeln!(io::stdout(), "{effect}")?);
         }
-        destructive::ask(&[effect])?;
+        destructive::prompt_to_continue(&[effect])?;
     }
     let report: OperationReport = response::parse(&args.service.post_and_wait("/clock/accept", "{}")?)?;
     Ok(writeln!(io::stdout(), "{}", report.done.join("\n"))?)

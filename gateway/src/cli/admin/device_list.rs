@@ -6,7 +6,7 @@ use std::fmt::Display;
 
 use mqe::DeviceId;
 use serde_json::Value;
-use user_input::Capped;
+use user_input::CappedErrors;
 use user_input::list::{self, Entry};
 
 use crate::device::token_digest;
@@ -42,7 +42,7 @@ pub(super) fn parse(file: impl Display, text: &str, purpose: Purpose) -> anyhow:
         }
         list.entries
     };
-    let (mut first_lines, mut shared) = (HashMap::new(), Capped::default());
+    let (mut first_lines, mut shared) = (HashMap::new(), CappedErrors::default());
     for Entry { line, token, .. } in entries.iter().filter(|_| sets_tokens) {
         let Some(token) = token else { continue };
         let first = *first_lines.entry(token).or_insert(line);
@@ -79,7 +79,7 @@ fn parse_json(file: impl Display, text: &str) -> anyhow::Result<Vec<Entry>> {
         let is_error = ["error", "message", "errorMessage"].iter().any(|key| document[key].is_string());
         anyhow::ensure!(!is_error, "{file} looks like an error response, not a list of devices");
         has_next_page = NEXT_PAGE_KEYS.iter().any(|key| document[key].is_string() || document[key] == true);
-        devices.extend(devices_in(document));
+        devices.extend(extract_devices(document));
     }
     if has_next_page {
         eprintln!(
@@ -89,7 +89,7 @@ fn parse_json(file: impl Display, text: &str) -> anyhow::Result<Vec<Entry>> {
     if let Some((key, _)) = devices.first().map(name_keys).unwrap_or_default().first() {
         eprintln!("{file}: the names are those of the key `{}`", user_input::escape(key));
     }
-    let (mut entries, mut problems, mut seen) = (Vec::new(), Capped::default(), HashMap::new());
+    let (mut entries, mut problems, mut seen) = (Vec::new(), CappedErrors::default(), HashMap::new());
     for (position, device) in (1..).zip(&devices) {
         let entry = name_and_token(device).and_then(|(name, token)| {
             let id = DeviceId::new(name).map_err(|error| error.to_string())?;
@@ -110,7 +110,7 @@ fn parse_json(file: impl Display, text: &str) -> anyhow::Result<Vec<Entry>> {
     Ok(entries)
 }
 
-fn devices_in(mut document: Value) -> Vec<Value> {
+fn extract_devices(mut document: Value) -> Vec<Value> {
     // A device group also has a name, so it is recognized by its array of devices.
     let mut fields = document.as_object().into_iter().flatten();
     let is_group = fields.any(|(key, value)| value.is_array() && !list::name_columns(&[key]).is_empty());
@@ -118,7 +118,7 @@ fn devices_in(mut document: Value) -> Vec<Value> {
     if let Some(object) = document.as_object_mut().filter(|_| !is_device)
         && let [list] = &mut object.values_mut().filter(|value| value.is_array()).collect::<Vec<_>>()[..]
     {
-        return devices_in(list.take());
+        return extract_devices(list.take());
     }
     match document {
         Value::Array(devices) => devices,
@@ -127,13 +127,13 @@ fn devices_in(mut document: Value) -> Vec<Value> {
 }
 
 /// Returns the non-empty string fields of `device` and of its `ids` object, as key-value pairs.
-fn texts(device: &Value) -> impl Iterator<Item = (&str, &str)> + Clone {
+fn string_fields(device: &Value) -> impl Iterator<Item = (&str, &str)> + Clone {
     let fields = [device, &device["ids"]].into_iter().filter_map(Value::as_object).flatten();
     fields.filter_map(|(key, value)| Some((key.as_str(), value.as_str().filter(|text| !text.is_empty())?)))
 }
 
 fn name_keys(device: &Value) -> Vec<(&str, &str)> {
-    let fields: Vec<_> = texts(device).collect();
+    let fields: Vec<_> = string_fields(device).collect();
     let keys: Vec<_> = fields.iter().map(|(key, _)| *key).collect();
     list::name_columns(&keys).into_iter().map(|at| fields[at]).collect()
 }
@@ -150,13 +150,19 @@ fn name_and_token(device: &Value) -> Result<(&str, Option<&str>), String> {
     {
         return Err("the token is a number; put it in quotation marks".to_owned());
     }
-    let name = only(name_keys(device), "device name")?;
+    let name = unique_value(name_keys(device), "device name")?;
     let name = name.ok_or("this JSON has no device name; expected a list of objects with `name`, `id`, `deviceId` or `thingName`")?;
-    Ok((name, only(texts(device).filter(|(key, _)| list::is_token_heading(key)).collect(), "token")?))
+    Ok((
+        name,
+        unique_value(
+            string_fields(device).filter(|(key, _)| list::is_token_heading(key)).collect(),
+            "token",
+        )?,
+    ))
 }
 
 /// Returns the value that all `fields` share, or an error if they differ.
-fn only<'a>(fields: Vec<(&str, &'a str)>, what: &str) -> Result<Option<&'a str>, String> {
+fn unique_value<'a>(fields: Vec<(&str, &'a str)>, what: &str) -> Result<Option<&'a str>, String> {
     let Some((key, value)) = fields.first() else { return Ok(None) };
     match fields.iter().find(|(_, other)| other != value) {
         Some((other, _)) => Err(format!("`{key}` and `{other}` could both be the {what}; remove one")),
@@ -174,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_each_line_but_not_its_token() {
+    fn errors_show_line_but_not_token() {
         assert_eq!(read("# depot\nA\n\nB,0123456789abcdef\n").unwrap(), "A= B=0123456789abcdef ");
         let shared = "A 0123456789abcdef\nB 0123456789abcdef\n";
         assert!(read(shared).unwrap_err().starts_with("f:2: the same token"));
@@ -186,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn exports_of_other_platforms_give_their_devices() {
+    fn parses_exports_of_other_platforms() {
         for text in [
             "thingName\ntill-7\ntill-8",
             "IOTC_DEVICENAME,IOTC_DEVICEID\nFront,till-7\nBack,till-8",
@@ -207,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ambiguous_export_names_the_cause() {
+    fn ambiguous_export_error_states_cause() {
         for (text, expected) in [
             ("assetTag\ntill-7\ntill-8", "f:1: this could be a heading"),
             ("ASSET_TAG\ntill-7\ntill-8", "f:1: this could be a heading"),

@@ -21,13 +21,13 @@ enum DevicesCommand {
     List(list::ListArgs),
     /// Show a device and explain why it is not receiving messages
     #[command(after_help = "Example:\n  mqe-gateway devices show DEV00042")]
-    Show(Named),
+    Show(SingleDeviceArgs),
     /// Delete the messages waiting for a device, except those in doubt
     #[command(after_help = "Example:\n  mqe-gateway devices purge DEV00042")]
     Purge(super::registry::Selection),
     /// Add a device and release any messages parked for it
     #[command(after_help = "Example:\n  mqe-gateway devices add PUMP7")]
-    Add(Named),
+    Add(SingleDeviceArgs),
     #[command(flatten)]
     Registry(super::registry::RegistryCommand),
     /// Move a device and its messages to another gateway, even while it is offline
@@ -35,7 +35,7 @@ enum DevicesCommand {
 }
 
 #[derive(Debug, Args)]
-struct Named {
+struct SingleDeviceArgs {
     /// Device name
     #[arg(value_name = "D")]
     device: String,
@@ -47,10 +47,10 @@ pub(in crate::cli) fn run(args: &DevicesArgs) -> anyhow::Result<()> {
     match &args.command {
         DevicesCommand::List(args) => list::run(args),
         DevicesCommand::Show(args) => show::run(args),
-        DevicesCommand::Purge(devices) => devices.each(|device| Operation::PurgeDevice { device }),
+        DevicesCommand::Purge(devices) => devices.apply_to_each(|device| Operation::PurgeDevice { device }),
         DevicesCommand::Registry(command) => super::registry::run(command),
         DevicesCommand::Move(args) => super::moving::run(args),
-        DevicesCommand::Add(Named { device, output }) => {
+        DevicesCommand::Add(SingleDeviceArgs { device, output }) => {
             output.operate(&Operation::AddDevice { device: device.clone() })
         }
     }

@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use crate::cli::http::path_part;
+use crate::cli::http::percent_encode;
 use crate::cli::response::ReportArgs;
 use crate::cli::table::{date_time, table_of};
 use crate::report::TriggerReport;
@@ -18,16 +18,16 @@ pub(in crate::cli) struct ExplainTriggerArgs {
 }
 
 pub(in crate::cli) fn run(args: &ExplainTriggerArgs) -> anyhow::Result<()> {
-    args.output.print(&format!("/trigger?queue={}", path_part(&args.queue)), |report| describe(&report))
+    args.output.print(&format!("/trigger?queue={}", percent_encode(&args.queue)), |report| describe(&report))
 }
 
 /// Formats the report as text: first the verdict and unmet conditions, then all conditions, then recent
 /// trigger events.
 fn describe(report: &TriggerReport) -> String {
     let TriggerReport { queue, triggers, depth, conditions, past } = report;
-    let ends =
+    let verdict =
         if *triggers { "will generate a trigger message" } else { "will not generate a trigger message" };
-    let mut out = format!("{queue}, {depth} messages: the next one {ends}.\n");
+    let mut out = format!("{queue}, {depth} messages: the next one {verdict}.\n");
     for unmet in conditions.iter().filter(|condition| !condition.holds) {
         out += &format!("  C{}: {}\n      Fix: {}\n", unmet.number, unmet.found, unmet.advice);
     }
@@ -53,7 +53,7 @@ mod tests {
     use crate::report::{TriggerConditionReport, TriggerPastReport};
 
     #[test]
-    fn what_is_missing_comes_first() {
+    fn unmet_conditions_are_listed_first() {
         let condition = |number, condition: &str, holds, found: &str, advice: &str| TriggerConditionReport {
             number,
             condition: condition.to_owned(),

@@ -9,7 +9,7 @@ use mq_wire::Ccsid;
 
 use super::pages::List;
 use crate::cli::destructive;
-use crate::cli::http::path_part;
+use crate::cli::http::percent_encode;
 use crate::cli::response::ResultArgs;
 use crate::cli::table::{age, pairs, time, time_and_age};
 use crate::message_dump::dump::dump;
@@ -54,7 +54,7 @@ pub(in crate::cli) struct MessagesArgs {
 }
 
 pub(in crate::cli) fn run(args: &MessagesArgs) -> anyhow::Result<()> {
-    let path = format!("/devices/{}/messages", path_part(&args.device));
+    let path = format!("/devices/{}/messages", percent_encode(&args.device));
     if let Some(id) = args.remove.clone() {
         let remove = Operation::RemoveMessage { device: args.device.clone(), id, force: args.force };
         return if args.dry_run {
@@ -64,14 +64,14 @@ pub(in crate::cli) fn run(args: &MessagesArgs) -> anyhow::Result<()> {
         };
     }
     if let Some(id) = &args.show {
-        return show(args, &args.output.service.get_json(&format!("{path}/{}", path_part(id)))?);
+        return show(args, &args.output.service.get_json(&format!("{path}/{}", percent_encode(id)))?);
     }
     let heading = &["ID", "QUEUE", "AGE", "PRIORITY", "STATE", "DELIVERIES", "BYTES"];
     let ResultArgs { ref service, json } = args.output;
     let list = List { service, json, limit: args.limit, heading, row };
-    list.print(&path, |after, wanted| MessageQuery {
+    list.print(&path, |after, remaining| MessageQuery {
         queue: args.queue.clone(),
-        limit: args.queue.is_none().then_some(wanted),
+        limit: args.queue.is_none().then_some(remaining),
         after,
     })
 }
@@ -123,8 +123,8 @@ fn show(args: &MessagesArgs, json: &str) -> anyhow::Result<()> {
     }
     lines.extend(content.properties.iter().map(|(name, value)| ("property", format!("{name} = {value}"))));
     let (all, shown) = (data.len(), data.len().min(SHOWN_BYTES_MAX));
-    let cut = format!("showing {shown} of {all} bytes; --raw and --json print everything");
-    lines.push(("data", if shown < all { cut } else { format!("{all} bytes") }));
+    let truncation_note = format!("showing {shown} of {all} bytes; --raw and --json print everything");
+    lines.push(("data", if shown < all { truncation_note } else { format!("{all} bytes") }));
     out.write_all(pairs(&lines).as_bytes())?;
     Ok(dump(&data[..shown], Ccsid(content.ccsid), &mut out)?)
 }

@@ -7,12 +7,12 @@ use clap::Args;
 use mqe::area::Role;
 
 use crate::cli::destructive::DryRunArgs;
-use crate::cli::http::path_part;
+use crate::cli::http::percent_encode;
 use crate::cli::response;
 use crate::clock;
 use crate::report::{ADOPT, DeviceReport, MoveReport, Operation, OperationReport};
 
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Args)]
 #[command(
@@ -52,9 +52,9 @@ pub(in crate::cli) fn run(args: &MoveArgs) -> anyhow::Result<()> {
     if args.wait == 0 || args.adopt || args.output.dry_run {
         return args.output.operate(&operation);
     }
-    args.output.result.service.operated(&operation)?;
+    args.output.result.service.post_operation(&operation)?;
     let device = &args.device;
-    let done = match (served_by(args)?, args.abandon) {
+    let done = match (wait_for_move(args)?, args.abandon) {
         (Some(gateway), false) => format!(
             "device {device} was moved to gateway {gateway}; messages that still arrive here are \
              forwarded"
@@ -81,33 +81,35 @@ pub(in crate::cli) fn run(args: &MoveArgs) -> anyhow::Result<()> {
 }
 
 /// Formats the state of a move as one line of text.
-pub(in crate::cli) fn sentence(MoveReport { state, gateway, trouble }: &MoveReport) -> String {
+pub(in crate::cli) fn describe_move(MoveReport { state, gateway, trouble }: &MoveReport) -> String {
     let trouble = trouble.as_ref().map_or_else(String::new, |trouble| format!(": {trouble}"));
     format!("{state} ({gateway}){trouble}")
 }
 
 /// Waits for the move to finish. Returns the gateway that then serves the device, or `None` for this gateway.
-fn served_by(MoveArgs { device, output, wait, abandon, .. }: &MoveArgs) -> anyhow::Result<Option<String>> {
-    let until = clock::now().instant + Duration::from_secs((*wait).into());
-    let mut told = None;
+fn wait_for_move(
+    MoveArgs { device, output, wait, abandon, .. }: &MoveArgs,
+) -> anyhow::Result<Option<String>> {
+    let deadline = clock::now().instant + Duration::from_secs((*wait).into());
+    let mut last_reported = None;
     loop {
-        let text = output.result.service.get_json(&format!("/devices/{}", path_part(device)))?;
+        let text = output.result.service.get_json(&format!("/devices/{}", percent_encode(device)))?;
         let report: DeviceReport = response::parse(&text)?;
         let Some(moving) = report.moving else { return Ok(None) };
         if moving.state == Role::Away.name() {
             return Ok(Some(moving.gateway));
         }
         anyhow::ensure!(
-            clock::now().instant < until,
+            clock::now().instant < deadline,
             "device {device} is still {}; the move continues in the background: check `devices show \
              {device}` at both gateways{}",
-            sentence(&moving),
+            describe_move(&moving),
             if *abandon { "" } else { ", or cancel it with --abandon" }
         );
-        if moving.trouble.is_some() && moving.trouble != told {
-            writeln!(io::stderr(), "waiting: {}", sentence(&moving))?;
-            told = moving.trouble;
+        if moving.trouble.is_some() && moving.trouble != last_reported {
+            writeln!(io::stderr(), "waiting: {}", describe_move(&moving))?;
+            last_reported = moving.trouble;
         }
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

@@ -22,21 +22,21 @@ enum ParkCommand {
     #[command(after_help = "Example:\n  mqe-gateway park list --json")]
     List {
         #[command(flatten)]
-        which: Which,
+        which: DeviceFilter,
         #[command(flatten)]
         output: ResultArgs,
     },
     /// Add the device and queue its parked messages for delivery; messages parked under the gateway's own
     /// name are retried at their original destination
     #[command(after_help = "Example:\n  mqe-gateway park release DEV00042")]
-    Release(Change),
+    Release(ChangeArgs),
     /// Delete parked messages
     #[command(after_help = "Example:\n  mqe-gateway park purge DEV00042\n  mqe-gateway park purge --dry-run")]
-    Purge(Change),
+    Purge(ChangeArgs),
 }
 
 #[derive(Debug, Args)]
-struct Which {
+struct DeviceFilter {
     /// Device name [default: all devices]
     #[arg(value_name = "DEVICE")]
     name: Option<String>,
@@ -45,16 +45,16 @@ struct Which {
     device: Option<String>,
 }
 
-impl Which {
+impl DeviceFilter {
     fn device(&self) -> Option<String> {
         self.name.clone().or_else(|| self.device.clone())
     }
 }
 
 #[derive(Debug, Args)]
-struct Change {
+struct ChangeArgs {
     #[command(flatten)]
-    which: Which,
+    which: DeviceFilter,
     #[command(flatten)]
     confirm: ConfirmArgs,
     #[command(flatten)]
@@ -62,7 +62,7 @@ struct Change {
 }
 
 pub(in crate::cli) fn run(args: &ParkArgs) -> anyhow::Result<()> {
-    let (Change { which, confirm, output }, act) = match &args.command {
+    let (ChangeArgs { which, confirm, output }, act) = match &args.command {
         ParkCommand::List { which, output: ResultArgs { service, json } } => {
             let mut parked: Vec<ParkedReport> = response::parse(&service.get_json("/park")?)?;
             let name = which
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parked_messages_for_people() {
+    fn formats_parked_messages_as_table() {
         let parked = ParkedReport {
             device: "DEV1".to_owned(),
             messages: 3,

@@ -12,11 +12,11 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use mqe::DeviceId;
-use user_input::Capped;
+use user_input::CappedErrors;
 
 use super::device_list::{self, Line, Purpose};
 use crate::cli::destructive;
-use crate::cli::http::NotDone;
+use crate::cli::http::OperationError;
 use crate::cli::response::ResultArgs;
 use crate::device::token_digest;
 use crate::report::{DeviceToken, Intake, Operation, OperationReport, RemoveMode, long_name_warning};
@@ -34,12 +34,12 @@ pub(in crate::cli) enum RegistryCommand {
         alias = "enroll",
         after_help = "Example:\n  mqe-gateway devices enrol PUMP7 --out pump7.token\n  mqe-gateway devices enrol --file names.txt --out tokens.txt"
     )]
-    Enrol(Tokens),
+    Enrol(TokenArgs),
     /// Issue new tokens; each old token stays valid until its replacement is first used
     #[command(after_help = "Example:\n  mqe-gateway devices rotate --file names.txt --out new-tokens.txt")]
     Rotate {
         #[command(flatten)]
-        tokens: Tokens,
+        tokens: TokenArgs,
         /// Invalidate the old tokens and close their connections immediately
         #[arg(long)]
         at_once: bool,
@@ -107,7 +107,7 @@ pub(in crate::cli) struct Selection {
 }
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Tokens {
+pub(in crate::cli) struct TokenArgs {
     #[command(flatten)]
     devices: Selection,
     /// Write the tokens to this new file, readable only by its owner, instead of standard output
@@ -118,21 +118,31 @@ pub(in crate::cli) struct Tokens {
 pub(in crate::cli) fn run(command: &RegistryCommand) -> anyhow::Result<()> {
     match *command {
         RegistryCommand::Enrol(ref tokens) => {
-            tokens.give("are enrolled", |devices| Operation::EnrolDevices { devices })
+            tokens.issue("are enrolled", |devices| Operation::EnrolDevices { devices })
         }
         RegistryCommand::Rotate { ref tokens, at_once } => {
-            tokens.give("have new tokens", |devices| Operation::RotateTokens { devices, at_once })
+            tokens.issue("have new tokens", |devices| Operation::RotateTokens { devices, at_once })
         }
-        RegistryCommand::Revoke(ref devices) => devices.each(|device| Operation::RevokeDevice { device }),
+        RegistryCommand::Revoke(ref devices) => {
+            devices.apply_to_each(|device| Operation::RevokeDevice { device })
+        }
         RegistryCommand::Disable { ref devices, intake } => {
-            devices.each(|device| Operation::DisableDevice { device, intake })
+            devices.apply_to_each(|device| Operation::DisableDevice { device, intake })
         }
-        RegistryCommand::Enable(ref devices) => devices.each(|device| Operation::EnableDevice { device }),
-        RegistryCommand::Pause(ref devices) => devices.each(|device| Operation::PauseDevice { device }),
-        RegistryCommand::Resume(ref devices) => devices.each(|device| Operation::ResumeDevice { device }),
-        RegistryCommand::Reset(ref devices) => devices.each(|device| Operation::ResetDevice { device }),
+        RegistryCommand::Enable(ref devices) => {
+            devices.apply_to_each(|device| Operation::EnableDevice { device })
+        }
+        RegistryCommand::Pause(ref devices) => {
+            devices.apply_to_each(|device| Operation::PauseDevice { device })
+        }
+        RegistryCommand::Resume(ref devices) => {
+            devices.apply_to_each(|device| Operation::ResumeDevice { device })
+        }
+        RegistryCommand::Reset(ref devices) => {
+            devices.apply_to_each(|device| Operation::ResetDevice { device })
+        }
         RegistryCommand::Remove { ref devices, mode, force } => {
-            devices.each(|device| Operation::RemoveDevice { device, mode, force })
+            devices.apply_to_each(|device| Operation::RemoveDevice { device, mode, force })
         }
     }
 }
@@ -140,7 +150,7 @@ pub(in crate::cli) fn run(command: &RegistryCommand) -> anyhow::Result<()> {
 impl Selection {
     /// Returns the selected devices, or `None` if this is a dry run that can only list them because the
     /// service cannot predict the outcome.
-    fn lines(&self, purpose: Purpose) -> anyhow::Result<Option<Vec<Line>>> {
+    fn read_devices(&self, purpose: Purpose) -> anyhow::Result<Option<Vec<Line>>> {
         let lines = match &self.file {
             Some(file) => {
                 let text = user_input::read_or_stdin(Some(file), user_input::Kind::LIST);
@@ -172,22 +182,27 @@ impl Selection {
     /// Performs an operation, or predicts it in a dry run.
     fn apply(&self, operation: &Operation) -> anyhow::Result<OperationReport> {
         let service = &self.output.service;
-        if self.dry_run { destructive::predict(service, operation) } else { service.operated(operation) }
+        if self.dry_run {
+            destructive::predict(service, operation)
+        } else {
+            service.post_operation(operation)
+        }
     }
 
     /// Applies `operation` to each selected device. A failure for one device does not stop the others.
-    pub(super) fn each(&self, operation: impl Fn(String) -> Operation) -> anyhow::Result<()> {
-        let Some(lines) = self.lines(Purpose::Select)? else { return Ok(()) };
-        let (count, mut report, mut failed) = (lines.len(), OperationReport::default(), Capped::default());
+    pub(super) fn apply_to_each(&self, operation: impl Fn(String) -> Operation) -> anyhow::Result<()> {
+        let Some(lines) = self.read_devices(Purpose::Select)? else { return Ok(()) };
+        let (count, mut report, mut failed) =
+            (lines.len(), OperationReport::default(), CappedErrors::default());
         for (device, _) in lines {
             match self.apply(&operation(device)) {
-                Ok(done) if self.dry_run => self.tell(done, &mut report, &mut io::stderr())?,
-                Ok(done) => self.tell(done, &mut report, &mut io::stdout())?,
+                Ok(done) if self.dry_run => self.report_result(done, &mut report, &mut io::stderr())?,
+                Ok(done) => self.report_result(done, &mut report, &mut io::stdout())?,
                 Err(error) if count == 1 => return Err(error),
                 Err(error) => failed.push(format!("{error:#}")),
             }
         }
-        self.finish(&report)?;
+        self.print_json_report(&report)?;
         match failed.count() {
             0 => Ok(()),
             failures if self.dry_run => {
@@ -197,7 +212,12 @@ impl Selection {
         }
     }
 
-    fn tell(&self, done: OperationReport, all: &mut OperationReport, to: &mut impl Write) -> io::Result<()> {
+    fn report_result(
+        &self,
+        done: OperationReport,
+        all: &mut OperationReport,
+        to: &mut impl Write,
+    ) -> io::Result<()> {
         if self.output.json {
             all.done.extend(done.done);
             return Ok(());
@@ -205,7 +225,7 @@ impl Selection {
         done.done.iter().try_for_each(|line| writeln!(to, "{}", user_input::escape(line)))
     }
 
-    fn finish(&self, all: &OperationReport) -> anyhow::Result<()> {
+    fn print_json_report(&self, all: &OperationReport) -> anyhow::Result<()> {
         if self.output.json {
             writeln!(io::stdout(), "{}", serde_json::to_string(all)?)?;
         }
@@ -213,9 +233,13 @@ impl Selection {
     }
 }
 
-impl Tokens {
-    fn give(&self, what: &str, operation: impl Fn(Vec<DeviceToken>) -> Operation) -> anyhow::Result<()> {
-        let Some(lines) = self.devices.lines(Purpose::SetTokens)? else { return Ok(()) };
+impl TokenArgs {
+    fn issue(
+        &self,
+        outcome_text: &str,
+        operation: impl Fn(Vec<DeviceToken>) -> Operation,
+    ) -> anyhow::Result<()> {
+        let Some(lines) = self.devices.read_devices(Purpose::SetTokens)? else { return Ok(()) };
         let prints =
             !self.devices.dry_run && self.out.is_none() && lines.iter().any(|(_, token)| token.is_none());
         anyhow::ensure!(
@@ -236,9 +260,10 @@ impl Tokens {
                 .with_context(|| format!("cannot create {}", file.display()))?;
         }
         let (mut report, mut set) = (OperationReport::default(), 0);
-        for (some, secrets) in devices.chunks(REQUEST_DEVICES_MAX).zip(secrets.chunks(REQUEST_DEVICES_MAX)) {
-            let done = self.devices.output.service.operated(&operation(some.to_vec()));
-            let is_refused = |error: &anyhow::Error| error.downcast_ref().is_some_and(NotDone::is_refusal);
+        for (chunk, secrets) in devices.chunks(REQUEST_DEVICES_MAX).zip(secrets.chunks(REQUEST_DEVICES_MAX)) {
+            let done = self.devices.output.service.post_operation(&operation(chunk.to_vec()));
+            let is_refused =
+                |error: &anyhow::Error| error.downcast_ref().is_some_and(OperationError::is_refusal);
             let is_unused = set == 0 && done.as_ref().is_err_and(is_refused);
             if let Some(file) = self.out.as_ref().filter(|_| is_unused) {
                 let _ = std::fs::remove_file(file);
@@ -250,18 +275,18 @@ impl Tokens {
                 });
                 format!("stopped after {set} of {} devices{}", devices.len(), kept.unwrap_or_default())
             })?;
-            set += some.len();
+            set += chunk.len();
             if prints {
                 io::stdout().write_all(secrets.concat().as_bytes())?;
             }
             // Report to standard error, because standard output is reserved for the tokens.
             if self.devices.output.json || devices.len() <= LISTED_DEVICES_MAX {
-                self.devices.tell(done, &mut report, &mut io::stderr())?;
+                self.devices.report_result(done, &mut report, &mut io::stderr())?;
             }
         }
         if !self.devices.output.json && set > LISTED_DEVICES_MAX {
             let file = self.out.as_ref().map(|file| format!("; their tokens are in {}", file.display()));
-            eprintln!("{set} devices {what}{}", file.unwrap_or_default());
+            eprintln!("{set} devices {outcome_text}{}", file.unwrap_or_default());
             let mut warnings =
                 devices.iter().filter_map(|token| Some((&token.device, long_name_warning(&token.device)?)));
             if let Some((device, warning)) = warnings.next() {
@@ -271,7 +296,7 @@ impl Tokens {
                 );
             }
         }
-        self.devices.finish(&report)
+        self.devices.print_json_report(&report)
     }
 
     fn predict(
@@ -286,14 +311,14 @@ impl Tokens {
                 .with_context(failed)?;
         }
         let mut report = OperationReport::default();
-        for (set, some) in (0..).step_by(REQUEST_DEVICES_MAX).zip(devices.chunks(REQUEST_DEVICES_MAX)) {
-            let done = self.devices.apply(&operation(some.to_vec()));
+        for (set, chunk) in (0..).step_by(REQUEST_DEVICES_MAX).zip(devices.chunks(REQUEST_DEVICES_MAX)) {
+            let done = self.devices.apply(&operation(chunk.to_vec()));
             let done = done.with_context(|| {
                 format!("the command would stop after {set} of {} devices", devices.len())
             })?;
-            self.devices.tell(done, &mut report, &mut io::stderr())?;
+            self.devices.report_result(done, &mut report, &mut io::stderr())?;
         }
-        self.devices.finish(&report)
+        self.devices.print_json_report(&report)
     }
 }
 

@@ -24,7 +24,7 @@ pub(in crate::cli) struct RouteArgs {
 }
 
 pub(in crate::cli) fn run(args: &RouteArgs, registry: &Registry) -> anyhow::Result<()> {
-    let target = Target::open(&args.output.service, Offline::open_unchanged)?;
+    let target = Target::open(&args.output.service, Offline::open_read_only)?;
     let report = target.route(registry, &args.queue, &args.q_mgr);
     target.close()?;
     let report = report?;

@@ -29,21 +29,21 @@ enum SourcesCommand {
     #[command(after_help = "Example:\n  mqe-gateway sources start hq")]
     Start {
         #[command(flatten)]
-        which: Which,
+        which: SourceSelection,
         /// Confirm that the queue manager was replaced and that its last batch cannot be redelivered
         #[arg(long)]
         new_queue_manager: bool,
         /// Resolve in-doubt puts after the outbox was restored or its sync message was cleared:
         /// drained if they reached the queue manager, again to resend them
         #[arg(long, value_name = "drained|again")]
-        outbox: Option<Cleared>,
+        outbox: Option<OutboxResolution>,
     },
     /// Stop a source and its outbox, closing their connections
     #[command(after_help = "Example:\n  mqe-gateway sources stop hq")]
-    Stop(Which),
+    Stop(SourceSelection),
     /// Pause message transfer without disconnecting
     #[command(after_help = "Example:\n  mqe-gateway sources pause hq")]
-    Pause(Which),
+    Pause(SourceSelection),
     /// Discard an unreadable outbox entry so that later puts can proceed; its message is lost
     #[command(after_help = "Example:\n  mqe-gateway sources drop hq 3-17")]
     Drop {
@@ -58,11 +58,11 @@ enum SourcesCommand {
     },
     /// Resume a paused source
     #[command(after_help = "Example:\n  mqe-gateway sources resume hq")]
-    Resume(Which),
+    Resume(SourceSelection),
 }
 
 #[derive(Debug, Args)]
-struct Which {
+struct SourceSelection {
     /// Source name [default: all sources]
     #[arg(value_name = "NAME")]
     name: Option<String>,
@@ -73,7 +73,7 @@ struct Which {
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum Cleared {
+enum OutboxResolution {
     Drained,
     Again,
 }
@@ -84,8 +84,8 @@ pub(in crate::cli) fn run(args: &SourcesArgs) -> anyhow::Result<()> {
         SourcesCommand::Test(args) => return preflight::run(args),
         SourcesCommand::Start { which, new_queue_manager, outbox } => {
             let outbox = outbox.map(|outbox| match outbox {
-                Cleared::Drained => ClearedOutbox::Drained,
-                Cleared::Again => ClearedOutbox::Again,
+                OutboxResolution::Drained => ClearedOutbox::Drained,
+                OutboxResolution::Again => ClearedOutbox::Again,
             });
             (which, SourceAct::Start, *new_queue_manager, outbox)
         }
@@ -96,7 +96,7 @@ pub(in crate::cli) fn run(args: &SourcesArgs) -> anyhow::Result<()> {
         SourcesCommand::Pause(which) => (which, SourceAct::Pause, false, None),
         SourcesCommand::Resume(which) => (which, SourceAct::Resume, false, None),
     };
-    let Which { name, confirm, output } = which;
+    let SourceSelection { name, confirm, output } = which;
     let operation = Operation::Source { name: name.clone(), act, new_queue_manager, outbox };
     if name.is_none() && !output.dry_run && matches!(act, SourceAct::Stop | SourceAct::Pause) {
         confirm.confirm(&output.result.service, &operation)?;
@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sources_for_people() {
+    fn formats_sources_as_table() {
         let source = SourceReport {
             name: "hq".to_owned(),
             kind: "remote".to_owned(),

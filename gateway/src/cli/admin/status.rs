@@ -17,13 +17,13 @@ pub(in crate::cli) struct StatusArgs {
 }
 
 pub(in crate::cli) fn run(args: &StatusArgs) -> anyhow::Result<()> {
-    args.output.print("/status", |report| layout(&report))
+    args.output.print("/status", |report| format_status(&report))
 }
 
 /// The label and text of each line of the summary.
 type Lines = Vec<(&'static str, String)>;
 
-fn layout(FullStatus { status: r, listening, last_backup, incoming, ha }: &FullStatus) -> String {
+fn format_status(FullStatus { status: r, listening, last_backup, incoming, ha }: &FullStatus) -> String {
     let roles = ha.iter().map(|ha| ("nodes", user_input::escape(&ha.to_string()).into_owned())).collect();
     // An older service that does not list its listeners does not record backups either.
     let backup =
@@ -204,7 +204,7 @@ mod tests {
     use crate::report::{QueueReport, SourceReport};
 
     #[test]
-    fn a_report_for_people() {
+    fn formats_status_as_text() {
         let report = StatusReport {
             queue_manager: "QM1".to_owned(),
             gateway: "GATE1".to_owned(),
@@ -219,7 +219,7 @@ mod tests {
             problems: vec!["the listener is stopped: start it".to_owned()],
             ..Default::default()
         };
-        let text = layout(&FullStatus { status: report, ..FullStatus::default() });
+        let text = format_status(&FullStatus { status: report, ..FullStatus::default() });
         for part in [
             "queue manager  QM1\n",
             "up 1 h 1 min\n",

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use clap::Args;
 use mq_wire::Reason;
 
-use crate::cli::http::path_part;
+use crate::cli::http::percent_encode;
 use crate::cli::response::{self, ReportArgs};
 use crate::cli::table::{table_of, time, time_and_age};
 use crate::report::{FullTrace, TraceEvent};
@@ -25,17 +25,24 @@ pub(in crate::cli) struct TraceArgs {
 
 pub(in crate::cli) fn run(args: &TraceArgs) -> anyhow::Result<()> {
     let TraceArgs { id, output: ReportArgs { service, json } } = args;
-    let text = service.get_json(&format!("/trace/{}", path_part(id)))?;
+    let text = service.get_json(&format!("/trace/{}", percent_encode(id)))?;
     let FullTrace { trace: report, events_omitted, totals } = response::parse(&text)?;
     let since = time_and_age(report.history_since_ms, crate::clock::now().wall_ms);
-    let reach = format!("the history goes back to {since}");
+    let history_note = format!("the history goes back to {since}");
     let mut out = io::stdout().lock();
     if *json {
         writeln!(out, "{text}")?;
     } else if let Some(device) = &report.held_for {
-        writeln!(out, "the message is waiting for {device}: see `messages {device} --show {id}`\n{reach}")?;
+        writeln!(
+            out,
+            "the message is waiting for {device}: see `messages {device} --show {id}`\n{history_note}"
+        )?;
     } else if !report.events.is_empty() {
-        writeln!(out, "{}\n{reach}", table_of(&["TIME", "DEVICE", "ID", "EVENT"], &report.events, row))?;
+        writeln!(
+            out,
+            "{}\n{history_note}",
+            table_of(&["TIME", "DEVICE", "ID", "EVENT"], &report.events, row)
+        )?;
         if events_omitted > 0 {
             let totals = totals.iter().map(|(event, count)| format!("{count} {}", event.replace('_', " ")));
             let totals = totals.collect::<Vec<_>>().join(", ");
@@ -44,7 +51,7 @@ pub(in crate::cli) fn run(args: &TraceArgs) -> anyhow::Result<()> {
     }
     anyhow::ensure!(
         report.held_for.is_some() || !report.events.is_empty(),
-        "no record of {id}: {reach}; the message may be older (try `messages D`), or on a transmission \
+        "no record of {id}: {history_note}; the message may be older (try `messages D`), or on a transmission \
          or dead-letter queue (try `amqsbcg`)"
     );
     Ok(())

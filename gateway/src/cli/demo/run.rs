@@ -6,8 +6,8 @@
 //! independent of the gateway.
 
 mod child;
-mod serve;
 mod offline_device;
+mod serve;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -46,10 +46,10 @@ const UNIT_MESSAGES: u32 = 20;
 /// The period over which the application spreads its puts, so that progress is visible.
 const PUT_SECONDS: f64 = 2.0;
 /// The fraction of device connections that are dropped at an arbitrary byte.
-const CUT: f64 = 0.15;
+const DISCONNECT_FRACTION: f64 = 0.15;
 /// The timeout for the fleet to reach an expected state, such as having both puts and confirms in flight so
 /// that the service can be killed.
-const MOMENT_WITHIN: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The work that was in flight when the service was killed.
 #[derive(Debug, Clone, Copy, serde::Serialize)]
@@ -62,7 +62,7 @@ struct InFlight {
 
 /// Runs the demo. Returns `false` if verification failed.
 pub(crate) async fn run(options: DemoOptions) -> anyhow::Result<bool> {
-    let say = |line: String| {
+    let narrate = |line: String| {
         if !options.json {
             println!("{line}");
         }
@@ -71,77 +71,84 @@ pub(crate) async fn run(options: DemoOptions) -> anyhow::Result<bool> {
     let directory = tempfile::tempdir().context("cannot create a temporary directory")?;
     let total = u64::from(devices) * u64::from(messages);
 
-    say(format!("Starting queue manager QM1 and gateway {GATEWAY} in {}.", directory.path().display()));
+    narrate(format!("Starting queue manager QM1 and gateway {GATEWAY} in {}.", directory.path().display()));
     let mut service = Service::start(directory.path()).await?;
-    say(format!("  MQ clients connect to {}.", service.mq));
+    narrate(format!("  MQ clients connect to {}.", service.mq));
     let Service { devices: native, mqtt, http, .. } = &service;
-    say(format!(
+    narrate(format!(
         "  Devices speak the native protocol at {native}, MQTT at {mqtt} and HTTP at {http}, a third each."
     ));
 
     let (queue, device) = ("ORDERS", "DEV00042");
     let route: RouteReport = service.get(format!("/route?queue={queue}%25{device}&q_mgr={GATEWAY}")).await?;
-    say("The Queue%QMgr exit (destination-rewrite) rewrites the destination in each message's MQXQH:"
-        .to_owned());
-    say(format!("  before: queue {queue}%{device} at queue manager {GATEWAY}"));
-    say(format!("  after:  {}", route.ends));
+    narrate(
+        "The Queue%QMgr exit (destination-rewrite) rewrites the destination in each message's MQXQH:"
+            .to_owned(),
+    );
+    narrate(format!("  before: queue {queue}%{device} at queue manager {GATEWAY}"));
+    narrate(format!("  after:  {}", route.ends));
 
-    say(format!(
+    narrate(format!(
         "{} stays offline until the end. Its {} messages are put first.",
         offline_device::NAME,
         offline_device::MESSAGES
     ));
     let entries = offline_device::fill(&service).await?;
-    say(format!("  Its queue has left memory, and sled holds {entries} entries."));
+    narrate(format!("  Its queue has left memory, and sled holds {entries} entries."));
 
-    say(format!(
+    narrate(format!(
         "An MQ application connects as a client and puts messages for {devices} devices, all of them offline:"
     ));
-    say(format!(
+    narrate(format!(
         "  to queue ORDERS%DEVnnnnn at queue manager {GATEWAY}, persistent, in units of work of {UNIT_MESSAGES}."
     ));
     let (progress, counts) = (Arc::<Progress>::default(), Arc::<Counts>::default());
     let mut protocols = FleetProtocols::default();
     (protocols.protocol, protocols.mqtt, protocols.http) = (Protocol::Mixed, mqtt.clone(), http.clone());
-    let played = fleet_options(&service, options, &progress, &counts)?;
-    let played = fleet::Fleet::open_with_protocols(played, FleetTls::default(), protocols).await?;
-    let fleet = Fleet { task: tokio::spawn(async move { played.play().await }), progress, counts };
+    let simulation = fleet_options(&service, options, &progress, &counts)?;
+    let simulation = fleet::Fleet::open_with_protocols(simulation, FleetTls::default(), protocols).await?;
+    let fleet =
+        Fleet { task: tokio::spawn(async move { simulation.run_to_completion().await }), progress, counts };
 
-    let waiting = fleet.until(|| fleet.progress.put.load(Ordering::Relaxed) >= total * 2 / 5);
+    let waiting = fleet.wait_until(|| fleet.progress.put.load(Ordering::Relaxed) >= total * 2 / 5);
     waiting.await.context("the application is making no progress")?;
     let status: StatusReport = service.get("/status".to_owned()).await?;
-    say(format!(
+    narrate(format!(
         "  {} messages are now waiting for {} devices; {} devices are connected.",
         status.area.messages, status.area.devices, status.device_connections
     ));
 
-    say("The first devices connect while the application keeps putting. They pull, store and confirm \
+    narrate(
+        "The first devices connect while the application keeps putting. They pull, store and confirm \
          messages."
-        .to_owned());
-    let in_flight = fleet.in_flight().await?;
+            .to_owned(),
+    );
+    let in_flight = fleet.wait_for_in_flight().await?;
     let killed = service.kill()?;
     let InFlight { puts, confirms } = in_flight;
-    say(format!("Killing the service (process {killed}) with SIGKILL. In flight at that moment:"));
-    say(format!(
+    narrate(format!("Killing the service (process {killed}) with SIGKILL. In flight at that moment:"));
+    narrate(format!(
         "  {puts} messages put and not committed, {confirms} messages stored by devices and not yet confirmed."
     ));
 
     let began = clock::now().instant;
     service = service.restart().await?;
     let took = clock::now().instant.duration_since(began).as_millis();
-    say(format!("The service restarted on the same data directory and was ready after {took} ms."));
-    say("The application reads its state message to find the last committed unit of work, and resumes \
+    narrate(format!("The service restarted on the same data directory and was ready after {took} ms."));
+    narrate(
+        "The application reads its state message to find the last committed unit of work, and resumes \
          from there."
-        .to_owned());
-    say(format!(
+            .to_owned(),
+    );
+    narrate(format!(
         "All devices now connect, one in {:.0} over an unreliable link. Each replies to every message on \
          an MQ queue.",
-        1.0 / CUT
+        1.0 / DISCONNECT_FRACTION
     ));
 
     let report = fleet.task.await.context("the fleet failed")??;
     let read = offline_device::drain(&service).await?;
-    say(format!(
+    narrate(format!(
         "{} connects at last. The gateway reads its {read} entries from sled and delivers them.",
         offline_device::NAME
     ));
@@ -153,7 +160,7 @@ pub(crate) async fn run(options: DemoOptions) -> anyhow::Result<bool> {
         let whole = serde_json::json!({ "exact": proved, "in_flight_at_kill": in_flight, "report": report });
         println!("{}", serde_json::to_string_pretty(&whole)?);
     } else {
-        println!("\n{report}\n\n{}", proof(&report, left, size));
+        println!("\n{report}\n\n{}", verification_summary(&report, left, size));
     }
     Ok(proved)
 }
@@ -177,7 +184,7 @@ fn fleet_options(
         connections: devices as usize,
         arrivals: fleet::Pattern::Steady((total as f64 / PUT_SECONDS).max(50.0)),
         seed: clock::now().wall_ms,
-        faults: Faults { cut: CUT, ..Faults::default() },
+        faults: Faults { cut: DISCONNECT_FRACTION, ..Faults::default() },
         direction: Direction::Both,
         request_reply: true,
         mq_connections: 1,
@@ -191,13 +198,13 @@ fn fleet_options(
 }
 
 /// Formats the final verification summary.
-fn proof(report: &Report, left: u64, size: usize) -> String {
+fn verification_summary(report: &Report, left: u64, size: usize) -> String {
     let (down, up) = (&report.down.account, &report.up.account);
     let lost = down.lost.count + up.lost.count;
-    let doubled = down.duplicated.count + up.duplicated.count;
+    let duplicated = down.duplicated.count + up.duplicated.count;
     let reordered = down.reordered.count + up.reordered.count;
     format!(
-        "Verified {} messages of {size} bytes by sequence number and checksum: {lost} lost, {doubled} \
+        "Verified {} messages of {size} bytes by sequence number and checksum: {lost} lost, {duplicated} \
          duplicated, {reordered} out of order; {left} left in the gateway.",
         down.delivered + up.delivered
     )
@@ -212,7 +219,7 @@ struct Fleet {
 
 impl Fleet {
     /// Waits until `reached` returns `true`.
-    async fn until(&self, mut reached: impl FnMut() -> bool) -> anyhow::Result<()> {
+    async fn wait_until(&self, mut reached: impl FnMut() -> bool) -> anyhow::Result<()> {
         let wait = async {
             while !reached() {
                 anyhow::ensure!(!self.task.is_finished(), "the fleet ended early");
@@ -221,23 +228,23 @@ impl Fleet {
             }
             Ok(())
         };
-        tokio::time::timeout(MOMENT_WITHIN, wait).await.context("the demo timed out")?
+        tokio::time::timeout(WAIT_TIMEOUT, wait).await.context("the demo timed out")?
     }
 
     /// Waits until puts and confirms are in flight at the same time, and returns their counts.
-    async fn in_flight(&self) -> anyhow::Result<InFlight> {
-        let look = || {
+    async fn wait_for_in_flight(&self) -> anyhow::Result<InFlight> {
+        let sample = || {
             let confirmed = self.counts.confirmed.load(Ordering::Relaxed);
             let stored = self.counts.stored.load(Ordering::Relaxed);
             let puts = self.progress.in_unit.load(Ordering::Relaxed);
             InFlight { puts, confirms: stored.saturating_sub(confirmed) }
         };
-        let mut seen = look();
+        let mut seen = sample();
         let both = || {
-            seen = look();
+            seen = sample();
             seen.puts > 0 && seen.confirms > 0
         };
-        self.until(both).await.context("puts and confirms were never in flight at the same time")?;
+        self.wait_until(both).await.context("puts and confirms were never in flight at the same time")?;
         Ok(seen)
     }
 }

@@ -7,9 +7,9 @@ use serde::Serialize;
 use serde_json::json;
 use store::mirror::{Head, Mirror, ReplicaError, State};
 
-use crate::cli::Said;
+use crate::cli::AlreadyReported;
 use crate::cli::table::{bytes, table_of};
-use crate::report::{NodeReport, NodeRole, problems_of_nodes};
+use crate::report::{NodeReport, NodeRole, node_problems};
 use crate::settings::Config;
 
 /// A node's last report.
@@ -69,7 +69,7 @@ pub(super) fn print(config: &Config, database: &Database, json: bool) -> anyhow:
         )
     };
     io::stdout().write_all(text.as_bytes())?;
-    if problems.is_empty() { Ok(()) } else { Err(Said.into()) }
+    if problems.is_empty() { Ok(()) } else { Err(AlreadyReported.into()) }
 }
 
 fn problems(head: &Head, nodes: &[Node]) -> Vec<String> {
@@ -82,7 +82,7 @@ fn problems(head: &Head, nodes: &[Node]) -> Vec<String> {
     if let Some(state) = state {
         return vec![state.to_string()];
     }
-    problems_of_nodes(&Vec::from_iter(nodes.iter().filter(|node| !node.is_silent).map(|node| &node.report)))
+    node_problems(&Vec::from_iter(nodes.iter().filter(|node| !node.is_silent).map(|node| &node.report)))
 }
 
 /// Returns notes on the differences between running nodes. Differences may be intentional, as during a

@@ -36,7 +36,7 @@ pub(super) enum Link {
 }
 
 impl Link {
-    /// Returns the `HOST:PORT` of a request to the service at `address`.
+    /// Returns the `HOST:DEFAULT_PORT` of a request to the service at `address`.
     pub(super) fn host<'a>(&self, address: &'a str) -> &'a str {
         if matches!(self, Self::Socket(_)) { SOCKET_HOST } else { address }
     }
@@ -47,21 +47,21 @@ impl Link {
         Ok(self.start(socket).await?)
     }
 
-    fn dial(&self, address: &SocketAddr) -> io::Result<Dialled> {
+    fn dial(&self, address: &SocketAddr) -> io::Result<RawSocket> {
         if let Self::Socket(socket) = self {
-            return socket.try_clone().map(Dialled::Unix);
+            return socket.try_clone().map(RawSocket::Unix);
         }
-        std::net::TcpStream::connect_timeout(address, CONNECT_TIME_MAX).map(Dialled::Tcp)
+        std::net::TcpStream::connect_timeout(address, CONNECT_TIME_MAX).map(RawSocket::Tcp)
     }
 
     /// Registers a connection with the current runtime, and runs the TLS handshake if there is one.
-    async fn start(&self, socket: Dialled) -> io::Result<Stream> {
+    async fn start(&self, socket: RawSocket) -> io::Result<Stream> {
         let socket = match socket {
-            Dialled::Unix(socket) => {
+            RawSocket::Unix(socket) => {
                 socket.set_nonblocking(true)?;
                 return Ok(Box::new(tokio::net::UnixStream::from_std(socket)?));
             }
-            Dialled::Tcp(socket) => socket,
+            RawSocket::Tcp(socket) => socket,
         };
         socket.set_nodelay(true)?;
         socket.set_nonblocking(true)?;
@@ -85,7 +85,7 @@ impl Link {
     }
 }
 
-enum Dialled {
+enum RawSocket {
     Unix(UnixStream),
     Tcp(std::net::TcpStream),
 }
@@ -122,7 +122,7 @@ impl Transport for Blocking {
     }
 
     fn transmit_output(&mut self, amount: usize, timeout: NextTimeout) -> Result<(), ureq::Error> {
-        wait(&self.runtime, timeout.for_write(), async {
+        block_on_with_timeout(&self.runtime, timeout.for_write(), async {
             match self.stream.write_all(&self.buffers.output()[..amount]).await {
                 // The service may reject a request without reading its body, and the response can still be
                 // read.
@@ -138,8 +138,11 @@ impl Transport for Blocking {
     }
 
     fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, ureq::Error> {
-        let amount =
-            wait(&self.runtime, timeout.for_read(), self.stream.read(self.buffers.input_append_buf()))?;
+        let amount = block_on_with_timeout(
+            &self.runtime,
+            timeout.for_read(),
+            self.stream.read(self.buffers.input_append_buf()),
+        )?;
         self.buffers.input_appended(amount);
         Ok(amount > 0)
     }
@@ -149,7 +152,7 @@ impl Transport for Blocking {
     }
 }
 
-fn wait<T>(
+fn block_on_with_timeout<T>(
     runtime: &Runtime,
     timeout: NextTimeout,
     step: impl Future<Output = io::Result<T>>,

@@ -24,7 +24,7 @@ pub(super) fn commands(config: &Config) -> anyhow::Result<String> {
     let example = [SourceSection::default()];
     let sources = if config.sources.is_empty() { &example[..] } else { &config.sources };
     let script = |source| {
-        let (script, endpoints) = (Script::new(config, source), Endpoint::all_of(source)?);
+        let (script, endpoints) = (Script::new(config, source), Endpoint::for_source(source)?);
         let (channels, configuration) = (script.channels(&endpoints), script.configuration());
         Ok([script.preface(), script.queues(), channels, script.authorities(), configuration].join("\n"))
     };
@@ -116,7 +116,7 @@ impl<'a> Script<'a> {
             out += &format!(
                 "SET CHLAUTH('{channel}') TYPE(ADDRESSMAP) ADDRESS('*') USERSRC(NOACCESS) ACTION(REPLACE)\n"
             );
-            out += &self.admit(&channel);
+            out += &self.chlauth_user_record(&channel);
         }
         out
     }
@@ -135,7 +135,7 @@ impl<'a> Script<'a> {
     }
 
     /// Returns the CHLAUTH record that admits the gateway's user.
-    pub(in crate::cli) fn admit(&self, channel: &str) -> String {
+    pub(in crate::cli) fn chlauth_user_record(&self, channel: &str) -> String {
         let user = &self.user;
         format!(
             "SET CHLAUTH('{channel}') TYPE(USERMAP) CLNTUSER('{user}') USERSRC(MAP) MCAUSER('{user}') \
@@ -154,20 +154,20 @@ impl<'a> Script<'a> {
         format!(
             "SET AUTHREC OBJTYPE(QMGR) PRINCIPAL('{}') AUTHADD(CONNECT,INQ,SETALL{})\n",
             self.user,
-            self.set_id()
+            self.setid_authority()
         )
     }
 
     /// Returns the `,SETID` suffix if the source sets identity context. That authority is required on both
     /// the queue manager and the queue.
-    pub(in crate::cli) fn set_id(&self) -> &'static str {
+    pub(in crate::cli) fn setid_authority(&self) -> &'static str {
         if self.source.context == MessageContext::SetIdentity { ",SETID" } else { "" }
     }
 
     fn authorities(&self) -> String {
         let queue = &self.queue;
         let grant = |profile: &str, rights: &str| self.grant(profile, rights);
-        let put = format!("PUT{}", self.set_id());
+        let put = format!("PUT{}", self.setid_authority());
         let mut out =
             "* The gateway's own queues. It puts to the transmission queue when it releases or re-drives a message.\n"
                 .to_owned();
@@ -244,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_commands_name_what_the_configuration_names() {
+    fn script_uses_configured_names() {
         let text = "[gateway]\nname = 'EAST'\naliases = ['WEST']\n[[source]]\nconnect = 'A.B/TCP/h(1)'\nuser = 'gw'\n\
                     transmission_queue = 'TO.EAST'\nsync_queue = 'MY.SYNC'\n[devices]\nmay_put = ['METER.*', 'LOG']\n";
         let (config, problems) = Config::parse(Path::new("f.toml"), text);

@@ -5,7 +5,7 @@ use std::io::{self, BufWriter, Write};
 
 use anyhow::Context;
 use clap::Args;
-use mq_client::{ClientError, Got};
+use mq_client::{ClientError, GetResult};
 use mq_wire::{
     CloseOptions, GetOptions, MatchOptions, Mqgmo, Mqmd, MsgId, ObjectName, OpenOptions, QMgrName,
 };
@@ -112,7 +112,7 @@ fn browse_options(args: &BrowseArgs) -> Mqgmo {
     }
 }
 
-fn print(args: &BrowseArgs, number: u64, got: &Got, out: &mut impl Write) -> io::Result<()> {
+fn print(args: &BrowseArgs, number: u64, got: &GetResult, out: &mut impl Write) -> io::Result<()> {
     let message = Message::browsed(number, got, args.max_bytes);
     if args.json { json::print(&message, out) } else { text::print(&message, out) }
 }
@@ -122,11 +122,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_as_people_write_them() {
+    fn parses_hexadecimal_message_ids() {
         assert_eq!(parse_id("0102").map(|id| id.0[..3].to_vec()), Ok(vec![1, 2, 0]));
         assert_eq!(parse_id(&format!("X'{}'", "AB".repeat(24))).map(|id| id.0), Ok([0xAB; 24]));
-        for wrong in ["", "0", "00", "xy", &"AB".repeat(25)] {
-            assert!(parse_id(wrong).is_err(), "{wrong}");
+        for invalid in ["", "0", "00", "xy", &"AB".repeat(25)] {
+            assert!(parse_id(invalid).is_err(), "{invalid}");
         }
     }
 }

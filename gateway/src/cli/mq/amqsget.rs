@@ -5,17 +5,17 @@ use std::io::{self, BufWriter, IsTerminal, Write};
 
 use anyhow::Context;
 use clap::Args;
-use mq_client::{ClientError, Got};
+use mq_client::{ClientError, GetResult};
 use mq_wire::{
-    CloseOptions, Described, GetOptions, MatchOptions, Mqgmo, Mqmd, ObjectName, OpenOptions, QMgrName,
-    properties_of, without_properties,
+    CloseOptions, DataDescription, GetOptions, MatchOptions, Mqgmo, Mqmd, ObjectName, OpenOptions, QMgrName,
+    parse_properties, without_properties,
 };
 use serde_json::Value;
 
 use super::connect::{ClientArgs, open_queue};
 use super::lines::as_json;
 use crate::cli::{PROGRAM, block_on};
-use crate::message_dump::chain::PropertyShown;
+use crate::message_dump::chain::DisplayProperty;
 use crate::telemetry::print_error;
 
 /// The maximum number of messages in one unit of work.
@@ -112,14 +112,14 @@ fn get_options(wait_seconds: u32) -> Mqgmo {
 }
 
 /// Prints a message. Returns `true` if it had properties that were not printed.
-fn print(args: &GetArgs, message: &Got, out: &mut impl Write) -> io::Result<bool> {
-    let described = Described::by(&message.md);
-    let properties = properties_of(described, &message.data);
-    let (Described { format, encoding, ccsid }, data) = without_properties(described, &message.data);
+fn print(args: &GetArgs, message: &GetResult, out: &mut impl Write) -> io::Result<bool> {
+    let described = DataDescription::from_md(&message.md);
+    let properties = parse_properties(described, &message.data);
+    let (DataDescription { format, encoding, ccsid }, data) = without_properties(described, &message.data);
     if args.json {
         let mut line = as_json(&Mqmd { format, encoding, ccsid, ..message.md.clone() }, &data);
         for property in properties.iter() {
-            let shown = PropertyShown::of(property.full_name(), property.value.clone());
+            let shown = DisplayProperty::new(property.full_name(), property.value.clone());
             // A property name may be repeated, in which case its values are collected in an array.
             match &mut line["properties"][shown.name] {
                 Value::Array(values) => values.push(shown.value),

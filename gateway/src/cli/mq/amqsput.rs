@@ -8,8 +8,8 @@ use bytes::Bytes;
 use clap::Args;
 use mq_client::Connection;
 use mq_wire::{
-    Ccsid, Chars, CloseOptions, Described, Mqmd, Mqpmo, MsgType, ObjectName, OpenOptions, Persistence,
-    Properties, PropertyValue, PutOptions, QMgrName, QName, Reason, rfh2_of,
+    Ccsid, Chars, CloseOptions, DataDescription, Mqmd, Mqpmo, MsgType, ObjectName, OpenOptions, Persistence,
+    Properties, PropertyValue, PutOptions, QMgrName, QName, Reason, prepend_properties,
 };
 use serde_json::json;
 use user_input::Kind;
@@ -71,13 +71,13 @@ async fn put_all(args: &PutArgs) -> anyhow::Result<()> {
             let mut lines = user_input::stdin_lines(Kind::MESSAGE)?;
             while let Some(line) = lines.recv().await {
                 let line = line.with_context(|| {
-                    format!("{}, then reading a line of the input failed", putter.total())
+                    format!("{}, then reading a line of the input failed", putter.summary())
                 })?;
                 putter.put(line.into()).await?;
             }
         }
     }
-    putter.end().await
+    putter.finish().await
 }
 
 struct Putter<'a> {
@@ -92,8 +92,8 @@ struct Putter<'a> {
 impl Putter<'_> {
     async fn put(&mut self, data: Bytes) -> anyhow::Result<()> {
         let md = self.args.descriptor(&data);
-        let (Described { format, encoding, ccsid }, data) =
-            rfh2_of(&self.properties, Described::by(&md), &data);
+        let (DataDescription { format, encoding, ccsid }, data) =
+            prepend_properties(&self.properties, DataDescription::from_md(&md), &data);
         for _ in 0..self.args.count {
             let md = Mqmd { format, encoding, ccsid, ..md.clone() };
             // Put outside syncpoint, so that a confirmed put stays in effect even if a later one fails.
@@ -125,13 +125,13 @@ impl Putter<'_> {
     }
 
     /// Returns a summary of the puts that the queue manager has confirmed.
-    fn total(&self) -> String {
+    fn summary(&self) -> String {
         let messages = if self.done == 1 { "message" } else { "messages" };
         format!("put {} {messages} to {}", self.done, self.args.target())
     }
 
-    async fn end(mut self) -> anyhow::Result<()> {
-        let total = self.total();
+    async fn finish(mut self) -> anyhow::Result<()> {
+        let total = self.summary();
         let failed = || format!("{total}, then the connection failed");
         self.connection.close(self.handle, CloseOptions::empty()).await.with_context(failed)?;
         self.connection.disconnect().await.with_context(failed)?;
@@ -146,9 +146,9 @@ impl PutArgs {
     fn properties(&self) -> anyhow::Result<Properties> {
         let mut properties = Properties::default();
         for given in &self.properties {
-            let wrong = || format!("invalid --property {given:?}: expected NAME=VALUE");
-            let (name, value) = given.split_once('=').with_context(wrong)?;
-            properties.set(name, PropertyValue::String(value.to_owned())).with_context(wrong)?;
+            let invalid = || format!("invalid --property {given:?}: expected NAME=VALUE");
+            let (name, value) = given.split_once('=').with_context(invalid)?;
+            properties.set(name, PropertyValue::String(value.to_owned())).with_context(invalid)?;
         }
         Ok(properties)
     }
@@ -163,7 +163,7 @@ impl PutArgs {
     fn descriptor(&self, data: &[u8]) -> Mqmd {
         let text = std::str::from_utf8(data).is_ok();
         Mqmd {
-            format: if text { Chars::cut("MQSTR") } else { Chars::BLANK },
+            format: if text { Chars::truncated("MQSTR") } else { Chars::BLANK },
             ccsid: if text { Ccsid::UTF_8 } else { Ccsid::Q_MGR },
             persistence: if self.persistent { Persistence::PERSISTENT } else { Persistence::AS_Q_DEF },
             msg_type: if self.reply_to.is_some() { MsgType::REQUEST } else { MsgType::DATAGRAM },

@@ -34,7 +34,7 @@ pub(in crate::cli) struct SetArgs {
     #[arg(short = 'g', value_name = "GROUP")]
     groups: Vec<String>,
     /// Authorities to grant (+put) or revoke (-put), in order; -remove deletes the record
-    #[arg(value_name = "AUTHORITY", required = true, value_parser = change)]
+    #[arg(value_name = "AUTHORITY", required = true, value_parser = parse_change)]
     changes: Vec<(bool, String)>,
     #[command(flatten)]
     target: TargetArgs,
@@ -105,7 +105,7 @@ fn choices(attribute: Attribute) -> impl Iterator<Item = Keyword> {
     words.iter().map(|(word, _)| *word)
 }
 
-fn choice(attribute: Attribute, text: &str) -> Result<Keyword, String> {
+fn parse_choice(attribute: Attribute, text: &str) -> Result<Keyword, String> {
     choices(attribute).find(|word| word.word().eq_ignore_ascii_case(text)).ok_or_else(|| {
         format!("expected one of {}", choices(attribute).map(lowercase).collect::<Vec<_>>().join(", "))
     })
@@ -116,24 +116,27 @@ fn lowercase(word: Keyword) -> String {
 }
 
 pub(super) fn object_type(text: &str) -> Result<Keyword, String> {
-    choice(Attribute::OBJTYPE, full_type_name(text))
+    parse_choice(Attribute::OBJTYPE, full_type_name(text))
 }
 
 /// Parses `+authority` or its revocation. Returns `true` for a grant, and the authority's MQSC keyword.
-fn change(text: &str) -> Result<(bool, String), String> {
+fn parse_change(text: &str) -> Result<(bool, String), String> {
     let word = text.strip_prefix(['+', REMOVAL]).ok_or("write +put to grant, or -put to revoke")?;
-    let word =
-        if word.eq_ignore_ascii_case(REMOVE) { REMOVE } else { choice(Attribute::AUTHADD, word)?.word() };
+    let word = if word.eq_ignore_ascii_case(REMOVE) {
+        REMOVE
+    } else {
+        parse_choice(Attribute::AUTHADD, word)?.word()
+    };
     Ok((text.starts_with('+'), word.to_owned()))
 }
 
 /// Rewrites arguments such as `-get` in a `setmqaut` command line, so that they are not parsed as `-g et`.
-pub(in crate::cli) fn protect_removals(args: Vec<OsString>) -> impl Iterator<Item = OsString> {
+pub(in crate::cli) fn escape_revocations(args: Vec<OsString>) -> impl Iterator<Item = OsString> {
     let is_setmqaut = args.iter().take(2).any(|arg| Path::new(arg).ends_with("setmqaut"));
     args.into_iter().map(move |arg| {
         let removal =
             arg.to_str().and_then(|arg| arg.strip_prefix('-')).map(|word| format!("{REMOVAL}{word}"));
-        removal.filter(|removal| is_setmqaut && change(removal).is_ok()).map_or(arg, OsString::from)
+        removal.filter(|removal| is_setmqaut && parse_change(removal).is_ok()).map_or(arg, OsString::from)
     })
 }
 
@@ -155,7 +158,7 @@ impl Object {
 }
 
 impl Entity {
-    fn given(&self) -> Option<(Attribute, &str)> {
+    fn selected(&self) -> Option<(Attribute, &str)> {
         let principal = self.principal.as_deref().map(|name| (Attribute::PRINCIPAL, name));
         principal.or(self.group.as_deref().map(|name| (Attribute::GROUP, name)))
     }
@@ -206,10 +209,10 @@ pub(in crate::cli) fn set(args: &SetArgs) -> anyhow::Result<()> {
 }
 
 pub(in crate::cli) fn display(args: &DisplayArgs) -> anyhow::Result<()> {
-    let (word, entity) = args.entity.given().context("-p USER or -g GROUP is required")?;
+    let (word, entity) = args.entity.selected().context("-p USER or -g GROUP is required")?;
     let command =
         format!("DISPLAY ENTAUTH {} {word}({})", args.object.parameters("OBJNAME")?, quoted(entity));
-    let (target, queue_manager) = args.target.open("dspmqaut", Offline::open_unchanged)?;
+    let (target, queue_manager) = args.target.open("dspmqaut", Offline::open_read_only)?;
     let output = run(target, &[command])?;
     let list = output.rsplit_once("AUTHLIST(").and_then(|(_, rest)| rest.split(')').next());
     let list = list.context("the queue manager did not report any authorities")?.to_ascii_lowercase();
@@ -223,15 +226,15 @@ pub(in crate::cli) fn display(args: &DisplayArgs) -> anyhow::Result<()> {
 }
 
 pub(in crate::cli) fn dump(args: &DumpArgs) -> anyhow::Result<()> {
-    let (mut target, queue_manager) = args.target.open("dmpmqaut", Offline::open_unchanged)?;
-    let mut records = Record::all_in(&target.definitions("authrec", "*")?);
+    let (mut target, queue_manager) = args.target.open("dmpmqaut", Offline::open_read_only)?;
+    let mut records = Record::parse_all(&target.definitions("authrec", "*")?);
     target.close()?;
     records.retain(|record| {
         args.profile
             .strip_suffix('*')
             .map_or(record.profile == args.profile, |start| record.profile.starts_with(start))
-            && args.object_type.is_none_or(|wanted| wanted == record.object_type)
-            && args.entity.given().is_none_or(|wanted| wanted == (record.entity_type, &record.entity))
+            && args.object_type.is_none_or(|filter| filter == record.object_type)
+            && args.entity.selected().is_none_or(|filter| filter == (record.entity_type, &record.entity))
     });
     if args.terse {
         records.dedup_by(|one, other| (&one.profile, one.object_type) == (&other.profile, other.object_type));
@@ -274,8 +277,8 @@ pub(super) struct Record {
 impl Record {
     /// Parses the authority records in exported definitions. A record that is not a valid command is reported
     /// and skipped.
-    pub(super) fn all_in(definitions: &str) -> Vec<Self> {
-        let record = |located: mqsc::Located| {
+    pub(super) fn parse_all(definitions: &str) -> Vec<Self> {
+        let record = |located: mqsc::LocatedCommand| {
             let command = located.command.inspect_err(|errors| {
                 errors.iter().for_each(|error| eprintln!("left out: {}", error.mistake));
             });

@@ -13,11 +13,11 @@ use mq_wire::{ChannelName, Chars, Mqod, ObjectName, OpenOptions, QMgrName, Reaso
 use mqe_tls::{Connector, TlsArgs};
 use mqsc::Attribute;
 
-use crate::cli::http::{Denied, ServiceArgs};
-use crate::cli::password::{password_of, password_or_first_line};
+use crate::cli::http::{AccessDenied, ServiceArgs};
+use crate::cli::password::{password_or_first_line, read_password};
 
 /// The transport and address used, with a default channel, when none is specified.
-const DEFAULT_PLACE: &str = "TCP/127.0.0.1(1414)";
+const DEFAULT_ADDRESS: &str = "TCP/127.0.0.1(1414)";
 pub(in crate::cli) const APP_CHANNEL: &str = "DEV.APP.SVRCONN";
 /// The default channel for tools that need administrative authority.
 pub(in crate::cli) const ADMIN_CHANNEL: &str = "DEV.ADMIN.SVRCONN";
@@ -121,7 +121,7 @@ impl ConnectArgs {
             notes.iter().for_each(|note| eprintln!("note: {}", user_input::escape(note)));
             entries.into_iter().map(|entry| (entry.options, entry.cipher, entry.peer_name)).collect()
         } else {
-            let text = self.server().unwrap_or_else(|| format!("{default_channel}/{DEFAULT_PLACE}"));
+            let text = self.server().unwrap_or_else(|| format!("{default_channel}/{DEFAULT_ADDRESS}"));
             let list =
                 ConnectOptions::parse_list(&text).with_context(|| format!("cannot connect to {text:?}"))?;
             list.into_iter().map(|options| (options, None, None)).collect::<Vec<_>>()
@@ -130,12 +130,12 @@ impl ConnectArgs {
             (self.user.as_deref().or(self.user_of_stdin.as_deref()), self.password_file.as_deref());
         let password = match &self.user_of_stdin {
             Some(user) => Some(password_or_first_line(user, file)?),
-            None => user.map(|user| password_of(user, file, false)).transpose()?,
+            None => user.map(|user| read_password(user, file, false)).transpose()?,
         };
         let q_mgr = self.ccdt_qmgr.and_then(expected_qmgr).filter(|_| q_mgr.is_blank()).unwrap_or(q_mgr);
         let mut routes = Vec::new();
         for (mut options, cipher, peer_name) in addresses {
-            (options.appl_name, options.qmgr_name) = (Chars::cut(appl_name), q_mgr);
+            (options.appl_name, options.qmgr_name) = (Chars::truncated(appl_name), q_mgr);
             (options.user, options.password) = (user.unwrap_or_default().to_owned(), password.clone());
             let cipher = self.cipher.or(cipher);
             let mut secure = None;
@@ -269,11 +269,11 @@ impl AdminConnectArgs {
         q_mgr: QMgrName,
     ) -> anyhow::Result<Connection> {
         let destination = self.destination(appl_name, default_channel, q_mgr)?;
-        let is_named = self.service.is_named() || self.service.place.is_on_command_line();
+        let is_named = self.service.has_explicit_address() || self.service.place.is_on_command_line();
         if !self.channel.is_given() && (is_named || self.channel.server().is_none()) {
             match self.service.upgrade_to_mq().await {
-                Ok(stream) => return Ok(Connection::over(stream, &destination.first.0).await?),
-                Err(error) if is_named || error.is::<Denied>() => return Err(error),
+                Ok(stream) => return Ok(Connection::from_transport(stream, &destination.first.0).await?),
+                Err(error) if is_named || error.is::<AccessDenied>() => return Err(error),
                 Err(_) => {}
             }
         }
@@ -320,7 +320,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn where_to_and_as_whom() {
+    fn resolves_destination_and_credentials() {
         let first = |channel| {
             Ok::<_, anyhow::Error>(
                 ClientArgs { channel, tls: TlsArgs::default() }.destination("amqsput")?.first.0,

@@ -65,21 +65,21 @@ impl Export {
     fn includes(self, command: &str) -> bool {
         let starts =
             [("SET AUTHREC", Self::Authrec), ("SET CHLAUTH", Self::Chlauth), ("DEFINE SUB(", Self::Sub)];
-        let of = starts.into_iter().find(|(start, _)| command.starts_with(start));
-        self == Self::All || self == of.map_or(Self::Object, |(_, export)| export)
+        let category = starts.into_iter().find(|(start, _)| command.starts_with(start));
+        self == Self::All || self == category.map_or(Self::Object, |(_, export)| export)
     }
 }
 
 pub(in crate::cli) fn run(args: &DmpmqcfgArgs) -> anyhow::Result<()> {
-    let (mut target, name) = args.target.open("dmpmqcfg", Offline::open_unchanged)?;
+    let (mut target, name) = args.target.open("dmpmqcfg", Offline::open_read_only)?;
     let mut text = target.definitions(&args.kind, &args.name)?;
     let export = if args.form == Form::Setmqaut { Export::Authrec } else { args.export };
     let mut out = BufWriter::new(io::stdout().lock());
     if export == Export::Authrec {
         // Here `-t` selects the authority records for objects of that type.
         let object_type = super::authority::object_type(&args.kind).ok();
-        let mut records = Record::all_in(&target.definitions("authrec", &args.name)?);
-        records.retain(|record| object_type.is_none_or(|wanted| wanted == record.object_type));
+        let mut records = Record::parse_all(&target.definitions("authrec", &args.name)?);
+        records.retain(|record| object_type.is_none_or(|filter| filter == record.object_type));
         let show = |record: &Record| {
             if args.form == Form::Setmqaut { record.setmqaut(&name) } else { record.mqsc.clone() }
         };
@@ -96,15 +96,15 @@ pub(in crate::cli) fn run(args: &DmpmqcfgArgs) -> anyhow::Result<()> {
     let (mut is_first, mut is_included) = (true, true);
     for line in text.lines() {
         is_included = if is_first { export.includes(line) } else { is_included };
-        let begun = line.strip_suffix('+');
-        match (args.form, begun) {
+        let continued = line.strip_suffix('+');
+        match (args.form, continued) {
             _ if !is_included => {}
             (Form::Mqsc, _) => writeln!(out, "{line}")?,
             (Form::TwoLines, Some(_)) if is_first => writeln!(out, "{line}")?,
-            (_, Some(begun)) => write!(out, "{}", begun.trim_start())?,
+            (_, Some(continued)) => write!(out, "{}", continued.trim_start())?,
             (_, None) => writeln!(out, "{}", line.trim_start())?,
         }
-        is_first = begun.is_none();
+        is_first = continued.is_none();
     }
     out.flush().context("cannot export the definitions")
 }

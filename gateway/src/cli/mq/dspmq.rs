@@ -9,7 +9,7 @@ use serde_json::json;
 use store::tools;
 
 use crate::admin::{Endpoints, Stage, read_endpoints};
-use crate::cli::location::Place;
+use crate::cli::location::LocationArgs;
 use crate::core::Identity;
 use crate::report::Listeners;
 
@@ -23,7 +23,7 @@ const STATUS_COLUMN: usize = 58;
 )]
 pub(in crate::cli) struct DspmqArgs {
     #[command(flatten)]
-    place: Place,
+    place: LocationArgs,
     /// Show only this queue manager
     #[arg(short = 'm', value_name = "NAME")]
     name: Option<String>,
@@ -36,7 +36,7 @@ pub(in crate::cli) struct DspmqArgs {
         default_value = "status",
         hide_possible_values = true
     )]
-    what: Vec<What>,
+    what: Vec<OutputField>,
     /// Show only running queue managers
     #[arg(short = 'a')]
     active: bool,
@@ -55,7 +55,7 @@ pub(in crate::cli) struct DspmqArgs {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum What {
+enum OutputField {
     Status,
     Default,
     Standby,
@@ -65,7 +65,7 @@ enum What {
 
 /// A queue manager found in a data directory.
 #[derive(Debug, PartialEq, Eq)]
-struct Found {
+struct QueueManagerInfo {
     endpoints: Endpoints,
     status: Status,
     data: PathBuf,
@@ -83,7 +83,7 @@ enum Status {
 }
 
 impl Status {
-    fn word(self) -> &'static str {
+    fn as_str(self) -> &'static str {
         match self {
             Self::Starting => "Starting",
             Self::Running => "Running",
@@ -99,7 +99,7 @@ impl Status {
     ///
     /// A service records nothing until it is ready, so one that is starting after a kill already appears as
     /// running.
-    fn of(in_use: bool, stage: Option<Stage>) -> Self {
+    fn from_state(in_use: bool, stage: Option<Stage>) -> Self {
         match (in_use, stage) {
             (true, Some(Stage::Running)) => Self::Running,
             (true, Some(Stage::Quiescing)) => Self::Quiescing,
@@ -119,7 +119,7 @@ impl Status {
 
 pub(in crate::cli) fn run(args: &DspmqArgs) -> anyhow::Result<()> {
     let root = args.place.directory()?;
-    let found = data_directories(&root)?.into_iter().map(Found::look);
+    let found = data_directories(&root)?.into_iter().map(QueueManagerInfo::inspect);
     let mut found = found.collect::<anyhow::Result<Vec<_>>>()?;
     if let Some(name) = &args.name {
         let near = crate::settings::suggestion(
@@ -154,8 +154,8 @@ fn data_directories(root: &Path) -> anyhow::Result<Vec<PathBuf>> {
     Ok(itself.into_iter().chain(below).collect())
 }
 
-impl Found {
-    fn look(data: PathBuf) -> anyhow::Result<Self> {
+impl QueueManagerInfo {
+    fn inspect(data: PathBuf) -> anyhow::Result<Self> {
         let in_use = || tools::is_in_use(&data).with_context(|| format!("cannot access {}", data.display()));
         // The service may stop while the endpoints file is read, so accept the file only if the lock state is
         // the same before and after.
@@ -168,32 +168,32 @@ impl Found {
             }
             before = after;
         };
-        let status = Status::of(in_use, endpoints.as_ref().map(|endpoints| endpoints.stage));
+        let status = Status::from_state(in_use, endpoints.as_ref().map(|endpoints| endpoints.stage));
         let mut endpoints = endpoints.unwrap_or_default();
         if endpoints.queue_manager.is_empty() && !status.is_in_use() {
-            endpoints.queue_manager = Identity::queue_manager_in(&data).unwrap_or_default();
+            endpoints.queue_manager = Identity::read_queue_manager_name(&data).unwrap_or_default();
         }
         Ok(Self { endpoints, status, data })
     }
 
-    fn line(&self, what: &[What]) -> String {
+    fn line(&self, what: &[OutputField]) -> String {
         let name = match self.endpoints.queue_manager.as_str() {
             "" => "?",
             name => name,
         };
         let name = format!("QMNAME({name})");
-        let mut line = format!("{name:STATUS_COLUMN$}STATUS({})", self.status.word());
+        let mut line = format!("{name:STATUS_COLUMN$}STATUS({})", self.status.as_str());
         for what in what {
             match what {
-                What::Default => line += " DEFAULT(no)",
-                What::Standby => line += " STANDBY(Not permitted)",
-                What::Installation => {
+                OutputField::Default => line += " DEFAULT(no)",
+                OutputField::Standby => line += " STANDBY(Not permitted)",
+                OutputField::Installation => {
                     line += concat!(" INSTNAME(mqe-gateway) INSTVER(", env!("CARGO_PKG_VERSION"), ")");
                 }
-                What::Status | What::All => {}
+                OutputField::Status | OutputField::All => {}
             }
         }
-        if what.contains(&What::All) {
+        if what.contains(&OutputField::All) {
             let Endpoints { gateway, listeners, .. } = &self.endpoints;
             line += &format!(" GATEWAY({gateway}) DATA({})", self.data.display());
             if self.status.is_in_use() {
@@ -210,7 +210,7 @@ impl Found {
         json!({
             "queue_manager": queue_manager,
             "gateway": gateway,
-            "status": self.status.word(),
+            "status": self.status.as_str(),
             "data": self.data,
             "listeners": listeners,
         })
@@ -224,9 +224,9 @@ mod tests {
     use crate::report::Listeners;
 
     #[test]
-    fn what_is_said_and_what_is_locked() {
+    fn status_combines_lock_and_stage() {
         let check = |in_use, stage, expected: &str| {
-            assert_eq!(Status::of(in_use, stage).word(), expected, "{in_use} {stage:?}");
+            assert_eq!(Status::from_state(in_use, stage).as_str(), expected, "{in_use} {stage:?}");
         };
         check(true, None, "Starting");
         check(true, Some(Stage::Running), "Running");
@@ -240,22 +240,22 @@ mod tests {
     }
 
     #[test]
-    fn lines() {
+    fn formats_status_lines() {
         let listeners = Listeners { mq: "m:1".into(), devices: "d:2".into(), admin: "a:3".into() };
         let (queue_manager, gateway) = ("QM1".to_owned(), "GATE1".to_owned());
         let endpoints = Endpoints { queue_manager, gateway, stage: Stage::Running, listeners };
-        let mut found = Found { endpoints, status: Status::Running, data: "there".into() };
-        let line = found.line(&[What::Status]);
+        let mut found = QueueManagerInfo { endpoints, status: Status::Running, data: "there".into() };
+        let line = found.line(&[OutputField::Status]);
         assert_eq!(line.find("STATUS(Running)"), Some(58));
         assert!(line.starts_with("QMNAME(QM1)  ") && line.ends_with("STATUS(Running)"), "{line}");
         let expected = "STATUS(Running) GATEWAY(GATE1) DATA(there) MQ(m:1) DEVICES(d:2) ADMIN(a:3)";
-        assert!(found.line(&[What::All]).ends_with(expected));
+        assert!(found.line(&[OutputField::All]).ends_with(expected));
         found.status = Status::EndedUnexpectedly;
         found.endpoints.queue_manager = "Q".repeat(48);
-        let line = found.line(&[What::All]);
+        let line = found.line(&[OutputField::All]);
         assert_eq!(line.find("STATUS(Ended unexpectedly)"), Some(58));
         assert!(line.ends_with(" GATEWAY(GATE1) DATA(there)"), "{line}");
         found.endpoints.queue_manager.clear();
-        assert!(found.line(&[What::Status]).starts_with("QMNAME(?) "));
+        assert!(found.line(&[OutputField::Status]).starts_with("QMNAME(?) "));
     }
 }

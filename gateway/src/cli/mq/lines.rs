@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn base64_of_the_standard() {
+    fn base64_matches_rfc_vectors() {
         let check = |text: &str, expected: &str| assert_eq!(base64(text.as_bytes()), expected);
         check("", "");
         check("f", "Zg==");
@@ -43,7 +43,7 @@ mod tests {
     }
 
     #[test]
-    fn data_that_is_not_text() {
+    fn binary_payload_is_base64_encoded() {
         let object = as_json(&Mqmd::default(), b"\xff\xfe");
         assert_eq!((object.get("payload"), &object["payload_base64"]), (None, &json!("//4=")));
         assert_eq!(as_json(&Mqmd::default(), b"hi")["payload"], "hi");

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_and_names() {
+    fn finds_reasons_by_code_or_name() {
         let check = |text: &str, code: i32| assert_eq!(find(text).unwrap().0, code, "{text}");
         check("2085", 2085);
         check("0x825", 2085);

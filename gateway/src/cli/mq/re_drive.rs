@@ -6,7 +6,7 @@ use mq_wire::{MsgId, QMgrName, QName};
 
 use super::connect::{ADMIN_CHANNEL, AdminConnectArgs};
 use crate::cli::block_on;
-use crate::dead_letters::{Settings, Table, work};
+use crate::dead_letters::{Settings, Table, run_handler};
 
 #[derive(Debug, Args)]
 #[command(
@@ -50,7 +50,7 @@ pub(in crate::cli) fn run(args: &ReDriveArgs) -> anyhow::Result<()> {
     block_on(async {
         let connection =
             args.connect.connect("re-drive", ADMIN_CHANNEL, args.qmgr.unwrap_or(QMgrName::BLANK)).await?;
-        work(connection, args.queue, settings, std::io::stdout()).await
+        run_handler(connection, args.queue, settings, std::io::stdout()).await
     })
     .context("not all dead letters were processed")?;
     Ok(())

@@ -8,17 +8,17 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::Args;
 use mq_wire::{QMgrName, QName};
-use user_input::{Capped, Kind};
+use user_input::{CappedErrors, Kind};
 
 use super::connect::{ADMIN_CHANNEL, AdminConnectArgs};
 use crate::cli::block_on;
-use crate::dead_letters::{Settings, Table, Totals, work};
+use crate::dead_letters::{Settings, Table, Totals, run_handler};
 use crate::telemetry::{self, Output};
 
 /// The exit status when dead letters remain on the queue.
-const LEFT: u8 = 4;
+const EXIT_LETTERS_REMAIN: u8 = 4;
 /// The exit status when the handler could not start or finish.
-const FAILED: u8 = 8;
+const EXIT_FAILED: u8 = 8;
 
 #[derive(Debug, Args)]
 #[command(
@@ -61,28 +61,28 @@ pub(in crate::cli) struct RunmqdlqArgs {
 
 /// Returns the field at the given byte range of an MQTMC2 trigger message, or `None` if `text` is not a
 /// trigger message.
-fn triggered(text: &str, place: std::ops::Range<usize>) -> Option<&str> {
-    text.strip_prefix("TMC ").and_then(|_| text.get(place)).map(str::trim_end)
+fn trigger_field(text: &str, range: std::ops::Range<usize>) -> Option<&str> {
+    text.strip_prefix("TMC ").and_then(|_| text.get(range)).map(str::trim_end)
 }
 
 /// Parses a queue name or extracts it from a trigger message, so that a trigger monitor can start the handler
 /// directly.
 fn queue(text: &str) -> Result<QName, String> {
-    QName::new(triggered(text, 8..56).unwrap_or(text)).map_err(|error| error.to_string())
+    QName::new(trigger_field(text, 8..56).unwrap_or(text)).map_err(|error| error.to_string())
 }
 
 fn q_mgr(text: &str) -> Result<QMgrName, String> {
-    QMgrName::new(triggered(text, 684..732).unwrap_or(text)).map_err(|error| error.to_string())
+    QMgrName::new(trigger_field(text, 684..732).unwrap_or(text)).map_err(|error| error.to_string())
 }
 
 pub(in crate::cli) fn run(args: &RunmqdlqArgs) -> ExitCode {
-    let ended = read_table(args).and_then(|table| block_on(handle(args, table)));
-    match ended {
+    let result = read_table(args).and_then(|table| block_on(handle(args, table)));
+    match result {
         Ok(Totals { left: 0, .. }) => ExitCode::SUCCESS,
-        Ok(_) => ExitCode::from(LEFT),
+        Ok(_) => ExitCode::from(EXIT_LETTERS_REMAIN),
         Err(error) => {
             crate::cli::report(&error);
-            ExitCode::from(FAILED)
+            ExitCode::from(EXIT_FAILED)
         }
     }
 }
@@ -90,10 +90,11 @@ pub(in crate::cli) fn run(args: &RunmqdlqArgs) -> ExitCode {
 fn read_table(args: &RunmqdlqArgs) -> anyhow::Result<Table> {
     let source = args.file.as_ref().map_or_else(|| "rules".to_owned(), |file| file.display().to_string());
     let text = user_input::read_or_stdin(args.file.as_deref(), Kind::RULES);
-    Table::read(&text.with_context(|| format!("cannot read {source}"))?).map_err(|mistakes| {
-        let errors: Capped = mistakes.iter().map(|mistake| format!("{source}:{mistake}")).collect();
+    Table::parse(&text.with_context(|| format!("cannot read {source}"))?).map_err(|syntax_errors| {
+        let errors: CappedErrors =
+            syntax_errors.iter().map(|syntax_error| format!("{source}:{syntax_error}")).collect();
         errors.lines().for_each(|line| telemetry::print_error(format_args!("{line}")));
-        anyhow::anyhow!("the rules table has errors: {}; no messages were processed", mistakes.len())
+        anyhow::anyhow!("the rules table has errors: {}; no messages were processed", syntax_errors.len())
     })
 }
 
@@ -106,11 +107,11 @@ async fn handle(args: &RunmqdlqArgs, table: Table) -> anyhow::Result<Totals> {
     let queue = args.queue.or(table.control.queue);
     let settings = Settings { table, dry_run: args.dry_run, is_re_drive: false, only: None, rate_max: None };
     if args.dry_run {
-        return work(connection, queue, settings, io::stdout()).await;
+        return run_handler(connection, queue, settings, io::stdout()).await;
     }
     // The handler may run for months, so it must not block if its output is not being read.
     let output = Output::new(io::stdout());
-    let totals = work(connection, queue, settings, LineWriter::new(output.writer())).await;
+    let totals = run_handler(connection, queue, settings, LineWriter::new(output.writer())).await;
     output.close();
     totals
 }

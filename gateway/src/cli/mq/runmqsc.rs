@@ -20,7 +20,7 @@ use command_server::CommandServer;
 use input::Input;
 
 use super::connect::{ADMIN_CHANNEL, ConnectArgs};
-use crate::cli::http::{ServiceArgs, path_part};
+use crate::cli::http::{ServiceArgs, percent_encode};
 use crate::cli::response;
 use crate::report::definition_filter;
 use crate::report::{MqscAnswer, MqscRequest, RouteReport};
@@ -28,7 +28,7 @@ use crate::service::Offline;
 use crate::settings::Config;
 
 /// The exit status when no commands could be run.
-const COULD_NOT_RUN: u8 = 20;
+const EXIT_COULD_NOT_RUN: u8 = 20;
 /// The default timeout, in seconds, for a response from the command server.
 const WAIT_SECONDS: u32 = 30;
 
@@ -89,7 +89,7 @@ pub(in crate::cli) fn run(args: RunmqscArgs) -> ExitCode {
         Ok(status) => ExitCode::from(status),
         Err(error) => {
             crate::cli::report(&error);
-            ExitCode::from(COULD_NOT_RUN)
+            ExitCode::from(EXIT_COULD_NOT_RUN)
         }
     }
 }
@@ -104,7 +104,7 @@ fn session(args: RunmqscArgs) -> anyhow::Result<u8> {
     };
     let name = target.queue_manager(args.qmgr)?;
     let mut session = Session::new(input.name(), !args.no_echo && !args.json);
-    let act = if args.json { act_for_scripts } else { act };
+    let execute = if args.json { run_steps_as_json } else { run_steps };
     let mut out = io::stdout();
     if !args.json {
         out.write_all(Session::banner(&name).as_bytes())?;
@@ -118,8 +118,8 @@ fn session(args: RunmqscArgs) -> anyhow::Result<u8> {
             anyhow::bail!("{} is YAML, not MQSC; move the script to its own file", input.name());
         }
         let steps = session.line(&line);
-        act(&mut session, &mut target, steps, &mut out)?;
-        if session.is_hopeless() {
+        execute(&mut session, &mut target, steps, &mut out)?;
+        if session.is_not_mqsc() {
             target.close()?;
             anyhow::bail!(
                 "{} does not look like MQSC: stopped after 100 syntax errors and no valid command",
@@ -128,7 +128,7 @@ fn session(args: RunmqscArgs) -> anyhow::Result<u8> {
         }
     }
     let steps = session.finish();
-    act(&mut session, &mut target, steps, &mut out)?;
+    execute(&mut session, &mut target, steps, &mut out)?;
     if !args.json {
         out.write_all(session.trailer().as_bytes())?;
     }
@@ -137,7 +137,7 @@ fn session(args: RunmqscArgs) -> anyhow::Result<u8> {
     Ok(session.exit_status())
 }
 
-fn act(
+fn run_steps(
     session: &mut Session,
     target: &mut Target,
     steps: Vec<Step>,
@@ -148,14 +148,14 @@ fn act(
             Step::Print(text) => out.write_all(escape_lines(&text).as_bytes())?,
             Step::Do { text, .. } => {
                 let failed = target.run(&text, out)?;
-                session.answered(failed);
+                session.record_result(failed);
             }
         }
     }
     Ok(out.flush()?)
 }
 
-fn act_for_scripts(
+fn run_steps_as_json(
     session: &mut Session,
     target: &mut Target,
     steps: Vec<Step>,
@@ -166,11 +166,11 @@ fn act_for_scripts(
             // Echo is off in JSON mode, so the session prints only syntax errors.
             Step::Print(text) => (None, "syntax-error", text),
             Step::Do { command, text } => {
-                let mut answer = Vec::new();
-                let failed = target.run(&text, &mut answer)?;
-                session.answered(failed);
+                let mut reply = Vec::new();
+                let failed = target.run(&text, &mut reply)?;
+                session.record_result(failed);
                 let outcome = if failed { "failed" } else { "done" };
-                (Some(command.to_string()), outcome, String::from_utf8_lossy(&answer).into_owned())
+                (Some(command.to_string()), outcome, String::from_utf8_lossy(&reply).into_owned())
             }
         };
         let message = text.get(..7).filter(|number| number.starts_with("AMQ"));
@@ -247,7 +247,7 @@ impl Target {
         service: &ServiceArgs,
         offline: fn(Config) -> anyhow::Result<Offline>,
     ) -> anyhow::Result<Self> {
-        if service.is_named() || store::tools::is_in_use(&service.data()?).unwrap_or(false) {
+        if service.has_explicit_address() || store::tools::is_in_use(&service.data()?).unwrap_or(false) {
             return Ok(Self::Running(Box::new(service.clone())));
         }
         let config = service.place.config()?;
@@ -264,19 +264,19 @@ impl Target {
     }
 
     /// Returns the queue manager's name. Fails if an expected name is given and differs.
-    pub(in crate::cli) fn queue_manager(&mut self, wanted: Option<QMgrName>) -> anyhow::Result<String> {
+    pub(in crate::cli) fn queue_manager(&mut self, expected: Option<QMgrName>) -> anyhow::Result<String> {
         if matches!(self, Self::Verify) {
-            return Ok(wanted
+            return Ok(expected
                 .map_or_else(|| "none: the commands are only checked".to_owned(), |name| name.to_string()));
         }
-        let mut answer = Vec::new();
-        let failed = self.run("DISPLAY QMGR QMNAME", &mut answer)?;
-        let answer = String::from_utf8_lossy(&answer);
-        anyhow::ensure!(!failed, "{}", answer.trim());
-        let name = answer.split_once("QMNAME(").and_then(|(_, rest)| rest.split(')').next());
+        let mut reply = Vec::new();
+        let failed = self.run("DISPLAY QMGR QMNAME", &mut reply)?;
+        let reply = String::from_utf8_lossy(&reply);
+        anyhow::ensure!(!failed, "{}", reply.trim());
+        let name = reply.split_once("QMNAME(").and_then(|(_, rest)| rest.split(')').next());
         let name = name.context("the queue manager did not report its name")?.to_owned();
-        if let Some(wanted) = wanted.filter(|wanted| wanted.to_string() != name) {
-            anyhow::bail!("AMQ8118E: queue manager {wanted} not found; this queue manager is {name}");
+        if let Some(expected) = expected.filter(|expected| expected.to_string() != name) {
+            anyhow::bail!("AMQ8118E: queue manager {expected} not found; this queue manager is {name}");
         }
         Ok(name)
     }
@@ -290,13 +290,13 @@ impl Target {
                 server.definitions(kinds, pattern)
             }
             Self::Running(service) => {
-                let answer = service.get(&format!(
+                let reply = service.get(&format!(
                     "/definitions?kind={}&name={}",
-                    path_part(kind),
-                    path_part(name)
+                    percent_encode(kind),
+                    percent_encode(name)
                 ))?;
-                anyhow::ensure!(answer.status == 200, "{} (status {})", answer.body.trim(), answer.status);
-                serde_json::from_str(&answer.body).context("the response is not valid text")
+                anyhow::ensure!(reply.status == 200, "{} (status {})", reply.body.trim(), reply.status);
+                serde_json::from_str(&reply.body).context("the response is not valid text")
             }
             Self::Stopped(offline) => {
                 let (kinds, pattern) = definition_filter(kind, name).map_err(anyhow::Error::msg)?;
@@ -316,7 +316,7 @@ impl Target {
             // `route` is never called for these targets.
             Self::Verify | Self::CommandServer(_) => Ok(RouteReport::default()),
             Self::Running(service) => {
-                let path = format!("/route?queue={}&q_mgr={}", path_part(queue), path_part(q_mgr));
+                let path = format!("/route?queue={}&q_mgr={}", percent_encode(queue), percent_encode(q_mgr));
                 response::parse(&service.get_json(&path)?)
             }
             Self::Stopped(offline) => offline.route(registry, queue, q_mgr),

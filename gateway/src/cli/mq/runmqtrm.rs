@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use self::monitor::Monitor;
-use self::program::Manner;
+use self::program::LaunchOptions;
 use super::connect::{ADMIN_CHANNEL, ClientArgs};
 use crate::cli::block_on;
 use crate::remote::{Backoff, is_shutdown};
@@ -25,12 +25,12 @@ use crate::settings::Log;
 use crate::{clock, telemetry};
 
 /// The exit status when the monitor was stopped by an error.
-const INTERRUPTED: u8 = 10;
+const EXIT_INTERRUPTED: u8 = 10;
 /// The exit status when the monitor could not start.
-const COULD_NOT_START: u8 = 20;
+const EXIT_COULD_NOT_START: u8 = 20;
 
 /// The time after which a connection counts as stable, which resets the reconnect backoff.
-const GOOD_CONNECTION: Duration = Duration::from_secs(60);
+const STABLE_CONNECTION_TIME: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Args)]
 #[command(
@@ -67,10 +67,10 @@ pub(in crate::cli) struct RunmqtrmArgs {
 }
 
 pub(in crate::cli) fn run(args: &RunmqtrmArgs) -> ExitCode {
-    let ended = telemetry::init_buffered(&Log::default()).and_then(|()| block_on(serve(args)));
-    ended.unwrap_or_else(|error| {
+    let result = telemetry::init_buffered(&Log::default()).and_then(|()| block_on(serve(args)));
+    result.unwrap_or_else(|error| {
         crate::cli::report(&error);
-        ExitCode::from(COULD_NOT_START)
+        ExitCode::from(EXIT_COULD_NOT_START)
     })
 }
 
@@ -80,28 +80,28 @@ async fn serve(args: &RunmqtrmArgs) -> anyhow::Result<ExitCode> {
     let ClientArgs { channel, tls } = &args.connect;
     let destination =
         channel.destination(tls, "runmqtrm", ADMIN_CHANNEL, args.qmgr.unwrap_or(QMgrName::BLANK))?;
-    let stop = stop_by_signal()?;
-    let places = Arc::new(Semaphore::new(args.programs as usize));
+    let stop = cancel_on_signal()?;
+    let slots = Arc::new(Semaphore::new(args.programs as usize));
     let mut backoff = Backoff::new(&args.queue.to_string(), &u128::from(std::process::id()).to_le_bytes());
-    let manner = Manner { shell: args.shell, server: channel.server() };
+    let launch = LaunchOptions { shell: args.shell, server: channel.server() };
     let connect =
-        async || Monitor::connect(&destination, args.queue, manner.clone(), Arc::clone(&places)).await;
+        async || Monitor::connect(&destination, args.queue, launch.clone(), Arc::clone(&slots)).await;
     let first = connect().await.map_err(|error| destination.explain(error));
     let mut monitor = first.with_context(|| format!("cannot wait on {}", args.queue))?;
     loop {
-        let begun = clock::now().instant;
+        let connected_at = clock::now().instant;
         let Err(error) = monitor.serve(&stop).await else {
             tracing::info!(queue = %args.queue, "trigger monitor stopping; started programs keep running");
             return Ok(ExitCode::SUCCESS);
         };
-        if ends(&error) {
+        if check_shutdown(&error) {
             return Ok(ExitCode::SUCCESS);
         }
         if !error.is_broken() && error.reason() != Reason::GET_INHIBITED {
             tracing::error!(queue = %args.queue, %error, "trigger monitor failed");
-            return Ok(ExitCode::from(INTERRUPTED));
+            return Ok(ExitCode::from(EXIT_INTERRUPTED));
         }
-        if clock::now().instant.duration_since(begun) > GOOD_CONNECTION {
+        if clock::now().instant.duration_since(connected_at) > STABLE_CONNECTION_TIME {
             backoff.reset();
         }
         let mut why = error;
@@ -113,7 +113,7 @@ async fn serve(args: &RunmqtrmArgs) -> anyhow::Result<ExitCode> {
             }
             match connect().await {
                 Ok(monitor) => break monitor,
-                Err(error) if ends(&error) => return Ok(ExitCode::SUCCESS),
+                Err(error) if check_shutdown(&error) => return Ok(ExitCode::SUCCESS),
                 Err(error) => why = error,
             }
         };
@@ -122,26 +122,26 @@ async fn serve(args: &RunmqtrmArgs) -> anyhow::Result<ExitCode> {
 
 /// Returns `true`, and logs it, if the queue manager is shutting down in an orderly way. The monitor then
 /// exits too, and is expected to be restarted along with the queue manager.
-fn ends(error: &ClientError) -> bool {
-    let ends = is_shutdown(error.reason());
-    if ends {
+fn check_shutdown(error: &ClientError) -> bool {
+    let is_ending = is_shutdown(error.reason());
+    if is_ending {
         tracing::info!(%error, "the queue manager is ending; trigger monitor stopping");
     }
-    ends
+    is_ending
 }
 
 /// Returns a token that is cancelled on SIGTERM or SIGINT.
-fn stop_by_signal() -> anyhow::Result<CancellationToken> {
+fn cancel_on_signal() -> anyhow::Result<CancellationToken> {
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?;
     let stop = CancellationToken::new();
-    let asked = stop.clone();
+    let on_signal = stop.clone();
     tokio::spawn(async move {
         tokio::select! {
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
         }
-        asked.cancel();
+        on_signal.cancel();
     });
     Ok(stop)
 }

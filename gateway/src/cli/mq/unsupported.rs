@@ -7,7 +7,7 @@ use clap::Args;
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway run\n\n\
          This command ignores its arguments and prints the mqe-gateway equivalent.")]
-pub(in crate::cli) struct InsteadArgs {
+pub(in crate::cli) struct UnsupportedArgs {
     /// Arguments of the IBM MQ command; ignored
     #[arg(value_name = "ARGUMENT", trailing_var_arg = true, allow_hyphen_values = true, hide = true)]
     _arguments: Vec<OsString>,
@@ -15,7 +15,7 @@ pub(in crate::cli) struct InsteadArgs {
 
 /// An IBM MQ command that this gateway does not implement.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::cli) enum Instead {
+pub(in crate::cli) enum UnsupportedCommand {
     Crtmqm,
     Strmqm,
     Endmqm,
@@ -24,7 +24,7 @@ pub(in crate::cli) enum Instead {
     Dltmqm,
 }
 
-impl Instead {
+impl UnsupportedCommand {
     fn advice(self) -> &'static str {
         match self {
             Self::Crtmqm => {
@@ -54,6 +54,6 @@ impl Instead {
     }
 }
 
-pub(in crate::cli) fn run(command: Instead) -> anyhow::Result<()> {
+pub(in crate::cli) fn run(command: UnsupportedCommand) -> anyhow::Result<()> {
     anyhow::bail!(command.advice())
 }

@@ -11,13 +11,17 @@ use crate::remote::{Endpoint, Link};
 
 impl Preflight<'_> {
     /// Opens a TCP connection to `endpoint`, and reports the given outcome if it is unreachable.
-    pub(super) async fn reach(&mut self, endpoint: &Endpoint, silence: Outcome) -> Option<TcpStream> {
+    pub(super) async fn connect_tcp(
+        &mut self,
+        endpoint: &Endpoint,
+        if_unreachable: Outcome,
+    ) -> Option<TcpStream> {
         let (ConnectOptions { host, port, connect_timeout, .. }, _) = self.settings.connect_options(endpoint);
         let connected =
             tokio::time::timeout(connect_timeout, TcpStream::connect((host.as_str(), port))).await;
         match connected.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             Ok(socket) => {
-                self.ok("TCP", format!("connected to {endpoint}"));
+                self.report_ok("TCP", format!("connected to {endpoint}"));
                 // Ignore a failure, because it only makes the checks slower.
                 let _ = socket.set_nodelay(true);
                 Some(socket)
@@ -28,7 +32,7 @@ impl Preflight<'_> {
                      DEFINE LISTENER('MQE.{port}') TRPTYPE(TCP) PORT({port}) CONTROL(QMGR) NOREPLACE\n\
                      START LISTENER('MQE.{port}')"
                 );
-                self.report(silence, "TCP", format!("cannot reach {endpoint}: {error}"), &fix);
+                self.report(if_unreachable, "TCP", format!("cannot reach {endpoint}: {error}"), &fix);
                 None
             }
         }
@@ -36,29 +40,29 @@ impl Preflight<'_> {
 
     pub(super) async fn log_in(&mut self, endpoint: &Endpoint, socket: TcpStream) -> Option<Link> {
         let (options, tls) = self.settings.connect_options(endpoint);
-        let mut stream = self.secure(socket, &options, tls.as_ref()).await?;
+        let mut stream = self.negotiate_tls(socket, &options, tls.as_ref()).await?;
         if let Some(trace) = &self.trace {
             stream = Box::new(trace.record(stream));
         }
-        let mut connected = Connection::over(stream, &options).await;
+        let mut connected = Connection::from_transport(stream, &options).await;
         let is_ascii = options.password.as_ref().is_none_or(|password| password.as_bytes().is_ascii());
         if !is_ascii && connected.as_ref().is_err_and(|error| error.reason() == Reason::NOT_AUTHORIZED) {
             // A source retries a non-ASCII password in a second encoding, so do the same here.
             connected = Connection::connect_with(&options, tls.as_ref()).await;
         }
-        let connection = connected.inspect_err(|error| self.refused(endpoint, error)).ok()?;
+        let connection = connected.inspect_err(|error| self.report_refusal(endpoint, error)).ok()?;
         let terms = connection.terms();
         let user = if options.user.is_empty() {
             "without a user".to_owned()
         } else {
             format!("as {}", options.user)
         };
-        self.ok("login", format!("connected {user}, protocol level {}", terms.fap_level));
-        match Link::introduced(connection, endpoint.to_string()).await {
-            Ok(link) => match self.settings.q_mgr.filter(|wanted| *wanted != link.q_mgr) {
+        self.report_ok("login", format!("connected {user}, protocol level {}", terms.fap_level));
+        match Link::from_connection(connection, endpoint.to_string()).await {
+            Ok(link) => match self.settings.q_mgr.filter(|expected| *expected != link.q_mgr) {
                 None => return Some(link),
-                Some(wanted) => {
-                    let detail = format!("it is {}, not {wanted}", link.q_mgr);
+                Some(expected) => {
+                    let detail = format!("it is {}, not {expected}", link.q_mgr);
                     self.report(
                         Outcome::Failed,
                         "queue manager",
@@ -74,7 +78,7 @@ impl Preflight<'_> {
         None
     }
 
-    async fn secure(
+    async fn negotiate_tls(
         &mut self,
         socket: TcpStream,
         options: &ConnectOptions,
@@ -95,7 +99,7 @@ impl Preflight<'_> {
                 let peer = stream
                     .peer()
                     .map(|peer| format!(", {}, valid until {}", peer.subject, peer.expiry_date()));
-                self.ok("TLS", format!("{cipher}{}", peer.unwrap_or_default()));
+                self.report_ok("TLS", format!("{cipher}{}", peer.unwrap_or_default()));
                 Some(Box::new(stream))
             }
             Err(error) => {
@@ -128,7 +132,7 @@ impl Preflight<'_> {
     }
 
     /// Reports why the channel did not start or the login failed.
-    fn refused(&mut self, endpoint: &Endpoint, error: &ClientError) {
+    fn report_refusal(&mut self, endpoint: &Endpoint, error: &ClientError) {
         let (options, cipher) = (&endpoint.options, endpoint.cipher);
         let channel = options.channel.to_string();
         let (check, fix) = match (error, error.reason()) {
@@ -136,16 +140,21 @@ impl Preflight<'_> {
             (ClientError::Tls { source, .. }, _) => {
                 ("TLS", self.tls_fix(options, cipher.unwrap_or(CipherSpec::ANY), source))
             }
-            (_, Reason::UNKNOWN_CHANNEL_NAME) => {
-                ("channel", self.script.define_channel(&channel, cipher) + &self.script.admit(&channel))
-            }
+            (_, Reason::UNKNOWN_CHANNEL_NAME) => (
+                "channel",
+                self.script.define_channel(&channel, cipher) + &self.script.chlauth_user_record(&channel),
+            ),
             (_, Reason::Q_MGR_NAME_ERROR) => {
                 ("queue manager", "* Correct queue_manager in the source.".to_owned())
             }
             (_, Reason::NOT_AUTHORIZED) => {
                 let advice = "* The queue manager's error log gives the cause. Check user and password_file in the source.\n\
                               * If they are right, a CHLAUTH record blocks the user, or the user may not connect:\n";
-                ("login", [advice, &self.script.admit(&channel), &self.script.grant_queue_manager()].concat())
+                (
+                    "login",
+                    [advice, &self.script.chlauth_user_record(&channel), &self.script.grant_queue_manager()]
+                        .concat(),
+                )
             }
             (_, Reason::CHANNEL_NOT_AVAILABLE | Reason::MAX_CONNS_LIMIT_REACHED) => {
                 let advice = "* The channel is stopped, or has too many instances. A source needs two.";

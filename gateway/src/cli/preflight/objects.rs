@@ -18,12 +18,12 @@ const USAGE_TRANSMISSION: i32 = 1;
 /// The number of sync message operations (one put and one get) that count against MAXUMSGS.
 const SYNC_MESSAGES: u32 = 2;
 /// IBM's default MAXDEPTH, which an outage of the gateway soon exceeds.
-const SHALLOW_DEPTH: i32 = 5000;
+const DEFAULT_MAX_DEPTH: i32 = 5000;
 /// The CorrelId of test messages, which no sync message has.
 const PROBE: CorrelId = CorrelId(*b"MQE.PREFLIGHT.PROBE.....");
 
 /// The result of a check step. An error means that the connection is unusable, so no further checks can run.
-type Checked = Result<(), ClientError>;
+type CheckResult = Result<(), ClientError>;
 
 impl Preflight<'_> {
     pub(super) async fn check_objects(&mut self, endpoint: &Endpoint, mut link: Link) {
@@ -43,19 +43,19 @@ impl Preflight<'_> {
         }
     }
 
-    async fn queue_manager(&mut self, link: &mut Link) -> Checked {
+    async fn queue_manager(&mut self, link: &mut Link) -> CheckResult {
         let od = Mqod { object_type: ObjectType::Q_MGR, ..Mqod::default() };
         let selectors =
             [Selector::IA_COMMAND_LEVEL, Selector::IA_CODED_CHAR_SET_ID, Selector::IA_MAX_UNCOMMITTED_MSGS];
         let [level, ccsid, uncommitted_max] = inquire(link, od, selectors).await?;
-        self.ok(
+        self.report_ok(
             "queue manager",
             format!("{} ({}), command level {level}, CCSID {ccsid}", link.q_mgr, link.q_mgr_id),
         );
         let needed = self.source.batch_messages_max + SYNC_MESSAGES;
         let detail = format!("MAXUMSGS is {uncommitted_max}, and a batch needs {needed} plus its reports");
         let fix = format!("ALTER QMGR MAXUMSGS({})", (2 * needed).max(10_000));
-        self.expect(
+        self.report_check(
             i64::from(uncommitted_max) >= needed.into(),
             Outcome::Warning,
             "batch size",
@@ -65,18 +65,19 @@ impl Preflight<'_> {
         Ok(())
     }
 
-    async fn transmission_queue(&mut self, link: &mut Link, endpoint: &Endpoint) -> Checked {
+    async fn transmission_queue(&mut self, link: &mut Link, endpoint: &Endpoint) -> CheckResult {
         let queue = self.settings.queue;
         let check = &format!("transmission queue {queue}");
-        let grant =
-            self.script.grant(&queue.to_string(), &format!("GET,BROWSE,INQ,PUT{}", self.script.set_id()));
+        let grant = self
+            .script
+            .grant(&queue.to_string(), &format!("GET,BROWSE,INQ,PUT{}", self.script.setid_authority()));
         let define = self.script.define_transmission_queue() + &grant;
         let options = OpenOptions::BROWSE | OpenOptions::INQUIRE | OpenOptions::OUTPUT;
-        if !self.can_open(link, check, (named(queue), options), &define, &grant).await? {
+        if !self.can_open(link, check, (queue_descriptor(queue), options), &define, &grant).await? {
             return Ok(());
         }
-        match try_open(link, named(queue), OpenOptions::INPUT_EXCLUSIVE).await? {
-            Ok(()) => self.ok(check, "can be opened for exclusive input"),
+        match try_open(link, queue_descriptor(queue), OpenOptions::INPUT_EXCLUSIVE).await? {
+            Ok(()) => self.report_ok(check, "can be opened for exclusive input"),
             Err(error) if error.reason() == Reason::OBJECT_IN_USE => {
                 let detail = "in use, which is expected only if this gateway is running";
                 self.report(
@@ -95,15 +96,16 @@ impl Preflight<'_> {
             Selector::IA_MAX_Q_DEPTH,
             Selector::IA_MAX_MSG_LENGTH,
         ];
-        let [usage, no_get, no_put, depth_max, length_max] = inquire(link, named(queue), selectors).await?;
+        let [usage, no_get, no_put, depth_max, length_max] =
+            inquire(link, queue_descriptor(queue), selectors).await?;
         let alter = |attributes: &str| format!("ALTER QLOCAL('{queue}') {attributes}");
         let is_usable = usage == USAGE_TRANSMISSION && no_get == 0 && no_put == 0;
         let attributes = "USAGE(XMITQ) GET(ENABLED) PUT(ENABLED)";
         let detail = format!("{} {attributes}", if is_usable { "has" } else { "must be a local queue with" });
-        self.expect(is_usable, Outcome::Failed, check, detail, &alter(attributes));
+        self.report_check(is_usable, Outcome::Failed, check, detail, &alter(attributes));
         let detail = format!("holds {depth_max} messages while the gateway is down");
-        self.expect(
-            depth_max > SHALLOW_DEPTH,
+        self.report_check(
+            depth_max > DEFAULT_MAX_DEPTH,
             Outcome::Warning,
             check,
             detail,
@@ -117,7 +119,7 @@ impl Preflight<'_> {
              ALTER CHANNEL('{}') CHLTYPE(SVRCONN) MAXMSGL({length_max})",
             endpoint.options.channel
         );
-        self.expect(
+        self.report_check(
             i64::from(length_max) <= channel_max.into(),
             Outcome::Warning,
             "message length",
@@ -127,9 +129,9 @@ impl Preflight<'_> {
         for alias in self.script.aliases.clone() {
             let od = Mqod {
                 object_q_mgr_name: alias.parse().unwrap_or_default(),
-                ..named(QName(Chars::cut("ANY")))
+                ..queue_descriptor(QName(Chars::truncated("ANY")))
             };
-            let grant = self.script.grant(&alias, &format!("PUT{}", self.script.set_id()));
+            let grant = self.script.grant(&alias, &format!("PUT{}", self.script.setid_authority()));
             let define = self.script.define_alias(&alias) + &grant;
             self.can_open(link, &format!("alias {alias}"), (od, OpenOptions::OUTPUT), &define, &grant)
                 .await?;
@@ -137,7 +139,7 @@ impl Preflight<'_> {
         Ok(())
     }
 
-    async fn dead_letter_queue(&mut self, link: &mut Link) -> Checked {
+    async fn dead_letter_queue(&mut self, link: &mut Link) -> CheckResult {
         let Some(queue) = self.settings.dead_letter_queue.or(link.dead_letter_queue) else {
             let fix =
                 "* Or set dead_letter_queue in the source.\nALTER QMGR DEADQ('SYSTEM.DEAD.LETTER.QUEUE')";
@@ -147,8 +149,8 @@ impl Preflight<'_> {
         let check = &format!("dead-letter queue {queue}");
         let grant = self.script.grant(&queue.to_string(), "PUT,SETALL") + &self.script.grant_queue_manager();
         let define = format!("DEFINE QLOCAL('{queue}') DEFPSIST(YES) NOREPLACE\n{grant}");
-        if self.can_open(link, check, (named(queue), OpenOptions::OUTPUT), &define, &grant).await?
-            && try_open(link, named(queue), OpenOptions::OUTPUT | OpenOptions::SET_ALL_CONTEXT)
+        if self.can_open(link, check, (queue_descriptor(queue), OpenOptions::OUTPUT), &define, &grant).await?
+            && try_open(link, queue_descriptor(queue), OpenOptions::OUTPUT | OpenOptions::SET_ALL_CONTEXT)
                 .await?
                 .is_err()
         {
@@ -158,18 +160,18 @@ impl Preflight<'_> {
     }
 
     /// Checks the queues that `may_put` lists by exact name.
-    async fn destinations(&mut self, link: &mut Link) -> Checked {
+    async fn destinations(&mut self, link: &mut Link) -> CheckResult {
         let mut options = OpenOptions::OUTPUT;
         options.set(OpenOptions::SET_IDENTITY_CONTEXT, self.settings.context == MessageContext::SetIdentity);
         for profile in application_queues(self.config) {
             let check = &format!("device puts to {profile}");
-            let grant = self.script.grant(&profile, &format!("PUT{}", self.script.set_id()));
+            let grant = self.script.grant(&profile, &format!("PUT{}", self.script.setid_authority()));
             let Ok(queue) = QName::new(&profile) else {
                 let detail = "not checked, because may_put gives a pattern; each queue needs this authority";
                 self.report(Outcome::Warning, check, detail, &grant);
                 continue;
             };
-            let (outcome, detail, fix) = match try_open(link, named(queue), options).await? {
+            let (outcome, detail, fix) = match try_open(link, queue_descriptor(queue), options).await? {
                 Ok(()) => (Outcome::Ok, "can be opened".to_owned(), String::new()),
                 // Only warn, because `may_put` also covers the embedded queue manager, other sources and
                 // other devices.
@@ -187,7 +189,7 @@ impl Preflight<'_> {
         Ok(())
     }
 
-    async fn sync_queue(&mut self, link: &mut Link) -> Checked {
+    async fn sync_queue(&mut self, link: &mut Link) -> CheckResult {
         let Some(queue) = self.settings.sync_queue else {
             let detail = "none is configured, so devices cannot put to this queue manager";
             self.report(Outcome::Warning, "sync queue", detail, "* Set sync_queue in the source.");
@@ -198,14 +200,20 @@ impl Preflight<'_> {
         let options =
             OpenOptions::INPUT_SHARED | OpenOptions::OUTPUT | OpenOptions::BROWSE | OpenOptions::INQUIRE;
         if !self
-            .can_open(link, check, (named(queue), options), &(define_sync_queue(queue) + &grant), &grant)
+            .can_open(
+                link,
+                check,
+                (queue_descriptor(queue), options),
+                &(define_sync_queue(queue) + &grant),
+                &grant,
+            )
             .await?
         {
             return Ok(());
         }
-        let [is_shared] = inquire(link, named(queue), [Selector::IA_SHAREABILITY]).await?;
-        let handle = link.connection.open(named(queue), options).await?.handle;
-        let probed = refusal(self.probe(link, handle).await)?;
+        let [is_shared] = inquire(link, queue_descriptor(queue), [Selector::IA_SHAREABILITY]).await?;
+        let handle = link.connection.open(queue_descriptor(queue), options).await?.handle;
+        let probed = split_refusal(self.probe(link, handle).await)?;
         if !link.connection.is_usable() {
             // The pipelined gets broke the channel. That was already reported, and it backs out the test
             // messages.
@@ -222,7 +230,7 @@ impl Preflight<'_> {
                     &fix,
                 );
             }
-            Ok(()) => self.ok(check, "a persistent test message was put and backed out"),
+            Ok(()) => self.report_ok(check, "a persistent test message was put and backed out"),
             Err(error) => self.report(Outcome::Failed, check, error, &fix),
         }
         Ok(())
@@ -230,7 +238,7 @@ impl Preflight<'_> {
 
     /// Puts and gets test messages under syncpoint with each kind of call that the source is configured to
     /// use. The caller must back them out.
-    async fn probe(&mut self, link: &mut Link, handle: i32) -> Checked {
+    async fn probe(&mut self, link: &mut Link, handle: i32) -> CheckResult {
         let connection = &mut link.connection;
         let md = Mqmd { persistence: Persistence::PERSISTENT, correl_id: PROBE, ..Mqmd::default() };
         let pmo = |more| Mqpmo {
@@ -248,11 +256,11 @@ impl Preflight<'_> {
         if self.settings.asynchronous_puts {
             let put =
                 connection.put(handle, md.clone(), pmo(PutOptions::ASYNC_RESPONSE), "test".into()).await?;
-            let works =
-                !put.answered && refusal(connection.stat().await)?.is_ok_and(|puts| puts.successes == 1);
+            let works = !put.answered
+                && split_refusal(connection.stat().await)?.is_ok_and(|puts| puts.successes == 1);
             let detail = if works { "MQSTAT counted the test put" } else { "not confirmed by MQSTAT" };
             let fix = "* Set asynchronous_puts = false in the source.";
-            self.expect(works, Outcome::Warning, "asynchronous puts", detail, fix);
+            self.report_check(works, Outcome::Warning, "asynchronous puts", detail, fix);
         }
         if self.settings.pipelined_gets {
             let outcomes = connection.get_pipelined(handle, md, gmo, 16, 3).await;
@@ -260,7 +268,7 @@ impl Preflight<'_> {
             let detail =
                 error.as_ref().map_or_else(|| "three gets were answered".to_owned(), ToString::to_string);
             let fix = "* Set pipelined_gets = false in the source.";
-            self.expect(error.is_none(), Outcome::Failed, "pipelined gets", detail, fix);
+            self.report_check(error.is_none(), Outcome::Failed, "pipelined gets", detail, fix);
         }
         Ok(())
     }
@@ -277,7 +285,7 @@ impl Preflight<'_> {
     ) -> Result<bool, ClientError> {
         let name = od.object_name;
         let Err(error) = try_open(link, od, options).await? else {
-            self.ok(check, "can be opened");
+            self.report_ok(check, "can be opened");
             return Ok(true);
         };
         let fix = match error.reason() {
@@ -293,7 +301,7 @@ impl Preflight<'_> {
     }
 
     /// Reports a check as passed if `holds` is true, or else with the outcome `otherwise` and the fix.
-    fn expect(
+    fn report_check(
         &mut self,
         holds: bool,
         otherwise: Outcome,
@@ -301,16 +309,16 @@ impl Preflight<'_> {
         detail: impl std::fmt::Display,
         fix: &str,
     ) {
-        if holds { self.ok(check, detail) } else { self.report(otherwise, check, detail, fix) }
+        if holds { self.report_ok(check, detail) } else { self.report(otherwise, check, detail, fix) }
     }
 }
 
-fn named(queue: QName) -> Mqod {
+fn queue_descriptor(queue: QName) -> Mqod {
     Mqod { object_name: ObjectName::from(queue), ..Mqod::default() }
 }
 
 /// Splits an error into a refused call (the inner error) and a broken connection (the outer error).
-fn refusal<T>(outcome: Result<T, ClientError>) -> Result<Result<T, ClientError>, ClientError> {
+fn split_refusal<T>(outcome: Result<T, ClientError>) -> Result<Result<T, ClientError>, ClientError> {
     match outcome {
         Err(error) if error.is_broken() => Err(error),
         outcome => Ok(outcome),
@@ -318,8 +326,8 @@ fn refusal<T>(outcome: Result<T, ClientError>) -> Result<Result<T, ClientError>,
 }
 
 /// Opens an object and closes it again. The inner error means that the queue manager refused the open.
-async fn try_open(link: &mut Link, od: Mqod, options: OpenOptions) -> Result<Checked, ClientError> {
-    match refusal(link.connection.open(od, options).await)? {
+async fn try_open(link: &mut Link, od: Mqod, options: OpenOptions) -> Result<CheckResult, ClientError> {
+    match split_refusal(link.connection.open(od, options).await)? {
         Ok(opened) => link.connection.close(opened.handle, CloseOptions::empty()).await.map(|_| Ok(())),
         Err(error) => Ok(Err(error)),
     }

@@ -26,13 +26,13 @@ const WITHHELD: [SegmentType; 3] = [SegmentType::USERID, SegmentType::CONAUTH_IN
 #[derive(Debug, Clone)]
 pub(super) struct Trace {
     file: Arc<Mutex<io::Result<File>>>,
-    begun: Instant,
+    started_at: Instant,
 }
 
 impl Trace {
     pub(super) fn create(path: &Path) -> anyhow::Result<Self> {
         let file = File::create_new(path).with_context(|| format!("cannot create {}", path.display()))?;
-        let trace = Self { file: Arc::new(Mutex::new(Ok(file))), begun: clock::now().instant };
+        let trace = Self { file: Arc::new(Mutex::new(Ok(file))), started_at: clock::now().instant };
         trace.note(&format!(
             "mqe-gateway {}\nThis trace has the names of hosts, users and objects, but no password, key or application message.",
             env!("CARGO_PKG_VERSION")
@@ -47,8 +47,9 @@ impl Trace {
 
     /// Wraps `stream` so that all traffic is recorded.
     pub(super) fn record(&self, stream: Box<dyn Transport>) -> impl Transport + use<> {
-        let side = |direction| Side { trace: self.clone(), direction, pending: Some(Vec::new()) };
-        Recorded { stream, sent: side("sent"), received: side("received") }
+        let side =
+            |direction| DirectionRecorder { trace: self.clone(), direction, pending: Some(Vec::new()) };
+        RecordingStream { stream, sent: side("sent"), received: side("received") }
     }
 
     /// Returns the first write error, if there was one.
@@ -67,15 +68,15 @@ impl Trace {
 
 /// One direction of a connection.
 #[derive(Debug)]
-struct Side {
+struct DirectionRecorder {
     trace: Trace,
     direction: &'static str,
     /// The buffered start of the next segment, or `None` once the stream is known not to be MQ.
     pending: Option<Vec<u8>>,
 }
 
-impl Side {
-    fn passed(&mut self, bytes: &[u8]) {
+impl DirectionRecorder {
+    fn record_bytes(&mut self, bytes: &[u8]) {
         let Some(mut pending) = self.pending.take() else { return };
         pending.extend_from_slice(bytes);
         loop {
@@ -102,7 +103,7 @@ impl Side {
     }
 
     fn show(&self, what: &str, bytes: &[u8]) {
-        let seconds = clock::now().instant.duration_since(self.trace.begun).as_secs_f64();
+        let seconds = clock::now().instant.duration_since(self.trace.started_at).as_secs_f64();
         let mut text = format!("{seconds:.3} {} {what}\n", self.direction);
         for line in bytes.chunks(LINE_BYTES) {
             let shown = line.iter().map(|byte| if byte.is_ascii_graphic() { char::from(*byte) } else { '.' });
@@ -118,13 +119,13 @@ impl Side {
 }
 
 #[derive(Debug)]
-struct Recorded {
+struct RecordingStream {
     stream: Box<dyn Transport>,
-    sent: Side,
-    received: Side,
+    sent: DirectionRecorder,
+    received: DirectionRecorder,
 }
 
-impl AsyncRead for Recorded {
+impl AsyncRead for RecordingStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -132,15 +133,15 @@ impl AsyncRead for Recorded {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
-        self.received.passed(&buffer.filled()[before..]);
+        self.received.record_bytes(&buffer.filled()[before..]);
         Poll::Ready(Ok(()))
     }
 }
 
-impl AsyncWrite for Recorded {
+impl AsyncWrite for RecordingStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes))?;
-        self.sent.passed(&bytes[..written]);
+        self.sent.record_bytes(&bytes[..written]);
         Poll::Ready(Ok(written))
     }
 

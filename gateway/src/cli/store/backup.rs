@@ -10,10 +10,10 @@ use serde_json::json;
 use store::{StoreError, tools};
 
 use super::generations::{self, Retention};
-use super::progress::shown;
+use super::progress::with_progress;
 use super::{CopyReport, StoreOrService, show};
 use crate::admin::last_backup;
-use crate::audit::{Audit, Entry, Who};
+use crate::audit::{Actor, Audit, Entry};
 use crate::cli::http::ServiceArgs;
 use crate::cli::response::parse;
 use crate::cli::{PROGRAM, destructive, owner};
@@ -41,7 +41,7 @@ pub(super) struct BackupArgs {
 
 pub(super) fn run(args: &BackupArgs) -> anyhow::Result<()> {
     let StoreOrService { data, admin, tls } = &args.source;
-    let service = ServiceArgs::of(admin.as_deref(), &data.place, tls);
+    let service = ServiceArgs::new(admin.as_deref(), &data.place, tls);
     let directory = service.data()?;
     // Use an absolute path, because the service has a different working directory.
     let to = std::path::absolute(&args.to).context("TO is not a valid path")?;
@@ -69,14 +69,16 @@ pub(super) fn run(args: &BackupArgs) -> anyhow::Result<()> {
     let stopped = || {
         // A running service makes this check itself.
         if tools::is_in_use(&directory).is_ok_and(|is_in_use| !is_in_use) {
-            backup_target::refuse_foreign_target(&directory, &request, || Identity::origin_of(&directory))?;
+            backup_target::refuse_foreign_target(&directory, &request, || Identity::read_origin(&directory))?;
         }
         tools::backup(&directory, &args.to, request.incremental, clock::now().wall_ms)
     };
-    let report = match (!service.is_named()).then(|| shown("backup", stopped)) {
+    let report = match (!service.has_explicit_address()).then(|| with_progress("backup", stopped)) {
         None | Some(Err(StoreError::InUse { .. })) => {
             let request = serde_json::to_string(&request)?;
-            parse(&shown("backup by the service", || service.post_and_wait("/store/backup", &request))?)?
+            parse(&with_progress("backup by the service", || {
+                service.post_and_wait("/store/backup", &request)
+            })?)?
         }
         Some(report) => {
             let report = report?.into();
@@ -93,11 +95,11 @@ pub(super) fn run(args: &BackupArgs) -> anyhow::Result<()> {
         let outcome = args.retention.apply(&request.to, report.time_ms);
         let (kept, deleted) =
             outcome.context("the backup is complete, but its generations were not updated")?;
-        show::sentences(&mut text, "Generations:", &kept);
-        show::sentences(&mut text, "Deleted generations:", &deleted);
+        show::append_list(&mut text, "Generations:", &kept);
+        show::append_list(&mut text, "Deleted generations:", &deleted);
         (json["generations"], json["deleted_generations"]) = (kept.into(), deleted.into());
     }
-    Ok(CopyReport::of(&directory, json, text).print(data.json)?)
+    Ok(CopyReport::new(&directory, json, text).print(data.json)?)
 }
 
 /// Records the backup of a stopped store, as a running service does.
@@ -106,10 +108,10 @@ fn record(directory: &Path, request: &BackupRequest, report: &BackupReport) -> a
         !store::mirror::is_replica(directory),
         "a stopped node may have an outdated store; back up the active node"
     );
-    owner::refuse_other_user(directory)?;
+    owner::ensure_service_user(directory)?;
     let (time_ms, to) = (report.time_ms, request.to.display().to_string());
     let record = LastBackup { time_ms, to, node: None };
-    let entry = Entry::new(Who::this_process(), "backup", json!(request)).with_result(json!(record));
+    let entry = Entry::new(Actor::this_process(), "backup", json!(request)).with_result(json!(record));
     Audit::new(directory, u64::MAX).record_blocking(&entry)?;
     last_backup::write(directory, &record)
 }

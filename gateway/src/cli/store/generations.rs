@@ -37,7 +37,7 @@ impl Retention {
     /// Adds the backup that was just made as a generation, then deletes the surplus ones. Returns the same
     /// lists as [`Self::plan`].
     pub(super) fn apply(&self, backup: &Path, time_ms: u64) -> anyhow::Result<(Vec<String>, Vec<String>)> {
-        tools::link_backup(backup, &path_of(backup, utc(time_ms)?))?;
+        tools::link_backup(backup, &generation_path(backup, utc(time_ms)?))?;
         let (kept, surplus) = self.plan(backup, time_ms)?;
         for path in &surplus {
             tools::remove_backup(path.as_ref()).with_context(|| format!("cannot remove {path}"))?;
@@ -48,12 +48,13 @@ impl Retention {
     /// Returns the generations that a backup at `time_ms` would keep and those that it would delete, each
     /// sorted newest first.
     pub(super) fn plan(&self, backup: &Path, time_ms: u64) -> anyhow::Result<(Vec<String>, Vec<String>)> {
-        let (new, mut all) = (utc(time_ms)?, times_in(backup)?);
-        let finished = all.iter().copied().filter(|time| path_of(backup, *time).join("manifest").exists());
+        let (new, mut all) = (utc(time_ms)?, generation_times(backup)?);
+        let finished =
+            all.iter().copied().filter(|time| generation_path(backup, *time).join("manifest").exists());
         let kept = self.select(finished.chain([new]).collect(), new);
         all.retain(|time| !kept.contains(time));
         let paths = |times: BTreeSet<_>| {
-            times.into_iter().rev().map(|time| path_of(backup, time).display().to_string()).collect()
+            times.into_iter().rev().map(|time| generation_path(backup, time).display().to_string()).collect()
         };
         Ok((paths(kept), paths(all)))
     }
@@ -73,34 +74,34 @@ impl Retention {
 /// Returns `true` if `path` names a generation of a backup.
 pub(super) fn is_generation(path: &Path) -> bool {
     let backup = path.parent().and_then(Path::parent);
-    backup.zip(time_of(path)).is_some_and(|(backup, time)| path_of(backup, time) == path)
+    backup.zip(generation_time(path)).is_some_and(|(backup, time)| generation_path(backup, time) == path)
 }
 
 /// Returns the time of the newest generation of the backup that `generation` belongs to.
-pub(super) fn newest_beside(generation: &Path) -> Option<Timestamp> {
+pub(super) fn newest_sibling_time(generation: &Path) -> Option<Timestamp> {
     let generation = generation.canonicalize().ok()?;
     let backup = generation.parent().filter(|parent| parent.ends_with(DIRECTORY))?.parent()?;
-    Offset::UTC.to_timestamp(times_in(backup).ok()?.pop_last()?).ok()
+    Offset::UTC.to_timestamp(generation_times(backup).ok()?.pop_last()?).ok()
 }
 
 /// Returns the times of a backup's generations. A generation that the operator has renamed is ignored.
-fn times_in(backup: &Path) -> anyhow::Result<BTreeSet<DateTime>> {
+fn generation_times(backup: &Path) -> anyhow::Result<BTreeSet<DateTime>> {
     let root = backup.join(DIRECTORY);
     let mut times = BTreeSet::new();
     if root.exists() {
         for entry in std::fs::read_dir(&root).with_context(|| format!("cannot list {}", root.display()))? {
             let path = entry?.path();
-            times.extend(time_of(&path).filter(|_| is_generation(&path)));
+            times.extend(generation_time(&path).filter(|_| is_generation(&path)));
         }
     }
     Ok(times)
 }
 
-fn path_of(backup: &Path, time: DateTime) -> PathBuf {
+fn generation_path(backup: &Path, time: DateTime) -> PathBuf {
     backup.join(DIRECTORY).join(time.strftime(NAME_FORMAT).to_string())
 }
 
-fn time_of(generation: &Path) -> Option<DateTime> {
+fn generation_time(generation: &Path) -> Option<DateTime> {
     DateTime::strptime(NAME_FORMAT, generation.file_name()?.as_encoded_bytes()).ok()
 }
 

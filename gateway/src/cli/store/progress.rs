@@ -10,23 +10,23 @@ use crate::cli::table::bytes;
 
 /// The refresh interval. Faster updates would be unreadable, and a command that finishes sooner needs no
 /// indicator.
-const EVERY: Duration = Duration::from_millis(250);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Runs `work`, showing its progress under the label `what` if standard error is a terminal.
-pub(super) fn shown<T>(what: &str, work: impl FnOnce() -> T) -> T {
-    if stderr().is_terminal() { beside(what, &mut stderr(), work) } else { work() }
+pub(super) fn with_progress<T>(what: &str, work: impl FnOnce() -> T) -> T {
+    if stderr().is_terminal() { run_with_progress_line(what, &mut stderr(), work) } else { work() }
 }
 
 /// Runs `work` while another thread writes the progress line to `out`. Erases the line at the end.
-fn beside<T>(what: &str, out: &mut (impl Write + Send), work: impl FnOnce() -> T) -> T {
+fn run_with_progress_line<T>(what: &str, out: &mut (impl Write + Send), work: impl FnOnce() -> T) -> T {
     let (done, wait) = channel::<()>();
     std::thread::scope(|scope| {
         scope.spawn(move || {
             let mut lines = 0_u32;
-            while wait.recv_timeout(EVERY) == Err(RecvTimeoutError::Timeout) {
+            while wait.recv_timeout(REFRESH_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 lines = lines.saturating_add(1);
                 // Progress output is best effort.
-                let _ = write!(out, "\r{}\x1b[K", line(what, &progress(), EVERY * lines));
+                let _ = write!(out, "\r{}\x1b[K", line(what, &progress(), REFRESH_INTERVAL * lines));
                 let _ = out.flush();
             }
             if lines > 0 {
@@ -41,11 +41,11 @@ fn beside<T>(what: &str, out: &mut (impl Write + Send), work: impl FnOnce() -> T
     })
 }
 
-fn line(what: &str, progress: &Progress, since: Duration) -> String {
-    let mut line = format!("{what}: {} s", since.as_secs());
-    for (did, count) in [("read", progress.read_bytes), ("written", progress.written_bytes)] {
+fn line(what: &str, progress: &Progress, elapsed: Duration) -> String {
+    let mut line = format!("{what}: {} s", elapsed.as_secs());
+    for (verb, count) in [("read", progress.read_bytes), ("written", progress.written_bytes)] {
         if count > 0 {
-            line.push_str(&format!(", {} {did}", bytes(count)));
+            line.push_str(&format!(", {} {verb}", bytes(count)));
         }
     }
     line
@@ -56,10 +56,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines() {
-        let check = |read_bytes, written_bytes, since, expected: &str| {
+    fn formats_progress_line() {
+        let check = |read_bytes, written_bytes, elapsed, expected: &str| {
             let progress = Progress { read_bytes, written_bytes };
-            assert_eq!(line("restore", &progress, Duration::from_millis(since)), expected);
+            assert_eq!(line("restore", &progress, Duration::from_millis(elapsed)), expected);
         };
         check(0, 0, 250, "restore: 0 s");
         check(3 << 20, 0, 2500, "restore: 2 s, 3.0 MiB read");
@@ -67,9 +67,9 @@ mod tests {
     }
 
     /// A writer that forwards everything written to a channel.
-    struct Told(std::sync::mpsc::Sender<Vec<u8>>);
+    struct ChannelWriter(std::sync::mpsc::Sender<Vec<u8>>);
 
-    impl Write for Told {
+    impl Write for ChannelWriter {
         fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
             let _ = self.0.send(bytes.to_vec());
             Ok(bytes.len())
@@ -81,9 +81,10 @@ mod tests {
     }
 
     #[test]
-    fn a_line_while_it_lasts_and_none_behind() {
-        let (told, written) = channel();
-        let mut first = beside("check", &mut Told(told), || written.recv().unwrap());
+    fn progress_line_is_shown_then_erased() {
+        let (sender, written) = channel();
+        let mut first =
+            run_with_progress_line("check", &mut ChannelWriter(sender), || written.recv().unwrap());
         written.try_iter().for_each(|more| first.extend(more));
         let text = String::from_utf8(first).unwrap();
         assert!(text.starts_with("\rcheck: 0 s") && text.ends_with("\r\x1b[K"), "{text:?}");

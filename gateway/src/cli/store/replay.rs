@@ -4,11 +4,11 @@
 use serde_json::json;
 use store::tools;
 
-use super::show::some;
+use super::show::abbreviated_list;
 use crate::audit::replay::{self, Plan};
-use crate::audit::{Audit, Entry, Who};
-use crate::cli::http::{NotDone, ServiceArgs, path_part};
-use crate::cli::location::Place;
+use crate::audit::{Actor, Audit, Entry};
+use crate::cli::http::{OperationError, ServiceArgs, percent_encode};
+use crate::cli::location::LocationArgs;
 use crate::report::Operation;
 
 const AT_STARTUP: &str = "at the next startup, before connections are accepted";
@@ -17,11 +17,11 @@ const AT_STARTUP: &str = "at the next startup, before connections are accepted";
 /// remains to be done.
 pub(super) fn apply(
     plan: &mut Plan,
-    place: &Place,
+    place: &LocationArgs,
     tls: &mqe_tls::TlsArgs,
     is_dry_run: bool,
 ) -> anyhow::Result<Vec<String>> {
-    let directory = place.directory_to_change()?;
+    let directory = place.directory_for_writing()?;
     anyhow::ensure!(
         tools::is_data_directory(&directory),
         "no store found in {}; specify the restored store with --data",
@@ -35,35 +35,35 @@ pub(super) fn apply(
     );
     let when = if is_running { "now" } else { AT_STARTUP };
     if is_dry_run {
-        return Ok([sentences(plan, when), vec!["dry run: nothing was changed".to_owned()]].concat());
+        return Ok([describe_plan(plan, when), vec!["dry run: nothing was changed".to_owned()]].concat());
     }
     change_users(plan, place)?;
     for name in &plan.removed_operators {
         crate::cli::operators::remove(place, name)?;
     }
     if is_running {
-        send_operations(plan, &ServiceArgs::of(None, place, tls))?;
+        send_operations(plan, &ServiceArgs::new(None, place, tls))?;
     } else if !plan.operations.is_empty() {
         replay::defer(&directory, &plan.operations)?;
     }
-    Ok(sentences(plan, when))
+    Ok(describe_plan(plan, when))
 }
 
 /// Returns the report lines that [`apply`] would return for a stopped store.
 pub(super) fn predict(plan: &Plan) -> Vec<String> {
-    sentences(plan, AT_STARTUP)
+    describe_plan(plan, AT_STARTUP)
 }
 
 /// Sends the operations to a running service, and keeps in the plan only those that were applied.
 fn send_operations(plan: &mut Plan, service: &ServiceArgs) -> anyhow::Result<()> {
     for operation in std::mem::take(&mut plan.operations) {
-        let device = replay::device_of(&operation);
-        match service.operated(&operation) {
+        let device = replay::target_device(&operation);
+        match service.post_operation(&operation) {
             Ok(_) => plan.operations.push(operation),
-            Err(error) if error.downcast_ref().is_some_and(NotDone::is_refusal) => {
-                let lookup = service.get(&format!("/devices/{}", path_part(device)))?;
+            Err(error) if error.downcast_ref().is_some_and(OperationError::is_refusal) => {
+                let lookup = service.get(&format!("/devices/{}", percent_encode(device)))?;
                 if !replay::was_unnecessary(&operation, lookup.status) {
-                    let (act, _) = crate::audit::act_and_details(&operation);
+                    let (act, _) = crate::audit::action_and_details(&operation);
                     plan.not_applied.push(format!("{act} {device}: {error}"));
                 }
             }
@@ -75,7 +75,7 @@ fn send_operations(plan: &mut Plan, service: &ServiceArgs) -> anyhow::Result<()>
     Ok(())
 }
 
-fn change_users(plan: &Plan, place: &Place) -> anyhow::Result<()> {
+fn change_users(plan: &Plan, place: &LocationArgs) -> anyhow::Result<()> {
     if plan.users.is_empty() {
         return Ok(());
     }
@@ -92,12 +92,12 @@ fn change_users(plan: &Plan, place: &Place) -> anyhow::Result<()> {
     for (user, groups) in &plan.users {
         let act = if groups.is_some() { "set-groups" } else { "remove-user" };
         let details = json!({ "user": user, "groups": groups });
-        audit.record_blocking(&Entry::new(Who::this_process(), act, details))?;
+        audit.record_blocking(&Entry::new(Actor::this_process(), act, details))?;
     }
     Ok(())
 }
 
-fn sentences(plan: &Plan, when: &str) -> Vec<String> {
+fn describe_plan(plan: &Plan, when: &str) -> Vec<String> {
     let [mut revoked, mut disabled, mut enabled, mut removed, mut regrouped] = [const { Vec::new() }; 5];
     let [mut added, mut paused, mut resumed] = [const { Vec::new() }; 3];
     for operation in &plan.operations {
@@ -148,7 +148,8 @@ fn sentences(plan: &Plan, when: &str) -> Vec<String> {
         ("These MQSC commands are undone, and not repeated", plan.definitions.iter().collect()),
     ];
     let listed = lists.iter().filter(|(_, names)| !names.is_empty());
-    let mut sentences: Vec<String> = listed.map(|(what, names)| format!("{what}: {}", some(names))).collect();
+    let mut sentences: Vec<String> =
+        listed.map(|(what, names)| format!("{what}: {}", abbreviated_list(names))).collect();
     sentences.extend(plan.rights.iter().map(|command| format!("Run this MQSC command again: {command}")));
     sentences.extend(plan.not_applied.iter().map(|operation| format!("FAILED: {operation}")));
     if sentences.is_empty() {

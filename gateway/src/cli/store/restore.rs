@@ -9,11 +9,11 @@ use mqe_tls::TlsArgs;
 use serde_json::json;
 use store::tools;
 
-use super::progress::shown;
+use super::progress::with_progress;
 use super::{CopyReport, DataArgs, replay, show, stale};
 use crate::admin::last_backup;
 use crate::audit::replay::{History, RESTORE};
-use crate::audit::{Audit, Entry, Who};
+use crate::audit::{Actor, Audit, Entry};
 use crate::cli::owner;
 use crate::report::LastBackup;
 
@@ -41,7 +41,7 @@ pub(super) fn run(RestoreArgs { from, replay: old, dry_run, data }: &RestoreArgs
     let related: Vec<_> = old.into_iter().filter(|old| old.is_dir()).chain([from.as_path()]).collect();
     let owner = owner::adopt(&directory, &related);
     let restore = if *dry_run { tools::predict_restore } else { tools::restore };
-    let mut report = shown("restore", || restore(from, &directory))?;
+    let mut report = with_progress("restore", || restore(from, &directory))?;
     let since = Timestamp::from_millisecond(report.time_ms.cast_signed())?;
     let command = format!("mqe-gateway store replay OLD_DATA_DIRECTORY --since {since} --data {}", report.to);
     if history.is_none() {
@@ -53,23 +53,24 @@ pub(super) fn run(RestoreArgs { from, replay: old, dry_run, data }: &RestoreArgs
     let (mut json, mut text) = (show::restore_json(&report), show::restore(&report));
     let unfinished = || format!("the backup was restored, but `{command}` is still needed");
     if !dry_run {
-        owner.map_or(Ok(()), |owner| owner.take(&directory)).with_context(unfinished)?;
+        owner.map_or(Ok(()), |owner| owner.take_ownership(&directory)).with_context(unfinished)?;
         record(&directory, from, report.time_ms, history.as_ref()).with_context(unfinished)?;
     }
     if let Some(history) = &history {
-        let mut plan = history.since(since);
+        let mut plan = history.plan_since(since);
         let mut sentences = match dry_run {
             true => replay::predict(&plan),
             // No TLS options are needed, because no service is running on a new store.
             false => replay::apply(&mut plan, place, &TlsArgs::default(), false).with_context(unfinished)?,
         };
         sentences.insert(0, history.describe(since));
-        show::sentences(&mut text, "From the audit trail:", &sentences);
+        show::append_list(&mut text, "From the audit trail:", &sentences);
         json["replay"] = json!(plan);
         json["trail"] = json!({ "from": history.span.0.to_string(), "to": history.span.1.to_string() });
     }
-    let warnings = shown("restore", || stale::of_restore(from, since, old.zip(history.as_ref()), place));
-    let mut copy = CopyReport::of(from, json, text);
+    let warnings =
+        with_progress("restore", || stale::restore_warnings(from, since, old.zip(history.as_ref()), place));
+    let mut copy = CopyReport::new(from, json, text);
     copy.mark_dry_run(*dry_run);
     copy.text.extend(warnings.iter().map(|warning| format!("\nWARNING: {warning}\n")));
     copy.json["warnings"] = warnings.into();
@@ -80,8 +81,8 @@ pub(super) fn run(RestoreArgs { from, replay: old, dry_run, data }: &RestoreArgs
 /// backups belong to a different history.
 fn record(directory: &Path, from: &Path, time_ms: u64, history: Option<&History>) -> anyhow::Result<()> {
     let from = std::path::absolute(from)?.display().to_string();
-    history.map_or(Ok(()), |history| history.continue_in(directory))?;
-    let entry = Entry::new(Who::this_process(), RESTORE, json!({ "from": from, "time_ms": time_ms }));
+    history.map_or(Ok(()), |history| history.copy_into(directory))?;
+    let entry = Entry::new(Actor::this_process(), RESTORE, json!({ "from": from, "time_ms": time_ms }));
     Audit::new(directory, u64::MAX).record_blocking(&entry)?;
     last_backup::write(directory, &LastBackup { time_ms, to: from, node: None })
 }

@@ -25,13 +25,13 @@ pub(super) fn check(report: &CheckReport) -> String {
     line!(out, "{what} {directory}: read {read}: {messages} messages, {keys} keys");
     for Finding { severity, path, offset, what, to_do, affected } in &report.findings {
         let place = offset.map_or_else(String::new, |offset| format!(" at {offset}"));
-        line!(out, "\n{}: {path}{place}: {what}", word(*severity));
+        line!(out, "\n{}: {path}{place}: {what}", severity_label(*severity));
         if !affected.meaning.is_empty() {
             line!(out, "  impact {}", affected.meaning);
         }
         if !affected.ids.is_empty() {
-            line!(out, "  ids    {}", some(&affected.ids));
-            line!(out, "  owners {}", some(&owners(&affected.owners)));
+            line!(out, "  ids    {}", abbreviated_list(&affected.ids));
+            line!(out, "  owners {}", abbreviated_list(&owners(&affected.owners)));
         }
         line!(out, "  fix    {to_do}");
     }
@@ -45,13 +45,13 @@ pub(super) fn check(report: &CheckReport) -> String {
 }
 
 /// Joins up to `SHOWN_MAX` values with commas, followed by the number omitted.
-pub(super) fn some(values: &[impl ToString]) -> String {
+pub(super) fn abbreviated_list(values: &[impl ToString]) -> String {
     let shown: Vec<String> = values.iter().take(SHOWN_MAX).map(ToString::to_string).collect();
     let more = values.len().saturating_sub(SHOWN_MAX);
     if more == 0 { shown.join(", ") } else { format!("{} and {more} more", shown.join(", ")) }
 }
 
-fn word(severity: Severity) -> &'static str {
+fn severity_label(severity: Severity) -> &'static str {
     match severity {
         Severity::Damage => "DAMAGE",
         Severity::Harmless => "harmless",
@@ -62,7 +62,7 @@ fn word(severity: Severity) -> &'static str {
 pub(super) fn check_json(report: &CheckReport) -> Value {
     let finding = |finding: &Finding| {
         json!({
-            "severity": word(finding.severity).to_lowercase(),
+            "severity": severity_label(finding.severity).to_lowercase(),
             "path": finding.path,
             "offset": finding.offset,
             "what": finding.what,
@@ -94,7 +94,7 @@ fn owners(owners: &[OwnerId]) -> Vec<u64> {
     owners.iter().map(|owner| owner.0).collect()
 }
 
-pub(super) fn stopped(stat: &StoppedStat, index: Option<&IndexReport>) -> String {
+pub(super) fn stopped_stats(stat: &StoppedStat, index: Option<&IndexReport>) -> String {
     let mut out = String::new();
     let kind = if stat.backup_ms.is_some() { "backup" } else { "stopped" };
     line!(out, "store        {} ({kind})", stat.directory);
@@ -103,11 +103,11 @@ pub(super) fn stopped(stat: &StoppedStat, index: Option<&IndexReport>) -> String
     line!(out, "transactions {} prepared, {} incomplete", stat.prepared, stat.cut_off);
     line!(out, "bodies       {} files, {}", stat.body_files, bytes(stat.body_bytes));
     line!(out, "on disk      {} in {} segments", bytes(stat.disk_bytes), stat.by_segment.len());
-    sled(&mut out, index);
+    append_index_stats(&mut out, index);
     line!(out, "checkpoint   {}, the journal ends at {}", stat.checkpoint, stat.end);
-    line!(out, "starts       {}", some(&stat.starts));
-    kinds(&mut out, RECORD_KINDS.iter().copied().zip(stat.bytes_by_kind));
-    segments(&mut out, stat.by_segment.iter().map(|s| (s.number, s.bytes, s.records, s.live)));
+    line!(out, "starts       {}", abbreviated_list(&stat.starts));
+    append_record_kinds(&mut out, RECORD_KINDS.iter().copied().zip(stat.bytes_by_kind));
+    append_segments(&mut out, stat.by_segment.iter().map(|s| (s.number, s.bytes, s.records, s.live)));
     if stat.faults > 0 {
         line!(out, "\nPROBLEM: {} locations are damaged; run `store check` for details", stat.faults);
     }
@@ -115,14 +115,14 @@ pub(super) fn stopped(stat: &StoppedStat, index: Option<&IndexReport>) -> String
 }
 
 /// Formats the statistics of a running service's store.
-pub(super) fn running(report: &StoreReport, index: Option<&IndexReport>) -> String {
+pub(super) fn running_stats(report: &StoreReport, index: Option<&IndexReport>) -> String {
     let mut out = String::new();
     line!(out, "store        {} (running, start number {})", report.directory, report.start);
     line!(out, "messages     {}, {} live", report.messages, bytes(report.live_bytes));
     line!(out, "keys         {}", report.keys);
     line!(out, "bodies       {} files, {}", report.body_files, bytes(report.body_bytes));
     line!(out, "on disk      {} in {} segments", bytes(report.disk_bytes), report.segments);
-    sled(&mut out, index);
+    append_index_stats(&mut out, index);
     if let Some(index) = index {
         line!(
             out,
@@ -142,8 +142,8 @@ pub(super) fn running(report: &StoreReport, index: Option<&IndexReport>) -> Stri
     let (written, moved) = (bytes(report.written_bytes), bytes(report.moved_bytes));
     line!(out, "written      {written} in {} group commits, {moved} by compaction", report.groups);
     line!(out, "sync time    p50 {} us, p99 {} us", report.sync_us.p50, report.sync_us.p99);
-    kinds(&mut out, report.bytes_by_kind.iter().map(|(kind, bytes)| (kind.as_str(), *bytes)));
-    segments(&mut out, report.by_segment.iter().map(|s| (s.number, s.bytes, s.records, s.live)));
+    append_record_kinds(&mut out, report.bytes_by_kind.iter().map(|(kind, bytes)| (kind.as_str(), *bytes)));
+    append_segments(&mut out, report.by_segment.iter().map(|s| (s.number, s.bytes, s.records, s.live)));
     if report.short_of_room {
         line!(out, "\nPROBLEM: the disk is full and new messages are refused; free disk space");
     }
@@ -153,7 +153,7 @@ pub(super) fn running(report: &StoreReport, index: Option<&IndexReport>) -> Stri
     out
 }
 
-fn sled(out: &mut String, index: Option<&IndexReport>) {
+fn append_index_stats(out: &mut String, index: Option<&IndexReport>) {
     if let Some(IndexReport { entries, runs, disk_bytes, position, .. }) = index {
         line!(
             out,
@@ -163,7 +163,7 @@ fn sled(out: &mut String, index: Option<&IndexReport>) {
     }
 }
 
-fn kinds<'a>(out: &mut String, kinds: impl Iterator<Item = (&'a str, u64)>) {
+fn append_record_kinds<'a>(out: &mut String, kinds: impl Iterator<Item = (&'a str, u64)>) {
     let written: Vec<String> = kinds
         .filter(|(_, count)| *count > 0)
         .map(|(kind, count)| format!("{kind} {}", bytes(count)))
@@ -173,7 +173,7 @@ fn kinds<'a>(out: &mut String, kinds: impl Iterator<Item = (&'a str, u64)>) {
     }
 }
 
-fn segments(out: &mut String, segments: impl Iterator<Item = (u32, u64, u32, u32)>) {
+fn append_segments(out: &mut String, segments: impl Iterator<Item = (u32, u64, u32, u32)>) {
     let rows: Vec<Vec<String>> = segments
         .map(|(number, bytes, records, live)| {
             let share = (u64::from(live) * 100).checked_div(records.into()).unwrap_or(0);
@@ -186,7 +186,7 @@ fn segments(out: &mut String, segments: impl Iterator<Item = (u32, u64, u32, u32
     }
 }
 
-pub(super) fn stopped_json(stat: &StoppedStat) -> Value {
+pub(super) fn stopped_stats_json(stat: &StoppedStat) -> Value {
     let segment = |s: &SegmentStat| json!({ "number": s.number, "bytes": s.bytes, "records": s.records, "live": s.live });
     let kinds: serde_json::Map<String, Value> =
         RECORD_KINDS.iter().map(ToString::to_string).zip(stat.bytes_by_kind.map(Value::from)).collect();
@@ -228,17 +228,17 @@ pub(super) fn restore(report: &RestoreReport) -> String {
     let mut out = String::new();
     line!(out, "restored {}: {} files, {}", report.to, report.files, bytes(report.bytes));
     let RestoreReport { time_ms, start, position, .. } = report;
-    line!(out, "backup of {} (start number {start}, journal position {position})", when(*time_ms));
-    sentences(&mut out, "Consequences:", &report.meaning);
-    sentences(&mut out, "Next steps:", &report.to_do);
+    line!(out, "backup of {} (start number {start}, journal position {position})", format_time(*time_ms));
+    append_list(&mut out, "Consequences:", &report.meaning);
+    append_list(&mut out, "Next steps:", &report.to_do);
     out
 }
 
-fn when(time_ms: u64) -> String {
+fn format_time(time_ms: u64) -> String {
     time(time_ms).map_or_else(|| format!("{time_ms} ms since 1970"), |time| time.to_string())
 }
 
-pub(super) fn sentences(out: &mut String, heading: &str, sentences: &[String]) {
+pub(super) fn append_list(out: &mut String, heading: &str, sentences: &[String]) {
     if !sentences.is_empty() {
         line!(out, "\n{heading}");
     }
@@ -270,8 +270,8 @@ pub(super) fn salvage(report: &SalvageReport) -> String {
         line!(out, "\nLOST: {} at {}: {}", lost.path, lost.offset, lost.what);
         line!(out, "  records {}", lost.records);
         if !lost.ids.is_empty() {
-            line!(out, "  ids     {}", some(&lost.ids));
-            line!(out, "  owners  {}", some(&owners(&lost.owners)));
+            line!(out, "  ids     {}", abbreviated_list(&lost.ids));
+            line!(out, "  owners  {}", abbreviated_list(&owners(&lost.owners)));
         }
     }
     let more = report.lost.len().saturating_sub(SHOWN_MAX);
@@ -284,12 +284,12 @@ pub(super) fn salvage(report: &SalvageReport) -> String {
     if !report.doubtful.is_empty() {
         let doubtful: Vec<Id> = report.doubtful.iter().map(|doubt| doubt.id).collect();
         line!(out, "\nDOUBTFUL: {} saved messages; see the list for the reasons", doubtful.len());
-        line!(out, "  ids     {}", some(&doubtful));
+        line!(out, "  ids     {}", abbreviated_list(&doubtful));
     }
     if report.undecided > 0 {
         line!(out, "\n{} transactions were never committed; their writes were discarded", report.undecided);
     }
-    sentences(&mut out, "Notes:", &report.notes);
+    append_list(&mut out, "Notes:", &report.notes);
     out
 }
 
@@ -323,7 +323,7 @@ pub(super) fn salvage_json(report: &SalvageReport) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use store::tools::{Affected, Doubt, LostPart};
+    use store::tools::{AffectedMessages, DoubtfulMessage, LostPart};
 
     use super::*;
 
@@ -334,8 +334,8 @@ mod tests {
     }
 
     #[test]
-    fn a_check_for_people() {
-        let affected = Affected {
+    fn formats_check_report() {
+        let affected = AffectedMessages {
             meaning: "one is gone".to_owned(),
             records: 1,
             ids: vec![Id::new(1, 7)],
@@ -364,11 +364,11 @@ mod tests {
     }
 
     #[test]
-    fn figures_for_people() {
+    fn formats_store_stats() {
         let by_segment = vec![SegmentStat { number: 3, bytes: 4096, records: 8, live: 2 }];
         let stat = StoppedStat { by_segment, starts: vec![1, 2], faults: 1, ..Default::default() };
         check_parts(
-            &stopped(&stat, None),
+            &stopped_stats(&stat, None),
             &[
                 "starts       1, 2\n",
                 "SEGMENT  BYTES  RECORDS  LIVE  LIVE %\n      3   4096        8     2      25\n",
@@ -376,11 +376,14 @@ mod tests {
             ],
         );
         let report = StoreReport { short_of_room: true, start: 4, ..Default::default() };
-        check_parts(&running(&report, None), &["(running, start number 4)", "PROBLEM: the disk is full"]);
+        check_parts(
+            &running_stats(&report, None),
+            &["(running, start number 4)", "PROBLEM: the disk is full"],
+        );
     }
 
     #[test]
-    fn what_was_lost_for_people() {
+    fn formats_salvage_and_restore_reports() {
         let lost = LostPart {
             path: "p".to_owned(),
             offset: 1,
@@ -389,8 +392,9 @@ mod tests {
             ids: vec![Id::new(1, 2)],
             owners: vec![OwnerId(4)],
         };
-        let doubtful =
-            (0..30).map(|n| Doubt { id: Id::new(1, n), owner: OwnerId(1), why: "perhaps" }).collect();
+        let doubtful = (0..30)
+            .map(|n| DoubtfulMessage { id: Id::new(1, n), owner: OwnerId(1), why: "perhaps" })
+            .collect();
         let report = SalvageReport { lost: vec![lost], doubtful, to: "t".to_owned(), ..Default::default() };
         check_parts(
             &salvage(&report),

@@ -8,7 +8,7 @@ use store::tools;
 
 use super::generations;
 use crate::audit::replay::History;
-use crate::cli::location::Place;
+use crate::cli::location::LocationArgs;
 use crate::clock;
 use crate::core::Identity;
 use crate::report::human;
@@ -21,11 +21,11 @@ const TRAIL_AGE_MAX: SignedDuration = SignedDuration::from_hours(2);
 
 /// Returns warnings about the backup in `from`, created at `made`, and about the audit trail that is replayed
 /// onto it.
-pub(super) fn of_restore(
+pub(super) fn restore_warnings(
     from: &Path,
     made: Timestamp,
     trail: Option<(&Path, &History)>,
-    place: &Place,
+    place: &LocationArgs,
 ) -> Vec<String> {
     let (mut warnings, made_ms) = (Vec::new(), made.as_millisecond().cast_unsigned());
     if now().duration_since(made) > BACKUP_AGE_MAX {
@@ -36,7 +36,7 @@ pub(super) fn of_restore(
     }
     if let Some(file) = place.file()
         && let Ok(config) = place.config()
-        && let Some(name) = Identity::queue_manager_in(from)
+        && let Some(name) = Identity::read_queue_manager_name(from)
         && name != config.queue_manager.name.to_string()
     {
         let (file, configured) = (file.display(), config.queue_manager.name);
@@ -47,9 +47,9 @@ pub(super) fn of_restore(
         let time = human::time_and_age(newer.time_ms, clock::now().wall_ms);
         warnings.push(format!("a newer backup exists: it was made at {time} in {}", newer.to));
     }
-    warnings.extend(of_trail(old, history, made));
-    if let Some(newest) =
-        generations::newest_beside(from).filter(|newest| *newest > made.max(end_of(old, history)))
+    warnings.extend(trail_warnings(old, history, made));
+    if let Some(newest) = generations::newest_sibling_time(from)
+        .filter(|newest| *newest > made.max(trail_end_time(old, history)))
     {
         warnings.push(format!(
             "the gateway made a backup at {newest:.0}, after the audit trail in {} ends, so later revocations are \
@@ -58,10 +58,10 @@ pub(super) fn of_restore(
         ));
     }
     if !history.backups.iter().any(|backup| backup.time_ms == made_ms) {
-        let origins = Identity::origin_of(old).and_then(|old| Some((old, Identity::origin_of(from)?)));
+        let origins = Identity::read_origin(old).and_then(|old| Some((old, Identity::read_origin(from)?)));
         let old = old.display();
         match origins {
-            Some((ours, theirs)) if ours == theirs => {}
+            Some((trail_origin, backup_origin)) if trail_origin == backup_origin => {}
             Some(_) => warnings.push(format!("the backup and {old} belong to different gateways; check both paths")),
             None => warnings.push(format!(
                 "the audit trail in {old} does not record this backup; check that it belongs to the same gateway and \
@@ -73,10 +73,10 @@ pub(super) fn of_restore(
 }
 
 /// Returns warnings if the audit trail in `old` may be missing operations after `since`.
-pub(super) fn of_trail(old: &Path, history: &History, since: Timestamp) -> Vec<String> {
+pub(super) fn trail_warnings(old: &Path, history: &History, since: Timestamp) -> Vec<String> {
     const REMEDY: &str = "later revocations are missing if the gateway ran on, so replay its current trail with `store replay`";
     let (mut warnings, shown) = (Vec::new(), old.display());
-    let end = end_of(old, history);
+    let end = trail_end_time(old, history);
     if end < since {
         warnings.push(format!("the audit trail in {shown} ends at {end:.0}, before the backup; {REMEDY}"));
     } else if now().duration_since(end) > TRAIL_AGE_MAX {
@@ -93,7 +93,7 @@ pub(super) fn of_trail(old: &Path, history: &History, since: Timestamp) -> Vec<S
     warnings
 }
 
-fn end_of(old: &Path, history: &History) -> Timestamp {
+fn trail_end_time(old: &Path, history: &History) -> Timestamp {
     last_use(old).map_or(history.span.1, |used| used.max(history.span.1))
 }
 

@@ -18,9 +18,9 @@ fn command(line: &str) -> anyhow::Result<()> {
 }
 
 #[derive(Debug)]
-struct Deaf;
+struct NoopWatch;
 
-impl Watch for Deaf {
+impl Watch for NoopWatch {
     fn durable(&self, _position: Position) {}
     fn failed(&self, error: StoreError) {
         panic!("{error}");
@@ -28,12 +28,12 @@ impl Watch for Deaf {
 }
 
 fn open(directory: &Path) -> Box<Journal> {
-    let options = OpenOptions { index: false, ..OpenOptions::new(directory, Arc::new(Deaf)) };
+    let options = OpenOptions { index: false, ..OpenOptions::new(directory, Arc::new(NoopWatch)) };
     Box::new(Journal::open(options).unwrap().0)
 }
 
 #[test]
-fn what_is_wrong_usage() {
+fn invalid_usage_is_rejected() {
     for (line, part) in [
         ("store", "salvage"),
         ("store backup", "<TO>"),
@@ -48,7 +48,7 @@ fn what_is_wrong_usage() {
 }
 
 #[test]
-fn from_a_store_to_a_backup_and_back() {
+fn backup_restore_and_salvage_round_trip() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).display().to_string();
     let (data, backup, again, saved) = (path("data"), path("backup"), path("again"), path("saved"));
@@ -90,5 +90,5 @@ fn from_a_store_to_a_backup_and_back() {
     open(Path::new(&saved)).close().unwrap();
     std::fs::write(folder.path().join("data/checkpoint"), "x").unwrap();
     let error = command(&format!("store check --data {data}")).unwrap_err();
-    assert!(error.downcast_ref::<Said>().is_some(), "what is wrong was said already: {error:#}");
+    assert!(error.downcast_ref::<AlreadyReported>().is_some(), "what is wrong was said already: {error:#}");
 }

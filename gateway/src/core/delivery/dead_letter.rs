@@ -12,7 +12,7 @@ use crate::core::DeadLetter;
 ///
 /// `file` holds the tail of the original message.
 pub(crate) fn dead_letter(original: &ExitMessage, file: Option<BodyFile>, reason: Reason) -> DeadLetter {
-    match split(original.clone()) {
+    match split_xqh(original.clone()) {
         Some((xqh, body)) => DeadLetter {
             reason,
             // A file that starts inside the header is longer than the payload, so it cannot be reused.
@@ -24,7 +24,7 @@ pub(crate) fn dead_letter(original: &ExitMessage, file: Option<BodyFile>, reason
             body,
         },
         None => {
-            let queue = QName(Chars::cut(original.origin().source()));
+            let queue = QName(Chars::truncated(original.origin().source()));
             let (md, body) = original.clone().into_parts();
             DeadLetter { reason, queue, q_mgr: QMgrName::BLANK, md, body, file }
         }
@@ -33,7 +33,7 @@ pub(crate) fn dead_letter(original: &ExitMessage, file: Option<BodyFile>, reason
 
 /// Splits a message into its MQXQH and payload. The group and segment fields of an MQMDE are merged into the
 /// descriptor.
-pub(crate) fn split(message: ExitMessage) -> Option<(Mqxqh, Bytes)> {
+pub(crate) fn split_xqh(message: ExitMessage) -> Option<(Mqxqh, Bytes)> {
     let coding = message.coding();
     let (_, data) = message.into_parts();
     let mut reader = Reader::new(&data, coding);

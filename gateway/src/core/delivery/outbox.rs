@@ -19,15 +19,15 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::core::event_loop::{Core, Turn, reply};
 
-pub(crate) use undelivered::EndedHere;
+pub(crate) use undelivered::LocalOutcome;
 
 const NAME: &[u8] = b"gN";
 
 /// The state shared between the core and an outbox task.
 #[derive(Debug, Default)]
-pub(crate) struct OutboxBell {
+pub(crate) struct OutboxShared {
     /// Notified when the outbox has new work.
-    pub(crate) rung: Notify,
+    pub(crate) wakeup: Notify,
     /// Whether device puts are refused because the source is stopped.
     pub(crate) closed: AtomicBool,
     /// Whether the response to a device's put waits until the remote queue manager has the message.
@@ -35,7 +35,7 @@ pub(crate) struct OutboxBell {
     /// The queue manager name that the configuration requires, if any.
     pub(crate) q_mgr: Option<QMgrName>,
     /// Whether the source starts with the service.
-    pub(crate) starts: bool,
+    pub(crate) auto_start: bool,
 }
 
 /// The queue manager name of each source. The last reported name is stored, so it survives restarts. Sources
@@ -47,7 +47,7 @@ impl Targets {
     pub(in crate::core) fn recover(recovered: &Recovered) -> Self {
         let ours = recovered.keyed.iter().filter_map(|(key, value)| {
             let source = key.strip_prefix(NAME)?;
-            let q_mgr = QMgrName(Chars::cut(&String::from_utf8_lossy(value)));
+            let q_mgr = QMgrName(Chars::truncated(&String::from_utf8_lossy(value)));
             Some((String::from_utf8_lossy(source).into_owned(), q_mgr))
         });
         Self(ours.collect())
@@ -55,15 +55,18 @@ impl Targets {
 
     /// Drops sources that are not configured, because no task would drain their outboxes. Adds configured
     /// queue manager names, so that they are known before the first connection.
-    pub(in crate::core) fn only(mut self, configured: &BTreeMap<String, Arc<OutboxBell>>) -> Self {
+    pub(in crate::core) fn retain_configured(
+        mut self,
+        configured: &BTreeMap<String, Arc<OutboxShared>>,
+    ) -> Self {
         self.0.retain(|source, _| configured.contains_key(source));
-        self.0.extend(configured.iter().filter_map(|(source, bell)| Some((source.clone(), bell.q_mgr?))));
+        self.0.extend(configured.iter().filter_map(|(source, shared)| Some((source.clone(), shared.q_mgr?))));
         self
     }
 
     /// Returns the source that connects to a queue manager. If there are several, the choice is stable, so
     /// that a device's puts stay in order.
-    pub(in crate::core) fn of(&self, q_mgr: &QMgrName) -> Option<&str> {
+    pub(in crate::core) fn source_for(&self, q_mgr: &QMgrName) -> Option<&str> {
         self.0.iter().find(|(_, other)| *other == q_mgr).map(|(source, _)| source.as_str())
     }
 }
@@ -97,7 +100,7 @@ pub(crate) enum OutboxCommand {
         id: Id,
         reason: Reason,
         entry: Box<OutboxEntry>,
-        answer: oneshot::Sender<Result<EndedHere, Reason>>,
+        answer: oneshot::Sender<Result<LocalOutcome, Reason>>,
     },
     /// Holds back the puts of this entry's device.
     Hold { source: String, id: Id },
@@ -118,7 +121,7 @@ pub(crate) enum OutboxCommand {
 pub(crate) struct NextBatch {
     pub(crate) number: u64,
     pub(crate) entries: Vec<NextEntry>,
-    pub(crate) needs: Position,
+    pub(crate) after_durable: Position,
     /// The time at which held entries may be retried.
     pub(crate) due: Option<std::time::Instant>,
 }
@@ -137,11 +140,11 @@ pub(crate) struct NextEntry {
 impl Core {
     pub(in crate::core) fn outbox_command(&mut self, command: OutboxCommand, turn: &mut Turn) {
         let mut commit = Commit::default();
-        let needs = turn.batch.position();
+        let after_durable = turn.batch.position();
         match command {
             OutboxCommand::RedriveSource { q_mgr, answer } => reply(answer, self.redrive_source(q_mgr)),
             OutboxCommand::Connected { source, q_mgr, q_mgr_id, answer } => {
-                if let Some(other) = self.namesake(&source, q_mgr, &q_mgr_id) {
+                if let Some(other) = self.conflicting_source(&source, q_mgr, &q_mgr_id) {
                     let why = format!(
                         "its queue manager and that of source {other} are different, but both are named {q_mgr}: replies and \
                          reports could reach the wrong one; give each its own gateway"
@@ -160,10 +163,10 @@ impl Core {
                 }
             }
             OutboxCommand::State { source, answer } => reply(answer, self.outbox.state(&source)),
-            OutboxCommand::Restored { source, answer } => reply(answer, self.restored_outbox(&source)),
+            OutboxCommand::Restored { source, answer } => reply(answer, self.restored_outbox_notice(&source)),
             OutboxCommand::Begin { source, q_mgr_id, number, answer } => {
                 self.outbox.begin(&source, &q_mgr_id, number, &mut commit);
-                reply(answer, needs);
+                reply(answer, after_durable);
             }
             OutboxCommand::Next { source, messages_max, bytes_max, answer } => {
                 let now = turn.mqe_now();
@@ -180,36 +183,36 @@ impl Core {
                 return;
             }
             OutboxCommand::End { source, number, ids, answer } => {
-                self.end_entries(&source, number, &ids, &mut commit, turn);
-                reply(answer, needs);
+                self.complete_entries(&source, number, &ids, &mut commit, turn);
+                reply(answer, after_durable);
             }
             OutboxCommand::Cleared { source, drained, answer } => {
                 let TargetState { q_mgr_id, committed, .. } = self.outbox.state(&source);
                 let in_flight = self.puts_in_doubt(&source);
                 self.outbox.release_restored(&source, &mut commit);
                 if drained {
-                    self.end_entries(&source, committed + 1, &in_flight, &mut commit, turn);
+                    self.complete_entries(&source, committed + 1, &in_flight, &mut commit, turn);
                 } else {
                     self.outbox.begin(&source, &q_mgr_id, committed, &mut commit);
                 }
-                reply(answer, (in_flight.len(), needs));
+                reply(answer, (in_flight.len(), after_durable));
             }
             OutboxCommand::Replaced { source, answer } => {
                 let TargetState { committed, .. } = self.outbox.state(&source);
                 self.outbox.begin(&source, "", committed, &mut commit);
                 self.remote_replaced(&source, turn);
-                reply(answer, needs);
+                reply(answer, after_durable);
             }
             OutboxCommand::ReportsDropped { reports, answer } => {
                 self.dropped_reports.add(reports.len() as u64, reports, &mut turn.batch);
-                reply(answer, needs);
+                reply(answer, after_durable);
             }
             OutboxCommand::Depths { answer } => {
                 let depths = self.outbox.targets().map(|name| (name.to_owned(), self.outbox.depth(name)));
                 reply(answer, depths.collect());
             }
             OutboxCommand::Undelivered { source, id, reason, entry, answer } => {
-                let ended = self.undelivered(&source, id, reason, *entry, turn);
+                let ended = self.resolve_undelivered_entry(&source, id, reason, *entry, turn);
                 reply(answer, ended);
             }
             OutboxCommand::Hold { source, id } => {
@@ -227,7 +230,7 @@ impl Core {
     }
 
     /// Returns a notice for the operator if this outbox holds entries from a backup.
-    pub(in crate::core) fn restored_outbox(&self, source: &str) -> Option<String> {
+    pub(in crate::core) fn restored_outbox_notice(&self, source: &str) -> Option<String> {
         let count = self.outbox.restored(source).count();
         (count > 0).then(|| {
             format!(
@@ -239,36 +242,43 @@ impl Core {
     }
 
     /// Deletes the entries that were put, and responds to the devices that are waiting for them.
-    fn end_entries(&mut self, source: &str, number: u64, ids: &[Id], commit: &mut Commit, turn: &mut Turn) {
-        if self.outbox.end(source, number, ids, commit) {
+    fn complete_entries(
+        &mut self,
+        source: &str,
+        number: u64,
+        ids: &[Id],
+        commit: &mut Commit,
+        turn: &mut Turn,
+    ) {
+        if self.outbox.complete_batch(source, number, ids, commit) {
             self.area.entries_ended(ids, None, commit, &turn.batch, &mut turn.area);
         }
     }
 
     /// Sends the requested batches to the outbox tasks. The store batch must have been submitted.
-    pub(in crate::core) fn give_batches(
+    pub(in crate::core) fn reply_to_outboxes(
         &self,
-        batches: Vec<crate::core::event_loop::OutboxAnswer>,
-        needs: Position,
+        batches: Vec<crate::core::event_loop::PendingOutboxReply>,
+        after_durable: Position,
     ) {
         for (answer, number, entries, due) in batches {
             let entries = entries.into_iter().map(|(id, place, lane, awaited)| {
                 let body = self.store().body(id, place);
                 NextEntry { id, body, lane, awaited }
             });
-            reply(answer, NextBatch { number, entries: entries.collect(), needs, due });
+            reply(answer, NextBatch { number, entries: entries.collect(), after_durable, due });
         }
     }
 
     /// Wakes the outbox tasks of these targets.
-    pub(in crate::core) fn ring(&self, targets: BTreeSet<String>) {
-        for bell in targets.iter().filter_map(|target| self.wiring.outboxes.get(target)) {
-            bell.rung.notify_one();
+    pub(in crate::core) fn wake_outboxes(&self, targets: BTreeSet<String>) {
+        for shared in targets.iter().filter_map(|target| self.wiring.outboxes.get(target)) {
+            shared.wakeup.notify_one();
         }
     }
 
     /// Returns another source that connects to a different queue manager with the same name.
-    fn namesake(&self, source: &str, q_mgr: QMgrName, q_mgr_id: &str) -> Option<&str> {
+    fn conflicting_source(&self, source: &str, q_mgr: QMgrName, q_mgr_id: &str) -> Option<&str> {
         let others = self.targets.0.iter().filter(|(other, name)| *other != source && **name == q_mgr);
         others.map(|(other, _)| other.as_str()).find(|other| {
             let id = self.remote_state(other).q_mgr_id;
@@ -280,22 +290,22 @@ impl Core {
     /// turn out to have it, or a source and the embedded queue manager both have it. `default` is the source
     /// that would get the message.
     pub(in crate::core) fn is_ambiguous(&self, q_mgr: &QMgrName, default: Option<&str>) -> bool {
-        if self.targets.of(q_mgr).is_some() {
+        if self.targets.source_for(q_mgr).is_some() {
             return self.wiring.local && *q_mgr == self.queue_manager.name();
         }
-        self.wiring.outboxes.iter().any(|(source, bell)| {
-            let is_expected = bell.starts || !self.wiring.local;
+        self.wiring.outboxes.iter().any(|(source, shared)| {
+            let is_expected = shared.auto_start || !self.wiring.local;
             is_expected && !self.targets.0.contains_key(source) && Some(source.as_str()) != default
         })
     }
 
     /// Returns the source whose outbox takes messages for this queue manager. If the embedded queue manager
     /// has the same name, the source wins unless the embedded one is a source itself.
-    pub(in crate::core) fn source_of(&self, q_mgr: &QMgrName) -> Option<String> {
+    pub(in crate::core) fn source_for(&self, q_mgr: &QMgrName) -> Option<String> {
         if q_mgr.is_blank() || self.wiring.local && *q_mgr == self.queue_manager.name() {
             return None;
         }
-        self.targets.of(q_mgr).map(str::to_owned)
+        self.targets.source_for(q_mgr).map(str::to_owned)
     }
 
     /// Adds a device's put to an outbox. Returns the entry's id if the response must wait for the entry to
@@ -309,19 +319,19 @@ impl Core {
         unit: UnitId,
         turn: &mut Turn,
     ) -> Result<Option<Id>, Reason> {
-        let bell = self.wiring.outboxes.get(source);
-        let put_wait = bell.is_some_and(|bell| bell.put_wait);
-        if bell.is_some_and(|bell| bell.closed.load(Ordering::Acquire)) {
+        let shared = self.wiring.outboxes.get(source);
+        let put_wait = shared.is_some_and(|shared| shared.put_wait);
+        if shared.is_some_and(|shared| shared.closed.load(Ordering::Acquire)) {
             // The device keeps the message and retries.
             return Err(Reason::Q_MGR_QUIESCING);
         }
         let entry = OutboxEntry { kind: EntryKind::Put, device: Some(*device), q_mgr, message };
-        let id = self.enter(source, Some(device), &entry, unit, turn)?;
+        let id = self.add_outbox_entry(source, Some(device), &entry, unit, turn)?;
         Ok(Some(id).filter(|_| put_wait))
     }
 
     /// Adds an entry to an outbox, as part of a unit.
-    pub(in crate::core) fn enter(
+    pub(in crate::core) fn add_outbox_entry(
         &mut self,
         source: &str,
         device: Option<&DeviceName>,
@@ -344,25 +354,25 @@ impl Core {
 mod tests {
     use super::*;
 
-    fn targets(leads: &[(&str, &str)]) -> Targets {
-        let q_mgr = |name: &str| QMgrName(Chars::cut(name));
-        Targets(leads.iter().map(|(source, name)| ((*source).to_owned(), q_mgr(name))).collect())
+    fn targets(sources: &[(&str, &str)]) -> Targets {
+        let q_mgr = |name: &str| QMgrName(Chars::truncated(name));
+        Targets(sources.iter().map(|(source, name)| ((*source).to_owned(), q_mgr(name))).collect())
     }
 
     #[test]
-    fn a_source_that_was_renamed_leads_nowhere_under_its_old_name() {
+    fn renamed_source_loses_old_target() {
         let configured = BTreeMap::from([("new".to_owned(), Arc::default())]);
-        let targets = targets(&[("old", "HQ"), ("zold", "HQ"), ("new", "HQ")]).only(&configured);
-        assert_eq!(targets.of(&QMgrName(Chars::cut("HQ"))), Some("new"));
-        let removed = self::targets(&[("old", "HQ")]).only(&configured);
-        assert_eq!(removed.of(&QMgrName(Chars::cut("HQ"))), None);
+        let targets = targets(&[("old", "HQ"), ("zold", "HQ"), ("new", "HQ")]).retain_configured(&configured);
+        assert_eq!(targets.source_for(&QMgrName(Chars::truncated("HQ"))), Some("new"));
+        let removed = self::targets(&[("old", "HQ")]).retain_configured(&configured);
+        assert_eq!(removed.source_for(&QMgrName(Chars::truncated("HQ"))), None);
     }
 
     #[test]
-    fn of_two_sources_to_one_queue_manager_always_the_same_takes_the_puts() {
+    fn source_choice_is_stable() {
         let mut targets = targets(&[("a", "HQ")]);
-        let hq = QMgrName(Chars::cut("HQ"));
+        let hq = QMgrName(Chars::truncated("HQ"));
         targets.0.insert("b".to_owned(), hq);
-        assert_eq!(targets.of(&hq), Some("a"));
+        assert_eq!(targets.source_for(&hq), Some("a"));
     }
 }

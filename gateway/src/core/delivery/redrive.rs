@@ -12,14 +12,14 @@ use mqe::{DeviceMessage, DeviceName};
 use qmgr::{CallExtras, CallId, ConnId, RouteOutcome, Verb};
 use store::UnitId;
 
-use crate::core::effects::is_unawaited;
+use crate::core::effects::is_async_put;
 use crate::core::event_loop::{Core, Turn};
 
 const QUEUE: &str = "SYSTEM.MQE.REDRIVE.QUEUE";
 
 /// Returns the name of the transmission queue for retried dead letters. The queue is defined on first use.
 pub(crate) fn redrive_queue() -> QName {
-    QName(Chars::cut(QUEUE))
+    QName(Chars::truncated(QUEUE))
 }
 
 impl Core {
@@ -32,8 +32,8 @@ impl Core {
         extras: CallExtras,
         turn: &mut Turn,
     ) {
-        if is_unawaited(&verb) {
-            turn.unawaited.insert((conn, call));
+        if is_async_put(&verb) {
+            turn.async_puts.insert((conn, call));
         }
         let passes_context = match &verb {
             Verb::Put1(put) | Verb::Put1File(put, _) => {
@@ -69,7 +69,7 @@ impl Core {
 
     fn is_redriven(&self, queue: QName, q_mgr: QMgrName) -> bool {
         let is_gateway = self.wiring.names.contains(&q_mgr);
-        if self.source_of(&q_mgr).is_some() || is_gateway && !self.wiring.local {
+        if self.source_for(&q_mgr).is_some() || is_gateway && !self.wiring.local {
             return true;
         }
         let outcome = self.queue_manager.explain_route(queue, q_mgr).outcome;
@@ -86,7 +86,7 @@ impl Core {
     /// for a device.
     pub(in crate::core) fn redrive_source(&self, q_mgr: QMgrName) -> Option<String> {
         let is_local = self.wiring.names.contains(&q_mgr) || self.is_device(q_mgr);
-        self.source_of(&q_mgr).or_else(|| self.wiring.device_puts.clone().filter(|_| !is_local))
+        self.source_for(&q_mgr).or_else(|| self.wiring.device_puts.clone().filter(|_| !is_local))
     }
 
     /// Adds a retried dead letter to an outbox.
@@ -102,8 +102,8 @@ impl Core {
         let user = DeviceName::new(&message.descriptor.user_identifier.text()).ok();
         let device = user.filter(|user| self.area.device(user).is_some());
         let q_mgr =
-            if self.source_of(&message.via_qmgr).is_some() { QMgrName::BLANK } else { message.via_qmgr };
+            if self.source_for(&message.via_qmgr).is_some() { QMgrName::BLANK } else { message.via_qmgr };
         let entry = OutboxEntry { kind: EntryKind::Put, device, q_mgr, message: message.clone() };
-        self.enter(source, device.as_ref(), &entry, unit, turn).map(drop)
+        self.add_outbox_entry(source, device.as_ref(), &entry, unit, turn).map(drop)
     }
 }

@@ -19,8 +19,8 @@ use mqe::area::{Accepted, Area, DeferredRefusals};
 use qmgr::{ReportMessage, report_message};
 use store::{Commit, Position, Prepare, Recovered, UnitId};
 
-use super::transfer::{Refusal, Went, intake_report};
-use crate::core::command::{Delivery, HandOver, HandedOver, RefusedBy, TakenKey};
+use super::transfer::{Disposition, Refusal, intake_report};
+use crate::core::command::{Delivery, MessageKey, RefusedBy, Transfer, TransferResult};
 use crate::core::event_loop::{Core, Turn};
 
 const PREFIX: &[u8] = b"gS";
@@ -39,7 +39,7 @@ pub(crate) struct RemoteState {
     /// The batch that is prepared but not yet decided.
     pub(crate) prepared: Option<PreparedBatch>,
     /// The position at which this state is durable.
-    pub(crate) needs: Option<Position>,
+    pub(crate) after_durable: Option<Position>,
     /// The device refusals in the current batch, by message key. They are counted when the batch commits, and
     /// are not stored.
     refusals: BTreeMap<u64, DeferredRefusals>,
@@ -59,7 +59,7 @@ pub(crate) struct PreparedBatch {
 pub(crate) struct RemoteBatch {
     pub(crate) source: String,
     /// Every message in the unit of work, including those that the source handles itself.
-    pub(crate) deliveries: VecDeque<HandOver>,
+    pub(crate) deliveries: VecDeque<Transfer>,
     pub(crate) msg_ids: Vec<MsgId>,
 }
 
@@ -67,7 +67,7 @@ pub(crate) struct RemoteBatch {
 #[derive(Debug)]
 pub(crate) struct PreparedOutcome {
     pub(crate) number: u64,
-    pub(crate) handed_over: HandedOver,
+    pub(crate) result: TransferResult,
     /// The reports on arrival and expiry, which the source puts in the batch's unit of work.
     pub(crate) reports: Vec<ReportMessage>,
 }
@@ -98,7 +98,7 @@ impl Remotes {
         Ok(remotes)
     }
 
-    fn set(&self, source: &str, commit: &mut Commit) {
+    fn save(&self, source: &str, commit: &mut Commit) {
         let Some(RemoteState { q_mgr_id, committed, used, .. }) = self.0.get(source) else { return };
         let mut value = BytesMut::with_capacity(17 + q_mgr_id.len());
         value.put_u8(VERSION);
@@ -118,7 +118,7 @@ fn read_state(mut value: &[u8]) -> Option<RemoteState> {
     Some(RemoteState { q_mgr_id, committed, used, ..RemoteState::default() })
 }
 
-fn note(source: &str, number: u64, expired: &[u32], msg_ids: &[MsgId]) -> Bytes {
+fn encode_note(source: &str, number: u64, expired: &[u32], msg_ids: &[MsgId]) -> Bytes {
     let mut note = BytesMut::with_capacity(16 + source.len() + 4 * expired.len() + 24 * msg_ids.len());
     note.put_u8(NOTE);
     note.put_u8(VERSION);
@@ -162,9 +162,9 @@ impl Core {
         let state = self.remotes.0.entry(source.clone()).or_default();
         (state.q_mgr_id, state.committed) = (q_mgr_id, number);
         state.used = state.used.max(number);
-        state.needs = Some(turn.batch.position());
+        state.after_durable = Some(turn.batch.position());
         let mut commit = Commit::default();
-        self.remotes.set(&source, &mut commit);
+        self.remotes.save(&source, &mut commit);
         turn.batch.commit(commit);
     }
 
@@ -173,58 +173,59 @@ impl Core {
         let RemoteBatch { source, deliveries, msg_ids } = batch;
         let RemoteState { used, refusals: mut earlier, .. } = self.remote_state(&source);
         let (number, mut refusals, mut reports) = (used + 1, BTreeMap::new(), Vec::new());
-        let mut handed_over = HandedOver { needs: turn.batch.position(), ..HandedOver::default() };
+        let mut result = TransferResult { after_durable: turn.batch.position(), ..TransferResult::default() };
         let unit = turn.batch.new_unit();
-        for handed in &deliveries {
+        for transfer in &deliveries {
             self.area.defer_refusals();
-            let went = self.deliver_remote(handed, unit, &mut reports, turn);
+            let disposition = self.deliver_remote(transfer, unit, &mut reports, turn);
             // A refused batch is offered again with the same keys, but a backed-out batch gets new keys.
-            let (TakenKey(key), now) = (handed.key, self.area.take_refusals());
+            let (MessageKey(key), now) = (transfer.key, self.area.take_refusals());
             let refused = Some(now).filter(|now| *now != DeferredRefusals::default());
             refusals.extend(earlier.remove(&key).or(refused).map(|refused| (key, refused)));
-            match went {
-                Ok(went) => handed_over.count(went),
-                Err(refusal) => handed_over.refused.push(refusal.of_message(handed.key)),
+            match disposition {
+                Ok(disposition) => result.count(disposition),
+                Err(refusal) => result.refused.push(refusal.for_message(transfer.key)),
             }
         }
         self.remotes.0.entry(source.clone()).or_default().refusals = refusals;
-        if !handed_over.refused.is_empty() {
+        if !result.refused.is_empty() {
             self.drop_unit(unit, turn);
-            let HandedOver { refused, needs, .. } = handed_over;
-            let handed_over = HandedOver { refused, left: deliveries, needs, ..HandedOver::default() };
-            return PreparedOutcome { number, handed_over, reports: Vec::new() };
+            let TransferResult { refused, after_durable, .. } = result;
+            let result =
+                TransferResult { refused, remaining: deliveries, after_durable, ..TransferResult::default() };
+            return PreparedOutcome { number, result, reports: Vec::new() };
         }
-        let note = note(&source, number, &self.area.unit_expired(unit), &msg_ids);
+        let note = encode_note(&source, number, &self.area.unit_expired(unit), &msg_ids);
         turn.batch.prepare(Prepare { unit, kills: Vec::new(), note });
         let state = self.remotes.0.entry(source).or_default();
-        (state.used, state.needs) = (number, Some(turn.batch.position()));
+        (state.used, state.after_durable) = (number, Some(turn.batch.position()));
         state.prepared = Some(PreparedBatch { number, unit, msg_ids });
-        PreparedOutcome { number, handed_over, reports }
+        PreparedOutcome { number, result, reports }
     }
 
     fn deliver_remote(
         &mut self,
-        handed: &HandOver,
+        transfer: &Transfer,
         unit: UnitId,
         reports: &mut Vec<ReportMessage>,
         turn: &mut Turn,
-    ) -> Result<Went, Refusal> {
+    ) -> Result<Disposition, Refusal> {
         let mut report = |accepted: &Accepted, message: &DeviceMessage, turn: &Turn| {
             reports.extend(intake_report(accepted, message, turn).and_then(|(kind, md, data)| {
                 report_message(turn.qmgr_now(), message.origin_qmgr, kind, &md, &data, md.expiry)
             }));
         };
         let now = turn.mqe_now();
-        let (outcome, message) = match &handed.delivery {
+        let (outcome, message) = match &transfer.delivery {
             Delivery::Device { device, message } => {
                 (self.area.accept(now, device, message, unit, &mut turn.batch), message)
             }
             Delivery::Park { device, message, why } => {
                 let accepted = self.park(device, message, why, unit, turn)?;
-                if self.is_reported(device, &accepted) {
+                if self.reports_parking(device, &accepted) {
                     report(&accepted, message, turn);
                 }
-                return Ok(Went::Parked);
+                return Ok(Disposition::Parked);
             }
             Delivery::Outbox { .. } => {
                 return Err(Refusal::undeliverable(
@@ -237,7 +238,7 @@ impl Core {
                 // a unit of work with the remote one.
                 let Some((device, queue)) = self.tokens.find(&message.queue) else {
                     let what = "the gateway has no queue for messages of this source";
-                    return Err(Refusal::by_reason(
+                    return Err(Refusal::from_reason(
                         Reason::UNKNOWN_OBJECT_NAME,
                         what,
                         RefusedBy::Destination,
@@ -248,16 +249,21 @@ impl Core {
             }
             // The source handles these cases in its own unit of work.
             Delivery::DeadLetter(reason) => {
-                return Ok(Went::of_dead_letter(&crate::core::dead_letter(&handed.original, None, *reason)));
+                return Ok(Disposition::for_dead_letter(&crate::core::dead_letter(
+                    &transfer.original,
+                    None,
+                    *reason,
+                )));
             }
-            Delivery::Discard(_) => return Ok(Went::Discarded),
+            Delivery::Discard(_) => return Ok(Disposition::Discarded),
             Delivery::Undeliverable { reason, why } => {
                 return Err(Refusal::undeliverable(*reason, why));
             }
         };
-        let accepted = outcome.map_err(|undelivered| Refusal::of(&undelivered, RefusedBy::Destination))?;
+        let accepted =
+            outcome.map_err(|undelivered| Refusal::from_undelivered(&undelivered, RefusedBy::Destination))?;
         report(&accepted, message, turn);
-        Ok(Went::Moved)
+        Ok(Disposition::Moved)
     }
 
     /// Resets a source whose queue manager was replaced. A prepared batch is committed, because the old queue
@@ -282,20 +288,20 @@ impl Core {
         let Some(PreparedBatch { unit, .. }) = state.prepared.take_if(|batch| batch.number == number) else {
             return;
         };
-        state.needs = Some(turn.batch.position());
+        state.after_durable = Some(turn.batch.position());
         let refusals = std::mem::take(&mut state.refusals);
         if committed {
             state.committed = number;
             let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-            self.remotes.set(source, &mut commit);
-            self.make_real(commit, turn);
+            self.remotes.save(source, &mut commit);
+            self.commit_unit(commit, turn);
             refusals.into_values().for_each(|refused| self.area.count_refusals(refused, &mut turn.batch));
         } else {
-            let written = self.area.unit_dropped(unit);
+            let written = self.area.on_rollback(unit);
             turn.batch.back_out(unit, written);
             let mut commit = Commit::default();
             // Store the number, so that it is not reused after a restart.
-            self.remotes.set(source, &mut commit);
+            self.remotes.save(source, &mut commit);
             turn.batch.commit(commit);
         }
     }
@@ -306,9 +312,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn notes_and_states_are_read_as_written() {
+    fn notes_and_states_round_trip() {
         let ids = [MsgId([1; 24]), MsgId([2; 24])];
-        let written = note("hq", 7, &[3, 4], &ids);
+        let written = encode_note("hq", 7, &[3, 4], &ids);
         assert_eq!(read_note(&written), Some(("hq".to_owned(), 7, vec![3, 4], ids.to_vec())));
         assert_eq!(read_note(&written[..written.len() - 1]), None);
         assert_eq!(read_note(b"another kind of note"), None);
@@ -317,7 +323,7 @@ mod tests {
         let mut remotes = Remotes::default();
         remotes.0.insert("hq".to_owned(), state.clone());
         let mut commit = Commit::default();
-        remotes.set("hq", &mut commit);
+        remotes.save("hq", &mut commit);
         let value = commit.changes[0].value.clone().unwrap();
         assert_eq!(read_state(&value), Some(state));
         assert_eq!(read_state(&value[..10]), None);

@@ -1,66 +1,72 @@
-//! Pending reports, dead letters and retries for deleted messages (`mqe::area::Owed`).
+//! Pending reports, dead letters and retries for deleted messages (`mqe::area::PendingReport`).
 //!
 //! Their records are read outside the core and return as commands. Each command puts the new message and
 //! clears the pending entry in one transaction (exactly-once.md#device-to-mq).
 
 use bytes::Bytes;
 use mq_wire::{Feedback, Mqmd, QMgrName, Reason};
-use mqe::area::Owed;
+use mqe::area::PendingReport;
 use mqe::outbox::{EntryKind, OutboxEntry};
 use mqe::{DeviceMessage, DeviceName};
 use qmgr::{ReportKind, ReportMessage, Rights, UnitPut, report_message};
 use store::{BodyRef, Commit, Id, Record, StoreError};
 
-use super::transfer::putter;
+use super::transfer::gateway_putter;
 use crate::core::command::{Command, DeadLetter};
 use crate::core::devices::is_temporary;
-use crate::core::lanes::Lane;
-use crate::core::storage::bodies::Share;
 use crate::core::event_loop::{Core, Turn};
+use crate::core::lanes::Lane;
+use crate::core::storage::bodies::MemoryPermit;
 
 /// The record of a message that has a pending report.
 #[derive(Debug)]
-pub(crate) struct OwedRecord {
+pub(crate) struct PendingReportRecord {
     id: Id,
     device: DeviceName,
-    owed: Owed,
+    owed: PendingReport,
     record: Result<Record, StoreError>,
     /// The memory permit, held until the core has processed the record.
-    _share: Option<Share>,
+    _permit: Option<MemoryPermit>,
 }
 
-impl OwedRecord {
+impl PendingReportRecord {
     #[cfg(test)]
     pub(in crate::core) fn new(
         id: Id,
         device: DeviceName,
-        owed: Owed,
+        owed: PendingReport,
         record: Result<Record, StoreError>,
     ) -> Self {
-        Self { id, device, owed, record, _share: None }
+        Self { id, device, owed, record, _permit: None }
     }
 }
 
 /// The expiry passed on from a message that has already expired, in tenths of a second. It is one minute, so
 /// that the report does not expire immediately.
-pub(crate) const EXPIRED: i32 = 600;
+pub(crate) const FALLBACK_EXPIRY: i32 = 600;
 
 impl Core {
     /// Spawns a job that reads the message for a pending report.
-    pub(in crate::core) fn owed_later(&self, id: Id, device: DeviceName, owed: Owed, body: BodyRef) {
+    pub(in crate::core) fn read_for_pending_report(
+        &self,
+        id: Id,
+        device: DeviceName,
+        owed: PendingReport,
+        body: BodyRef,
+    ) {
         let (sender, bodies) = (self.sender(), self.wiring.bodies.clone());
         self.wiring.tasks.spawn_job("reader for a pending report", async move {
-            let share = bodies.share(mqe::frame::FRAME_BYTES_MAX).await;
+            let permit = bodies.acquire(mqe::frame::FRAME_BYTES_MAX).await;
             let record = crate::core::read(body).await;
-            let owed = Box::new(OwedRecord { id, device, owed, record, _share: share });
+            let owed = Box::new(PendingReportRecord { id, device, owed, record, _permit: permit });
             // If the service is stopping, the report is still pending at the next start.
-            let _ = sender.send(Lane::Complete, Command::Owed { owed }).await;
+            let _ = sender.send(Lane::Complete, Command::PendingReport { owed }).await;
         });
     }
 
     /// Sends a pending report, dead letter or retry. If that fails, it stays pending.
-    pub(in crate::core) fn pay(&mut self, owed: OwedRecord, turn: &mut Turn) {
-        let OwedRecord { id, device, owed, record, .. } = owed;
+    pub(in crate::core) fn send_pending_report(&mut self, owed: PendingReportRecord, turn: &mut Turn) {
+        let PendingReportRecord { id, device, owed, record, .. } = owed;
         let message = record.map_err(|error| error.to_string()).and_then(|record| {
             let Record { envelope, body, file, .. } = record;
             DeviceMessage::from_envelope(&envelope, body)
@@ -71,11 +77,11 @@ impl Core {
             Ok(message) => message,
             Err(error) => {
                 let what = format!("message {id} of device {device}, with pending {owed:?}: {error}");
-                self.damaged(id, what);
-                return self.area.unpaid(id, turn.now.instant);
+                self.record_damaged(id, what);
+                return self.area.report_failed(id, turn.now.instant);
             }
         };
-        if owed == Owed::Copies {
+        if owed == PendingReport::Copies {
             self.space.needs_measuring |= message.file.is_some();
             return self.area.fan_out(
                 turn.mqe_now(),
@@ -87,45 +93,45 @@ impl Core {
         }
         let unit = turn.batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        if let Err(reason) = self.put_owed(&device, message, owed, &mut commit, turn) {
+        if let Err(reason) = self.put_pending_report(&device, message, owed, &mut commit, turn) {
             tracing::warn!(%device, %id, ?owed, %reason, "cannot put a pending report or dead letter yet");
             self.drop_unit(unit, turn);
             self.pending_refused = Some((id, reason));
-            return self.area.unpaid(id, turn.now.instant);
+            return self.area.report_failed(id, turn.now.instant);
         }
         self.pending_refused.take_if(|(refused, _)| *refused == id);
-        if self.area.paid(id, &mut commit) {
-            self.make_real(commit, turn);
+        if self.area.report_sent(id, &mut commit) {
+            self.commit_unit(commit, turn);
         } else {
             self.drop_unit(unit, turn);
         }
     }
 
-    fn put_owed(
+    fn put_pending_report(
         &mut self,
         device: &DeviceName,
         message: DeviceMessage,
-        owed: Owed,
+        owed: PendingReport,
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
-        let left = message.to_mq(turn.now.wall_ms);
-        let md = left.unwrap_or_else(|| Mqmd { expiry: EXPIRED, ..message.descriptor.clone() });
-        let (md, data) = message.joined(md);
+        let unexpired = message.to_mq(turn.now.wall_ms);
+        let md = unexpired.unwrap_or_else(|| Mqmd { expiry: FALLBACK_EXPIRY, ..message.descriptor.clone() });
+        let (md, data) = message.to_mq_with_descriptor(md);
         let kind = match owed {
-            Owed::Delivered => ReportKind::Delivery,
-            Owed::Expired => ReportKind::Expiration,
-            Owed::DeadLetter(reason) => {
+            PendingReport::Delivered => ReportKind::Delivery,
+            PendingReport::Expired => ReportKind::Expiration,
+            PendingReport::DeadLetter(reason) => {
                 let (queue, q_mgr) = message.address(device);
                 let DeviceMessage { file, origin_qmgr, .. } = message;
                 let dead = DeadLetter { reason, queue, q_mgr, md, body: data, file };
-                return self.dead_letter_of(device, origin_qmgr, dead, commit, turn);
+                return self.dead_letter_to_origin(device, origin_qmgr, dead, commit, turn);
             }
-            Owed::Displaced => ReportKind::Exception(Feedback(Reason::Q_FULL.0)),
-            Owed::Copies => return Ok(()),
-            Owed::Again => return self.put_again(device, message, (md, data), commit, turn),
+            PendingReport::Displaced => ReportKind::Exception(Feedback(Reason::Q_FULL.0)),
+            PendingReport::Copies => return Ok(()),
+            PendingReport::Again => return self.retry_put(device, message, (md, data), commit, turn),
         };
-        if let (Some(source), Some(unit)) = (self.source_of(&message.origin_qmgr), commit.unit) {
+        if let (Some(source), Some(unit)) = (self.source_for(&message.origin_qmgr), commit.unit) {
             let this = message.origin_qmgr;
             let Some(report) = report_message(turn.qmgr_now(), this, kind, &md, &data, md.expiry) else {
                 return Ok(());
@@ -133,13 +139,13 @@ impl Core {
             let ReportMessage { queue, q_mgr, md, body } = report;
             let message = DeviceMessage::from_mq(queue, this, &md, body, turn.now.wall_ms);
             let entry = OutboxEntry { kind: EntryKind::Report, device: Some(*device), q_mgr, message };
-            return self.enter(&source, Some(device), &entry, unit, turn).map(drop);
+            return self.add_outbox_entry(&source, Some(device), &entry, unit, turn).map(drop);
         }
         let (now, expiry) = (turn.qmgr_now(), md.expiry);
         match self.queue_manager.try_report_in_unit(now, kind, (&md, &data), expiry, commit, &mut turn.batch)
         {
             // The report is the only trace of a displaced message, so it must not be dropped.
-            Some(reason) if is_temporary(reason) || owed == Owed::Displaced => Err(reason),
+            Some(reason) if is_temporary(reason) || owed == PendingReport::Displaced => Err(reason),
             _ => Ok(()),
         }
     }
@@ -148,7 +154,7 @@ impl Core {
     ///
     /// The put goes to the queue manager that the message came from or was addressed to, so the message
     /// passes through the transmission queue and the exits again. A permanent refusal makes it a dead letter.
-    fn put_again(
+    fn retry_put(
         &mut self,
         device: &DeviceName,
         message: DeviceMessage,
@@ -157,14 +163,14 @@ impl Core {
         turn: &mut Turn,
     ) -> Result<(), Reason> {
         let (queue, q_mgr) = message.address(device);
-        let source = self.source_of(&message.origin_qmgr).or_else(|| self.source_of(&q_mgr));
+        let source = self.source_for(&message.origin_qmgr).or_else(|| self.source_for(&q_mgr));
         if let (Some(source), Some(unit)) = (source, commit.unit) {
             let message = DeviceMessage { queue, ..message };
             let entry = OutboxEntry { kind: EntryKind::Put, device: None, q_mgr, message };
-            return self.enter(&source, None, &entry, unit, turn).map(drop);
+            return self.add_outbox_entry(&source, None, &entry, unit, turn).map(drop);
         }
         let put = UnitPut { queue, q_mgr, md: md.clone(), body: body.clone() };
-        let (now, putter, file) = (turn.qmgr_now(), putter(Rights::Admin), message.file.clone());
+        let (now, putter, file) = (turn.qmgr_now(), gateway_putter(Rights::Admin), message.file.clone());
         match self.queue_manager.put_in_unit_with_file(now, &putter, put, file, commit, &mut turn.batch) {
             Ok(_) => Ok(()),
             Err(reason) if is_temporary(reason) => Err(reason),
@@ -176,7 +182,7 @@ impl Core {
     }
 
     /// Puts a dead letter for an already stored message to the queue manager that the message came from.
-    pub(in crate::core) fn dead_letter_of(
+    pub(in crate::core) fn dead_letter_to_origin(
         &mut self,
         device: &DeviceName,
         origin: QMgrName,
@@ -184,7 +190,7 @@ impl Core {
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
-        let (Some(source), Some(unit)) = (self.source_of(&origin), commit.unit) else {
+        let (Some(source), Some(unit)) = (self.source_for(&origin), commit.unit) else {
             return self.put_dead_letter(dead, commit, turn);
         };
         let DeadLetter { reason, queue, q_mgr, md, body, file } = dead;
@@ -196,6 +202,6 @@ impl Core {
             q_mgr: QMgrName::BLANK,
             message,
         };
-        self.enter(&source, Some(device), &entry, unit, turn).map(drop)
+        self.add_outbox_entry(&source, Some(device), &entry, unit, turn).map(drop)
     }
 }

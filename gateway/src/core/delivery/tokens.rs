@@ -17,7 +17,7 @@ use store::{Commit, Recovered};
 const PREFIX: &[u8] = b"gT";
 
 /// The prefix of every token. It contains no separator, so that no exit mistakes a token for `QUEUE%DEVICE`.
-const MARK: &str = "REPLYTOKEN";
+const TOKEN_PREFIX: &str = "REPLYTOKEN";
 
 /// The maximum number of tokens. Each uses about 200 bytes of memory.
 const TOKENS_MAX: usize = 100_000;
@@ -29,12 +29,12 @@ pub(crate) fn reply_token(device: &DeviceName, queue: &QName) -> QName {
     for byte in device.trimmed().iter().chain(b" ").chain(queue.trimmed()) {
         hash = (hash ^ u128::from(*byte)).wrapping_mul(0x0000_0000_0100_0000_0000_0000_0000_013B);
     }
-    let mut text = MARK.to_owned();
+    let mut text = TOKEN_PREFIX.to_owned();
     for place in 0..26 {
         const DIGITS: &[u8; 32] = b"0123456789ABCDEFGHIJKLMNOPQRSTUV";
         text.push(char::from(DIGITS[(hash >> (5 * place)) as usize & 31]));
     }
-    QName(Chars::cut(&text))
+    QName(Chars::truncated(&text))
 }
 
 /// Maps each reply token to its device and queue.
@@ -46,7 +46,7 @@ impl Tokens {
     pub(crate) fn recover(recovered: &Recovered) -> Self {
         let ours = recovered.keyed.iter().filter_map(|(key, value)| {
             let token = key.strip_prefix(PREFIX)?;
-            let entry = read(token, value);
+            let entry = decode_entry(token, value);
             if entry.is_none() {
                 tracing::error!(token = %String::from_utf8_lossy(token), "cannot read a reply token");
             }
@@ -88,7 +88,7 @@ impl Tokens {
     }
 }
 
-fn read(token: &[u8], value: &[u8]) -> Option<(QName, (DeviceName, QName))> {
+fn decode_entry(token: &[u8], value: &[u8]) -> Option<(QName, (DeviceName, QName))> {
     let name = |bytes: &[u8]| QName::new(std::str::from_utf8(bytes).ok()?).ok();
     let (length, rest) = value.split_first()?;
     let (device, queue) = rest.split_at_checked(usize::from(*length))?;
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_a_name_without_separators_and_always_the_same() {
+    fn token_is_stable_and_has_no_separators() {
         let (device, queue) = names(1);
         let token = reply_token(&device, &queue);
         assert!(token.is_valid() && token.trimmed().len() == 36, "{token}");
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_survives_a_restart() {
+    fn tokens_survive_restart() {
         let (mut store, recovered) = MemStore::new(None);
         let mut tokens = Tokens::recover(&recovered);
         let (device, queue) = names(1);

@@ -7,27 +7,27 @@ use bytes::{Bytes, BytesMut};
 use mq_wire::{
     Coding, Encoding, Feedback, FormatName, Mqdlh, Mqmd, QMgrName, Reason, ReportOptions, UserId, Writer,
 };
-use mqe::area::{Accepted, Counter, Happened, Undelivered};
+use mqe::area::{Accepted, Counter, TraceEventKind, Undelivered};
 use mqe::{DeviceMessage, DeviceName};
-use qmgr::{Holder, PutContext, Putter, ReportKind, Rights, RouteOutcome, UnitPut};
+use qmgr::{LockOwner, PutContext, Putter, ReportKind, Rights, RouteOutcome, UnitPut};
 use store::{Commit, Id, UnitId};
 
-use super::reports::EXPIRED;
-use crate::core::command::{DeadLetter, Delivery, HandOver, HandedOver, Refused, RefusedBy, TakenKey};
+use super::reports::FALLBACK_EXPIRY;
+use crate::core::command::{DeadLetter, Delivery, MessageKey, Refused, RefusedBy, Transfer, TransferResult};
 use crate::core::event_loop::{Core, Turn};
 
 /// The outcome for a transferred message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::core) enum Went {
+pub(in crate::core) enum Disposition {
     Moved,
     Parked,
     DeadLettered,
     Discarded,
 }
 
-impl Went {
+impl Disposition {
     /// Returns `DeadLettered`, or `Discarded` if the message's report options ask for that.
-    pub(in crate::core) fn of_dead_letter(dead: &DeadLetter) -> Self {
+    pub(in crate::core) fn for_dead_letter(dead: &DeadLetter) -> Self {
         if dead.md.report.contains(ReportOptions::DISCARD_MSG) { Self::Discarded } else { Self::DeadLettered }
     }
 }
@@ -42,12 +42,12 @@ pub(in crate::core) struct Refusal {
 }
 
 impl Refusal {
-    pub(in crate::core) fn of(undelivered: &Undelivered, by: RefusedBy) -> Self {
+    pub(in crate::core) fn from_undelivered(undelivered: &Undelivered, by: RefusedBy) -> Self {
         let (reason, temporary) = (undelivered.reason(), undelivered.is_temporary());
         Self { reason, why: undelivered.to_string(), temporary, by }
     }
 
-    pub(in crate::core) fn by_reason(reason: Reason, what: &str, by: RefusedBy) -> Self {
+    pub(in crate::core) fn from_reason(reason: Reason, what: &str, by: RefusedBy) -> Self {
         let why = format!("{what}: {reason}: {}", reason.meaning().unwrap_or("see the reason code"));
         Self { reason, why, temporary: crate::core::devices::is_temporary(reason), by }
     }
@@ -57,19 +57,19 @@ impl Refusal {
         Self { reason, why: why.to_owned(), temporary: false, by: RefusedBy::Destination }
     }
 
-    pub(in crate::core) fn of_message(self, key: TakenKey) -> Refused {
+    pub(in crate::core) fn for_message(self, key: MessageKey) -> Refused {
         let Self { reason, why, temporary, by } = self;
         Refused { key, reason, why, temporary, by }
     }
 }
 
-impl HandedOver {
-    pub(in crate::core) fn count(&mut self, went: Went) {
-        match went {
-            Went::Moved => self.moved += 1,
-            Went::Parked => self.parked += 1,
-            Went::DeadLettered => self.dead_lettered += 1,
-            Went::Discarded => self.discarded += 1,
+impl TransferResult {
+    pub(in crate::core) fn count(&mut self, disposition: Disposition) {
+        match disposition {
+            Disposition::Moved => self.moved += 1,
+            Disposition::Parked => self.parked += 1,
+            Disposition::DeadLettered => self.dead_lettered += 1,
+            Disposition::Discarded => self.discarded += 1,
         }
     }
 }
@@ -77,86 +77,95 @@ impl HandedOver {
 impl Core {
     /// Transfers locked messages in order, up to the first that is refused. That message and all later ones
     /// stay locked, because nothing may overtake a message whose outcome is undecided.
-    pub(in crate::core) fn hand_over(
+    pub(in crate::core) fn transfer(
         &mut self,
-        holder: Holder,
-        mut deliveries: VecDeque<HandOver>,
+        holder: LockOwner,
+        mut deliveries: VecDeque<Transfer>,
         turn: &mut Turn,
-    ) -> HandedOver {
-        let mut handed_over = HandedOver { needs: turn.batch.position(), ..HandedOver::default() };
+    ) -> TransferResult {
+        let mut result = TransferResult { after_durable: turn.batch.position(), ..TransferResult::default() };
         let unit = turn.batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        while let Some(handed) = deliveries.front() {
-            let id = Id::from_u64(handed.key.0);
+        while let Some(transfer) = deliveries.front() {
+            let id = Id::from_u64(transfer.key.0);
             // Skip a message that has lost its lock: an application may have retrieved it, so it would be
             // duplicated.
             if self.queue_manager.is_locked(holder, id) {
-                match self.deliver(handed, unit, &mut commit, turn) {
-                    Ok(went) => {
-                        handed_over.count(went);
-                        self.trace_undelivered(handed, went);
+                match self.deliver(transfer, unit, &mut commit, turn) {
+                    Ok(disposition) => {
+                        result.count(disposition);
+                        self.trace_undelivered(transfer, disposition);
                         self.queue_manager.take_locked(holder, &[id], &mut commit);
                     }
                     Err(refusal) => {
-                        handed_over.refused.push(refusal.of_message(handed.key));
+                        result.refused.push(refusal.for_message(transfer.key));
                         break;
                     }
                 }
             }
             deliveries.pop_front();
         }
-        self.make_real(commit, turn);
-        HandedOver { left: deliveries, ..handed_over }
+        self.commit_unit(commit, turn);
+        TransferResult { remaining: deliveries, ..result }
     }
 
     /// Records a dead-lettered or discarded message in the message history.
-    fn trace_undelivered(&mut self, handed: &HandOver, went: Went) {
-        let (Delivery::DeadLetter(reason) | Delivery::Discard(reason)) = handed.delivery else { return };
-        let happened = match went {
-            Went::DeadLettered => Happened::Ended(Counter::DeadLettered, Happened::reason(reason)),
-            _ => Happened::Discarded(Happened::reason(reason)),
+    fn trace_undelivered(&mut self, transfer: &Transfer, disposition: Disposition) {
+        let (Delivery::DeadLetter(reason) | Delivery::Discard(reason)) = transfer.delivery else { return };
+        let happened = match disposition {
+            Disposition::DeadLettered => {
+                TraceEventKind::Ended(Counter::DeadLettered, TraceEventKind::reason(reason))
+            }
+            _ => TraceEventKind::Discarded(TraceEventKind::reason(reason)),
         };
-        self.area
-            .note_undelivered(&crate::core::dead_letter(&handed.original, None, reason).md.msg_id, happened);
+        self.area.note_undelivered(
+            &crate::core::dead_letter(&transfer.original, None, reason).md.msg_id,
+            happened,
+        );
     }
 
     fn deliver(
         &mut self,
-        handed: &HandOver,
+        transfer: &Transfer,
         unit: UnitId,
         commit: &mut Commit,
         turn: &mut Turn,
-    ) -> Result<Went, Refusal> {
-        let HandOver { original, file, delivery, .. } = handed;
+    ) -> Result<Disposition, Refusal> {
+        let Transfer { original, file, delivery, .. } = transfer;
         match delivery {
-            Delivery::Device { device, message } => self.device_in_unit(device, message, unit, commit, turn),
+            Delivery::Device { device, message } => {
+                self.deliver_to_device(device, message, unit, commit, turn)
+            }
             Delivery::Park { device, message, why } => {
                 let accepted = self.park(device, message, why, unit, turn)?;
-                if self.is_reported(device, &accepted) {
+                if self.reports_parking(device, &accepted) {
                     self.report_accepted(&accepted, message, commit, turn);
                 }
-                Ok(Went::Parked)
+                Ok(Disposition::Parked)
             }
             Delivery::Outbox { source, message } => self
                 .redrive_to_outbox(source, message, unit, turn)
-                .map(|()| Went::Moved)
-                .map_err(|reason| Refusal::by_reason(reason, "the outbox", RefusedBy::Destination)),
-            Delivery::Queue { message } => self.own_queue(message, unit, commit, turn),
+                .map(|()| Disposition::Moved)
+                .map_err(|reason| Refusal::from_reason(reason, "the outbox", RefusedBy::Destination)),
+            Delivery::Queue { message } => self.deliver_to_own_queue(message, unit, commit, turn),
             Delivery::Undeliverable { reason, why } => Err(Refusal::undeliverable(*reason, why)),
             Delivery::DeadLetter(reason) | Delivery::Discard(reason) => {
                 let dead = crate::core::dead_letter(original, file.clone(), *reason);
-                if matches!(delivery, Delivery::Discard(_)) || Went::of_dead_letter(&dead) == Went::Discarded
+                if matches!(delivery, Delivery::Discard(_))
+                    || Disposition::for_dead_letter(&dead) == Disposition::Discarded
                 {
-                    let refused =
-                        |reason| Refusal::by_reason(reason, "its exception report", RefusedBy::ReportQueues);
+                    let refused = |reason| {
+                        Refusal::from_reason(reason, "its exception report", RefusedBy::ReportQueues)
+                    };
                     return self
                         .report_discarding(&dead, commit, turn)
-                        .map(|()| Went::Discarded)
+                        .map(|()| Disposition::Discarded)
                         .map_err(refused);
                 }
-                let refused =
-                    |reason| Refusal::by_reason(reason, "the dead-letter queue", RefusedBy::DeadLetterQueue);
-                self.put_dead_letter(dead, commit, turn).map(|()| Went::DeadLettered).map_err(refused)
+                let refused = |reason| {
+                    Refusal::from_reason(reason, "the dead-letter queue", RefusedBy::DeadLetterQueue)
+                };
+                self.put_dead_letter(dead, commit, turn).map(|()| Disposition::DeadLettered).map_err(refused)
             }
         }
     }
@@ -172,10 +181,10 @@ impl Core {
     ) -> Result<Accepted, Refusal> {
         let parked = self.area.park(turn.mqe_now(), device, message, unit, &mut turn.batch);
         if parked.is_ok() && self.is_own_name(device) {
-            self.lasting.parked_why = Some(why.to_owned());
+            self.process.last_park_reason = Some(why.to_owned());
         }
         parked.map_err(|undelivered| {
-            let refusal = Refusal::of(&undelivered, RefusedBy::Park);
+            let refusal = Refusal::from_undelivered(&undelivered, RefusedBy::Park);
             // A name that may enrol itself is unknown only until the enrolment rate limit admits it.
             let enrols_later = self.area.device(device).is_none() && self.area.may_enrol(device);
             let is_full = matches!(undelivered, Undelivered::ParkFull { .. });
@@ -183,26 +192,26 @@ impl Core {
         })
     }
 
-    fn device_in_unit(
+    fn deliver_to_device(
         &mut self,
         device: &DeviceName,
         message: &DeviceMessage,
         unit: UnitId,
         commit: &mut Commit,
         turn: &mut Turn,
-    ) -> Result<Went, Refusal> {
+    ) -> Result<Disposition, Refusal> {
         match self.area.accept(turn.mqe_now(), device, message, unit, &mut turn.batch) {
             Ok(accepted) => {
                 self.report_accepted(&accepted, message, commit, turn);
-                Ok(Went::Moved)
+                Ok(Disposition::Moved)
             }
-            Err(undelivered) => Err(Refusal::of(&undelivered, RefusedBy::Destination)),
+            Err(undelivered) => Err(Refusal::from_undelivered(&undelivered, RefusedBy::Destination)),
         }
     }
 
     /// Returns whether parking a message generates a report. A message parked under the gateway's own name
     /// has not arrived yet, so it gets its COA when it is put again.
-    pub(in crate::core) fn is_reported(&self, parked_for: &DeviceName, accepted: &Accepted) -> bool {
+    pub(in crate::core) fn reports_parking(&self, parked_for: &DeviceName, accepted: &Accepted) -> bool {
         *accepted == Accepted::Expired || !self.is_own_name(parked_for)
     }
 
@@ -222,17 +231,17 @@ impl Core {
     /// Delivers a message addressed to the gateway itself: to a device if the queue is a reply token, and
     /// otherwise to a local queue of the embedded queue manager. Remote queues are refused, because the
     /// message could loop back here forever.
-    fn own_queue(
+    fn deliver_to_own_queue(
         &mut self,
         message: &DeviceMessage,
         unit: UnitId,
         commit: &mut Commit,
         turn: &mut Turn,
-    ) -> Result<Went, Refusal> {
-        let refused = |reason| Refusal::by_reason(reason, "a queue of the gateway", RefusedBy::Destination);
+    ) -> Result<Disposition, Refusal> {
+        let refused = |reason| Refusal::from_reason(reason, "a queue of the gateway", RefusedBy::Destination);
         if let Some((device, queue)) = self.tokens.find(&message.queue) {
             let message = DeviceMessage { queue, ..message.clone() };
-            return self.device_in_unit(&device, &message, unit, commit, turn);
+            return self.deliver_to_device(&device, &message, unit, commit, turn);
         }
         let route = self.queue_manager.explain_route(message.queue, QMgrName::BLANK);
         match route.outcome {
@@ -242,22 +251,22 @@ impl Core {
         }
         let Some((md, body)) = message.to_mq_with_properties(turn.now.wall_ms) else {
             self.report_accepted(&Accepted::Expired, message, commit, turn);
-            return Ok(Went::Discarded);
+            return Ok(Disposition::Discarded);
         };
         self.queue_manager
             .may_put_for(md.user_identifier, message.queue, QMgrName::BLANK)
             .map_err(refused)?;
         let put = UnitPut { queue: message.queue, q_mgr: QMgrName::BLANK, md, body };
-        let putter = putter(Rights::Device);
+        let putter = gateway_putter(Rights::Device);
         let (now, file) = (turn.qmgr_now(), message.file.clone());
         self.queue_manager
             .put_in_unit_with_file(now, &putter, put, file, commit, &mut turn.batch)
             .map_err(refused)
-            .map(|_| Went::Moved)
+            .map(|_| Disposition::Moved)
     }
 
     /// Commits a unit, and notifies the queue manager, the device store and the outbox.
-    pub(in crate::core) fn make_real(&mut self, mut commit: Commit, turn: &mut Turn) {
+    pub(in crate::core) fn commit_unit(&mut self, mut commit: Commit, turn: &mut Turn) {
         let Some(unit) = commit.unit else { return };
         self.area.seal_unit(turn.mqe_now(), unit, &mut commit);
         if commit.kills.is_empty() && commit.changes.is_empty() {
@@ -265,10 +274,10 @@ impl Core {
             return;
         }
         turn.batch.commit(commit);
-        self.queue_manager.unit_is_real(turn.qmgr_now(), unit, &mut turn.batch, &mut turn.mq);
-        self.area.unit_is_real(turn.mqe_now(), unit, &mut turn.batch, &mut turn.area);
-        let touched = self.outbox.unit_is_real(unit);
-        self.ring(touched);
+        self.queue_manager.on_commit(turn.qmgr_now(), unit, &mut turn.batch, &mut turn.mq);
+        self.area.on_commit(turn.mqe_now(), unit, &mut turn.batch, &mut turn.area);
+        let touched = self.outbox.on_commit(unit);
+        self.wake_outboxes(touched);
     }
 
     /// Puts a dead letter in a unit, with the exception report if one is requested (MQRO_EXCEPTION). With
@@ -283,7 +292,7 @@ impl Core {
             return self.report_discarding(&dead, commit, turn);
         }
         let (md, body, feedback) = (dead.md.clone(), dead.body.clone(), Feedback(dead.reason.0));
-        self.letter(dead, commit, turn)?;
+        self.put_dead_letter_only(dead, commit, turn)?;
         // Put the report second: if the dead letter is refused, the message stays and there is nothing to
         // report.
         let now = turn.qmgr_now();
@@ -309,14 +318,14 @@ impl Core {
 
     /// Puts a dead letter without a report, and records for `status` whether the dead-letter queue accepted
     /// it.
-    pub(in crate::core) fn letter(
+    pub(in crate::core) fn put_dead_letter_only(
         &mut self,
         dead: DeadLetter,
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
         let outcome = self.try_dead_letter(dead, commit, turn);
-        self.letters_refused = outcome.err();
+        self.dead_letter_refusal = outcome.err();
         outcome
     }
 
@@ -333,7 +342,7 @@ impl Core {
         };
         let (md, body) = dead_letter_message(&dead, turn.now.wall_ms);
         let (put, file) = (UnitPut { queue, q_mgr: QMgrName::BLANK, md, body }, dead.file);
-        let (now, putter) = (turn.qmgr_now(), putter(Rights::Admin));
+        let (now, putter) = (turn.qmgr_now(), gateway_putter(Rights::Admin));
         let put = self.queue_manager.put_in_unit_with_file(now, &putter, put, file, commit, &mut turn.batch);
         put.map(|_| ())
     }
@@ -351,17 +360,17 @@ pub(super) fn intake_report(
         Accepted::Expired => ReportKind::Expiration,
     };
     kind.is_wanted(&message.descriptor).then(|| {
-        let expiry = message.to_mq(turn.now.wall_ms).map_or(EXPIRED, |md| md.expiry);
-        let (md, data) = message.joined(Mqmd { expiry, ..message.descriptor.clone() });
+        let expiry = message.to_mq(turn.now.wall_ms).map_or(FALLBACK_EXPIRY, |md| md.expiry);
+        let (md, data) = message.to_mq_with_descriptor(Mqmd { expiry, ..message.descriptor.clone() });
         (kind, md, data)
     })
 }
 
 /// Returns the identity for the gateway's own puts, which keep the originator's context.
-pub(in crate::core) fn putter(rights: Rights) -> Putter {
+pub(in crate::core) fn gateway_putter(rights: Rights) -> Putter {
     Putter {
         user: UserId::BLANK,
-        appl_name: mq_wire::ApplName::cut(APPL_NAME),
+        appl_name: mq_wire::ApplName::truncated(APPL_NAME),
         appl_type: mq_wire::ApplType::UNIX,
         rights,
         context: PutContext::SetAll,
@@ -371,11 +380,11 @@ pub(in crate::core) fn putter(rights: Rights) -> Putter {
 /// Returns the descriptor and data of a dead letter: the original message with an MQDLH prepended, and the
 /// format and coding set to match.
 pub(crate) fn dead_letter_message(dead: &DeadLetter, wall_ms: u64) -> (Mqmd, Bytes) {
-    dead_letter_by(APPL_NAME, dead, wall_ms)
+    dead_letter_message_as(APPL_NAME, dead, wall_ms)
 }
 
 /// Like [`dead_letter_message`], with `appl_name` as the putting application.
-pub(crate) fn dead_letter_by(appl_name: &str, dead: &DeadLetter, wall_ms: u64) -> (Mqmd, Bytes) {
+pub(crate) fn dead_letter_message_as(appl_name: &str, dead: &DeadLetter, wall_ms: u64) -> (Mqmd, Bytes) {
     let DeadLetter { reason, queue, q_mgr, md, body, .. } = dead;
     let (put_date, put_time) = qmgr::put_date_time(wall_ms);
     let header = Mqdlh {
@@ -386,7 +395,7 @@ pub(crate) fn dead_letter_by(appl_name: &str, dead: &DeadLetter, wall_ms: u64) -
         ccsid: md.ccsid,
         format: md.format,
         put_appl_type: mq_wire::ApplType::UNIX,
-        put_appl_name: mq_wire::ApplName::cut(appl_name),
+        put_appl_name: mq_wire::ApplName::truncated(appl_name),
         put_date,
         put_time,
         ..Mqdlh::default()

@@ -4,7 +4,7 @@ use mq_wire::Reason;
 use mqe::area::{Counter, Step, WillId};
 use mqe::frame::Put;
 use mqe::{ConnId, DeviceName, Incarnation, RequestId, Uid};
-use store::{Commit, Position, Room};
+use store::{Commit, DiskSpace, Position};
 use tokio::sync::oneshot;
 
 use super::is_temporary;
@@ -25,7 +25,7 @@ pub(crate) enum HostedCommand {
     /// Requests the wills that are due.
     DueWills { answer: oneshot::Sender<Vec<(WillId, DeviceName, Put)>> },
     /// Requests the wills that must be processed before a device's new connection publishes.
-    OwedWills { device: DeviceName, answer: oneshot::Sender<Vec<(WillId, DeviceName, Put)>> },
+    PendingWills { device: DeviceName, answer: oneshot::Sender<Vec<(WillId, DeviceName, Put)>> },
     /// A will that has run through the exits. Unless `can_wait` is set, a full queue makes it a dead letter.
     Will { will: WillId, put: Box<DevicePut>, can_wait: bool },
     /// QoS 0 publications that got BUSY, or would get it. They are put or dead-lettered now.
@@ -57,10 +57,10 @@ impl Core {
                 }
             }
             HostedCommand::Refused { device, what, why } => {
-                self.inspector.refusals.note_of(device, what, &why);
+                self.inspector.refusals.record(device, what, &why);
             }
             HostedCommand::DueWills { answer } => reply(answer, self.area.take_due_wills(turn.now.wall_ms)),
-            HostedCommand::OwedWills { device, answer } => reply(answer, self.area.owed_wills(&device)),
+            HostedCommand::PendingWills { device, answer } => reply(answer, self.area.pending_wills(&device)),
             HostedCommand::Will { will, put, can_wait } => {
                 if self.area.has_will(will) {
                     self.put_unacknowledged(*put, Some(will), can_wait, turn);
@@ -91,8 +91,8 @@ impl Core {
     /// pending instead.
     fn put_unacknowledged(&mut self, put: DevicePut, will: Option<WillId>, can_wait: bool, turn: &mut Turn) {
         let DevicePut { device, mut body, mut terms, .. } = put;
-        if self.store.room() == Room::Short {
-            (body, terms.letter) = (Err(Reason::MEDIUM_FULL), None);
+        if self.store.room() == DiskSpace::Short {
+            (body, terms.dead_letter) = (Err(Reason::MEDIUM_FULL), None);
         }
         let mut written = self.write_or_dead_letter(device, body, &mut terms, can_wait, turn);
         let Err(reason) = written.outcome else {
@@ -100,7 +100,7 @@ impl Core {
             self.area.count_puts(&device, Counter::PutTaken, 1, &mut written.commit);
             return self.commit_put(device, written, turn);
         };
-        self.discard(&written, turn);
+        self.discard_put(&written, turn);
         if can_wait && is_temporary(reason) {
             return;
         }

@@ -7,7 +7,7 @@ use std::time::Instant;
 use mq_wire::QMgrName;
 use mqe::peer::{Answer, Request};
 use mqe::{ConnId, DeviceName};
-use store::{BodyRef, Id, Place, Position};
+use store::{BodyRef, Id, Location, Position};
 use tokio::sync::oneshot;
 
 use crate::core::event_loop::{Core, Turn, reply};
@@ -19,7 +19,7 @@ const PROBLEMS_MAX: usize = 10;
 /// The requests of one round.
 type Round<B> = Vec<(DeviceName, Request<B>)>;
 /// A reply channel for a value that may be sent once the accompanying position is durable.
-type WhenDurable<T> = oneshot::Sender<(T, Position)>;
+type DurableReply<T> = oneshot::Sender<(T, Position)>;
 
 /// A command from the task of a link between gateways.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub(crate) enum PeerCommand {
     /// Responds when there are requests to send to the peer.
     Wait { peer: QMgrName, answer: oneshot::Sender<()> },
     /// Requests the next round to send to the peer.
-    Next { peer: QMgrName, answer: WhenDurable<Round<BodyRef>> },
+    Next { peer: QMgrName, answer: DurableReply<Round<BodyRef>> },
     /// The peer's responses to a round.
     Answered { peer: QMgrName, answers: Vec<(DeviceName, Answer)> },
     /// The link to the peer has closed.
@@ -37,7 +37,7 @@ pub(crate) enum PeerCommand {
         peer: QMgrName,
         link: ConnId,
         requests: Vec<(DeviceName, Request)>,
-        answer: WhenDurable<Vec<Answer>>,
+        answer: DurableReply<Vec<Answer>>,
     },
 }
 
@@ -45,13 +45,13 @@ pub(crate) enum PeerCommand {
 #[derive(Debug, Default)]
 pub(in crate::core) struct Links {
     idle: BTreeMap<QMgrName, oneshot::Sender<()>>,
-    ready: Vec<Ready>,
+    ready: Vec<PendingReply>,
 }
 
 #[derive(Debug)]
-enum Ready {
-    Round(WhenDurable<Round<BodyRef>>, Round<(Id, Place)>),
-    Answers(WhenDurable<Vec<Answer>>, Vec<Answer>),
+enum PendingReply {
+    Round(DurableReply<Round<BodyRef>>, Round<(Id, Location)>),
+    Answers(DurableReply<Vec<Answer>>, Vec<Answer>),
 }
 
 impl Core {
@@ -60,9 +60,14 @@ impl Core {
         match command {
             PeerCommand::Wait { peer, answer } => drop(self.links.idle.insert(peer, answer)),
             PeerCommand::Next { peer, answer } => {
-                let round =
-                    self.area.next_requests(now, peer, |device| self.outbox.holds(device), batch, out);
-                self.links.ready.push(Ready::Round(answer, round));
+                let round = self.area.next_requests(
+                    now,
+                    peer,
+                    |device| self.outbox.has_entries_for(device),
+                    batch,
+                    out,
+                );
+                self.links.ready.push(PendingReply::Round(answer, round));
             }
             PeerCommand::Answered { peer, answers } => {
                 for (device, answer) in answers {
@@ -75,20 +80,20 @@ impl Core {
             PeerCommand::Ended { peer, trouble } => self.area.link_ended(now, peer, trouble.as_deref()),
             PeerCommand::Requests { peer, link, requests, answer } => {
                 let answers = self.area.peer_requests(now, (peer, link), requests, batch, out);
-                self.links.ready.extend(answers.map(|answers| Ready::Answers(answer, answers)));
+                self.links.ready.extend(answers.map(|answers| PendingReply::Answers(answer, answers)));
             }
         }
     }
 
     /// Wakes links that have work, and sends the pending responses. Called after each submit, so at least
     /// once a second, with the latest position.
-    pub(in crate::core) fn give_to_links(&mut self, now: Instant, newest: Position) {
+    pub(in crate::core) fn reply_to_links(&mut self, now: Instant, newest: Position) {
         let has_work = |peer: &QMgrName, _: &mut _| self.area.peer_due(*peer).is_some_and(|at| at <= now);
         self.links.idle.extract_if(.., has_work).for_each(|(_, answer)| reply(answer, ()));
         for ready in self.links.ready.drain(..) {
             match ready {
-                Ready::Answers(answer, answers) => reply(answer, (answers, newest)),
-                Ready::Round(answer, round) => {
+                PendingReply::Answers(answer, answers) => reply(answer, (answers, newest)),
+                PendingReply::Round(answer, round) => {
                     let round = round.into_iter().map(|(device, request)| {
                         let Ok(request) =
                             request.try_map(|(id, place)| Ok::<_, Infallible>(self.store.body(id, place)));
@@ -142,7 +147,7 @@ impl Core {
 
     /// Returns the stalled moves as problems for `status`.
     pub(in crate::core) fn move_problems(&self) -> impl Iterator<Item = String> {
-        self.area.troubled_moves().take(PROBLEMS_MAX).map(|(device, view)| {
+        self.area.stalled_moves().take(PROBLEMS_MAX).map(|(device, view)| {
             let (state, why) = (view.role.name(), view.trouble.unwrap_or_default());
             format!("device {device} ({state}) is waiting for gateway {}: {why}", view.peer)
         })

@@ -11,8 +11,8 @@ use mqe::frame::{ErrorCode, Frame, Hello, Put};
 use mqe::{ConnId, DeviceId, DeviceName};
 use serde_json::{Value, json};
 
-use super::rights::{At, Rules, TopicRules};
-use crate::audit::{Entry, Who};
+use super::rights::{QueueLocation, Rules, TopicRules};
+use crate::audit::{Actor, Entry};
 use crate::core::command::{DeviceLogin, DevicePutBody};
 use crate::core::event_loop::{Core, Turn};
 use crate::report::{
@@ -20,8 +20,8 @@ use crate::report::{
 };
 
 /// A sentence for each completed action, or the reason why nothing was done.
-type Done = Result<Vec<String>, String>;
-type Tokens = Vec<(DeviceId, TokenDigest)>;
+type ActionResult = Result<Vec<String>, String>;
+type TokenDigests = Vec<(DeviceId, TokenDigest)>;
 
 impl Core {
     pub(in crate::core) fn device_hello(&mut self, conn: ConnId, login: DeviceLogin, turn: &mut Turn) {
@@ -31,7 +31,7 @@ impl Core {
         if self.area.login(turn.mqe_now(), (conn, request), &hello, caller, &mut turn.batch, &mut turn.area) {
             let will = join.as_ref().and_then(|join| join.will.as_ref());
             let may_put = |(will, _): &(Put, u32)| {
-                self.rules(&device).may_put(&will.queue, self.at(will.queue_manager))
+                self.rules(&device).may_put(&will.queue, self.classify_queue_manager(will.queue_manager))
             };
             // A will for `QUEUE%DEVICE` is checked only when it is due, because the exits resolve its
             // destination.
@@ -45,8 +45,8 @@ impl Core {
                 self.area.hello(conn, request, &hello, &mut turn.batch, &mut turn.area);
             }
         }
-        self.inspector.refusals.note_answer(device, conn, &turn.area[before..]);
-        self.welcome_at_once(turn, before);
+        self.inspector.refusals.record_login_outcome(device, conn, &turn.area[before..]);
+        self.send_welcome_early(turn, before);
     }
 
     pub(crate) fn accepts_credentials(&self, hello: &Hello, caller: Caller) -> bool {
@@ -54,7 +54,7 @@ impl Core {
     }
 
     pub(super) fn rules(&self, device: &DeviceName) -> &Rules {
-        self.wiring.device_rights.of_class(self.area.classes().index_of(device))
+        self.wiring.device_rights.for_class(self.area.classes().index_of(device))
     }
 
     pub(crate) fn topic_rules(&self, device: &DeviceName) -> Arc<TopicRules> {
@@ -62,7 +62,7 @@ impl Core {
     }
 
     /// Resolves a device id or MQ name that an operator entered.
-    pub(in crate::core) fn device_named(&self, text: &str) -> Result<DeviceName, String> {
+    pub(in crate::core) fn resolve_device(&self, text: &str) -> Result<DeviceName, String> {
         let id = parse_id(text)?;
         match self.area.id_of(&id.name()) {
             Some(bound) if bound != id && id != id.name().into() => {
@@ -73,8 +73,8 @@ impl Core {
     }
 
     pub(crate) fn identity(&self, text: &str) -> Result<DeviceIdentity, Problem> {
-        let name = self.device_named(text).map_err(Problem::malformed)?;
-        let view = self.area.device(&name).ok_or_else(|| self.no_device(&name))?;
+        let name = self.resolve_device(text).map_err(Problem::malformed)?;
+        let view = self.area.device(&name).ok_or_else(|| self.unknown_device_error(&name))?;
         let protocol = match self.area.hosted_session(&name) {
             Some((Protocol::Http, _)) => Some("http"),
             Some(_) => Some("mqtt"),
@@ -101,7 +101,7 @@ impl Core {
 
     /// Binds a device to an id, and returns notes on its MQ address for the operator.
     fn bind(&mut self, id: DeviceId, turn: &mut Turn) -> Result<String, String> {
-        self.area.bind_id(id, &mut turn.batch).map_err(said)?;
+        self.area.bind_id(id, &mut turn.batch).map_err(error_text)?;
         let name = id.name();
         let address = (id != name.into()).then(|| format!("; its MQ address is {}", self.mq_address(&name)));
         let warning = long_name_warning(id.as_str()).map(|warning| format!("; warning: {warning}"));
@@ -118,27 +118,30 @@ impl Core {
         let rules = self.rules(&device);
         let md = &body.message.descriptor;
         let refuse = |what: &str, why: String| self.not_authorized(device, format!("{what} {why}"));
-        rules.may_put(&body.queue, self.at(body.q_mgr)).map_err(|why| refuse("put to", why))?;
+        rules
+            .may_put(&body.queue, self.classify_queue_manager(body.q_mgr))
+            .map_err(|why| refuse("put to", why))?;
         if body.token.is_none_or(|(token, _)| token != md.reply_to_q) {
-            let may = rules.may_reply_to(&device, &md.reply_to_q, self.at(md.reply_to_q_mgr));
+            let may =
+                rules.may_reply_to(&device, &md.reply_to_q, self.classify_queue_manager(md.reply_to_q_mgr));
             may.map_err(|why| refuse("reply to", why))?;
         }
         Ok(rules.user)
     }
 
     pub(in crate::core) fn not_authorized(&self, device: DeviceName, text: String) -> Reason {
-        self.tell(&Notice { device, kind: NoticeKind::NotAuthorized, text });
+        self.log_notice(&Notice { device, kind: NoticeKind::NotAuthorized, text });
         Reason::NOT_AUTHORIZED
     }
 
     /// Logs and audits the notices that the device store has generated.
-    pub(in crate::core) fn tell_notices(&mut self) {
+    pub(in crate::core) fn log_notices(&mut self) {
         for notice in self.area.take_notices() {
             if notice.kind == NoticeKind::LoginRefused {
                 // The notice has more detail than the response to the device.
-                self.inspector.refusals.note(notice.device, &notice.text);
+                self.inspector.refusals.record_login(notice.device, &notice.text);
             }
-            self.tell(&notice);
+            self.log_notice(&notice);
         }
     }
 
@@ -151,12 +154,12 @@ impl Core {
                 devices: usage.devices,
                 messages: usage.messages,
                 bytes: usage.bytes,
-                fanning_out: self.area.fanning_out(&class.name) as u64,
+                fanning_out: self.area.pending_fan_outs(&class.name) as u64,
             })
             .collect()
     }
 
-    pub(in crate::core) fn may_be_device(&self, device: &DeviceName) -> Result<(), String> {
+    pub(in crate::core) fn check_device_name(&self, device: &DeviceName) -> Result<(), String> {
         if self.is_own_name(device) {
             return Err(format!("{device} is a name of the gateway and cannot be used for a device"));
         }
@@ -165,23 +168,23 @@ impl Core {
 
     /// Checks that a device can be added, and returns its name.
     pub(in crate::core) fn check_addition(&self, text: &str) -> Result<DeviceName, String> {
-        let device = self.device_named(text)?;
-        self.may_be_device(&device)?;
+        let device = self.resolve_device(text)?;
+        self.check_device_name(&device)?;
         match self.area.device(&device) {
-            Some(_) => Err(said(OnboardError::Exists { device })),
+            Some(_) => Err(error_text(OnboardError::Exists { device })),
             None => Ok(device),
         }
     }
 
-    pub(in crate::core) fn add_device(&mut self, text: &str, turn: &mut Turn) -> Done {
+    pub(in crate::core) fn add_device(&mut self, text: &str, turn: &mut Turn) -> ActionResult {
         let device = self.check_addition(text)?;
-        self.area.add_device(device, &mut turn.batch).map_err(said)?;
+        self.area.add_device(device, &mut turn.batch).map_err(error_text)?;
         let added = format!("device {text} is registered{}", self.bind(parse_id(text)?, turn)?);
-        Ok([added].into_iter().chain(self.missing_token(&device)).collect())
+        Ok([added].into_iter().chain(self.missing_token_warning(&device)).collect())
     }
 
     /// Returns a warning if a device cannot log in because it was added without a token.
-    pub(in crate::core) fn missing_token(&self, device: &DeviceName) -> Option<String> {
+    pub(in crate::core) fn missing_token_warning(&self, device: &DeviceName) -> Option<String> {
         let view = self.area.device(device).filter(|_| self.area.requires_token())?;
         let can_enrol = self.area.classes().policy(device).enrolment_key.is_some();
         (view.standing.credential == Credential::None && view.last_seen_ms.is_none() && !can_enrol).then(|| {
@@ -191,12 +194,12 @@ impl Core {
 
     /// Checks a list of initial tokens. Repeating a token is not an error, so that an interrupted list can be
     /// sent again.
-    pub(in crate::core) fn check_enrolment(&self, devices: &[DeviceToken]) -> Result<Tokens, String> {
+    pub(in crate::core) fn check_enrolment(&self, devices: &[DeviceToken]) -> Result<TokenDigests, String> {
         let tokens = self.read_tokens(devices)?;
         for (id, token) in &tokens {
             let device = &id.name();
-            self.may_be_device(device)?;
-            match self.area.standing(device).map(|(_, standing)| standing.credential) {
+            self.check_device_name(device)?;
+            match self.area.access_state(device).map(|(_, standing)| standing.credential) {
                 Ok(Credential::Token(old)) if old != *token => {
                     return Err(format!(
                         "device {device} already has a token; use `devices rotate` to replace it"
@@ -209,18 +212,22 @@ impl Core {
                     ));
                 }
                 Ok(_) | Err(OnboardError::Unknown { .. }) => {}
-                Err(error) => return Err(said(error)),
+                Err(error) => return Err(error_text(error)),
             }
         }
         Ok(tokens)
     }
 
     /// Enrols all of the devices or none.
-    pub(in crate::core) fn enrol_devices(&mut self, devices: &[DeviceToken], turn: &mut Turn) -> Done {
+    pub(in crate::core) fn enrol_devices(
+        &mut self,
+        devices: &[DeviceToken],
+        turn: &mut Turn,
+    ) -> ActionResult {
         let tokens = self.check_enrolment(devices)?;
         for (id, _) in &tokens {
             if self.area.device(&id.name()).is_none() {
-                self.area.add_device(id.name(), &mut turn.batch).map_err(said)?;
+                self.area.add_device(id.name(), &mut turn.batch).map_err(error_text)?;
             }
         }
         self.set_tokens(&tokens, true, "is enrolled", turn)
@@ -232,14 +239,14 @@ impl Core {
         devices: &[DeviceToken],
         at_once: bool,
         turn: &mut Turn,
-    ) -> Done {
+    ) -> ActionResult {
         self.set_tokens(&self.check_rotation(devices)?, !at_once, "has a new token", turn)
     }
 
-    pub(in crate::core) fn check_rotation(&self, devices: &[DeviceToken]) -> Result<Tokens, String> {
+    pub(in crate::core) fn check_rotation(&self, devices: &[DeviceToken]) -> Result<TokenDigests, String> {
         let tokens = self.read_tokens(devices)?;
         for (id, _) in &tokens {
-            self.area.standing(&id.name()).map_err(said)?;
+            self.area.access_state(&id.name()).map_err(error_text)?;
         }
         Ok(tokens)
     }
@@ -249,33 +256,46 @@ impl Core {
         self.area.device(device).map_or(0, |view| view.waiting + view.in_doubt + view.arriving)
     }
 
-    pub(in crate::core) fn revoke_device(&mut self, device: &str, turn: &mut Turn) -> Done {
-        self.area.revoke(&self.device_named(device)?, &mut turn.batch, &mut turn.area).map_err(said)?;
+    pub(in crate::core) fn revoke_device(&mut self, device: &str, turn: &mut Turn) -> ActionResult {
+        self.area
+            .revoke(&self.resolve_device(device)?, &mut turn.batch, &mut turn.area)
+            .map_err(error_text)?;
         Ok(vec![format!("device {device} is revoked")])
     }
 
     /// Disables a device, or enables it if `disabled` is `None`.
-    pub(in crate::core) fn switch_device(
+    pub(in crate::core) fn set_device_disabled(
         &mut self,
         device: &str,
         disabled: Option<Intake>,
         turn: &mut Turn,
-    ) -> Done {
+    ) -> ActionResult {
         let (access, what) = match disabled {
             None => (Access::Enabled, "enabled"),
             Some(Intake::Keep) => (Access::DisabledKeeping, "disabled; new messages are kept for it"),
             Some(Intake::Refuse) => (Access::DisabledRefusing, "disabled; new messages for it are refused"),
         };
         self.area
-            .set_access(&self.device_named(device)?, access, &mut turn.batch, &mut turn.area)
-            .map_err(said)?;
+            .set_access(&self.resolve_device(device)?, access, &mut turn.batch, &mut turn.area)
+            .map_err(error_text)?;
         Ok(vec![format!("device {device} is {what}")])
     }
 
-    pub(in crate::core) fn pause_device(&mut self, device: &str, paused: bool, turn: &mut Turn) -> Done {
+    pub(in crate::core) fn pause_device(
+        &mut self,
+        device: &str,
+        paused: bool,
+        turn: &mut Turn,
+    ) -> ActionResult {
         self.area
-            .set_paused(turn.mqe_now(), &self.device_named(device)?, paused, &mut turn.batch, &mut turn.area)
-            .map_err(said)?;
+            .set_paused(
+                turn.mqe_now(),
+                &self.resolve_device(device)?,
+                paused,
+                &mut turn.batch,
+                &mut turn.area,
+            )
+            .map_err(error_text)?;
         let what = if paused { "paused; its messages are kept and not delivered" } else { "resumed" };
         Ok(vec![format!("device {device} is {what}")])
     }
@@ -286,14 +306,14 @@ impl Core {
         mode: RemoveMode,
         force: bool,
         turn: &mut Turn,
-    ) -> Done {
-        let device = self.device_named(device)?;
-        let (messages, fate) = (self.held_count(&device), mode.fate());
+    ) -> ActionResult {
+        let device = self.resolve_device(device)?;
+        let (messages, fate) = (self.held_count(&device), mode.describe_outcome());
         let gone = self
             .area
             .retire(turn.mqe_now(), &device, mode.into(), force, &mut turn.batch, &mut turn.area)
-            .map_err(said)?;
-        self.inspector.refusals.settled(&device);
+            .map_err(error_text)?;
+        self.inspector.refusals.clear_reset_needed(&device);
         Ok(vec![match (gone, messages) {
             (true, 0) => format!("device {device} is removed"),
             (true, _) => format!("device {device} is removed; its {messages} messages are {fate}"),
@@ -307,11 +327,13 @@ impl Core {
         overlap: bool,
         what: &str,
         turn: &mut Turn,
-    ) -> Done {
+    ) -> ActionResult {
         let mut done = Vec::new();
         for (id, token) in tokens {
             let (device, address) = (&id.name(), self.bind(*id, turn)?);
-            self.area.set_token(device, *token, overlap, &mut turn.batch, &mut turn.area).map_err(said)?;
+            self.area
+                .set_token(device, *token, overlap, &mut turn.batch, &mut turn.area)
+                .map_err(error_text)?;
             let rotating = self.area.device(device).is_some_and(|view| view.rotating);
             let former = if rotating { "; the old token is valid until the new one is used" } else { "" };
             done.push(format!("device {id} {what}{former}{address}"));
@@ -319,31 +341,32 @@ impl Core {
         Ok(done)
     }
 
-    fn read_tokens(&self, devices: &[DeviceToken]) -> Result<Tokens, String> {
+    fn read_tokens(&self, devices: &[DeviceToken]) -> Result<TokenDigests, String> {
         let (mut seen, mut tokens) = (BTreeSet::new(), Vec::new());
         for DeviceToken { device, token_sha256 } in devices {
-            if !seen.insert(self.device_named(device)?) {
+            if !seen.insert(self.resolve_device(device)?) {
                 return Err(format!("device {device} is listed twice"));
             }
-            let wrong = || format!("device {device}: token_sha256 is not 64 or 32 hexadecimal digits");
-            tokens.push((parse_id(device)?, TokenDigest::from_hex(token_sha256).ok_or_else(wrong)?));
+            let invalid = || format!("device {device}: token_sha256 is not 64 or 32 hexadecimal digits");
+            tokens.push((parse_id(device)?, TokenDigest::from_hex(token_sha256).ok_or_else(invalid)?));
         }
         Ok(tokens)
     }
 
-    fn at(&self, q_mgr: QMgrName) -> At {
+    fn classify_queue_manager(&self, q_mgr: QMgrName) -> QueueLocation {
         if self.wiring.names.contains(&q_mgr) {
-            At::Gateway(q_mgr)
-        } else if q_mgr.is_blank() || q_mgr == self.queue_manager.name() || self.source_of(&q_mgr).is_some() {
-            At::Home(q_mgr)
+            QueueLocation::Gateway(q_mgr)
+        } else if q_mgr.is_blank() || q_mgr == self.queue_manager.name() || self.source_for(&q_mgr).is_some()
+        {
+            QueueLocation::Home(q_mgr)
         } else {
-            At::Other(q_mgr)
+            QueueLocation::Other(q_mgr)
         }
     }
 
-    fn tell(&self, Notice { device, kind, text }: &Notice) {
-        let entry = |details| Entry::new(Who::named("device", device), kind.name(), details);
-        self.wiring.audit.access(&match kind {
+    fn log_notice(&self, Notice { device, kind, text }: &Notice) {
+        let entry = |details| Entry::new(Actor::named("device", device), kind.name(), details);
+        self.wiring.audit.record_access(&match kind {
             NoticeKind::LoginRefused | NoticeKind::NotAuthorized => entry(Value::Null).refused(text),
             _ => entry(json!({ "what": text })),
         });
@@ -370,6 +393,6 @@ fn parse_id(text: &str) -> Result<DeviceId, String> {
     DeviceId::new(text).map_err(|error| format!("{text}: {error}"))
 }
 
-fn said(error: OnboardError) -> String {
+fn error_text(error: OnboardError) -> String {
     error.to_string()
 }

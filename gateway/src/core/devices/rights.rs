@@ -43,7 +43,7 @@ pub(crate) struct TopicRules {
 }
 
 impl TopicRules {
-    fn of(devices: &Devices) -> Arc<Self> {
+    fn from_settings(devices: &Devices) -> Arc<Self> {
         Arc::new(Self {
             style: devices.topics,
             qos: devices.qos as u8,
@@ -57,7 +57,7 @@ impl TopicRules {
 
 /// The kind of queue manager that a destination names.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum At {
+pub(crate) enum QueueLocation {
     /// The embedded queue manager, or that of a source. The name may be blank.
     Home(QMgrName),
     /// The gateway, where a queue name can include a device name.
@@ -67,7 +67,7 @@ pub(crate) enum At {
 }
 
 impl DeviceRights {
-    pub(crate) fn of(config: &Config) -> Self {
+    pub(crate) fn from_config(config: &Config) -> Self {
         let rules = |devices: &Devices| Rules {
             user: devices.user,
             may_put: devices.may_put.clone(),
@@ -75,7 +75,7 @@ impl DeviceRights {
             separator: config.gateway.separator.char(),
             deliveries_max: devices.deliveries_max as u8,
             sender_property: devices.sender_property,
-            topics: TopicRules::of(devices),
+            topics: TopicRules::from_settings(devices),
         };
         Self {
             classes: config.classes.iter().map(|class| rules(&class.devices)).collect(),
@@ -83,26 +83,31 @@ impl DeviceRights {
         }
     }
 
-    pub(crate) fn of_class(&self, class: Option<usize>) -> &Rules {
+    pub(crate) fn for_class(&self, class: Option<usize>) -> &Rules {
         class.and_then(|class| self.classes.get(class)).unwrap_or(&self.default)
     }
 }
 
 impl Rules {
     /// Checks that a device may put to this queue.
-    pub(crate) fn may_put(&self, queue: &QName, at: At) -> Result<(), String> {
-        self.allows(&self.may_put, "may_put", &queue.to_string(), at)
+    pub(crate) fn may_put(&self, queue: &QName, location: QueueLocation) -> Result<(), String> {
+        self.allows(&self.may_put, "may_put", &queue.to_string(), location)
     }
 
     /// Checks that a device may use this reply-to queue. Its own queues are always allowed.
-    pub(crate) fn may_reply_to(&self, device: &DeviceName, queue: &QName, at: At) -> Result<(), String> {
+    pub(crate) fn may_reply_to(
+        &self,
+        device: &DeviceName,
+        queue: &QName,
+        location: QueueLocation,
+    ) -> Result<(), String> {
         if queue.is_blank() {
             return Ok(());
         }
         let queue = queue.to_string();
-        match (at, self.split(&queue)) {
-            (At::Gateway(_), Some((_, owner))) if owner.as_bytes() == device.trimmed() => Ok(()),
-            _ => self.allows(&self.may_reply_to, "may_reply_to", &queue, at),
+        match (location, self.split(&queue)) {
+            (QueueLocation::Gateway(_), Some((_, owner))) if owner.as_bytes() == device.trimmed() => Ok(()),
+            _ => self.allows(&self.may_reply_to, "may_reply_to", &queue, location),
         }
     }
 
@@ -112,14 +117,22 @@ impl Rules {
         Some((queue, device.strip_prefix(mqe_exits::EXACT_MARK).unwrap_or(device)))
     }
 
-    fn allows(&self, patterns: &[Destinations], key: &str, queue: &str, at: At) -> Result<(), String> {
-        let (At::Home(q_mgr) | At::Gateway(q_mgr) | At::Other(q_mgr)) = at;
+    fn allows(
+        &self,
+        patterns: &[Destinations],
+        key: &str,
+        queue: &str,
+        location: QueueLocation,
+    ) -> Result<(), String> {
+        let (QueueLocation::Home(q_mgr) | QueueLocation::Gateway(q_mgr) | QueueLocation::Other(q_mgr)) =
+            location;
         let (q_mgr, parts) = (q_mgr.to_string(), self.split(queue));
-        let (queue, q_mgr) = parts.filter(|_| matches!(at, At::Gateway(_))).unwrap_or((queue, &q_mgr));
+        let (queue, q_mgr) =
+            parts.filter(|_| matches!(location, QueueLocation::Gateway(_))).unwrap_or((queue, &q_mgr));
         let fits = |pattern: &Destinations| {
-            let there = |wanted: &String| matches(wanted.as_bytes(), q_mgr.as_bytes());
+            let q_mgr_matches = |wanted: &String| matches(wanted.as_bytes(), q_mgr.as_bytes());
             matches(pattern.queue.as_bytes(), queue.as_bytes())
-                && pattern.q_mgr.as_ref().map_or(matches!(at, At::Home(_)), there)
+                && pattern.q_mgr.as_ref().map_or(matches!(location, QueueLocation::Home(_)), q_mgr_matches)
         };
         let is_class = |name: &str| name.starts_with(['/', '@']);
         let why = if queue.starts_with("SYSTEM.") {
@@ -142,13 +155,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_and_what_no_pattern_allows() {
+    fn patterns_restrict_destinations() {
         let name = |text: &str| QMgrName::new(text).unwrap();
-        let (home, gateway, peer) =
-            (At::Home(QMgrName::BLANK), At::Gateway(name("GATE1")), At::Other(name("DEV2")));
-        for (pattern, queue, at, expected) in [
+        let (home, gateway, peer) = (
+            QueueLocation::Home(QMgrName::BLANK),
+            QueueLocation::Gateway(name("GATE1")),
+            QueueLocation::Other(name("DEV2")),
+        );
+        for (pattern, queue, location, expected) in [
             ("METER.*", "METER.1", home, true),
-            ("METER.*", "METER.1", At::Home(name("QM1")), true),
+            ("METER.*", "METER.1", QueueLocation::Home(name("QM1")), true),
             ("METER.*", "PAYROLL", home, false),
             ("METER.*", "METER.1", peer, false),
             ("METER.*", "METER.1%DEV2", gateway, false),
@@ -156,9 +172,9 @@ mod tests {
             ("CHAT@DEV*", "CHAT%DEV2", gateway, true),
             ("CHAT@DEV*", "CHAT", home, false),
             ("*@*", "ANY", home, true),
-            ("*@*", "SYSTEM.ADMIN.COMMAND.QUEUE", At::Home(name("HQ")), false),
-            ("*@*", "ORDERS", At::Other(name("/pumps")), false),
-            ("*@*", "ORDERS%/pumps", At::Other(name("GATE2")), false),
+            ("*@*", "SYSTEM.ADMIN.COMMAND.QUEUE", QueueLocation::Home(name("HQ")), false),
+            ("*@*", "ORDERS", QueueLocation::Other(name("/pumps")), false),
+            ("*@*", "ORDERS%/pumps", QueueLocation::Other(name("GATE2")), false),
         ] {
             let patterns = vec![pattern.parse().unwrap()];
             let rules = Rules {
@@ -168,11 +184,15 @@ mod tests {
                 separator: '%',
                 deliveries_max: 0,
                 sender_property: false,
-                topics: TopicRules::of(&Devices::default()),
+                topics: TopicRules::from_settings(&Devices::default()),
             };
             let (device, queue) = ("DEV1".parse().unwrap(), QName::new(queue).unwrap());
-            assert_eq!(rules.may_put(&queue, at).is_ok(), expected, "{pattern} {queue} {at:?}");
-            assert_eq!(rules.may_reply_to(&device, &queue, at).is_ok(), expected, "{pattern} {queue} {at:?}");
+            assert_eq!(rules.may_put(&queue, location).is_ok(), expected, "{pattern} {queue} {location:?}");
+            assert_eq!(
+                rules.may_reply_to(&device, &queue, location).is_ok(),
+                expected,
+                "{pattern} {queue} {location:?}"
+            );
             assert_eq!(rules.may_reply_to(&device, &QName::new("OWN%DEV1").unwrap(), gateway), Ok(()));
         }
     }

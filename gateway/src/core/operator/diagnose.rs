@@ -6,7 +6,7 @@ use mqe::DeviceName;
 use mqe::area::{AreaEffect, Counter, Credential, DeviceView, Protocol, Role};
 use mqe::frame::{ErrorCode, Frame};
 
-use super::status::{device_report, time};
+use super::status::{device_report, format_time};
 use crate::core::event_loop::Core;
 use crate::report::{DeviceDiagnosis, Problem};
 
@@ -24,11 +24,11 @@ pub(in crate::core) struct Refusals {
 }
 
 impl Refusals {
-    pub(in crate::core) fn note(&mut self, device: DeviceName, why: &str) {
-        self.note_of(device, "a connection with this name", why);
+    pub(in crate::core) fn record_login(&mut self, device: DeviceName, why: &str) {
+        self.record(device, "a connection with this name", why);
     }
 
-    pub(in crate::core) fn note_of(&mut self, device: DeviceName, what: &'static str, why: &str) {
+    pub(in crate::core) fn record(&mut self, device: DeviceName, what: &'static str, why: &str) {
         if self.last.insert(device, Some((crate::clock::now().wall_ms, what, why.to_owned()))).is_none() {
             self.order.push_back(device);
         }
@@ -40,27 +40,29 @@ impl Refusals {
     }
 
     /// Records the outcome of a HELLO on a connection.
-    pub(in crate::core) fn note_answer(
+    pub(in crate::core) fn record_login_outcome(
         &mut self,
         device: DeviceName,
-        of: mqe::ConnId,
+        login_conn: mqe::ConnId,
         effects: &[AreaEffect],
     ) {
         for effect in effects {
             match effect {
-                AreaEffect::Frame { conn, frame: Frame::Redirect { .. }, .. } if *conn == of => {
+                AreaEffect::Frame { conn, frame: Frame::Redirect { .. }, .. } if *conn == login_conn => {
                     // The ERROR frame that follows a redirect is not a refusal.
                     self.last.get_mut(&device).map(Option::take);
                     return;
                 }
-                AreaEffect::Frame { conn, frame: Frame::Error { code, text, .. }, .. } if *conn == of => {
+                AreaEffect::Frame { conn, frame: Frame::Error { code, text, .. }, .. }
+                    if *conn == login_conn =>
+                {
                     if *code == ErrorCode::INCARNATION {
                         self.need_reset.insert(device);
                     }
-                    self.note(device, text);
+                    self.record_login(device, text);
                 }
                 AreaEffect::Frame { frame: Frame::Welcome(_), .. } => {
-                    self.settled(&device);
+                    self.clear_reset_needed(&device);
                     _ = self.last.get_mut(&device).map(Option::take);
                 }
                 _ => {}
@@ -69,7 +71,7 @@ impl Refusals {
     }
 
     /// Records that a device does not need a reset.
-    pub(in crate::core) fn settled(&mut self, device: &DeviceName) {
+    pub(in crate::core) fn clear_reset_needed(&mut self, device: &DeviceName) {
         self.need_reset.remove(device);
     }
 
@@ -87,16 +89,16 @@ impl Refusals {
         })
     }
 
-    fn of(&self, device: &DeviceName) -> Option<String> {
+    fn describe(&self, device: &DeviceName) -> Option<String> {
         let (at_ms, what, why) = self.last.get(device)?.as_ref()?;
         let remedy = self.need_reset.get(device).map(|name| format!("; `devices reset {name}` readmits it"));
-        Some(format!("{what} was refused at {}: {why}{}", time(*at_ms), remedy.unwrap_or_default()))
+        Some(format!("{what} was refused at {}: {why}{}", format_time(*at_ms), remedy.unwrap_or_default()))
     }
 }
 
 impl Core {
     pub(crate) fn diagnose(&self, name: &DeviceName) -> Result<DeviceDiagnosis, Problem> {
-        let view = self.area.device(name).ok_or_else(|| self.no_device(name))?;
+        let view = self.area.device(name).ok_or_else(|| self.unknown_device_error(name))?;
         let (standing, policy, mut why) = (view.standing, self.area.classes().policy(name), Vec::new());
         if let Some(moving) =
             view.moving.as_ref().filter(|moving| !matches!(moving.role, Role::Home | Role::Leaving))
@@ -106,7 +108,7 @@ impl Core {
                 _ => format!("delivery resumes when its move to or from gateway {} finishes", moving.peer),
             });
             // The device must log in here to be redirected, so refusals still matter.
-            why.extend(self.inspector.refusals.of(name));
+            why.extend(self.inspector.refusals.describe(name));
             return Ok(DeviceDiagnosis { device: device_report(view), why });
         }
         let state = standing.access.name();
@@ -122,9 +124,9 @@ impl Core {
         if standing.credential == Credential::Revoked {
             why.push("its token is revoked; run `devices rotate` to issue a new one".to_owned());
         }
-        let refused = self.inspector.refusals.of(name);
+        let refused = self.inspector.refusals.describe(name);
         // A refusal shows that the device has the right name and address.
-        let missing_token = self.missing_token(name);
+        let missing_token = self.missing_token_warning(name);
         let is_explained = (refused.is_some() && view.last_seen_ms.is_none()) || missing_token.is_some();
         why.extend(missing_token.into_iter().chain(refused));
         let idle =
@@ -139,7 +141,7 @@ impl Core {
                 )),
                 _ => None,
             };
-        why.extend(idle.or_else(|| of_connection(&view)).filter(|_| !is_explained));
+        why.extend(idle.or_else(|| diagnose_connection(&view)).filter(|_| !is_explained));
         let messages = view.waiting + view.in_doubt;
         if messages >= policy.messages_max as usize || view.bytes >= policy.bytes_max / 10 * 9 {
             why.push(format!(
@@ -163,9 +165,10 @@ impl Core {
     }
 
     /// Returns the error for an unknown device, with any hints that apply to the name.
-    pub(in crate::core) fn no_device(&self, name: &DeviceName) -> Problem {
+    pub(in crate::core) fn unknown_device_error(&self, name: &DeviceName) -> Problem {
         if self.is_own_name(name) {
-            let parked = self.parked_for_no_device().map_or_else(String::new, |parked| format!("; {parked}"));
+            let parked =
+                self.unroutable_parked_problem().map_or_else(String::new, |parked| format!("; {parked}"));
             return Problem::not_found(format!("{name} is the name of the gateway, not of a device{parked}"));
         }
         let remedy = match self.area.parked().find(|parked| parked.device == *name) {
@@ -178,19 +181,20 @@ impl Core {
             Some(parked) => {
                 format!("{} messages are parked for it: `park release --device {name}`", parked.messages)
             }
-            None if let Some(near) = self.differs_only_in_case(name) => format!("did you mean {near}?"),
+            None if let Some(near) = self.device_in_other_case(name) => format!("did you mean {near}?"),
             None if self.area.may_enrol(name) => {
                 "it will be created by its first message or connection".to_owned()
             }
             None if self.area.requires_token() => format!("create it with `devices enrol {name}`"),
             None => format!("create it with `devices add {name}` or `devices enrol`"),
         };
-        let refused = self.inspector.refusals.of(name).map_or_else(String::new, |why| format!("; {why}"));
+        let refused =
+            self.inspector.refusals.describe(name).map_or_else(String::new, |why| format!("; {why}"));
         Problem::not_found(format!("unknown device {name}; {remedy}{refused}"))
     }
 
     /// Finds a device whose name differs only in case. In a large fleet, mixed-case names may be missed.
-    fn differs_only_in_case(&self, name: &DeviceName) -> Option<String> {
+    fn device_in_other_case(&self, name: &DeviceName) -> Option<String> {
         const SCANNED_MAX: usize = 2_000;
         let typed = name.to_string();
         let folded = [typed.to_ascii_uppercase(), typed.to_ascii_lowercase()];
@@ -201,7 +205,7 @@ impl Core {
     }
 }
 
-fn of_connection(view: &DeviceView) -> Option<String> {
+fn diagnose_connection(view: &DeviceView) -> Option<String> {
     let in_doubt = view.in_doubt;
     Some(match view.session {
         None if view.incarnation.0 == 0 && view.last_seen_ms.is_none() => {

@@ -25,7 +25,7 @@ impl Core {
     /// when that is turned off.
     pub(crate) fn developer_warning(&self) -> Option<String> {
         let is_exposed = |name: &&str| {
-            self.queue_manager.channel(&ChannelName(Chars::cut(name))).is_some()
+            self.queue_manager.channel(&ChannelName(Chars::truncated(name))).is_some()
                 && self.queue_manager.is_reachable()
         };
         developer_warning(&DEVELOPER_CHANNELS.into_iter().filter(is_exposed).collect::<Vec<_>>())

@@ -3,13 +3,15 @@
 use std::time::{Duration, Instant};
 
 use mqe::DeviceName;
-use mqe::area::{Happened, HistorySearch, MessageState, MessageView, Sought, Traced, device_of_owner};
+use mqe::area::{
+    HistorySearch, MessageState, MessageView, TraceEntry, TraceEventKind, TraceKey, device_of_owner,
+};
 use store::{BodyRef, Candidates, Id, Lookup, Position};
 use tokio::sync::oneshot;
 
 use super::diagnose::Refusals;
 use super::listing::Listing;
-use super::scan::Walk;
+use super::scan::DeviceScan;
 use crate::core::event_loop::{Core, Turn, reply};
 use crate::report::Problem;
 
@@ -18,7 +20,7 @@ const LOAD_TIME_MAX: Duration = Duration::from_secs(10);
 /// The maximum number of devices checked in one step of a search.
 const STEP_DEVICES_MAX: usize = 4_000;
 
-type Answer<T> = oneshot::Sender<Result<T, Problem>>;
+type ResultSender<T> = oneshot::Sender<Result<T, Problem>>;
 
 /// An operator's query about devices.
 #[derive(Debug)]
@@ -26,18 +28,22 @@ pub(crate) enum Inspection {
     /// Builds one page of the device list.
     Devices { list: Box<Listing>, answer: oneshot::Sender<Box<Listing>> },
     /// Lists or removes a device's messages. Waits until its queue is loaded.
-    Entries { device: Holder, work: EntryWork },
+    Entries { device: MessageOwner, work: MessageOperation },
     /// Runs a search over the stored history.
     History { search: HistorySearch, answer: oneshot::Sender<HistorySearch> },
     /// Finishes a search, and returns its events and the time range that the history covers.
     Trace { search: HistorySearch, answer: oneshot::Sender<TraceResult> },
     /// Starts a search of the queue index for a message.
-    SearchIndex { sought: Sought, answer: oneshot::Sender<Option<Lookup>> },
+    SearchIndex { sought: TraceKey, answer: oneshot::Sender<Option<Lookup>> },
     /// Returns the device of the live message among the results of an index search.
-    IndexedHolder { candidates: Candidates, answer: oneshot::Sender<Option<DeviceName>> },
+    IndexedOwner { candidates: Candidates, answer: oneshot::Sender<Option<DeviceName>> },
     /// Runs one step of the search for a message. Returns the last device checked, and whether it has the
     /// message.
-    Holder { sought: Sought, after: Option<DeviceName>, answer: oneshot::Sender<Option<(DeviceName, bool)>> },
+    MessageOwner {
+        sought: TraceKey,
+        after: Option<DeviceName>,
+        answer: oneshot::Sender<Option<(DeviceName, bool)>>,
+    },
     /// Requests the position that the responses so far depend on.
     Position { answer: oneshot::Sender<Position> },
 }
@@ -46,16 +52,16 @@ pub(crate) enum Inspection {
 #[derive(Debug)]
 pub(crate) struct TraceResult {
     /// The newest events, oldest first.
-    pub(crate) events: Vec<Traced>,
+    pub(crate) events: Vec<TraceEntry>,
     /// The total number of matching events of each kind.
-    pub(crate) totals: Vec<(Happened, u64)>,
+    pub(crate) totals: Vec<(TraceEventKind, u64)>,
     pub(crate) since_ms: u64,
     pub(crate) events_max: usize,
 }
 
 /// The owner of the inspected messages.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Holder {
+pub(crate) enum MessageOwner {
     Device(DeviceName),
     /// An unknown device whose messages are parked.
     Parked(DeviceName),
@@ -63,18 +69,18 @@ pub(crate) enum Holder {
 
 /// An operation that needs a device's whole queue in memory.
 #[derive(Debug)]
-pub(crate) enum EntryWork {
+pub(crate) enum MessageOperation {
     /// Lists the `count` messages with the lowest ids, starting at `from`.
-    List { from: Id, count: usize, answer: Answer<Vec<Found>> },
+    List { from: Id, count: usize, answer: ResultSender<Vec<InspectedMessage>> },
     /// Looks up one message by its id or uid.
-    One { name: String, answer: Answer<Vec<Found>> },
+    One { name: String, answer: ResultSender<Vec<InspectedMessage>> },
     /// Removes one message, by its id or uid.
-    Remove { name: String, force: bool, dry_run: bool, answer: Answer<String> },
+    Remove { name: String, force: bool, dry_run: bool, answer: ResultSender<String> },
 }
 
 /// A message's details, with a reference to its body.
 #[derive(Debug)]
-pub(crate) struct Found {
+pub(crate) struct InspectedMessage {
     pub(crate) view: MessageView,
     pub(crate) arrived_ms: Option<u64>,
     pub(crate) body: BodyRef,
@@ -83,25 +89,25 @@ pub(crate) struct Found {
 /// The core's state for operator queries.
 #[derive(Debug, Default)]
 pub(in crate::core) struct Inspector {
-    loading: Vec<(Holder, EntryWork, Instant)>,
+    loading: Vec<(MessageOwner, MessageOperation, Instant)>,
     /// The results to send after the batch is submitted, when their bodies are readable.
-    found: Vec<(Answer<Vec<Found>>, Vec<MessageView>)>,
+    found: Vec<(ResultSender<Vec<InspectedMessage>>, Vec<MessageView>)>,
     pub(in crate::core) refusals: Refusals,
 }
 
 impl Core {
     pub(in crate::core) fn inspect(&mut self, inspection: Inspection, turn: &mut Turn) {
         match inspection {
-            Inspection::Devices { list, answer } => self.begin_walk(Walk::devices(list, answer)),
+            Inspection::Devices { list, answer } => self.begin_device_scan(DeviceScan::devices(list, answer)),
             Inspection::Entries { device, work } => {
                 self.inspector.loading.push((device, work, turn.now.instant + LOAD_TIME_MAX));
                 self.inspect_loaded(turn);
             }
             Inspection::History { search, answer } => self.search_history(search, answer),
             Inspection::Trace { search, answer } => {
-                let (since_ms, events_max) = self.area.history_reach();
+                let (since_ms, events_max) = self.area.history_coverage();
                 let stored_since_ms =
-                    self.lasting.history.as_ref().and_then(|history| history.figures().0.since_ms);
+                    self.process.history.as_ref().and_then(|history| history.stats().0.since_ms);
                 let (events, totals) = self.area.finish_search_with_totals(search);
                 reply(
                     answer,
@@ -109,15 +115,15 @@ impl Core {
                 );
             }
             Inspection::SearchIndex { sought, answer } => {
-                let id = self.area.id_sought(sought);
+                let id = self.area.resolve_trace_key(sought);
                 reply(answer, self.store.queue_index().zip(id).and_then(|(mut index, id)| index.search(id)));
             }
-            Inspection::IndexedHolder { candidates, answer } => {
+            Inspection::IndexedOwner { candidates, answer } => {
                 let message = self.store.queue_index().and_then(|index| index.resolve(candidates).pop());
                 reply(answer, message.and_then(|message| self.area.name_of(device_of_owner(message.owner)?)));
             }
-            Inspection::Holder { sought, after, answer } => {
-                let Some(id) = self.area.id_sought(sought) else { return reply(answer, None) };
+            Inspection::MessageOwner { sought, after, answer } => {
+                let Some(id) = self.area.resolve_trace_key(sought) else { return reply(answer, None) };
                 let step = self.area.holders(id, after.as_ref()).take(STEP_DEVICES_MAX);
                 reply(answer, step.reduce(|found, next| if found.1 { found } else { next }));
             }
@@ -128,7 +134,7 @@ impl Core {
     /// Starts a history search for a message, or otherwise for a device if that exists.
     pub(crate) fn begin_trace(
         &self,
-        message: Option<Sought>,
+        message: Option<TraceKey>,
         device: Option<DeviceName>,
     ) -> Option<HistorySearch> {
         message.map(|sought| self.area.search_message(sought)).or_else(|| self.area.search_device(&device?))
@@ -138,10 +144,12 @@ impl Core {
     /// offloaded again.
     pub(in crate::core) fn inspect_loaded(&mut self, turn: &mut Turn) {
         for (holder, work, until) in std::mem::take(&mut self.inspector.loading) {
-            let (Holder::Device(device) | Holder::Parked(device)) = holder;
+            let (MessageOwner::Device(device) | MessageOwner::Parked(device)) = holder;
             let loaded = match holder {
-                Holder::Device(_) => self.area.warm(&device).map_err(|_| self.no_device(&device)),
-                Holder::Parked(_) => {
+                MessageOwner::Device(_) => {
+                    self.area.warm(&device).map_err(|_| self.unknown_device_error(&device))
+                }
+                MessageOwner::Parked(_) => {
                     let none = || Problem::not_found(format!("no messages are parked for {device}"));
                     self.area.warm_parked(&device).ok_or_else(none)
                 }
@@ -158,13 +166,13 @@ impl Core {
                 Err(problem) => Err(problem),
             };
             let (answer, views) = match work {
-                EntryWork::List { from, count, answer } => {
-                    (answer, ready.map(|()| self.lowest(&device, from, count)))
+                MessageOperation::List { from, count, answer } => {
+                    (answer, ready.map(|()| self.messages_from(&device, from, count)))
                 }
-                EntryWork::One { name, answer } => {
-                    (answer, ready.and_then(|()| Ok(vec![self.named(&device, &name)?])))
+                MessageOperation::One { name, answer } => {
+                    (answer, ready.and_then(|()| Ok(vec![self.find_message(&device, &name)?])))
                 }
-                EntryWork::Remove { name, force, dry_run: true, answer } => {
+                MessageOperation::Remove { name, force, dry_run: true, answer } => {
                     let checked = ready.and_then(|()| self.check_message_removal(&device, &name, force));
                     let predicted = checked.map(|(view, remark)| {
                         format!("message {} of device {device} would be removed{remark}", view.id)
@@ -172,7 +180,7 @@ impl Core {
                     reply(answer, predicted);
                     continue;
                 }
-                EntryWork::Remove { name, force, answer, .. } => {
+                MessageOperation::Remove { name, force, answer, .. } => {
                     reply(answer, ready.and_then(|()| self.remove_message(&device, &name, force, turn)));
                     continue;
                 }
@@ -185,9 +193,9 @@ impl Core {
     }
 
     /// Sends the results of inspections. The batch must have been submitted.
-    pub(in crate::core) fn give_inspected(&mut self) {
+    pub(in crate::core) fn reply_to_inspections(&mut self) {
         for (answer, views) in self.inspector.found.drain(..) {
-            let found = |view: MessageView| Found {
+            let found = |view: MessageView| InspectedMessage {
                 view,
                 arrived_ms: self.area.arrived_ms(view.id),
                 body: self.store.body(view.id, view.place),
@@ -215,7 +223,7 @@ impl Core {
         Ok(done)
     }
 
-    fn lowest(&self, device: &DeviceName, from: Id, count: usize) -> Vec<MessageView> {
+    fn messages_from(&self, device: &DeviceName, from: Id, count: usize) -> Vec<MessageView> {
         let mut taken = [0; 10];
         // Waiting messages are ordered by priority and then id, so only the first `count` of each priority
         // can qualify.
@@ -232,7 +240,7 @@ impl Core {
         views
     }
 
-    fn named(&self, device: &DeviceName, name: &str) -> Result<MessageView, Problem> {
+    fn find_message(&self, device: &DeviceName, name: &str) -> Result<MessageView, Problem> {
         let (id, uid) = (name.parse::<Id>().ok(), mqe::Uid::from_text(name));
         let mut all = self.area.held_messages(device).into_iter().flatten();
         all.find(|view| Some(view.id) == id || Some(view.uid) == uid).ok_or_else(|| {
@@ -250,10 +258,12 @@ impl Core {
         name: &str,
         force: bool,
     ) -> Result<(MessageView, &'static str), Problem> {
-        let view = self.named(device, name)?;
+        let view = self.find_message(device, name)?;
         let (allowed, remark) = match view.state {
             MessageState::Waiting | MessageState::Deferred => (self.area.may_clear(device).map(drop), ""),
-            _ if force => (self.area.standing(device).map(drop), " by force; the device may already have it"),
+            _ if force => {
+                (self.area.access_state(device).map(drop), " by force; the device may already have it")
+            }
             _ => {
                 let why = format!(
                     "message {} is in doubt and the device may already have it; use --force to remove it anyway",

@@ -42,7 +42,7 @@ impl Listing {
     }
 
     /// Returns the name after which the scan can start, if the list is sorted by name.
-    pub(in crate::core) fn begins_behind(&self) -> Option<DeviceName> {
+    pub(in crate::core) fn start_after(&self) -> Option<DeviceName> {
         self.after.filter(|_| self.query.sort == DeviceOrder::Name).map(|(_, name)| name)
     }
 
@@ -69,7 +69,7 @@ impl Listing {
             DeviceOrder::LastSeen => view.last_seen_ms.unwrap_or(0),
         };
         let key = (rank, view.name);
-        if self.after >= Some(key) || !self.wants(&view) {
+        if self.after >= Some(key) || !self.matches_query(&view) {
             return;
         }
         if self.best.len() == self.limit {
@@ -87,7 +87,7 @@ impl Listing {
         Page { items: self.best.into_values().map(device_report).collect(), next }
     }
 
-    fn wants(&self, view: &DeviceView) -> bool {
+    fn matches_query(&self, view: &DeviceView) -> bool {
         let DeviceQuery { name, class, connected, waiting, older_than_s, unseen_for_s, .. } = &self.query;
         let age_s = |at_ms: u64| self.now_ms.saturating_sub(at_ms) / 1_000;
         (!waiting || view.waiting + view.in_doubt > 0)

@@ -32,34 +32,38 @@ impl Core {
         let done = match operation {
             Operation::AddDevice { device } => self.add_device(device, turn)?,
             Operation::ResetDevice { device } => {
-                let device = self.device_named(device)?;
+                let device = self.resolve_device(device)?;
                 self.area.reset_device(&device, &mut turn.batch).map_err(|error| error.to_string())?;
-                self.inspector.refusals.settled(&device);
+                self.inspector.refusals.clear_reset_needed(&device);
                 vec![format!("the next login of device {device} will be accepted with a new incarnation")]
             }
             Operation::EnrolDevices { devices } => self.enrol_devices(devices, turn)?,
             Operation::RotateTokens { devices, at_once } => self.rotate_tokens(devices, *at_once, turn)?,
             Operation::RevokeDevice { device } => self.revoke_device(device, turn)?,
-            Operation::DisableDevice { device, intake } => self.switch_device(device, Some(*intake), turn)?,
-            Operation::EnableDevice { device } => self.switch_device(device, None, turn)?,
+            Operation::DisableDevice { device, intake } => {
+                self.set_device_disabled(device, Some(*intake), turn)?
+            }
+            Operation::EnableDevice { device } => self.set_device_disabled(device, None, turn)?,
             Operation::PauseDevice { device } => self.pause_device(device, true, turn)?,
             Operation::ResumeDevice { device } => self.pause_device(device, false, turn)?,
             Operation::RemoveDevice { device, mode, force } => {
                 self.remove_device(device, *mode, *force, turn)?
             }
-            Operation::MoveDevice { device, to } => self.move_device(self.device_named(device)?, to, turn)?,
-            Operation::AbandonMove { device } => self.abandon_move(self.device_named(device)?, turn)?,
-            Operation::PurgeDevice { device } => self.purge_device(self.device_named(device)?, turn)?,
+            Operation::MoveDevice { device, to } => {
+                self.move_device(self.resolve_device(device)?, to, turn)?
+            }
+            Operation::AbandonMove { device } => self.abandon_move(self.resolve_device(device)?, turn)?,
+            Operation::PurgeDevice { device } => self.purge_device(self.resolve_device(device)?, turn)?,
             Operation::DropEntry { source, entry } => vec![self.drop_entry(source, entry, turn)?],
             Operation::Park { act, device } => {
                 let devices = match device {
-                    Some(device) => vec![self.device_named(device)?],
+                    Some(device) => vec![self.resolve_device(device)?],
                     None => self.area.parked().map(|view| view.device).collect(),
                 };
                 let mut done = Vec::new();
                 for device in devices {
-                    done.push(self.park_act(*act, &device, turn)?);
-                    done.extend(self.missing_token(&device));
+                    done.push(self.apply_park_action(*act, &device, turn)?);
+                    done.extend(self.missing_token_warning(&device));
                 }
                 done
             }
@@ -81,7 +85,7 @@ impl Core {
         if self.outbox.lane(source, id).is_none() {
             return Err(format!("the outbox for {source} has no entry {id}"));
         }
-        if !self.lasting.damaged.contains_key(&id) {
+        if !self.process.damaged.contains_key(&id) {
             return Err(format!(
                 "entry {id} is not known to be damaged; it will be put when its queue manager accepts it"
             ));
@@ -92,17 +96,23 @@ impl Core {
     /// Deletes an unreadable outbox entry, so that the entries after it can be put.
     fn drop_entry(&mut self, source: &str, entry: &str, turn: &mut Turn) -> Result<String, String> {
         let id = self.damaged_entry(source, entry)?;
-        let why = self.lasting.damaged.remove(&id);
+        let why = self.process.damaged.remove(&id);
         let device = self.area.awaiting(id);
         self.refuse_entry(source, id, Reason::OBJECT_DAMAGED, turn);
-        self.ring([source.to_owned()].into());
-        let told = device.map_or_else(String::new, |device| format!("; device {device} will be notified"));
+        self.wake_outboxes([source.to_owned()].into());
+        let notified =
+            device.map_or_else(String::new, |device| format!("; device {device} will be notified"));
         // Keep a record of the loss in the log.
         tracing::warn!(source, %id, ?device, why, "outbox entry dropped; its message is lost");
-        Ok(format!("entry {id} of the outbox for {source} was dropped and its message is lost{told}"))
+        Ok(format!("entry {id} of the outbox for {source} was dropped and its message is lost{notified}"))
     }
 
-    fn park_act(&mut self, act: ParkAct, device: &DeviceName, turn: &mut Turn) -> Result<String, String> {
+    fn apply_park_action(
+        &mut self,
+        act: ParkAct,
+        device: &DeviceName,
+        turn: &mut Turn,
+    ) -> Result<String, String> {
         let nothing = |_| format!("nothing is parked for device {device}");
         let again = act == ParkAct::Release && self.is_own_name(device);
         if act == ParkAct::Release && !again {
@@ -112,7 +122,7 @@ impl Core {
         let mut ended = 0;
         loop {
             let step = match again {
-                true => self.area.park_again(turn.mqe_now(), device, &mut turn.batch),
+                true => self.area.park_redrive(turn.mqe_now(), device, &mut turn.batch),
                 false => self.area.park_purge(device, &mut turn.batch),
             };
             let step = step.map_err(nothing)?;
@@ -142,7 +152,11 @@ impl Core {
     /// Describes what would happen to a message for a device.
     pub(crate) fn device_route(&self, device: &DeviceName) -> String {
         if device.is_class() {
-            return match self.area.classes().addressed(device).and_then(|at| self.area.class_usage().nth(at))
+            return match self
+                .area
+                .classes()
+                .index_of_address(device)
+                .and_then(|at| self.area.class_usage().nth(at))
             {
                 Some((class, usage)) => {
                     format!("class {} has {} devices; each gets a copy", class.name, usage.devices)

@@ -13,8 +13,8 @@ impl Core {
     /// Returns a sentence for each effect that an operation would have, or why it would be refused.
     pub(crate) fn predict(&self, operation: &Operation) -> Result<Vec<String>, String> {
         let change = |device: &str, what: &str| {
-            let device = self.device_named(device)?;
-            self.area.standing(&device).map_err(|error| error.to_string())?;
+            let device = self.resolve_device(device)?;
+            self.area.access_state(&device).map_err(|error| error.to_string())?;
             Ok(vec![format!("device {device} would be {what}")])
         };
         let each = |devices: &[DeviceToken], what: &str| {
@@ -46,15 +46,17 @@ impl Core {
                 self.check_rotation(devices).map(|_| each(devices, what))
             }
             Operation::RemoveDevice { device, mode, force } => {
-                Ok(vec![self.predict_removal(&self.device_named(device)?, *mode, *force)?])
+                Ok(vec![self.predict_removal(&self.resolve_device(device)?, *mode, *force)?])
             }
-            Operation::PurgeDevice { device } => self.predict_purge(&self.device_named(device)?),
+            Operation::PurgeDevice { device } => self.predict_purge(&self.resolve_device(device)?),
             Operation::MoveDevice { device, to } => {
-                Ok(vec![self.predict_move(&self.device_named(device)?, to)?])
+                Ok(vec![self.predict_move(&self.resolve_device(device)?, to)?])
             }
             Operation::AbandonMove { device } => {
-                let role =
-                    self.area.may_abandon(&self.device_named(device)?).map_err(|error| error.to_string())?;
+                let role = self
+                    .area
+                    .may_abandon(&self.resolve_device(device)?)
+                    .map_err(|error| error.to_string())?;
                 let condition =
                     if role == Role::Home { "" } else { ", unless the other gateway has completed it" };
                 Ok(vec![format!("the move of device {device} would be abandoned{condition}")])
@@ -81,7 +83,7 @@ impl Core {
         force: bool,
     ) -> Result<String, String> {
         let access = self.area.may_retire(device, mode.into(), force).map_err(|error| error.to_string())?;
-        let (messages, fate) = (self.held_count(device), mode.fate());
+        let (messages, fate) = (self.held_count(device), mode.describe_outcome());
         Ok(match access {
             None => format!("device {device} would be removed"),
             Some(Access::Draining) => {
@@ -122,7 +124,7 @@ impl Core {
     }
 
     fn predict_park(&self, act: ParkAct, name: Option<&str>) -> Result<Vec<String>, String> {
-        let named = name.map(|name| self.device_named(name)).transpose()?;
+        let named = name.map(|name| self.resolve_device(name)).transpose()?;
         let mut lines = Vec::new();
         for parked in self.area.parked().filter(|parked| named.is_none_or(|named| named == parked.device)) {
             let (device, all) = (parked.device, parked.messages as u64);

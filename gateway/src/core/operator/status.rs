@@ -4,9 +4,9 @@ use jiff::Timestamp;
 use mqe::area::{Counter, Credential, DeviceView};
 
 use crate::core::delivery::dropped_reports::DroppedReports;
-use crate::core::storage::offload::ColdCounts;
-use crate::core::storage::history::Recorder;
 use crate::core::event_loop::Core;
+use crate::core::storage::history::Recorder;
+use crate::core::storage::offload::OffloadStats;
 use crate::report::{
     AreaReport, ChannelHealth, DeviceReport, MoveReport, QueueReport, StatusReport, StoreReport,
 };
@@ -48,7 +48,7 @@ impl Core {
     }
 
     pub(crate) fn index_report(&self) -> crate::report::IndexReport {
-        let (history, dropped) = self.lasting.history.as_ref().map(Recorder::figures).unwrap_or_default();
+        let (history, dropped) = self.process.history.as_ref().map(Recorder::stats).unwrap_or_default();
         crate::report::IndexReport {
             history_events: history.events,
             history_disk_bytes: history.disk_bytes,
@@ -58,10 +58,13 @@ impl Core {
     }
 
     /// Explains the messages that are parked under the gateway's own name, if there are any.
-    pub(in crate::core) fn parked_for_no_device(&self) -> Option<String> {
+    pub(in crate::core) fn unroutable_parked_problem(&self) -> Option<String> {
         let parked = self.area.parked().find(|parked| self.is_own_name(&parked.device))?;
-        let why =
-            self.lasting.parked_why.as_ref().map_or_else(String::new, |why| format!(" (most recent: {why})"));
+        let why = self
+            .process
+            .last_park_reason
+            .as_ref()
+            .map_or_else(String::new, |why| format!(" (most recent: {why})"));
         Some(format!(
             "{} messages are parked under the gateway's own name because they could not be \
              delivered{why}: fix the cause, then run `mqe-gateway park release --device {}`",
@@ -83,7 +86,7 @@ impl Core {
             queue_manager: self.queue_manager.name().to_string(),
             queues: queues.collect(),
             area,
-            apply_us: (&self.lasting.apply_us).into(),
+            apply_us: (&self.process.apply_us).into(),
             store: self.store_report(),
             ..StatusReport::default()
         };
@@ -91,7 +94,7 @@ impl Core {
             let what = "the queue manager has no dead-letter queue: undeliverable messages are parked, and the \
                  source blocks when the park area is full; set one with ALTER QMGR DEADQ(...)";
             report.problems.push(what.to_owned());
-        } else if let Some(reason) = self.letters_refused {
+        } else if let Some(reason) = self.dead_letter_refusal {
             report.problems.push(format!(
                 "the dead-letter queue refused the last dead letter ({reason}: {}); the affected message \
                  is waiting",
@@ -111,7 +114,7 @@ impl Core {
                  total_messages_max, free disk space, or wait for devices to pull their messages"
             )
         }));
-        report.problems.extend(self.parked_for_no_device());
+        report.problems.extend(self.unroutable_parked_problem());
         self.report_channels(&mut report);
         let unsynced = crate::clock::now().instant.saturating_duration_since(self.synced.1);
         if unsynced >= STALLED_AFTER {
@@ -122,7 +125,7 @@ impl Core {
         }
         if report.store.short_of_room {
             let is_at_limit = self.wiring.lease.as_ref().is_some_and(|lease| lease.is_full());
-            report.problems.push(if is_at_limit { AT_LIMIT } else { NO_ROOM }.to_owned());
+            report.problems.push(if is_at_limit { AT_LIMIT } else { DISK_FULL }.to_owned());
         }
         if let Some(recovered) = &report.store.recovered {
             report.problems.push(format!(
@@ -137,23 +140,25 @@ impl Core {
                  store check`"
             )
         }));
-        report.problems.extend(self.cold.problems());
+        report.problems.extend(self.loader.problems());
         if self.store.index_stat().is_some_and(|index| index.is_failing) {
             let problem = "the queue index cannot be written, so memory grows with the backlog: see the log for the reason";
             report.problems.push(problem.to_owned());
         }
         report.problems.extend(self.move_problems());
-        report.problems.extend(self.outbox.targets().filter_map(|source| self.restored_outbox(source)));
+        report
+            .problems
+            .extend(self.outbox.targets().filter_map(|source| self.restored_outbox_notice(source)));
         report.problems.extend(self.inspector.refusals.problem());
         report.problems.extend(self.developer_warning());
         report.problems.extend(self.queue_manager.unmatchable_rules());
-        report.problems.extend(self.lasting.damaged.values().map(|what| format!("damaged: {what}")));
+        report.problems.extend(self.process.damaged.values().map(|what| format!("damaged: {what}")));
         report
     }
 
     /// Adds the device store's memory, offloading and park statistics to a report.
-    pub(in crate::core) fn with_memory(&self, area: AreaReport) -> AreaReport {
-        let ColdCounts { evictions, loads, rebuilds } = self.lasting.cold;
+    pub(in crate::core) fn with_area_stats(&self, area: AreaReport) -> AreaReport {
+        let OffloadStats { evictions, loads, rebuilds } = self.process.offload_stats;
         AreaReport {
             classes: self.class_reports(),
             index_bytes: self.area.index_bytes(),
@@ -161,7 +166,7 @@ impl Core {
             evicted_devices: self.area.evicted_devices() as u64,
             parked: self.area.parked_totals().0,
             parked_bytes: self.area.parked_totals().1,
-            owed: self.area.owed() as u64,
+            owed: self.area.pending_report_count() as u64,
             puts_waiting: self.area.puts_waiting() as u64,
             evictions,
             loads,
@@ -171,23 +176,23 @@ impl Core {
     }
 
     pub(crate) fn store_report(&self) -> StoreReport {
-        let recoveries = &self.lasting.recoveries;
+        let recoveries = &self.process.recoveries;
         StoreReport {
             recoveries: recoveries.count,
-            recovered: recoveries.last.as_ref().map(|(why, when)| format!("{}: {why}", time(*when))),
+            recovered: recoveries.last.as_ref().map(|(why, when)| format!("{}: {why}", format_time(*when))),
             ..self.store().stat().into()
         }
     }
 }
 
 /// The problem that `status` reports when the disk is full.
-const NO_ROOM: &str =
+const DISK_FULL: &str =
     "the disk is full and new messages are refused; free disk space, or drain queues and devices";
 const AT_LIMIT: &str = "the store has reached [ha] bytes_max, so new messages are refused while delivery continues: drain or \
      purge messages, or raise the limit";
 
 /// Formats a wall-clock time for display.
-pub(in crate::core) fn time(wall_ms: u64) -> String {
+pub(in crate::core) fn format_time(wall_ms: u64) -> String {
     let time = i64::try_from(wall_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
     time.map_or_else(|| "at an unknown time".to_owned(), |time| format!("{time:.0}"))
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use qmgr::Part;
-use store::{BODY_FILE_BYTES, BodyFile, BodyFiles, BodyRef, Id, Place, Record, Room, StoreError};
+use store::{BODY_FILE_BYTES, BodyFile, BodyFiles, BodyRef, DiskSpace, Id, Location, Record, StoreError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::core::handle::CoreHandle;
@@ -25,59 +25,59 @@ const SHORT_PART: u32 = 8;
 /// all, therefore delay only each other until they are disconnected.
 ///
 /// A task must not wait for a permit while it holds one, because two such tasks could deadlock. To hold
-/// several bodies, request their total size, or take further permits only with [`Bodies::try_share`].
+/// several bodies, request their total size, or take further permits only with [`Bodies::try_acquire`].
 #[derive(Debug, Clone)]
 pub(crate) struct Bodies {
-    long: Pot,
-    short: Pot,
+    long: MemoryBudget,
+    short: MemoryBudget,
     short_bytes: usize,
 }
 
 #[derive(Debug, Clone)]
-struct Pot {
-    budget: Arc<Semaphore>,
+struct MemoryBudget {
+    semaphore: Arc<Semaphore>,
     units: u32,
 }
 
 /// A reservation from the budget, released on drop. Hold it until the bytes have been sent to the peer.
 #[derive(Debug)]
-pub(crate) struct Share {
+pub(crate) struct MemoryPermit {
     _units: OwnedSemaphorePermit,
 }
 
 impl Bodies {
     /// Creates the budget that all readers share.
     pub(crate) fn new(in_flight_bytes_max: u64) -> Self {
-        let most = (Semaphore::MAX_PERMITS as u64).min(u64::from(u32::MAX));
-        let units = (in_flight_bytes_max / UNIT_BYTES as u64).clamp(1, most) as u32;
+        let units_max = (Semaphore::MAX_PERMITS as u64).min(u64::from(u32::MAX));
+        let units = (in_flight_bytes_max / UNIT_BYTES as u64).clamp(1, units_max) as u32;
         let short = units / SHORT_PART;
-        let pot = |units: u32| Pot { budget: Arc::new(Semaphore::new(units as usize)), units };
+        let budget = |units: u32| MemoryBudget { semaphore: Arc::new(Semaphore::new(units as usize)), units };
         let short_bytes = SHORT_BYTES_MAX.min((short / SHORT_PART) as usize * UNIT_BYTES);
-        Self { long: pot(units - short), short: pot(short), short_bytes }
+        Self { long: budget(units - short), short: budget(short), short_bytes }
     }
 
-    fn pot(&self, bytes: usize) -> &Pot {
+    fn budget_for(&self, bytes: usize) -> &MemoryBudget {
         if bytes <= self.short_bytes { &self.short } else { &self.long }
     }
 
     /// Waits until `bytes` can be reserved. A request that exceeds the budget reserves all of it.
-    pub(crate) async fn share(&self, bytes: usize) -> Option<Share> {
+    pub(crate) async fn acquire(&self, bytes: usize) -> Option<MemoryPermit> {
         // The semaphore is never closed, so this always succeeds eventually.
-        let pot = self.pot(bytes);
-        let units = Arc::clone(&pot.budget).acquire_many_owned(pot.units_of(bytes)).await.ok()?;
-        Some(Share { _units: units })
+        let budget = self.budget_for(bytes);
+        let units = Arc::clone(&budget.semaphore).acquire_many_owned(budget.units_for(bytes)).await.ok()?;
+        Some(MemoryPermit { _units: units })
     }
 
     /// Reserves `bytes` if they are available now.
-    pub(crate) fn try_share(&self, bytes: usize) -> Option<Share> {
-        let pot = self.pot(bytes);
-        let units = Arc::clone(&pot.budget).try_acquire_many_owned(pot.units_of(bytes)).ok()?;
-        Some(Share { _units: units })
+    pub(crate) fn try_acquire(&self, bytes: usize) -> Option<MemoryPermit> {
+        let budget = self.budget_for(bytes);
+        let units = Arc::clone(&budget.semaphore).try_acquire_many_owned(budget.units_for(bytes)).ok()?;
+        Some(MemoryPermit { _units: units })
     }
 }
 
-impl Pot {
-    fn units_of(&self, bytes: usize) -> u32 {
+impl MemoryBudget {
+    fn units_for(&self, bytes: usize) -> u32 {
         u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(u32::MAX).clamp(1, self.units)
     }
 }
@@ -103,7 +103,11 @@ pub(crate) struct Records {
 
 impl Records {
     /// Looks up the records of a message with `find`.
-    pub(crate) fn of(first: (Id, Place), parts: &[Part], find: impl Fn(Id, Place) -> BodyRef) -> Self {
+    pub(crate) fn locate(
+        first: (Id, Location),
+        parts: &[Part],
+        find: impl Fn(Id, Location) -> BodyRef,
+    ) -> Self {
         let rest = parts.iter().map(|part| (find(part.id, part.place), part.body_length)).collect();
         Self { first: find(first.0, first.1), rest }
     }
@@ -151,8 +155,8 @@ impl Records {
 
 /// Writes a large body to a file, before the command that puts it (store.md#bodies). Returns `None` if the
 /// body is small, or if the disk is full, because the core then refuses the put.
-pub(crate) async fn write_long(core: &CoreHandle, body: &Bytes) -> Result<Option<BodyFile>, StoreError> {
-    if body.len() <= BODY_FILE_BYTES || core.room() == Room::Short {
+pub(crate) async fn write_body_file(core: &CoreHandle, body: &Bytes) -> Result<Option<BodyFile>, StoreError> {
+    if body.len() <= BODY_FILE_BYTES || core.disk_space() == DiskSpace::Short {
         return Ok(None);
     }
     let (files, body): (BodyFiles, Bytes) = (core.body_files().clone(), body.clone());
@@ -166,7 +170,7 @@ pub(crate) async fn write_long(core: &CoreHandle, body: &Bytes) -> Result<Option
 
 /// Returns whether `body` ends with the file's content, which is the tail of `original`. If so, a record for
 /// `body` can reuse the file.
-pub(crate) fn has_same_end(body: &[u8], original: &[u8], file: &BodyFile) -> bool {
+pub(crate) fn has_same_tail(body: &[u8], original: &[u8], file: &BodyFile) -> bool {
     let Ok(length) = usize::try_from(file.length()) else { return false };
     let (Some(at), Some(original_at)) = (body.len().checked_sub(length), original.len().checked_sub(length))
     else {
@@ -185,12 +189,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_body_with_the_same_end_can_name_the_same_file() {
+    fn body_with_same_tail_reuses_file() {
         let (store, _) = MemStore::new(None);
         let file = store.body_files().write(b"payload").unwrap();
         let stored = Bytes::from_static(b"header payload");
         let check =
-            |body: &Bytes, expected| assert_eq!(has_same_end(body, &stored, &file), expected, "{body:?}");
+            |body: &Bytes, expected| assert_eq!(has_same_tail(body, &stored, &file), expected, "{body:?}");
         check(&stored, true);
         check(&stored.slice(7..), true);
         check(&Bytes::from_static(b"other header payload"), true);
@@ -200,24 +204,24 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_wants_more_than_there_is_gets_all_of_it_and_no_more() {
+    async fn oversized_request_takes_whole_budget() {
         let bodies = Bodies::new(80 * 1024);
-        let all = bodies.share(1 << 30).await.unwrap();
-        assert!(bodies.try_share(1025).is_none());
+        let all = bodies.acquire(1 << 30).await.unwrap();
+        assert!(bodies.try_acquire(1025).is_none());
         drop(all);
-        let half = bodies.share(35 * 1024).await.unwrap();
-        assert!(bodies.try_share(36 * 1024).is_none());
-        assert!(bodies.try_share(35 * 1024).is_some());
+        let half = bodies.acquire(35 * 1024).await.unwrap();
+        assert!(bodies.try_acquire(36 * 1024).is_none());
+        assert!(bodies.try_acquire(35 * 1024).is_some());
         drop(half);
     }
 
     #[tokio::test]
-    async fn long_bodies_do_not_hold_up_short_ones() {
+    async fn long_bodies_do_not_block_short_ones() {
         let bodies = Bodies::new(256 << 20);
-        let long: Vec<Share> = std::iter::from_fn(|| bodies.try_share(4 << 20)).collect();
+        let long: Vec<MemoryPermit> = std::iter::from_fn(|| bodies.try_acquire(4 << 20)).collect();
         assert_eq!(long.len(), 56);
-        let short: Vec<Share> = std::iter::from_fn(|| bodies.try_share(64 << 10)).collect();
+        let short: Vec<MemoryPermit> = std::iter::from_fn(|| bodies.try_acquire(64 << 10)).collect();
         assert_eq!(short.len(), 512, "an eighth of the budget");
-        assert!(bodies.try_share(65 << 10).is_none());
+        assert!(bodies.try_acquire(65 << 10).is_none());
     }
 }

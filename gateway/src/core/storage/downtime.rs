@@ -9,7 +9,7 @@
 
 use store::{Batch, Commit, OwnerId, Recovered, Summary};
 
-use crate::core::operator::status::time;
+use crate::core::operator::status::format_time;
 
 const KEY: &[u8] = b"gW";
 /// The minimum interval between stored times. The time is written only together with other changes.
@@ -36,7 +36,7 @@ impl LastWrite {
         if now_ms.abs_diff(last_ms) >= GAP_MS_MIN {
             let gap = last_ms..=now_ms;
             tracing::warn!(
-                last_write = time(last_ms),
+                last_write = format_time(last_ms),
                 gap_hours = (now_ms as i64 - last_ms as i64) / 3_600_000,
                 expired_messages =
                     recovered.messages.iter().filter(|message| gap.contains(&message.expiry_ms)).count(),

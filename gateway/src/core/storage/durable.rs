@@ -30,7 +30,7 @@ impl State {
 /// Receives the store's notifications and publishes them to each [`Durable`]. It lives as long as the store,
 /// across recoveries.
 #[derive(Debug)]
-pub(crate) struct Announcer {
+pub(crate) struct DurabilityNotifier {
     /// The channel of the current run.
     state: Mutex<watch::Sender<State>>,
     /// Wakes the core, so that it can submit the batch that it has collected in the meantime.
@@ -38,21 +38,21 @@ pub(crate) struct Announcer {
     turn_wanted: AtomicBool,
 }
 
-impl Announcer {
+impl DurabilityNotifier {
     /// Creates a notifier, and the receiver for the store's first run.
     pub(crate) fn new() -> (Arc<Self>, Durable) {
         let (sender, receiver) = watch::channel(State::default());
-        let announcer =
+        let notifier =
             Self { state: Mutex::new(sender), core: Notify::new(), turn_wanted: AtomicBool::new(false) };
-        (Arc::new(announcer), Durable { state: receiver })
+        (Arc::new(notifier), Durable { state: receiver })
     }
 
     /// Ends the current run, and returns the receiver for the next. Tasks that are still waiting for a
     /// position of the old run get an error.
-    pub(crate) fn next_start(&self) -> Durable {
+    pub(crate) fn next_run(&self) -> Durable {
         let mut current = self.lock();
-        let before = current.look().durable;
-        current.change(|state| {
+        let before = current.get().durable;
+        current.update(|state| {
             state.failed.get_or_insert_with(|| Arc::new(StoreError::Stopped));
         });
         let (sender, receiver) = watch::channel(State { before, durable: before, failed: None });
@@ -61,12 +61,12 @@ impl Announcer {
     }
 
     /// Waits until the store has sent a notification since the last call.
-    pub(crate) async fn said(&self) {
+    pub(crate) async fn notified(&self) {
         self.core.notified().await;
     }
 
     /// Returns whether the store has requested a turn since the last call.
-    pub(crate) fn take_turn_wanted(&self) -> bool {
+    pub(crate) fn take_turn_request(&self) -> bool {
         self.turn_wanted.swap(false, Ordering::AcqRel)
     }
 
@@ -75,14 +75,14 @@ impl Announcer {
     }
 }
 
-impl Watch for Announcer {
+impl Watch for DurabilityNotifier {
     fn durable(&self, position: Position) {
-        self.lock().change(|state| state.durable = state.durable.max(position));
+        self.lock().update(|state| state.durable = state.durable.max(position));
         self.core.notify_one();
     }
 
     fn failed(&self, error: StoreError) {
-        self.lock().change(|state| {
+        self.lock().update(|state| {
             state.failed.get_or_insert_with(|| Arc::new(error));
         });
         self.core.notify_one();
@@ -108,20 +108,20 @@ impl Durable {
     /// Waits until the position is durable. Returns an error if the journal fails first.
     pub(crate) async fn wait(&self, position: Option<Position>) -> Result<(), NotDurable> {
         let Some(position) = position else { return Ok(()) };
-        let look = |state: &State| match state.is_durable(position) {
+        let check = |state: &State| match state.is_durable(position) {
             true => Some(Ok(())),
             false => state.failed.is_some().then_some(Err(NotDurable)),
         };
-        self.state.wait(look).await.unwrap_or(Err(NotDurable))
+        self.state.wait(check).await.unwrap_or(Err(NotDurable))
     }
 
     pub(crate) fn is_durable(&self, position: Position) -> bool {
-        self.state.look().is_durable(position)
+        self.state.get().is_durable(position)
     }
 
     /// Returns the error that stopped the journal, if any.
     pub(crate) fn failure(&self) -> Option<Arc<StoreError>> {
-        self.state.look().failed.clone()
+        self.state.get().failed.clone()
     }
 }
 
@@ -134,15 +134,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_not_durable_when_its_start_ended_never_is() {
-        let (announcer, old) = Announcer::new();
-        announcer.durable(at(3, 5));
+    async fn unsynced_position_never_becomes_durable() {
+        let (notifier, old) = DurabilityNotifier::new();
+        notifier.durable(at(3, 5));
         let waiting = tokio::spawn({
             let old = old.clone();
             async move { old.wait(Some(at(3, 6))).await }
         });
-        let new = announcer.next_start();
-        announcer.durable(at(4, 9));
+        let new = notifier.next_run();
+        notifier.durable(at(4, 9));
         assert_eq!(waiting.await.unwrap(), Err(NotDurable));
         for durable in [&old, &new] {
             assert_eq!(durable.wait(Some(at(3, 5))).await, Ok(()));
@@ -155,23 +155,23 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_failure_is_the_last_word_of_its_start() {
-        let (announcer, old) = Announcer::new();
-        announcer.failed(StoreError::Stopped);
-        let new = announcer.next_start();
-        announcer.durable(at(2, 1));
+    async fn failure_affects_only_its_own_run() {
+        let (notifier, old) = DurabilityNotifier::new();
+        notifier.failed(StoreError::Stopped);
+        let new = notifier.next_run();
+        notifier.durable(at(2, 1));
         assert!(old.failure().is_some());
         assert!(new.failure().is_none());
-        announcer.failed(StoreError::Stopped);
+        notifier.failed(StoreError::Stopped);
         assert!(new.failure().is_some());
     }
 
     #[tokio::test]
-    async fn a_wanted_turn_wakes_the_core_and_is_taken_once() {
-        let (announcer, _durable) = Announcer::new();
-        announcer.turn_wanted();
-        announcer.said().await;
-        assert!(announcer.take_turn_wanted());
-        assert!(!announcer.take_turn_wanted());
+    async fn turn_request_wakes_core_once() {
+        let (notifier, _durable) = DurabilityNotifier::new();
+        notifier.turn_wanted();
+        notifier.notified().await;
+        assert!(notifier.take_turn_request());
+        assert!(!notifier.take_turn_request());
     }
 }

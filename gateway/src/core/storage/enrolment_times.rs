@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn few_marks_date_a_growing_fleet() {
+    fn marks_stay_few_and_accurate() {
         const HOUR_MS: u64 = 3_600_000;
         let mut times = EnrolmentTimes::default();
         // Device N is created at hour N.

@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use mqe::area::HistorySearch;
-use store::Room;
+use store::DiskSpace;
 use store::history::{Event, History, HistoryStat};
 use tokio::sync::oneshot;
 
@@ -19,9 +19,9 @@ use crate::core::event_loop::{Core, reply};
 use crate::settings::Config;
 
 /// Events are sent to the thread in chunks of this size, or at least once a second.
-pub(in crate::core) const PART_EVENTS: usize = 32_768;
+pub(in crate::core) const CHUNK_EVENTS: usize = 32_768;
 /// The maximum number of chunks queued for the thread.
-const PARTS_MAX: usize = 16;
+const CHUNKS_MAX: usize = 16;
 const PRUNE_EVERY: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
@@ -31,7 +31,7 @@ enum Work {
 }
 
 #[derive(Debug, Default)]
-struct Figures {
+struct Stats {
     stat: Mutex<HistoryStat>,
     dropped: AtomicU64,
 }
@@ -41,25 +41,25 @@ struct Figures {
 pub(crate) struct Recorder {
     work: SyncSender<Work>,
     thread: JoinHandle<()>,
-    figures: Arc<Figures>,
+    stats: Arc<Stats>,
 }
 
 impl Recorder {
     fn start(config: &Config) -> std::io::Result<Self> {
-        let (work, queue) = sync_channel(PARTS_MAX);
-        let (store, figures) = (config.store.clone(), Arc::<Figures>::default());
-        let shared = Arc::clone(&figures);
+        let (work, queue) = sync_channel(CHUNKS_MAX);
+        let (store, stats) = (config.store.clone(), Arc::<Stats>::default());
+        let shared = Arc::clone(&stats);
         let thread = std::thread::Builder::new().name("history".to_owned()).spawn(move || {
             let age_max = Duration::from_secs(u64::from(store.history_hours_max) * 3_600);
             serve(History::open(&store.directory, age_max, store.history_bytes_max), &queue, &shared);
         })?;
-        Ok(Self { work, thread, figures })
+        Ok(Self { work, thread, stats })
     }
 
     /// Returns the history's statistics, and the number of dropped events.
-    pub(in crate::core) fn figures(&self) -> (HistoryStat, u64) {
-        let stat = *self.figures.stat.lock().unwrap_or_else(PoisonError::into_inner);
-        (stat, self.figures.dropped.load(Ordering::Relaxed))
+    pub(in crate::core) fn stats(&self) -> (HistoryStat, u64) {
+        let stat = *self.stats.stat.lock().unwrap_or_else(PoisonError::into_inner);
+        (stat, self.stats.dropped.load(Ordering::Relaxed))
     }
 
     /// Waits until everything is written. Blocks.
@@ -71,12 +71,12 @@ impl Recorder {
     }
 }
 
-fn serve(mut history: History, queue: &Receiver<Work>, figures: &Figures) {
+fn serve(mut history: History, queue: &Receiver<Work>, stats: &Stats) {
     let mut is_failing = false;
     let update = |history: &mut History| {
         let now_ms = clock::now().wall_ms;
         history.prune(now_ms);
-        *figures.stat.lock().unwrap_or_else(PoisonError::into_inner) = history.stat(now_ms);
+        *stats.stat.lock().unwrap_or_else(PoisonError::into_inner) = history.stat(now_ms);
     };
     loop {
         update(&mut history);
@@ -84,7 +84,7 @@ fn serve(mut history: History, queue: &Receiver<Work>, figures: &Figures) {
             Ok(Work::Append(events)) => match history.append(&events) {
                 Ok(()) => is_failing = false,
                 Err(error) => {
-                    figures.dropped.fetch_add(events.len() as u64, Ordering::Relaxed);
+                    stats.dropped.fetch_add(events.len() as u64, Ordering::Relaxed);
                     if !std::mem::replace(&mut is_failing, true) {
                         tracing::warn!(%error, "dropping events of the message history");
                     }
@@ -102,23 +102,23 @@ fn serve(mut history: History, queue: &Receiver<Work>, figures: &Figures) {
 
 impl Core {
     /// Starts recording the history on disk, unless the configuration disables that.
-    pub(crate) fn keep_history(&mut self, config: &Config) -> std::io::Result<()> {
+    pub(crate) fn start_history(&mut self, config: &Config) -> std::io::Result<()> {
         let is_wanted = config.store.history_bytes_max > 0 && config.admin.trace_events_max > 0;
-        self.lasting.history = is_wanted.then(|| Recorder::start(config)).transpose()?;
+        self.process.history = is_wanted.then(|| Recorder::start(config)).transpose()?;
         Ok(())
     }
 
     /// Sends the buffered events to the thread if there are at least `count`. On a full disk they stay in
     /// memory.
     pub(in crate::core) fn record_history(&mut self, count: usize) {
-        let Some(recorder) = self.lasting.history.as_ref().filter(|_| self.store.room() == Room::Enough)
+        let Some(recorder) = self.process.history.as_ref().filter(|_| self.store.room() == DiskSpace::Enough)
         else {
             return;
         };
         let events = self.area.take_history(count);
         let taken = events.len() as u64;
         if taken > 0 && recorder.work.try_send(Work::Append(events)).is_err() {
-            recorder.figures.dropped.fetch_add(taken, Ordering::Relaxed);
+            recorder.stats.dropped.fetch_add(taken, Ordering::Relaxed);
         }
     }
 
@@ -129,7 +129,7 @@ impl Core {
         answer: oneshot::Sender<HistorySearch>,
     ) {
         self.record_history(1);
-        match &self.lasting.history {
+        match &self.process.history {
             Some(recorder) => drop(recorder.work.try_send(Work::Search(search, answer))),
             None => reply(answer, search),
         }

@@ -14,7 +14,7 @@ const IDENTITY: &[u8] = b"gidentity";
 const QMGR_ID: &[u8] = b"gqmid";
 const HASH_KEY: &[u8] = b"ghash";
 /// The format of the creation time that follows the name in a queue manager's id.
-const MADE: &str = "_YYYY-MM-DD_hh.mm.ss";
+const CREATED_SUFFIX: &str = "_YYYY-MM-DD_hh.mm.ss";
 
 /// The identifiers that a store generates at its first start.
 #[derive(Debug, Clone)]
@@ -53,7 +53,7 @@ impl Identity {
                 store: store[..]
                     .try_into()
                     .map_err(|_| anyhow::anyhow!("the store's identity is damaged"))?,
-                qmgr_id: Chars::cut(&String::from_utf8_lossy(&qmgr_id)),
+                qmgr_id: Chars::truncated(&String::from_utf8_lossy(&qmgr_id)),
                 hash_key: [word(0..8)?, word(8..16)?],
             };
             if recovered.restored {
@@ -69,10 +69,10 @@ impl Identity {
             return Ok(identity);
         }
         let [one, two] = [random::<8>()?, random::<8>()?].map(u64::from_be_bytes);
-        let made = Timestamp::from_millisecond(i64::try_from(now.wall_ms)?)?;
+        let created = Timestamp::from_millisecond(i64::try_from(now.wall_ms)?)?;
         let identity = Self {
             store: random()?,
-            qmgr_id: Chars::cut(&format!("{name}_{}", made.strftime("%Y-%m-%d_%H.%M.%S"))),
+            qmgr_id: Chars::truncated(&format!("{name}_{}", created.strftime("%Y-%m-%d_%H.%M.%S"))),
             hash_key: [one, two],
         };
         let mut commit = Commit::default();
@@ -89,17 +89,17 @@ impl Identity {
     }
 
     /// Returns the [origin](Self::origin) of a stopped store. Reads the whole store.
-    pub(crate) fn origin_of(data: &Path) -> Option<Vec<u8>> {
-        store::tools::value_of(data, HASH_KEY).ok()?
+    pub(crate) fn read_origin(data: &Path) -> Option<Vec<u8>> {
+        store::tools::read_key(data, HASH_KEY).ok()?
     }
 
     /// Returns the queue manager name from the id in a stopped store, or `None` if a long name made the id
     /// overflow. Reads the whole store.
-    pub(crate) fn queue_manager_in(data: &Path) -> Option<String> {
-        let id = store::tools::value_of(data, QMGR_ID).ok()??;
+    pub(crate) fn read_queue_manager_name(data: &Path) -> Option<String> {
+        let id = store::tools::read_key(data, QMGR_ID).ok()??;
         let id = String::from_utf8(id).ok()?;
-        let (name, made) = id.split_at_checked(id.len().checked_sub(MADE.len())?)?;
-        made.starts_with('_').then(|| name.to_owned())
+        let (name, created) = id.split_at_checked(id.len().checked_sub(CREATED_SUFFIX.len())?)?;
+        created.starts_with('_').then(|| name.to_owned())
     }
 }
 
@@ -138,7 +138,7 @@ mod tests {
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
         area.seal_unit(now, unit, &mut commit);
         batch.commit(commit);
-        area.unit_is_real(now, unit, &mut batch, &mut Vec::new());
+        area.on_commit(now, unit, &mut batch, &mut Vec::new());
         store.submit(batch);
         (identity, area)
     }
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restored_store_has_a_new_identity_and_its_older_messages_keep_theirs() {
+    fn restore_renews_identity_for_new_messages() {
         let (mut store, recovered) = MemStore::new(None);
         let (first, _) = start(&mut store, &recovered);
         let (mut store, recovered) = store.restart();

@@ -14,14 +14,14 @@ use tokio_util::task::TaskTracker;
 
 use crate::clock::{self, Moment};
 use crate::core::command::Command;
-use crate::core::lanes::Lane;
 use crate::core::event_loop::{Core, Turn};
+use crate::core::lanes::Lane;
 use crate::system;
 
 /// The maximum number of devices in one job.
 const JOB_DEVICES_MAX: usize = 64;
 /// The maximum number of load failures kept for `status`.
-const LOST_MAX: usize = 100;
+const FAILURES_MAX: usize = 100;
 
 /// A request to load a device's queue.
 #[derive(Debug, Clone)]
@@ -34,7 +34,7 @@ pub(crate) struct Load {
 
 /// The result of a job.
 #[derive(Debug)]
-pub(crate) enum ColdDone {
+pub(crate) enum LoadResult {
     /// The index entries for each device, or `None` if they are missing or damaged.
     LookedUp(Vec<(Load, Option<Candidates>)>),
     /// The messages that a journal scan found.
@@ -43,19 +43,19 @@ pub(crate) enum ColdDone {
 
 /// The pending and running loads of one generation.
 #[derive(Debug, Default)]
-pub(in crate::core) struct Cold {
+pub(in crate::core) struct QueueLoader {
     to_look_up: VecDeque<Load>,
     to_scan: VecDeque<Load>,
     is_looking_up: bool,
     is_scanning: bool,
     jobs: TaskTracker,
     /// The devices whose queues cannot be loaded, with the reason.
-    lost: BTreeMap<u32, String>,
+    failures: BTreeMap<u32, String>,
 }
 
 /// Offloading statistics since the process started.
 #[derive(Debug, Default, Clone, Copy)]
-pub(in crate::core) struct ColdCounts {
+pub(in crate::core) struct OffloadStats {
     /// The number of times that a device's queue was offloaded.
     pub(in crate::core) evictions: u64,
     /// The number of times that a queue was loaded.
@@ -64,16 +64,16 @@ pub(in crate::core) struct ColdCounts {
     pub(in crate::core) rebuilds: u64,
 }
 
-impl Cold {
+impl QueueLoader {
     /// Waits until no job is using the index. Call this only after the lanes have closed.
-    pub(in crate::core) async fn end(&self) {
+    pub(in crate::core) async fn wait_for_jobs(&self) {
         self.jobs.close();
         self.jobs.wait().await;
     }
 
     /// Returns the load failures as problems for `status`.
     pub(in crate::core) fn problems(&self) -> impl Iterator<Item = String> {
-        self.lost.values().map(|what| {
+        self.failures.values().map(|what| {
             format!(
                 "damaged: {what}; delivery to the device is blocked; stop the service and run \
                  `mqe-gateway store check`"
@@ -114,23 +114,23 @@ impl Core {
 
     /// Starts the loads that the device store has requested, and offloads the queues that are due. All
     /// changes must have been submitted.
-    pub(in crate::core) fn tend_queues(&mut self, now: Moment) {
+    pub(in crate::core) fn load_and_offload(&mut self, now: Moment) {
         while let Some(work) = self.area.poll_cold() {
             if let ColdWork::Load { number, last, ended, .. } = work {
-                self.cold.to_look_up.push_back(Load { number, last, ended });
+                self.loader.to_look_up.push_back(Load { number, last, ended });
             }
         }
-        if !self.cold.is_looking_up && !self.cold.to_look_up.is_empty() {
-            self.look_up();
+        if !self.loader.is_looking_up && !self.loader.to_look_up.is_empty() {
+            self.start_index_lookup();
         }
-        if !self.cold.is_scanning
-            && let Some(load) = self.cold.to_scan.pop_front()
+        if !self.loader.is_scanning
+            && let Some(load) = self.loader.to_scan.pop_front()
         {
-            self.cold.is_scanning = true;
+            self.loader.is_scanning = true;
             let ticket = self.store.entries(owner_of(load.number));
-            self.job(
+            self.spawn_load_job(
                 || ticket.read(),
-                |read| ColdDone::Scanned(load, read.unwrap_or(Err(StoreError::Stopped))),
+                |read| LoadResult::Scanned(load, read.unwrap_or(Err(StoreError::Stopped))),
             );
         }
         if self.area.next_offload().is_some_and(|at| at <= now.instant) {
@@ -139,7 +139,7 @@ impl Core {
             if self.index_is_ready {
                 let offloaded =
                     |owner, summary| index.iter_mut().for_each(|index| index.offloaded(owner, summary));
-                self.lasting.cold.evictions += self.area.offload(now.into(), offloaded);
+                self.process.offload_stats.evictions += self.area.offload(now.into(), offloaded);
             }
         }
     }
@@ -152,80 +152,85 @@ impl Core {
     }
 
     /// Applies the result of a job.
-    pub(in crate::core) fn cold_done(&mut self, done: ColdDone, turn: &mut Turn) {
+    pub(in crate::core) fn on_load_result(&mut self, done: LoadResult, turn: &mut Turn) {
         // The next job starts when this turn is submitted.
-        turn.hurry = true;
+        turn.urgent = true;
         match done {
-            ColdDone::LookedUp(outcomes) => {
-                self.cold.is_looking_up = false;
+            LoadResult::LookedUp(outcomes) => {
+                self.loader.is_looking_up = false;
                 for (load, candidates) in outcomes {
                     let found =
                         self.store.queue_index().zip(candidates).map(|(index, found)| index.resolve(found));
-                    if found.is_none_or(|messages| self.loaded(&load, &messages, turn).is_err()) {
-                        self.cold.to_scan.push_back(load);
+                    if found.is_none_or(|messages| self.apply_loaded(&load, &messages, turn).is_err()) {
+                        self.loader.to_scan.push_back(load);
                     }
                 }
             }
-            ColdDone::Scanned(load, messages) => {
-                self.cold.is_scanning = false;
+            LoadResult::Scanned(load, messages) => {
+                self.loader.is_scanning = false;
                 let messages = messages.map_err(|error| error.to_string());
-                match messages.and_then(|messages| self.loaded(&load, &messages, turn)) {
-                    Ok(()) => self.lasting.cold.rebuilds += 1,
-                    Err(why) => self.lost(load.number, &why, turn),
+                match messages.and_then(|messages| self.apply_loaded(&load, &messages, turn)) {
+                    Ok(()) => self.process.offload_stats.rebuilds += 1,
+                    Err(why) => self.on_load_failed(load.number, &why, turn),
                 }
                 // The index may have been rebuilt meanwhile.
-                self.cold.to_look_up.append(&mut self.cold.to_scan);
+                self.loader.to_look_up.append(&mut self.loader.to_scan);
             }
         }
     }
 
-    fn loaded(&mut self, load: &Load, messages: &[RecoveredMessage], turn: &mut Turn) -> Result<(), String> {
+    fn apply_loaded(
+        &mut self,
+        load: &Load,
+        messages: &[RecoveredMessage],
+        turn: &mut Turn,
+    ) -> Result<(), String> {
         let entries = cold_entries(messages, load.last, &load.ended);
         self.area
             .loaded(load.number, &entries, &mut turn.batch, &mut turn.area)
             .map_err(|error| error.to_string())?;
-        self.lasting.cold.loads += 1;
-        self.cold.lost.remove(&load.number);
+        self.process.offload_stats.loads += 1;
+        self.loader.failures.remove(&load.number);
         Ok(())
     }
 
-    fn lost(&mut self, number: u32, why: &str, turn: &mut Turn) {
+    fn on_load_failed(&mut self, number: u32, why: &str, turn: &mut Turn) {
         let device = self.area.name_of(number).map_or_else(|| number.to_string(), |name| name.to_string());
         let what = format!("cannot load the messages waiting for device {device}: {why}");
-        let lost = &mut self.cold.lost;
+        let lost = &mut self.loader.failures;
         // Logged once, because the device keeps reconnecting.
-        if lost.len() < LOST_MAX && !lost.contains_key(&number) {
+        if lost.len() < FAILURES_MAX && !lost.contains_key(&number) {
             tracing::error!("{what}");
             lost.insert(number, what);
         }
-        self.area.lost(number, &mut turn.area);
+        self.area.load_failed(number, &mut turn.area);
     }
 
-    fn look_up(&mut self) {
-        let count = self.cold.to_look_up.len().min(JOB_DEVICES_MAX);
-        let loads: Vec<Load> = self.cold.to_look_up.drain(..count).collect();
-        let Some(mut index) = self.store.queue_index() else { return self.cold.to_scan.extend(loads) };
+    fn start_index_lookup(&mut self) {
+        let count = self.loader.to_look_up.len().min(JOB_DEVICES_MAX);
+        let loads: Vec<Load> = self.loader.to_look_up.drain(..count).collect();
+        let Some(mut index) = self.store.queue_index() else { return self.loader.to_scan.extend(loads) };
         let lookups: Vec<_> = loads.iter().map(|load| index.load(owner_of(load.number))).collect();
-        self.cold.is_looking_up = true;
+        self.loader.is_looking_up = true;
         let read = || lookups.into_iter().map(|lookup| lookup.and_then(Lookup::read)).collect::<Vec<_>>();
-        self.job(read, |found| {
+        self.spawn_load_job(read, |found| {
             let found = found.into_iter().flatten().chain(std::iter::repeat_with(|| None));
-            ColdDone::LookedUp(loads.into_iter().zip(found).collect())
+            LoadResult::LookedUp(loads.into_iter().zip(found).collect())
         });
     }
 
     /// Runs `work` on the blocking pool and turns its result into a command. The result is `None` if it
     /// panicked.
-    fn job<T: Send + 'static>(
+    fn spawn_load_job<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
-        done: impl FnOnce(Option<T>) -> ColdDone + Send + 'static,
+        done: impl FnOnce(Option<T>) -> LoadResult + Send + 'static,
     ) {
         let sender = self.sender();
-        self.cold.jobs.spawn(async move {
-            let worked = system::blocking(work).await.ok();
+        self.loader.jobs.spawn(async move {
+            let result = system::blocking(work).await.ok();
             // If the generation has ended, the result is not needed.
-            let _ = sender.send(Lane::Control, Command::Cold(done(worked))).await;
+            let _ = sender.send(Lane::Control, Command::LoadResult(done(result))).await;
         });
     }
 }

@@ -10,10 +10,10 @@ use bytes::Bytes;
 use qmgr::{CallId, ConnId, ReadFirst};
 use store::Id;
 
-use super::bodies::{Records, Share};
+use super::bodies::{MemoryPermit, Records};
 use crate::core::command::Command;
-use crate::core::lanes::Lane;
 use crate::core::event_loop::Core;
+use crate::core::lanes::Lane;
 
 /// The maximum number of concurrent reads for gets. A client is waiting for each.
 const GETS_MAX: usize = 16;
@@ -26,23 +26,23 @@ const EXPIRED_MAX: usize = 4;
 pub(crate) struct ReadRecord {
     /// The envelope and body, or `None` if the record is unreadable.
     pub(crate) record: Option<(Bytes, Bytes)>,
-    pub(crate) share: Option<Share>,
+    pub(crate) permit: Option<MemoryPermit>,
 }
 
 /// The queued and running reads.
 #[derive(Debug)]
 pub(in crate::core) struct Reads {
-    gets: Line<(ConnId, CallId, Vec<Id>)>,
-    expired: Line<Id>,
+    gets: ReadQueue<(ConnId, CallId, Vec<Id>)>,
+    expired: ReadQueue<Id>,
 }
 
 impl Reads {
     pub(in crate::core) fn new() -> Self {
-        Self { gets: Line::new(GETS_MAX), expired: Line::new(EXPIRED_MAX) }
+        Self { gets: ReadQueue::new(GETS_MAX), expired: ReadQueue::new(EXPIRED_MAX) }
     }
 
     /// Queues a read of the message that a get needs.
-    pub(in crate::core) fn get(&mut self, conn: ConnId, call: CallId, first: &ReadFirst) {
+    pub(in crate::core) fn queue_get(&mut self, conn: ConnId, call: CallId, first: &ReadFirst) {
         let ids = std::iter::once(first.id).chain(first.parts.iter().map(|part| part.id));
         self.gets.waiting.push_back((conn, call, ids.collect()));
     }
@@ -65,25 +65,25 @@ impl Reads {
 
 /// A queue of reads with a concurrency limit.
 #[derive(Debug)]
-struct Line<T> {
-    under_way: usize,
-    under_way_max: usize,
+struct ReadQueue<T> {
+    running: usize,
+    running_max: usize,
     waiting: VecDeque<T>,
 }
 
-impl<T> Line<T> {
-    fn new(under_way_max: usize) -> Self {
-        Self { under_way: 0, under_way_max, waiting: VecDeque::new() }
+impl<T> ReadQueue<T> {
+    fn new(running_max: usize) -> Self {
+        Self { running: 0, running_max, waiting: VecDeque::new() }
     }
 
     fn next(&mut self) -> Option<T> {
-        let next = if self.under_way < self.under_way_max { self.waiting.pop_front()? } else { return None };
-        self.under_way += 1;
+        let next = if self.running < self.running_max { self.waiting.pop_front()? } else { return None };
+        self.running += 1;
         Some(next)
     }
 
     fn done(&mut self) {
-        self.under_way = self.under_way.saturating_sub(1);
+        self.running = self.running.saturating_sub(1);
     }
 }
 
@@ -94,7 +94,7 @@ impl Core {
         while let Some((conn, call, ids)) = self.reads.gets.next() {
             match self.records(&ids) {
                 Some((records, bytes)) => {
-                    self.read_later(records, bytes, move |read| Command::RecordRead { conn, call, read });
+                    self.spawn_read(records, bytes, move |read| Command::RecordRead { conn, call, read });
                 }
                 // The connection has closed, and the message is back on its queue.
                 None => self.reads.get_done(),
@@ -103,7 +103,7 @@ impl Core {
         while let Some(id) = self.reads.expired.next() {
             match self.records(&[id]) {
                 Some((records, bytes)) => {
-                    self.read_later(records, bytes, move |read| Command::ExpiredRead { id, read });
+                    self.spawn_read(records, bytes, move |read| Command::ExpiredRead { id, read });
                 }
                 None => self.reads.expired_done(),
             }
@@ -113,7 +113,7 @@ impl Core {
     /// Returns a message's records at their current locations, and their total data length.
     fn records(&self, ids: &[Id]) -> Option<(Records, usize)> {
         let mut found = ids.iter().map(|id| {
-            let (place, bytes) = self.queue_manager.lies(*id)?;
+            let (place, bytes) = self.queue_manager.current_location(*id)?;
             Some((self.store.body(*id, place), bytes))
         });
         let (first, bytes) = found.next()??;
@@ -122,7 +122,7 @@ impl Core {
         Some((Records { first, rest }, bytes))
     }
 
-    fn read_later(
+    fn spawn_read(
         &self,
         records: Records,
         bytes: usize,
@@ -130,13 +130,13 @@ impl Core {
     ) {
         let (sender, budget) = (self.sender(), self.wiring.bodies.clone());
         self.wiring.tasks.spawn_job("reader for a report", async move {
-            let share = budget.share(bytes).await;
+            let permit = budget.acquire(bytes).await;
             let record = records.read().await;
             let record = record.inspect_err(|error| tracing::error!(%error, "cannot read a message")).ok();
             let record = record.map(|record| (record.envelope, record.body));
             // If the service is stopping, the connection closes anyway, and an expired message expires again
             // after the restart.
-            let _ = sender.send(Lane::Complete, command(ReadRecord { record, share })).await;
+            let _ = sender.send(Lane::Complete, command(ReadRecord { record, permit })).await;
         });
     }
 }

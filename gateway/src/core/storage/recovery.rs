@@ -19,11 +19,11 @@ use qmgr::QueueManager;
 use rustix::io::Errno;
 use store::{Batch, Commit, Id, Position, Recovered, Store, StoreError, Watch};
 
-use super::offload::{ColdCounts, take_summaries};
 use super::downtime::LastWrite;
 use super::durable::Durable;
 use super::enrolment_times::EnrolmentTimes;
 use super::history::Recorder;
+use super::offload::{OffloadStats, take_summaries};
 use super::uptime::Uptime;
 use crate::clock::{self, Moment};
 use crate::core::Identity;
@@ -31,9 +31,9 @@ use crate::core::delivery::dropped_reports::DroppedReports;
 use crate::core::delivery::outbox::Targets;
 use crate::core::delivery::remote::Remotes;
 use crate::core::delivery::tokens::Tokens;
+use crate::core::event_loop::Core;
 use crate::core::handle::Generation;
 use crate::core::watch;
-use crate::core::event_loop::Core;
 use crate::core::wiring::Wiring;
 use crate::system;
 
@@ -43,14 +43,14 @@ const RECOVERY_EVERY: Duration = Duration::from_secs(1);
 
 /// Builds the core's state machines from a store's content, with the same settings at startup and in each
 /// recovery.
-pub(crate) trait Machinery: Debug + Send + Sync {
+pub(crate) trait StateFactory: Debug + Send + Sync {
     /// Builds the state machines, and adds any writes that they need to the batch.
-    fn machines(&self, recovered: &Recovered, now: Moment, batch: &mut Batch) -> anyhow::Result<Machines>;
+    fn build(&self, recovered: &Recovered, now: Moment, batch: &mut Batch) -> anyhow::Result<StateMachines>;
 }
 
 /// The state machines that the core owns, and the store's identity.
 #[derive(Debug)]
-pub(crate) struct Machines {
+pub(crate) struct StateMachines {
     pub(crate) queue_manager: QueueManager,
     pub(crate) area: Area,
     pub(crate) outbox: Outbox,
@@ -60,9 +60,9 @@ pub(crate) struct Machines {
 /// A store and the state rebuilt from it. Nothing may be served before `first` is durable
 /// (store.md#start-and-recovery).
 #[derive(Debug)]
-pub(in crate::core) struct Made {
+pub(in crate::core) struct RecoveredState {
     pub(in crate::core) store: Box<dyn Store>,
-    pub(in crate::core) machines: Machines,
+    pub(in crate::core) machines: StateMachines,
     pub(in crate::core) tokens: Tokens,
     pub(in crate::core) remotes: Remotes,
     pub(in crate::core) targets: Targets,
@@ -73,13 +73,13 @@ pub(in crate::core) struct Made {
     first: Position,
 }
 
-impl Machines {
+impl StateMachines {
     /// Completes device puts that are waiting for outbox entries that do not exist.
     ///
     /// A salvage gives messages new ids, so puts that wait for the old ids would wait forever. They count as
     /// accepted, because saved entries still reach their queue manager, and the salvage lists the lost ones.
     /// Refusing them would duplicate most of them.
-    fn end_lost_waits(&mut self, batch: &mut Batch) {
+    fn complete_orphaned_puts(&mut self, batch: &mut Batch) {
         let Self { area, outbox, .. } = self;
         let lost: Vec<Id> = area.awaited_entries().filter(|id| !outbox.has(*id)).collect();
         if lost.is_empty() {
@@ -97,20 +97,20 @@ impl Machines {
     }
 }
 
-impl Made {
+impl RecoveredState {
     /// Rebuilds the state and submits its first batch. This can be slow for a large store, so do not call it
     /// on a runtime thread.
-    pub(in crate::core) fn of(
+    pub(in crate::core) fn build(
         mut store: Box<dyn Store>,
         mut recovered: Recovered,
-        machinery: &dyn Machinery,
+        state_factory: &dyn StateFactory,
     ) -> anyhow::Result<Self> {
         let summaries = take_summaries(&mut *store, &mut recovered)?;
         let last_write = LastWrite::recover(&recovered, &summaries, clock::now().wall_ms);
         let mut batch = store.begin();
-        let mut machines = machinery.machines(&recovered, clock::now(), &mut batch)?;
+        let mut machines = state_factory.build(&recovered, clock::now(), &mut batch)?;
         machines.area.start_offloading(summaries)?;
-        machines.end_lost_waits(&mut batch);
+        machines.complete_orphaned_puts(&mut batch);
         let remotes = Remotes::recover(&recovered, &mut machines.area)?;
         let tokens = Tokens::recover(&recovered);
         let targets = Targets::recover(&recovered);
@@ -136,12 +136,12 @@ impl Made {
 
     /// Publishes the store's current durable position, and waits for the first batch. The committer reports
     /// only new writes, so a start with nothing to write would otherwise wait forever.
-    fn durable<'a>(
+    fn wait_until_durable<'a>(
         &self,
         wiring: &'a Wiring,
         durable: &'a Durable,
     ) -> impl Future<Output = anyhow::Result<()>> + use<'a> {
-        wiring.announcer.durable(self.store.durable());
+        wiring.notifier.durable(self.store.durable());
         let first = Some(self.first);
         async move {
             if durable.wait(first).await.is_err() {
@@ -155,16 +155,16 @@ impl Made {
 
 /// The state that survives a recovery.
 #[derive(Debug)]
-pub(in crate::core) struct Lasting {
+pub(in crate::core) struct ProcessState {
     /// The latest generation, for new connections.
     pub(in crate::core) generations: watch::Sender<Arc<Generation>>,
     pub(in crate::core) started: Instant,
     /// The reason why the last message was parked under the gateway's own name.
-    pub(in crate::core) parked_why: Option<String>,
+    pub(in crate::core) last_park_reason: Option<String>,
     /// The unreadable messages, for `status`.
     pub(in crate::core) damaged: BTreeMap<Id, String>,
     pub(in crate::core) recoveries: Recoveries,
-    pub(in crate::core) cold: ColdCounts,
+    pub(in crate::core) offload_stats: OffloadStats,
     /// The history recorder, or `None` if the history is kept only in memory.
     pub(in crate::core) history: Option<Recorder>,
     /// The durations of the turns that applied commands, in microseconds.
@@ -196,10 +196,10 @@ impl Core {
         durable: Durable,
         wiring: Wiring,
     ) -> anyhow::Result<(Self, Identity)> {
-        let made = Made::of(store, recovered, &*wiring.machinery)?;
-        made.durable(&wiring, &durable).await?;
-        let identity = made.machines.identity.clone();
-        Ok((Self::new(made, durable, wiring), identity))
+        let state = RecoveredState::build(store, recovered, &*wiring.state_factory)?;
+        state.wait_until_durable(&wiring, &durable).await?;
+        let identity = state.machines.identity.clone();
+        Ok((Self::new(state, durable, wiring), identity))
     }
 
     /// Runs until [`Command::Stop`](crate::core::Command::Stop), and recovers from journal failures on the
@@ -208,7 +208,7 @@ impl Core {
         while let Some(error) = self.run().await {
             self = self.recover(error).await?;
         }
-        self.cold.end().await;
+        self.loader.wait_for_jobs().await;
         Ok(self)
     }
 
@@ -223,27 +223,28 @@ impl Core {
         tracing::error!(%error, "cannot write the journal; dropping all connections and recovering the store");
         // The remaining fields are discarded, including the senders to connections and their pending
         // responses.
-        let Self { store, queue_manager, area, wiring, mut lasting, cold, .. } = self;
+        let Self { store, queue_manager, area, wiring, mut process, loader, .. } = self;
         // Wait for the load jobs, because the recovery reopens the index files.
-        cold.end().await;
-        lasting.recoveries.begin().await;
+        loader.wait_for_jobs().await;
+        process.recoveries.begin().await;
         wait_for_descriptors(store.stat().segments).await;
-        let durable = wiring.announcer.next_start();
-        let machinery = Arc::clone(&wiring.machinery);
+        let durable = wiring.notifier.next_run();
+        let state_factory = Arc::clone(&wiring.state_factory);
         let recover = move || {
             // Drop the old state first, to free memory for the new state.
             drop((queue_manager, area));
             let mut store = store;
             let recovered = store.recover()?;
-            Made::of(store, recovered, &*machinery)
+            RecoveredState::build(store, recovered, &*state_factory)
         };
-        let cannot = || format!("cannot write the journal ({error}), and store recovery failed");
-        let made = system::blocking(recover).await.with_context(cannot)?.with_context(cannot)?;
-        made.durable(&wiring, &durable).await.with_context(cannot)?;
-        lasting.recoveries.count += 1;
-        lasting.recoveries.last = Some((error, clock::now().wall_ms));
-        tracing::warn!(recoveries = lasting.recoveries.count, "the store has recovered; resuming service");
-        Ok(Self::of_generation(made, durable, wiring, Some(lasting)))
+        let failure_context = || format!("cannot write the journal ({error}), and store recovery failed");
+        let state =
+            system::blocking(recover).await.with_context(failure_context)?.with_context(failure_context)?;
+        state.wait_until_durable(&wiring, &durable).await.with_context(failure_context)?;
+        process.recoveries.count += 1;
+        process.recoveries.last = Some((error, clock::now().wall_ms));
+        tracing::warn!(recoveries = process.recoveries.count, "the store has recovered; resuming service");
+        Ok(Self::new_generation(state, durable, wiring, Some(process)))
     }
 }
 

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn running_time_adds_up_and_outages_do_not() {
+    fn uptime_excludes_outages() {
         let mut uptime = Uptime::default();
         // Each run lasts 60 of every 100 ms.
         for start in (0..1_000).map(|run| run * 100) {

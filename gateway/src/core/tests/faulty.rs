@@ -7,16 +7,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use store::mem::MemStore;
 use store::{
-    Batch, BodyFiles, BodyRef, ColdIndex, EntriesTicket, Id, Moved, Op, OwnerId, Place, Position, Recovered,
-    RecoveredMessage, Room, SnapshotTicket, Stat, Store, StoreError, Watch,
+    Batch, BodyFiles, BodyRef, ColdIndex, DiskSpace, EntriesTicket, Id, Location, Moved, Op, OwnerId,
+    Position, Recovered, RecoveredMessage, SnapshotTicket, Stat, Store, StoreError, Watch,
 };
 use tokio::sync::Notify;
 
-use crate::core::storage::durable::Announcer;
+use crate::core::storage::durable::DurabilityNotifier;
 
 /// The store as the core sees it.
 #[derive(Debug)]
-pub(crate) struct Faulty {
+pub(crate) struct FaultyStore {
     inner: MemStore,
     disk: Arc<Disk>,
 }
@@ -31,7 +31,7 @@ pub(crate) struct Disk {
 #[derive(Debug)]
 struct State {
     /// The notifier of the process that currently uses the disk.
-    announcer: Arc<Announcer>,
+    notifier: Arc<DurabilityNotifier>,
     pending: VecDeque<(Position, Vec<Op>)>,
     /// The total number of batches that were synced or failed.
     batches: u64,
@@ -39,27 +39,27 @@ struct State {
     held: bool,
     failed: bool,
     recovery_fails: bool,
-    forgetful: bool,
-    room: Room,
+    hides_entries: bool,
+    room: DiskSpace,
     to_move: Vec<Moved>,
-    let_go: Vec<bool>,
+    move_results: Vec<bool>,
     /// The synced data.
     synced: MemStore,
     /// The operations synced since a test last took them, if it records them.
     recorded: Option<Vec<Op>>,
 }
 
-impl Faulty {
-    pub(crate) fn new(announcer: Arc<Announcer>) -> (Self, Recovered, Arc<Disk>) {
-        let disk = Arc::new(Disk::new(Arc::clone(&announcer)));
-        let (faulty, recovered) = Self::start(&disk, announcer);
+impl FaultyStore {
+    pub(crate) fn new(notifier: Arc<DurabilityNotifier>) -> (Self, Recovered, Arc<Disk>) {
+        let disk = Arc::new(Disk::new(Arc::clone(&notifier)));
+        let (faulty, recovered) = Self::start(&disk, notifier);
         (faulty, recovered, disk)
     }
 
     /// Starts a process on an existing disk. Batches that the previous process had not synced are lost.
-    pub(crate) fn start(disk: &Arc<Disk>, announcer: Arc<Announcer>) -> (Self, Recovered) {
+    pub(crate) fn start(disk: &Arc<Disk>, notifier: Arc<DurabilityNotifier>) -> (Self, Recovered) {
         let mut state = disk.state();
-        state.announcer = announcer;
+        state.notifier = notifier;
         let (inner, recovered) = state.start();
         (Self { inner, disk: Arc::clone(disk) }, recovered)
     }
@@ -67,19 +67,19 @@ impl Faulty {
 
 impl Disk {
     /// Creates an empty disk.
-    pub(crate) fn new(announcer: Arc<Announcer>) -> Self {
+    pub(crate) fn new(notifier: Arc<DurabilityNotifier>) -> Self {
         let state = State {
-            announcer,
+            notifier,
             pending: VecDeque::new(),
             batches: 0,
             fail_at: BTreeSet::new(),
             held: false,
             failed: false,
             recovery_fails: false,
-            forgetful: false,
-            room: Room::default(),
+            hides_entries: false,
+            room: DiskSpace::default(),
             to_move: Vec::new(),
-            let_go: Vec::new(),
+            move_results: Vec::new(),
             synced: MemStore::new(None).0,
             recorded: None,
         };
@@ -109,7 +109,7 @@ impl Disk {
 
     /// Reports an error as the committer would.
     pub(crate) fn fail_with(&self, error: StoreError) {
-        self.announcer().failed(error);
+        self.notifier().failed(error);
     }
 
     /// Makes the next recovery fail.
@@ -118,8 +118,8 @@ impl Disk {
     }
 
     /// Sets whether scans of the store find no messages for any owner.
-    pub(crate) fn forget(&self, forgetful: bool) {
-        self.state().forgetful = forgetful;
+    pub(crate) fn hide_entries(&self, hidden: bool) {
+        self.state().hides_entries = hidden;
     }
 
     /// Suspends or resumes syncing.
@@ -141,24 +141,24 @@ impl Disk {
         self.state().batches
     }
 
-    pub(crate) fn set_room(&self, room: Room) {
+    pub(crate) fn set_disk_space(&self, room: DiskSpace) {
         self.state().room = room;
-        self.announcer().turn_wanted();
+        self.notifier().turn_wanted();
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.state().room == Room::Short
+        self.state().room == DiskSpace::Short
     }
 
     /// Makes compaction report this relocation in the next turn.
     pub(crate) fn move_message(&self, moved: Moved) {
         self.state().to_move.push(moved);
-        self.announcer().turn_wanted();
+        self.notifier().turn_wanted();
     }
 
     /// Returns the owners' responses to the relocations so far.
-    pub(crate) fn let_go(&self) -> Vec<bool> {
-        self.state().let_go.clone()
+    pub(crate) fn move_results(&self) -> Vec<bool> {
+        self.state().move_results.clone()
     }
 
     /// Returns the live messages on disk.
@@ -168,7 +168,7 @@ impl Disk {
 
     /// Returns the body of any message that was ever synced.
     pub(crate) fn body_of(&self, id: Id) -> Option<Bytes> {
-        self.state().synced.body(id, Place::default()).read().ok().map(|record| record.body)
+        self.state().synced.body(id, Location::default()).read().ok().map(|record| record.body)
     }
 
     /// Starts to record the synced operations for [`Self::take_synced`].
@@ -207,7 +207,7 @@ impl Disk {
 
     /// Syncs or fails the next pending batch, and notifies the core. Returns whether a batch was processed.
     pub(crate) fn sync(&self) -> bool {
-        let (outcome, announcer) = {
+        let (outcome, notifier) = {
             let mut state = self.state();
             if state.held || state.failed {
                 return false;
@@ -219,17 +219,17 @@ impl Disk {
             if !state.failed {
                 state.write(position, ops);
             }
-            ((!state.failed).then_some(position), Arc::clone(&state.announcer))
+            ((!state.failed).then_some(position), Arc::clone(&state.notifier))
         };
         match outcome {
-            Some(position) => announcer.durable(position),
-            None => announcer.failed(io_error()),
+            Some(position) => notifier.durable(position),
+            None => notifier.failed(io_error()),
         }
         true
     }
 
-    fn announcer(&self) -> Arc<Announcer> {
-        Arc::clone(&self.state().announcer)
+    fn notifier(&self) -> Arc<DurabilityNotifier> {
+        Arc::clone(&self.state().notifier)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -258,7 +258,7 @@ impl State {
     }
 }
 
-impl Store for Faulty {
+impl Store for FaultyStore {
     fn begin(&mut self) -> Batch {
         self.inner.begin()
     }
@@ -271,7 +271,7 @@ impl Store for Faulty {
         self.inner.submit(batch)
     }
 
-    fn body(&self, id: Id, place: Place) -> BodyRef {
+    fn body(&self, id: Id, place: Location) -> BodyRef {
         self.inner.body(id, place)
     }
 
@@ -287,11 +287,11 @@ impl Store for Faulty {
 
     fn compact(&mut self, _batch: &mut Batch, moved: &mut dyn FnMut(&Moved) -> bool) {
         let to_move = std::mem::take(&mut self.disk.state().to_move);
-        let let_go: Vec<bool> = to_move.iter().map(moved).collect();
-        self.disk.state().let_go.extend(let_go);
+        let move_results: Vec<bool> = to_move.iter().map(moved).collect();
+        self.disk.state().move_results.extend(move_results);
     }
 
-    fn room(&self) -> Room {
+    fn room(&self) -> DiskSpace {
         self.disk.state().room
     }
 
@@ -311,7 +311,7 @@ impl Store for Faulty {
     }
 
     fn entries(&mut self, owner: OwnerId) -> EntriesTicket {
-        if self.disk.state().forgetful {
+        if self.disk.state().hides_entries {
             return EntriesTicket::default();
         }
         self.inner.entries(owner)

@@ -14,13 +14,13 @@ use super::*;
 use crate::core::ToDevice;
 use crate::core::handle::CoreHandle;
 use crate::core::lanes::Lane;
-use crate::core::tests::faulty::{Disk, Faulty};
+use crate::core::tests::faulty::{Disk, FaultyStore};
 use crate::report::StatusReport;
 
 /// A timeout far above the time that any step here takes.
-const LONG: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-const NO_MEMORY: TestMachinery = TestMachinery {
+const NO_MEMORY: TestStateFactory = TestStateFactory {
     area: |settings| {
         settings.index_bytes_max = 0;
         settings.classes.default.messages_max = 100;
@@ -28,51 +28,51 @@ const NO_MEMORY: TestMachinery = TestMachinery {
 };
 
 /// A running core that offloads its devices' queues.
-struct Cold {
+struct OffloadingCore {
     root: CoreHandle,
     core: JoinHandle<anyhow::Result<Core>>,
-    told: u64,
+    sent: u64,
 }
 
-impl Cold {
+impl OffloadingCore {
     async fn start(
         store: Box<dyn Store>,
         recovered: Recovered,
-        announcer: Arc<Announcer>,
+        notifier: Arc<DurabilityNotifier>,
         durable: crate::core::Durable,
     ) -> Self {
-        let wiring = Wiring { machinery: Arc::new(NO_MEMORY), ..wiring(announcer) };
+        let wiring = Wiring { state_factory: Arc::new(NO_MEMORY), ..wiring(notifier) };
         let (core, _) = Core::start(store, recovered, durable, wiring).await.unwrap();
         let root = core.handle();
-        Self { root, core: tokio::spawn(core.serve()), told: 0 }
+        Self { root, core: tokio::spawn(core.serve()), sent: 0 }
     }
 
     async fn on_journal(directory: &Path) -> Self {
-        let (announcer, durable) = Announcer::new();
-        let options = store::OpenOptions::new(directory, Arc::<Announcer>::clone(&announcer));
+        let (notifier, durable) = DurabilityNotifier::new();
+        let options = store::OpenOptions::new(directory, Arc::<DurabilityNotifier>::clone(&notifier));
         let (journal, recovered) = Journal::open_indexed(options, mqe::area::OWNERS).unwrap();
-        Self::start(Box::new(journal), recovered, announcer, durable).await
+        Self::start(Box::new(journal), recovered, notifier, durable).await
     }
 
     /// Starts on a faulty store without an index, so that loads scan the store.
     async fn on_faulty() -> (Self, Arc<Disk>) {
-        let (announcer, durable) = Announcer::new();
-        let (store, recovered, disk) = Faulty::new(Arc::clone(&announcer));
+        let (notifier, durable) = DurabilityNotifier::new();
+        let (store, recovered, disk) = FaultyStore::new(Arc::clone(&notifier));
         tokio::spawn(Arc::clone(&disk).run());
-        (Self::start(Box::new(store), recovered, announcer, durable).await, disk)
+        (Self::start(Box::new(store), recovered, notifier, durable).await, disk)
     }
 
     async fn close(self) {
-        self.root.newest().await.unwrap().send(Lane::Control, Command::Stop).await.unwrap();
+        self.root.live_connection().await.unwrap().send(Lane::Control, Command::Stop).await.unwrap();
         self.core.await.unwrap().unwrap().close().unwrap();
     }
 
     async fn status(&self) -> StatusReport {
-        self.root.inquire(|answer| Command::Status { answer }).await.unwrap()
+        self.root.ask_with_retry(|answer| Command::Status { answer }).await.unwrap()
     }
 
     /// Waits until `devices` devices are offloaded and no entries remain in memory.
-    async fn evicted(&self, devices: u64) -> StatusReport {
+    async fn wait_for_offload(&self, devices: u64) -> StatusReport {
         let evicted = async {
             loop {
                 let status = self.status().await;
@@ -81,21 +81,21 @@ impl Cold {
                 }
             }
         };
-        tokio::time::timeout(LONG, evicted).await.expect("they stay in memory")
+        tokio::time::timeout(TIMEOUT, evicted).await.expect("they stay in memory")
     }
 
     /// Sends each device one sequentially numbered message, through the transmission queue.
-    async fn tell(&mut self, devices: impl IntoIterator<Item = u32>) {
+    async fn send_to(&mut self, devices: impl IntoIterator<Item = u32>) {
         let mut app = App::connect(&self.root).await.unwrap();
         for device in devices {
             let od = Mqod {
-                object_name: ObjectName(Chars::cut(&format!("ORDERS%DEV{device}"))),
+                object_name: ObjectName(Chars::truncated(&format!("ORDERS%DEV{device}"))),
                 object_q_mgr_name: name("GATE1"),
                 ..Mqod::default()
             };
             let md = Mqmd { persistence: mq_wire::Persistence::PERSISTENT, ..Mqmd::default() };
             let pmo = Mqpmo { options: PutOptions::NO_SYNCPOINT, ..Mqpmo::default() };
-            let body = Bytes::from(self.told.to_string());
+            let body = Bytes::from(self.sent.to_string());
             let put = Verb::Put1(Box::new(qmgr::Put1Request {
                 od,
                 md,
@@ -106,50 +106,50 @@ impl Cold {
             }));
             let done = app.call(put).await.unwrap();
             assert!(matches!(&done, Reply::Put(done) if done.cc == CompCode::OK), "{done:?}");
-            self.told += 1;
+            self.sent += 1;
         }
-        let core = self.root.newest().await.unwrap();
+        let core = self.root.live_connection().await.unwrap();
         let (queue, limits) =
             (QName::new("GATE1").unwrap(), BatchLimits { messages_max: 1000, bytes_max: 1 << 20 });
         let lock = |answer| Command::Lock { queue, further: Arc::default(), holder: HOLDER, limits, answer };
         let locked = core.ask(Lane::Intake, lock).await.unwrap().unwrap();
         let deliveries = Harness::deliveries(&locked);
-        let hand_over = |answer| Command::HandOver { holder: HOLDER, deliveries: deliveries.into(), answer };
-        let handed_over = core.ask(Lane::Intake, hand_over).await.unwrap();
-        assert_eq!(handed_over.moved as usize, locked.len());
-        core.durable(Some(handed_over.needs)).await.unwrap();
+        let transfer = |answer| Command::Transfer { holder: HOLDER, deliveries: deliveries.into(), answer };
+        let result = core.ask(Lane::Intake, transfer).await.unwrap();
+        assert_eq!(result.moved as usize, locked.len());
+        core.durable(Some(result.after_durable)).await.unwrap();
     }
 }
 
 /// A device's connection.
-struct Dev {
+struct TestDevice {
     core: CoreHandle,
-    answers: mpsc::UnboundedReceiver<Box<ToDevice>>,
+    responses: mpsc::UnboundedReceiver<Box<ToDevice>>,
     requests: u32,
 }
 
-impl Dev {
+impl TestDevice {
     /// Logs in and resumes, or returns the error code of the refusal.
     async fn connect(root: &CoreHandle, device: u32) -> Result<Self, ErrorCode> {
-        let core = root.newest().await.unwrap();
-        let (out, answers) = mpsc::unbounded_channel();
+        let core = root.live_connection().await.unwrap();
+        let (out, responses) = mpsc::unbounded_channel();
         let conn = mqe::ConnId(core.conn().0);
         core.send(Lane::Control, Command::DeviceOpened { conn, out }).await.unwrap();
-        let mut dev = Self { core, answers, requests: 0 };
+        let mut dev = Self { core, responses, requests: 0 };
         let hello = Hello::new(DeviceName::new(&format!("DEV{device}")).unwrap());
-        dev.ask(Frame::Hello(hello)).await;
-        match dev.answer().await {
+        dev.send(Frame::Hello(hello)).await;
+        match dev.receive().await {
             ToDevice::Frame { frame: Frame::Welcome(_), .. } => {}
             ToDevice::Frame { frame: Frame::Error { code, .. }, .. } => return Err(code),
             other => panic!("{other:?}"),
         }
-        dev.ask(Frame::Resume { stored: Vec::new(), refused: Vec::new() }).await;
-        let resumed = dev.answer().await;
+        dev.send(Frame::Resume { stored: Vec::new(), refused: Vec::new() }).await;
+        let resumed = dev.receive().await;
         assert!(matches!(resumed, ToDevice::Frame { frame: Frame::Resumed { .. }, .. }), "{resumed:?}");
         Ok(dev)
     }
 
-    async fn ask(&mut self, frame: Frame) {
+    async fn send(&mut self, frame: Frame) {
         self.requests += 1;
         let command = Command::Device {
             conn: mqe::ConnId(self.core.conn().0),
@@ -159,11 +159,11 @@ impl Dev {
         self.core.send(Lane::Complete, command).await.unwrap();
     }
 
-    async fn answer(&mut self) -> ToDevice {
-        let answer = *tokio::time::timeout(LONG, self.answers.recv()).await.expect("no answer").unwrap();
+    async fn receive(&mut self) -> ToDevice {
+        let answer = *tokio::time::timeout(TIMEOUT, self.responses.recv()).await.expect("no answer").unwrap();
         match &answer {
-            ToDevice::Frame { needs, .. } => self.core.durable(*needs).await.unwrap(),
-            ToDevice::Message { needs, .. } => self.core.durable(Some(*needs)).await.unwrap(),
+            ToDevice::Frame { after_durable, .. } => self.core.durable(*after_durable).await.unwrap(),
+            ToDevice::Message { after_durable, .. } => self.core.durable(Some(*after_durable)).await.unwrap(),
             ToDevice::Close { .. } | ToDevice::Joined { .. } => {}
         }
         answer
@@ -173,10 +173,10 @@ impl Dev {
     async fn take_all(&mut self) -> Vec<u64> {
         let mut taken = Vec::new();
         loop {
-            self.ask(Frame::Get { messages: 2, bytes: 1 << 20, wait_ms: 0 }).await;
+            self.send(Frame::Get { messages: 2, bytes: 1 << 20, wait_ms: 0 }).await;
             let mut uids = Vec::new();
             loop {
-                match self.answer().await {
+                match self.receive().await {
                     ToDevice::Message { head, body, .. } => {
                         let record = crate::core::read(body).await.unwrap();
                         taken.push(std::str::from_utf8(&record.body).unwrap().parse().unwrap());
@@ -190,8 +190,8 @@ impl Dev {
                 return taken;
             }
             let count = uids.len() as u32;
-            self.ask(Frame::Confirm(uids)).await;
-            match self.answer().await {
+            self.send(Frame::Confirm(uids)).await;
+            match self.receive().await {
                 ToDevice::Frame { frame: Frame::Confirmed { ended }, .. } => assert_eq!(ended, count),
                 other => panic!("{other:?}"),
             }
@@ -204,58 +204,58 @@ impl Dev {
     }
 }
 
-async fn take_all(cold: &Cold, device: u32) -> Vec<u64> {
-    let mut dev = Dev::connect(&cold.root, device).await.unwrap();
+async fn take_all(gateway: &OffloadingCore, device: u32) -> Vec<u64> {
+    let mut dev = TestDevice::connect(&gateway.root, device).await.unwrap();
     let taken = dev.take_all().await;
     dev.close().await;
     taken
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_comes_gets_everything_once_and_in_order() {
+async fn offloaded_messages_arrive_once_in_order() {
     let directory = tempfile::tempdir().unwrap();
-    let mut cold = Cold::on_journal(directory.path()).await;
+    let mut gateway = OffloadingCore::on_journal(directory.path()).await;
     for _ in 0..3 {
-        cold.tell(1..=5).await;
+        gateway.send_to(1..=5).await;
     }
-    let status = cold.evicted(5).await;
+    let status = gateway.wait_for_offload(5).await;
     assert_eq!((status.area.messages, status.area.index_bytes_max, status.area.loads), (15, 0, 0));
     // New messages are appended to the offloaded queue, and are then offloaded too.
-    cold.tell([2, 2]).await;
-    cold.evicted(5).await;
-    assert_eq!(take_all(&cold, 1).await, [0, 5, 10]);
-    assert_eq!(take_all(&cold, 2).await, [1, 6, 11, 15, 16]);
-    cold.tell([4]).await;
-    cold.evicted(3).await;
-    cold.tell([3]).await;
-    assert_eq!(take_all(&cold, 3).await, [2, 7, 12, 18]);
-    assert_eq!(take_all(&cold, 4).await, [3, 8, 13, 17]);
-    let status = cold.status().await;
+    gateway.send_to([2, 2]).await;
+    gateway.wait_for_offload(5).await;
+    assert_eq!(take_all(&gateway, 1).await, [0, 5, 10]);
+    assert_eq!(take_all(&gateway, 2).await, [1, 6, 11, 15, 16]);
+    gateway.send_to([4]).await;
+    gateway.wait_for_offload(3).await;
+    gateway.send_to([3]).await;
+    assert_eq!(take_all(&gateway, 3).await, [2, 7, 12, 18]);
+    assert_eq!(take_all(&gateway, 4).await, [3, 8, 13, 17]);
+    let status = gateway.status().await;
     assert_eq!((status.area.rebuilds, status.area.loads, status.problems), (0, 4, Vec::new()));
     assert_eq!((status.area.evicted_devices, status.area.messages), (1, 3));
     assert!(status.area.evictions >= 7);
-    cold.close().await;
-    let cold = Cold::on_journal(directory.path()).await;
-    cold.evicted(1).await;
-    assert_eq!(take_all(&cold, 5).await, [4, 9, 14]);
+    gateway.close().await;
+    let gateway = OffloadingCore::on_journal(directory.path()).await;
+    gateway.wait_for_offload(1).await;
+    assert_eq!(take_all(&gateway, 5).await, [4, 9, 14]);
     for device in 1..=4 {
-        assert_eq!(take_all(&cold, device).await, [0; 0]);
+        assert_eq!(take_all(&gateway, device).await, [0; 0]);
     }
-    cold.close().await;
+    gateway.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_recovery_in_between_changes_nothing() {
-    let (mut cold, disk) = Cold::on_faulty().await;
-    cold.tell(1..=3).await;
-    cold.tell([1, 2]).await;
-    let before = cold.evicted(3).await.area.evictions;
+async fn offloaded_queues_survive_recovery() {
+    let (mut gateway, disk) = OffloadingCore::on_faulty().await;
+    gateway.send_to(1..=3).await;
+    gateway.send_to([1, 2]).await;
+    let before = gateway.wait_for_offload(3).await.area.evictions;
     // One device is connected when the disk fails.
-    let first = Dev::connect(&cold.root, 1).await.unwrap();
+    let first = TestDevice::connect(&gateway.root, 1).await.unwrap();
     disk.fail_next();
-    let mut app = App::connect(&cold.root).await.unwrap();
+    let mut app = App::connect(&gateway.root).await.unwrap();
     let (od, pmo) = (
-        Mqod { object_name: ObjectName(Chars::cut("DEV.QUEUE.1")), ..Mqod::default() },
+        Mqod { object_name: ObjectName(Chars::truncated("DEV.QUEUE.1")), ..Mqod::default() },
         Mqpmo { options: PutOptions::NO_SYNCPOINT, ..Mqpmo::default() },
     );
     let md = Mqmd { persistence: mq_wire::Persistence::PERSISTENT, ..Mqmd::default() };
@@ -270,77 +270,77 @@ async fn a_recovery_in_between_changes_nothing() {
     assert!(app.call(Verb::Put1(Box::new(put))).await.is_err());
     first.core.ended().await;
     drop(first);
-    let status = cold.evicted(3).await;
+    let status = gateway.wait_for_offload(3).await;
     assert_eq!((status.store.recoveries, status.area.messages), (1, 5));
     assert!(status.area.evictions >= before + 3, "all were in memory again");
-    assert_eq!(take_all(&cold, 1).await, [0, 3]);
-    assert_eq!(take_all(&cold, 2).await, [1, 4]);
-    assert_eq!(take_all(&cold, 3).await, [2]);
-    cold.close().await;
+    assert_eq!(take_all(&gateway, 1).await, [0, 3]);
+    assert_eq!(take_all(&gateway, 2).await, [1, 4]);
+    assert_eq!(take_all(&gateway, 3).await, [2]);
+    gateway.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_cannot_be_found_waits_and_others_go_on() {
-    let (mut cold, disk) = Cold::on_faulty().await;
-    cold.tell(1..=2).await;
-    cold.evicted(2).await;
-    assert_eq!(take_all(&cold, 2).await, [1]);
-    disk.forget(true);
+async fn failed_load_blocks_only_its_device() {
+    let (mut gateway, disk) = OffloadingCore::on_faulty().await;
+    gateway.send_to(1..=2).await;
+    gateway.wait_for_offload(2).await;
+    assert_eq!(take_all(&gateway, 2).await, [1]);
+    disk.hide_entries(true);
     for _ in 0..2 {
-        assert_eq!(Dev::connect(&cold.root, 1).await.map(drop), Err(ErrorCode::LATER));
+        assert_eq!(TestDevice::connect(&gateway.root, 1).await.map(drop), Err(ErrorCode::LATER));
     }
-    let problems = cold.status().await.problems;
+    let problems = gateway.status().await.problems;
     assert!(
         matches!(&problems[..], [one] if one.contains("cannot load the messages waiting for device DEV1")),
         "{problems:?}"
     );
-    assert_eq!(take_all(&cold, 2).await, [0; 0], "other devices are served");
+    assert_eq!(take_all(&gateway, 2).await, [0; 0], "other devices are served");
     // A new message waits after those that cannot be loaded.
-    cold.tell([1]).await;
-    disk.forget(false);
-    assert_eq!(take_all(&cold, 1).await, [0, 2]);
-    let status = cold.status().await;
+    gateway.send_to([1]).await;
+    disk.hide_entries(false);
+    assert_eq!(take_all(&gateway, 1).await, [0, 2]);
+    let status = gateway.status().await;
     assert_eq!((status.area.rebuilds, status.problems), (2, Vec::new()));
-    cold.close().await;
+    gateway.close().await;
 }
 
 /// A power cut can lose the index's record that a device was loaded, while the device's mark is durable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_message_in_doubt_stays_so_although_the_index_has_a_summary_of_it() {
+async fn stale_summary_keeps_message_in_doubt() {
     let directory = tempfile::tempdir().unwrap();
-    let mut cold = Cold::on_journal(directory.path()).await;
-    cold.tell([1, 1, 1]).await;
-    cold.close().await;
+    let mut gateway = OffloadingCore::on_journal(directory.path()).await;
+    gateway.send_to([1, 1, 1]).await;
+    gateway.close().await;
     let (index, older) = (directory.path().join("index"), directory.path().join("older"));
     std::fs::rename(&index, &older).unwrap();
-    let cold = Cold::on_journal(directory.path()).await;
-    let mut dev = Dev::connect(&cold.root, 1).await.unwrap();
-    dev.ask(Frame::Get { messages: 1, bytes: 1 << 20, wait_ms: 0 }).await;
-    assert!(matches!(dev.answer().await, ToDevice::Message { .. }));
+    let gateway = OffloadingCore::on_journal(directory.path()).await;
+    let mut dev = TestDevice::connect(&gateway.root, 1).await.unwrap();
+    dev.send(Frame::Get { messages: 1, bytes: 1 << 20, wait_ms: 0 }).await;
+    assert!(matches!(dev.receive().await, ToDevice::Message { .. }));
     dev.close().await;
-    cold.close().await;
+    gateway.close().await;
     std::fs::remove_dir_all(&index).unwrap();
     std::fs::rename(&older, &index).unwrap();
-    let cold = Cold::on_journal(directory.path()).await;
-    assert!(cold.root.query(Core::index_report).await.unwrap().reused);
-    let area = cold.status().await.area;
+    let gateway = OffloadingCore::on_journal(directory.path()).await;
+    assert!(gateway.root.query(Core::index_report).await.unwrap().reused);
+    let area = gateway.status().await.area;
     assert_eq!((area.messages, area.in_doubt), (3, 1));
-    assert_eq!(take_all(&cold, 1).await, [0, 1, 2]);
-    cold.close().await;
+    assert_eq!(take_all(&gateway, 1).await, [0, 1, 2]);
+    gateway.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_count_of_deliveries_survives_offloading() {
-    let (mut cold, _) = Cold::on_faulty().await;
-    cold.tell([1]).await;
+async fn delivery_count_survives_offloading() {
+    let (mut gateway, _) = OffloadingCore::on_faulty().await;
+    gateway.send_to([1]).await;
     for wanted in 1..=2 {
-        cold.evicted(1).await;
-        let mut dev = Dev::connect(&cold.root, 1).await.unwrap();
-        dev.ask(Frame::Get { messages: 1, bytes: 1 << 20, wait_ms: 0 }).await;
-        let ToDevice::Message { head, .. } = dev.answer().await else { panic!("no message") };
+        gateway.wait_for_offload(1).await;
+        let mut dev = TestDevice::connect(&gateway.root, 1).await.unwrap();
+        dev.send(Frame::Get { messages: 1, bytes: 1 << 20, wait_ms: 0 }).await;
+        let ToDevice::Message { head, .. } = dev.receive().await else { panic!("no message") };
         assert_eq!(head.deliveries, wanted);
-        dev.ask(Frame::Release(head.uid)).await;
+        dev.send(Frame::Release(head.uid)).await;
         dev.close().await;
     }
-    cold.close().await;
+    gateway.close().await;
 }

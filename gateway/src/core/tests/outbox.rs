@@ -10,28 +10,28 @@ use mqe::outbox::{EntryKind, OutboxEntry};
 use mqe::{DeviceMessage, Incarnation, RequestId, Sequence, SessionId};
 use store::{Commit, Id, Store};
 
-use super::recovery::{Gone, Live};
+use super::recovery::{Disconnected, RunningCore};
 use super::*;
 use crate::clock;
 use crate::core::handle::CoreHandle;
 use crate::core::lanes::Lane;
-use crate::core::{DevicePut, DevicePutBody, EndedHere, NextEntry, OutboxCommand, ToDevice};
+use crate::core::{DevicePut, DevicePutBody, LocalOutcome, NextEntry, OutboxCommand, ToDevice};
 
 const SOURCE: &str = "hq";
 const PUTS: u64 = 6;
 
 /// A model of the remote queue manager: the messages put, and the sync message.
 #[derive(Default)]
-struct Hq {
+struct RemoteQueueManager {
     queue: Vec<String>,
     sync: (u64, Vec<Id>),
 }
 
-impl Hq {
+impl RemoteQueueManager {
     /// Simulates one connection of the outbox task: resolves the last batch, then forwards the entries two at
-    /// a time. If `cut` is set, disconnects right after MQCMIT.
-    async fn connection(&mut self, root: &CoreHandle, cut: bool) -> Result<(), Gone> {
-        let core = root.newest().await?;
+    /// a time. If `disconnect` is set, disconnects right after MQCMIT.
+    async fn connection(&mut self, root: &CoreHandle, disconnect: bool) -> Result<(), Disconnected> {
+        let core = root.live_connection().await?;
         let source = || SOURCE.to_owned();
         let connected = OutboxCommand::Connected {
             source: source(),
@@ -47,11 +47,11 @@ impl Hq {
             let begin = |answer| Command::Outbox {
                 command: OutboxCommand::Begin { source, q_mgr_id, number, answer },
             };
-            let needs = core.ask(Lane::Complete, begin).await?;
-            core.durable(Some(needs)).await.map_err(|_| Gone)?;
+            let after_durable = core.ask(Lane::Complete, begin).await?;
+            core.durable(Some(after_durable)).await.map_err(|_| Disconnected)?;
         }
         if self.sync.0 == state.committed + 1 {
-            end(&core, self.sync.clone()).await?;
+            complete_batch(&core, self.sync.clone()).await?;
         }
         loop {
             let (messages_max, bytes_max) = (2, 1 << 20);
@@ -62,7 +62,7 @@ impl Hq {
             if batch.entries.is_empty() {
                 return Ok(());
             }
-            core.durable(Some(batch.needs)).await.map_err(|_| Gone)?;
+            core.durable(Some(batch.after_durable)).await.map_err(|_| Disconnected)?;
             let mut ids = Vec::new();
             for NextEntry { id, body, .. } in batch.entries {
                 let record = body.read().unwrap();
@@ -71,15 +71,15 @@ impl Hq {
                 ids.push(id);
             }
             self.sync = (batch.number, ids);
-            if cut {
+            if disconnect {
                 return Ok(());
             }
-            end(&core, self.sync.clone()).await?;
+            complete_batch(&core, self.sync.clone()).await?;
         }
     }
 }
 
-async fn end(core: &CoreHandle, (number, ids): (u64, Vec<Id>)) -> Result<(), Gone> {
+async fn complete_batch(core: &CoreHandle, (number, ids): (u64, Vec<Id>)) -> Result<(), Disconnected> {
     let source = SOURCE.to_owned();
     let end = |answer| Command::Outbox { command: OutboxCommand::End { source, number, ids, answer } };
     core.ask(Lane::Complete, end).await?;
@@ -109,35 +109,35 @@ fn hello(device: DeviceName, store: &Device) -> Hello {
 struct Link {
     core: CoreHandle,
     conn: mqe::ConnId,
-    answers: mpsc::UnboundedReceiver<Box<ToDevice>>,
+    responses: mpsc::UnboundedReceiver<Box<ToDevice>>,
 }
 
 impl Link {
-    async fn send(&self, frame: Frame) -> Result<(), Gone> {
+    async fn send(&self, frame: Frame) -> Result<(), Disconnected> {
         let command = Command::Device { conn: self.conn, request: RequestId(1), frame };
         Ok(self.core.send(Lane::Control, command).await?)
     }
 
-    async fn frame(&mut self) -> Result<Frame, Gone> {
+    async fn frame(&mut self) -> Result<Frame, Disconnected> {
         let answer = tokio::select! {
             biased;
-            () = self.core.ended() => return Err(Gone),
-            answer = self.answers.recv() => *answer.ok_or(Gone)?,
+            () = self.core.ended() => return Err(Disconnected),
+            answer = self.responses.recv() => *answer.ok_or(Disconnected)?,
         };
-        let ToDevice::Frame { needs, frame, .. } = answer else { panic!("{answer:?}") };
-        self.core.durable(needs).await.map_err(|_| Gone)?;
+        let ToDevice::Frame { after_durable, frame, .. } = answer else { panic!("{answer:?}") };
+        self.core.durable(after_durable).await.map_err(|_| Disconnected)?;
         Ok(frame)
     }
 }
 
 impl Device {
     /// Connects and resends all unacknowledged puts, lowest sequence first.
-    async fn connect(&mut self, root: &CoreHandle) -> Result<Link, Gone> {
-        let core = root.newest().await?;
+    async fn connect(&mut self, root: &CoreHandle) -> Result<Link, Disconnected> {
+        let core = root.live_connection().await?;
         let conn = mqe::ConnId(core.conn().0);
-        let (out, answers) = mpsc::unbounded_channel();
+        let (out, responses) = mpsc::unbounded_channel();
         core.send(Lane::Control, Command::DeviceOpened { conn, out }).await?;
-        let mut link = Link { core, conn, answers };
+        let mut link = Link { core, conn, responses };
         link.send(Frame::Hello(hello(DeviceName::new("DEV1").unwrap(), self))).await?;
         let Frame::Welcome(welcome) = link.frame().await? else { panic!("no WELCOME") };
         (self.incarnation, self.session) = (welcome.incarnation, welcome.session);
@@ -153,7 +153,7 @@ impl Device {
     }
 
     /// Receives responses until every put has one.
-    async fn hear(&mut self, link: &mut Link) -> Result<(), Gone> {
+    async fn receive_responses(&mut self, link: &mut Link) -> Result<(), Disconnected> {
         while self.decided.len() < PUTS as usize {
             match link.frame().await? {
                 Frame::PutAnswer(sequence, PutOutcome::Busy(_)) => panic!("{sequence} is told BUSY"),
@@ -166,7 +166,7 @@ impl Device {
 }
 
 /// Sends a PUT to the core as a connection task would, with exits that change nothing.
-async fn put(link: &Link, sequence: u64) -> Result<(), Gone> {
+async fn put(link: &Link, sequence: u64) -> Result<(), Disconnected> {
     let (conn, request, sequence) = (link.conn, RequestId(10 + sequence as u32), Sequence(sequence));
     let puts = vec![(request, sequence)];
     let arrived = |answer| Command::DevicePutsArrived { conn, puts, answer };
@@ -180,8 +180,8 @@ async fn put(link: &Link, sequence: u64) -> Result<(), Gone> {
 
 /// Runs until every put has a response, across any failures. Rounds alternate between a normal run and one in
 /// which both connections break after MQCMIT.
-async fn play(root: &CoreHandle) -> (Hq, Device) {
-    let (mut hq, mut device) = (Hq::default(), Device::default());
+async fn run_scenario(root: &CoreHandle) -> (RemoteQueueManager, Device) {
+    let (mut hq, mut device) = (RemoteQueueManager::default(), Device::default());
     // Connect once, so that the queue manager's name is known.
     while hq.connection(root, false).await.is_err() {}
     for round in 0..100 {
@@ -191,15 +191,15 @@ async fn play(root: &CoreHandle) -> (Hq, Device) {
             let _ = hq.connection(root, true).await;
             continue;
         }
-        let bring = async {
+        let forward = async {
             while hq.connection(root, false).await.is_ok() {
                 tokio::task::yield_now().await;
             }
         };
         tokio::select! {
             biased;
-            heard = device.hear(&mut link) => drop(heard),
-            () = bring => {}
+            received = device.receive_responses(&mut link) => drop(received),
+            () = forward => {}
         }
         for (sequence, outcome) in &device.decided {
             assert_eq!(*outcome, PutOutcome::Taken);
@@ -213,31 +213,31 @@ async fn play(root: &CoreHandle) -> (Hq, Device) {
 }
 
 #[tokio::test]
-async fn row_a_put_that_waits_is_there_once_and_answered_then_wherever_the_journal_fails() {
-    let live = Live::new().await;
+async fn awaited_put_arrives_once_despite_journal_failures() {
+    let live = RunningCore::new().await;
     let begun = live.disk.batches();
-    play(&live.root).await;
+    run_scenario(&live.root).await;
     let total = live.disk.batches();
-    live.end().await;
+    live.stop().await;
     assert!(total > begun + 8, "{begun} {total}");
     let expected: Vec<String> = (1..=PUTS).map(|number| number.to_string()).collect();
     for fail_at in begun + 1..=total {
-        let live = Live::new().await;
+        let live = RunningCore::new().await;
         live.disk.fail_at([fail_at]);
-        let (hq, device) = play(&live.root).await;
+        let (hq, device) = run_scenario(&live.root).await;
         assert_eq!(hq.queue, expected, "failure at {fail_at}");
         assert_eq!(device.decided.len(), PUTS as usize, "failure at {fail_at}");
         assert_eq!(live.disk.messages(), [], "failure at {fail_at}");
-        live.end().await;
+        live.stop().await;
     }
 }
 
 /// Otherwise the device would wait forever, because the messages of a salvaged store have new ids.
 #[test]
-fn a_put_whose_entry_is_not_known_any_more_counts_as_taken() {
+fn put_with_missing_entry_counts_as_accepted() {
     let (mut store, recovered) = MemStore::new(None);
     let mut batch = store.begin();
-    let Machines { mut area, .. } = PLAIN.machines(&recovered, clock::now(), &mut batch).unwrap();
+    let StateMachines { mut area, .. } = DEFAULT_FACTORY.build(&recovered, clock::now(), &mut batch).unwrap();
     let (device, conn) = (DeviceName::new("DEV1").unwrap(), mqe::ConnId(1));
     let (mut out, request) = (Vec::new(), RequestId(1));
     area.hello(conn, request, &hello(device, &Device::default()), &mut batch, &mut out);
@@ -248,30 +248,30 @@ fn a_put_whose_entry_is_not_known_any_more_counts_as_taken() {
     store.submit(batch);
     assert_eq!(area.puts_waiting(), 1);
     let (store, recovered) = store.restart();
-    let area = Made::of(Box::new(store), recovered, &PLAIN).unwrap().machines.area;
+    let area = RecoveredState::build(Box::new(store), recovered, &DEFAULT_FACTORY).unwrap().machines.area;
     assert_eq!(area.puts_waiting(), 0);
     assert_eq!(area.device(&device).unwrap().counters.get(Counter::PutTaken), 1);
 }
 
 /// Adds an outbox entry for DEV1.
-fn entered(harness: &mut Harness, md: Mqmd) -> Id {
+fn add_entry(harness: &mut Harness, md: Mqmd) -> Id {
     let core = &mut harness.core;
     let mut turn = core.begin();
     let unit = turn.batch.new_unit();
     let device = DeviceName::new("DEV1").unwrap();
     let message = DeviceMessage::from_mq(QName::new("ORDERS").unwrap(), QMgrName::BLANK, &md, "x".into(), 0);
     let entry = OutboxEntry { kind: EntryKind::Put, device: Some(device), q_mgr: QMgrName::BLANK, message };
-    let id = core.enter(SOURCE, Some(&device), &entry, unit, &mut turn).unwrap();
+    let id = core.add_outbox_entry(SOURCE, Some(&device), &entry, unit, &mut turn).unwrap();
     let mut commit = Commit { unit: Some(unit), ..Commit::default() };
     // Simulates the put history update, so that the unit is not empty.
     commit.set(b"x".to_vec(), b"".to_vec());
-    core.make_real(commit, &mut turn);
+    core.commit_unit(commit, &mut turn);
     core.submit(turn);
     id
 }
 
 /// Reports to the core that an entry can never be put.
-fn undelivered(harness: &mut Harness, id: Id) -> (Result<EndedHere, Reason>, Vec<Op>) {
+fn report_undelivered(harness: &mut Harness, id: Id) -> (Result<LocalOutcome, Reason>, Vec<Op>) {
     let core = &mut harness.core;
     let place = core.outbox.next_batch(now(), SOURCE, 1, 1 << 20, &mut Commit::default()).1[0].1;
     let record = core.store().body(id, place).read().unwrap();
@@ -289,16 +289,16 @@ fn now() -> mqe::Now {
 }
 
 #[test]
-fn what_can_never_be_put_becomes_a_dead_letter_in_the_unit_of_its_end() {
+fn undeliverable_entry_is_dead_lettered_atomically() {
     let mut harness = Harness::new();
-    let id = entered(&mut harness, Mqmd::default());
-    let (ended, ops) = undelivered(&mut harness, id);
-    assert_eq!(ended, Ok(EndedHere::DeadLettered));
+    let id = add_entry(&mut harness, Mqmd::default());
+    let (outcome, ops) = report_undelivered(&mut harness, id);
+    assert_eq!(outcome, Ok(LocalOutcome::DeadLettered));
     let commits: Vec<&Commit> =
         ops.iter().filter_map(|op| if let Op::Commit(commit) = op { Some(commit) } else { None }).collect();
     let ends = commits.iter().filter(|commit| commit.kills.iter().any(|kill| kill.id == id)).count();
     assert_eq!((commits.len(), ends), (1, 1), "one record");
-    let header = dead_letter(&harness.get("DEV.DEAD.LETTER.QUEUE").unwrap());
+    let header = dead_letter_header(&harness.get("DEV.DEAD.LETTER.QUEUE").unwrap());
     assert_eq!(
         (header.reason, header.dest_q_name.to_string()),
         (Reason::MSG_TOO_BIG_FOR_CHANNEL, "ORDERS".into())
@@ -306,7 +306,7 @@ fn what_can_never_be_put_becomes_a_dead_letter_in_the_unit_of_its_end() {
     assert_eq!(harness.core.outbox.depth(SOURCE).messages, 0);
     // The message's report options are honoured.
     let discard = Mqmd { report: ReportOptions::DISCARD_MSG, ..Mqmd::default() };
-    let id = entered(&mut harness, discard);
-    assert_eq!(undelivered(&mut harness, id).0, Ok(EndedHere::Discarded));
+    let id = add_entry(&mut harness, discard);
+    assert_eq!(report_undelivered(&mut harness, id).0, Ok(LocalOutcome::Discarded));
     assert_eq!((harness.depth("DEV.DEAD.LETTER.QUEUE"), harness.core.outbox.depth(SOURCE).messages), (0, 0));
 }

@@ -17,7 +17,7 @@ const BUDGET_BYTES: usize = 1 << 20;
 
 impl Harness {
     fn put_long(&mut self, md: Mqmd, options: PutOptions, body: Bytes) {
-        let od = Mqod { object_name: ObjectName(Chars::cut("DEV.QUEUE.1")), ..Mqod::default() };
+        let od = Mqod { object_name: ObjectName(Chars::truncated("DEV.QUEUE.1")), ..Mqod::default() };
         let pmo = Mqpmo { options, ..Mqpmo::default() };
         let (passed, properties) = Default::default();
         let put = qmgr::Put1Request { od, md, pmo, body, passed, properties };
@@ -26,7 +26,7 @@ impl Harness {
     }
 
     fn open(&mut self, queue: &str) -> i32 {
-        let od = Mqod { object_name: ObjectName(Chars::cut(queue)), ..Mqod::default() };
+        let od = Mqod { object_name: ObjectName(Chars::truncated(queue)), ..Mqod::default() };
         let options = OpenOptions::INPUT_SHARED | OpenOptions::OUTPUT | OpenOptions::BROWSE;
         match self.call(Verb::Open(Box::new(qmgr::OpenRequest { od, options }))) {
             Reply::Opened(opened) => opened.handle,
@@ -45,15 +45,15 @@ impl Harness {
         });
     }
 
-    fn got(&mut self) -> (Box<qmgr::Got>, Records) {
-        match self.answers.try_recv().expect("it is answered").reply {
+    fn receive_message(&mut self) -> (Box<qmgr::GetResult>, Records) {
+        match self.responses.try_recv().expect("it is answered").reply {
             MqReply::Got(got, records) => (got, records),
             MqReply::Plain(other) => panic!("{other:?}"),
         }
     }
 
     /// Advances the clock and runs the queue manager's timers.
-    fn pass(&mut self, time: Duration) {
+    fn advance_time(&mut self, time: Duration) {
         let mut turn = self.core.begin();
         turn.now.instant += time;
         turn.now.wall_ms += time.as_millis() as u64;
@@ -63,16 +63,16 @@ impl Harness {
 }
 
 /// Waits for finished reads, and returns their commands.
-async fn read_back(lanes: &mut Lanes<Command>) -> Vec<Command> {
+async fn finished_reads(lanes: &mut Lanes<Command>) -> Vec<Command> {
     let mut commands = Vec::new();
     assert!(lanes.ready().await);
     while lanes.round(|command| commands.push(command)) > 0 {}
     commands
 }
 
-fn bytes_of(command: &Command) -> usize {
+fn body_bytes(command: &Command) -> usize {
     match command {
-        Command::ExpiredRead { read: ReadRecord { record: Some((_, body)), share: Some(_) }, .. } => {
+        Command::ExpiredRead { read: ReadRecord { record: Some((_, body)), permit: Some(_) }, .. } => {
             body.len()
         }
         other => panic!("{other:?}"),
@@ -80,7 +80,7 @@ fn bytes_of(command: &Command) -> usize {
 }
 
 #[tokio::test]
-async fn many_long_messages_expire_at_once_under_the_budget() {
+async fn mass_expiry_stays_within_budget() {
     const MESSAGES: usize = 20;
     let mut harness = Harness::new();
     let mut lanes = harness.core.lanes.take().unwrap();
@@ -93,16 +93,16 @@ async fn many_long_messages_expire_at_once_under_the_budget() {
     for _ in 0..MESSAGES {
         harness.put_long(md.clone(), PutOptions::NO_SYNCPOINT, Bytes::from(vec![b'x'; BODY_BYTES]));
     }
-    harness.pass(Duration::from_secs(60));
+    harness.advance_time(Duration::from_secs(60));
     let mut reported = 0;
     while reported < MESSAGES {
         // Only as many reads finish as fit the budget, however long the core ignores them.
-        let mut held = read_back(&mut lanes).await;
+        let mut held = finished_reads(&mut lanes).await;
         for _ in 0..100 {
             tokio::task::yield_now().await;
             while lanes.round(|command| held.push(command)) > 0 {}
         }
-        let bytes: usize = held.iter().map(bytes_of).sum();
+        let bytes: usize = held.iter().map(body_bytes).sum();
         assert!(bytes <= BUDGET_BYTES, "{bytes} bytes are under way");
         reported += held.len();
         for command in held {
@@ -110,11 +110,11 @@ async fn many_long_messages_expire_at_once_under_the_budget() {
         }
     }
     assert_eq!((harness.depth("DEV.QUEUE.1"), harness.depth("DEV.QUEUE.2")), (0, MESSAGES as u64));
-    assert!(harness.core.wiring.bodies.try_share(BUDGET_BYTES).is_some(), "all of it was given back");
+    assert!(harness.core.wiring.bodies.try_acquire(BUDGET_BYTES).is_some(), "all of it was given back");
 }
 
 #[tokio::test]
-async fn gets_wait_for_their_records_in_a_line() {
+async fn concurrent_reads_for_gets_are_limited() {
     const MESSAGES: usize = 40;
     let mut harness = Harness::new();
     let mut lanes = harness.core.lanes.take().unwrap();
@@ -132,11 +132,11 @@ async fn gets_wait_for_their_records_in_a_line() {
     }
     let mut answered = 0;
     while answered < MESSAGES {
-        let back = read_back(&mut lanes).await;
+        let back = finished_reads(&mut lanes).await;
         assert!(back.len() <= 16, "{} at once", back.len());
         for command in back {
             harness.turn(command);
-            harness.got();
+            harness.receive_message();
             answered += 1;
         }
     }
@@ -144,7 +144,7 @@ async fn gets_wait_for_their_records_in_a_line() {
 }
 
 #[tokio::test]
-async fn a_get_of_an_application_that_is_gone_is_not_read() {
+async fn disconnect_cancels_queued_reads() {
     let mut harness = Harness::new();
     let mut lanes = harness.core.lanes.take().unwrap();
     let md = Mqmd {
@@ -162,7 +162,7 @@ async fn a_get_of_an_application_that_is_gone_is_not_read() {
     harness.turn(Command::MqClosed { conn: APPLICATION });
     let mut back = 0;
     while back < 16 {
-        for command in read_back(&mut lanes).await {
+        for command in finished_reads(&mut lanes).await {
             back += 1;
             harness.turn(command);
         }
@@ -173,7 +173,7 @@ async fn a_get_of_an_application_that_is_gone_is_not_read() {
 }
 
 #[test]
-fn what_cannot_be_read_does_not_die_with_the_unit_of_work() {
+fn unreadable_message_survives_commit() {
     let mut harness = Harness::new();
     let md = Mqmd { persistence: Persistence::PERSISTENT, ..Mqmd::default() };
     for _ in 0..2 {
@@ -181,14 +181,14 @@ fn what_cannot_be_read_does_not_die_with_the_unit_of_work() {
     }
     let handle = harness.open("DEV.QUEUE.1");
     harness.send_get(handle, GetOptions::SYNCPOINT, 10);
-    let bad = harness.got().0;
+    let bad = harness.receive_message().0;
     harness.send_get(handle, GetOptions::SYNCPOINT, 10);
-    let good = harness.got().0;
+    let good = harness.receive_message().0;
     harness.turn(Command::MqUnreadable { conn: APPLICATION, ids: vec![bad.id] });
     assert!(matches!(harness.call(Verb::Commit), Reply::Plain { cc: CompCode::OK, .. }));
     assert_eq!(harness.depth("DEV.QUEUE.1"), 1);
     harness.send_get(handle, GetOptions::NO_SYNCPOINT, 10);
-    let again = harness.got().0;
+    let again = harness.receive_message().0;
     assert_eq!((again.id, again.backout_count), (bad.id, 0));
     assert_ne!(again.id, good.id);
     // A message retrieved outside syncpoint is already deleted, so it is not restored.
@@ -196,21 +196,21 @@ fn what_cannot_be_read_does_not_die_with_the_unit_of_work() {
     assert_eq!(harness.depth("DEV.QUEUE.1"), 0);
 }
 
-/// Calls [`got_of`] with the segments `one`, `two!` and `three`.
-pub(crate) fn got_in_segments(
+/// Calls [`get_segmented`] with the segments `one`, `two!` and `three`.
+pub(crate) fn get_three_segments(
     options: GetOptions,
-    room: u32,
-) -> (CoreHandle, qmgr::GetRequest, Box<qmgr::Got>, Records) {
-    got_of(&["one", "two!", "three"], options, room)
+    buffer_bytes: u32,
+) -> (CoreHandle, qmgr::GetRequest, Box<qmgr::GetResult>, Records) {
+    get_segmented(&["one", "two!", "three"], options, buffer_bytes)
 }
 
 /// Puts text in these segments, then browses or gets the complete message. Returns a core handle, the request
 /// and its result.
-pub(crate) fn got_of(
+pub(crate) fn get_segmented(
     parts: &[&str],
     options: GetOptions,
-    room: u32,
-) -> (CoreHandle, qmgr::GetRequest, Box<qmgr::Got>, Records) {
+    buffer_bytes: u32,
+) -> (CoreHandle, qmgr::GetRequest, Box<qmgr::GetResult>, Records) {
     let mut harness = Harness::new();
     let handle = harness.open("DEV.QUEUE.1");
     for (n, part) in parts.iter().enumerate() {
@@ -226,18 +226,20 @@ pub(crate) fn got_of(
         assert!(matches!(&reply, Reply::Put(_)), "{reply:?}");
     }
     let options = options | GetOptions::COMPLETE_MSG | GetOptions::ACCEPT_TRUNCATED_MSG;
-    harness.send_get(handle, options, room);
+    harness.send_get(handle, options, buffer_bytes);
     let gmo = Mqgmo { version: 2, options, ..Mqgmo::default() };
-    let (got, records) = harness.got();
-    (harness.core.handle(), qmgr::GetRequest::new(handle, gmo, room), got, records)
+    let (got, records) = harness.receive_message();
+    (harness.core.handle(), qmgr::GetRequest::new(handle, gmo, buffer_bytes), got, records)
 }
 
 #[tokio::test]
-async fn of_a_message_in_segments_as_many_are_read_as_fit() {
-    for (room, text) in [(0, "one"), (3, "one"), (4, "onetwo!"), (8, "onetwo!three"), (99, "onetwo!three")] {
-        let (_, _, got, records) = got_in_segments(GetOptions::BROWSE_FIRST, room);
+async fn reads_only_needed_segments() {
+    for (buffer_bytes, text) in
+        [(0, "one"), (3, "one"), (4, "onetwo!"), (8, "onetwo!three"), (99, "onetwo!three")]
+    {
+        let (_, _, got, records) = get_three_segments(GetOptions::BROWSE_FIRST, buffer_bytes);
         let needed = got.deliver_length as usize;
-        assert_eq!((got.body_length, needed), (12, 12.min(room as usize)));
+        assert_eq!((got.body_length, needed), (12, 12.min(buffer_bytes as usize)));
         assert_eq!(records.bytes_up_to(needed, 12), text.len(), "what its share is for");
         assert_eq!(records.read_up_to(needed).await.unwrap().body, text);
     }

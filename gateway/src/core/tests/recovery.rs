@@ -5,28 +5,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use store::{Room, StoreError};
+use store::{DiskSpace, StoreError};
 use tokio::task::JoinHandle;
 
 use super::*;
 use crate::core::handle::CoreHandle;
 use crate::core::lanes::{Lane, Stopped};
-use crate::core::tests::faulty::{Disk, Faulty};
+use crate::core::tests::faulty::{Disk, FaultyStore};
 
 /// A running core on a faulty store.
-pub(super) struct Live {
+pub(super) struct RunningCore {
     pub(super) root: CoreHandle,
     pub(super) disk: Arc<Disk>,
     serving: Arc<AtomicBool>,
     core: JoinHandle<anyhow::Result<Core>>,
 }
 
-impl Live {
+impl RunningCore {
     pub(super) async fn new() -> Self {
-        let (announcer, durable) = Announcer::new();
-        let (store, recovered, disk) = Faulty::new(Arc::clone(&announcer));
+        let (notifier, durable) = DurabilityNotifier::new();
+        let (store, recovered, disk) = FaultyStore::new(Arc::clone(&notifier));
         tokio::spawn(Arc::clone(&disk).run());
-        let wiring = wiring(announcer);
+        let wiring = wiring(notifier);
         let serving = Arc::clone(&wiring.serving);
         let (core, _) = Core::start(Box::new(store), recovered, durable, wiring).await.unwrap();
         let root = core.handle();
@@ -34,11 +34,11 @@ impl Live {
     }
 
     async fn status(&self) -> crate::report::StatusReport {
-        self.root.inquire(|answer| Command::Status { answer }).await.unwrap()
+        self.root.ask_with_retry(|answer| Command::Status { answer }).await.unwrap()
     }
 
-    pub(super) async fn end(self) -> Core {
-        self.root.newest().await.unwrap().send(Lane::Control, Command::Stop).await.unwrap();
+    pub(super) async fn stop(self) -> Core {
+        self.root.live_connection().await.unwrap().send(Lane::Control, Command::Stop).await.unwrap();
         self.core.await.unwrap().unwrap()
     }
 
@@ -51,59 +51,63 @@ impl Live {
 /// An MQ application's connection.
 pub(super) struct App {
     core: CoreHandle,
-    answers: mpsc::UnboundedReceiver<ToMq>,
+    responses: mpsc::UnboundedReceiver<ToMq>,
     calls: u64,
 }
 
 /// The connection was dropped, or its response will never be durable.
 #[derive(Debug, PartialEq)]
-pub(super) struct Gone;
+pub(super) struct Disconnected;
 
-impl From<Stopped> for Gone {
+impl From<Stopped> for Disconnected {
     fn from(_: Stopped) -> Self {
         Self
     }
 }
 
 impl App {
-    pub(super) async fn connect(root: &CoreHandle) -> Result<Self, Gone> {
-        let core = root.newest().await?;
-        let (out, answers) = mpsc::unbounded_channel();
+    pub(super) async fn connect(root: &CoreHandle) -> Result<Self, Disconnected> {
+        let core = root.live_connection().await?;
+        let (out, responses) = mpsc::unbounded_channel();
         core.send(Lane::Control, Command::MqOpened { conn: core.conn(), out }).await?;
-        let mut app = Self { core, answers, calls: 0 };
+        let mut app = Self { core, responses, calls: 0 };
         app.call(connect()).await?;
         Ok(app)
     }
 
-    async fn send(&mut self, verb: Verb) -> Result<(), Gone> {
+    async fn send(&mut self, verb: Verb) -> Result<(), Disconnected> {
         self.calls += 1;
         let command = Command::Mq { conn: self.core.conn(), call: CallId(self.calls), verb };
         Ok(self.core.send(Lane::Intake, command).await?)
     }
 
-    async fn answer(&mut self) -> Result<Reply, Gone> {
+    async fn receive(&mut self) -> Result<Reply, Disconnected> {
         let answer = tokio::select! {
             biased;
-            () = self.core.ended() => return Err(Gone),
-            answer = self.answers.recv() => answer.ok_or(Gone)?,
+            () = self.core.ended() => return Err(Disconnected),
+            answer = self.responses.recv() => answer.ok_or(Disconnected)?,
         };
-        self.core.durable(answer.needs).await.map_err(|_| Gone)?;
+        self.core.durable(answer.after_durable).await.map_err(|_| Disconnected)?;
         Ok(match answer.reply {
             MqReply::Plain(reply) => reply,
             MqReply::Got(got, _) => Reply::Got(got),
         })
     }
 
-    pub(super) async fn call(&mut self, verb: Verb) -> Result<Reply, Gone> {
+    pub(super) async fn call(&mut self, verb: Verb) -> Result<Reply, Disconnected> {
         self.send(verb).await?;
-        self.answer().await
+        self.receive().await
     }
 
-    async fn get(&mut self, queue: &str, handle: Option<i32>) -> Result<(Option<store::Id>, i32), Gone> {
+    async fn get(
+        &mut self,
+        queue: &str,
+        handle: Option<i32>,
+    ) -> Result<(Option<store::Id>, i32), Disconnected> {
         let handle = match handle {
             Some(handle) => handle,
             None => {
-                let od = Mqod { object_name: ObjectName(Chars::cut(queue)), ..Mqod::default() };
+                let od = Mqod { object_name: ObjectName(Chars::truncated(queue)), ..Mqod::default() };
                 let open = qmgr::OpenRequest { od, options: OpenOptions::INPUT_SHARED };
                 match self.call(Verb::Open(Box::new(open))).await? {
                     Reply::Opened(opened) => opened.handle,
@@ -123,7 +127,7 @@ impl App {
 
 /// Builds a persistent put whose body is `number`.
 fn put(queue: &str, number: u64, options: PutOptions) -> Verb {
-    let od = Mqod { object_name: ObjectName(Chars::cut(queue)), ..Mqod::default() };
+    let od = Mqod { object_name: ObjectName(Chars::truncated(queue)), ..Mqod::default() };
     let pmo = Mqpmo { options, ..Mqpmo::default() };
     let md = Mqmd { persistence: mq_wire::Persistence::PERSISTENT, ..Mqmd::default() };
     let body = Bytes::copy_from_slice(&number.to_be_bytes());
@@ -139,7 +143,7 @@ fn put(queue: &str, number: u64, options: PutOptions) -> Verb {
 
 /// The acknowledgements that an application received for its messages.
 #[derive(Default)]
-struct Told {
+struct Acknowledgements {
     tried: u64,
     put: BTreeSet<u64>,
     /// For each body, the number of committed gets, and whether a commit had no response.
@@ -148,18 +152,18 @@ struct Told {
 
 /// Puts messages, singly and in units of two, then gets each in its own unit of work. Reconnects and
 /// continues whenever the connection is dropped.
-async fn application(root: &CoreHandle, disk: &Disk) -> Told {
-    let mut told = Told::default();
+async fn run_application(root: &CoreHandle, disk: &Disk) -> Acknowledgements {
+    let mut acks = Acknowledgements::default();
     let mut next = 0;
     while next < 4 {
         let Ok(mut app) = App::connect(root).await else { continue };
         while next < 4 {
-            let (first, second) = (told.tried, told.tried + 1);
-            told.tried += 2;
+            let (first, second) = (acks.tried, acks.tried + 1);
+            acks.tried += 2;
             let puts = async {
                 if next % 2 == 0 {
                     app.call(put("DEV.QUEUE.1", first, PutOptions::NO_SYNCPOINT)).await?;
-                    return Ok::<_, Gone>(vec![first]);
+                    return Ok::<_, Disconnected>(vec![first]);
                 }
                 app.call(put("DEV.QUEUE.1", first, PutOptions::SYNCPOINT)).await?;
                 app.call(put("DEV.QUEUE.1", second, PutOptions::SYNCPOINT)).await?;
@@ -167,7 +171,7 @@ async fn application(root: &CoreHandle, disk: &Disk) -> Told {
                 Ok(vec![first, second])
             };
             let Ok(put) = puts.await else { break };
-            told.put.extend(put);
+            acks.put.extend(put);
             next += 1;
         }
     }
@@ -183,56 +187,56 @@ async fn application(root: &CoreHandle, disk: &Disk) -> Told {
             };
             let body = disk.body_of(id).expect("only what is on disk can be got");
             let number = u64::from_be_bytes(body[..].try_into().unwrap());
-            let count = told.got.entry(number).or_default();
+            let count = acks.got.entry(number).or_default();
             match app.call(Verb::Commit).await {
                 Ok(_) => count.0 += 1,
-                Err(Gone) => {
+                Err(Disconnected) => {
                     count.1 = true;
                     break;
                 }
             }
         }
     }
-    told
+    acks
 }
 
 #[tokio::test]
-async fn an_application_loses_nothing_and_gets_nothing_twice_wherever_the_journal_fails() {
-    let live = Live::new().await;
+async fn journal_failure_causes_no_loss_or_duplicate() {
+    let live = RunningCore::new().await;
     let begun = live.disk.batches();
-    application(&live.root, &live.disk).await;
+    run_application(&live.root, &live.disk).await;
     let total = live.disk.batches();
-    live.end().await;
+    live.stop().await;
     assert!(total > begun + 8, "{begun} {total}");
     for fail_at in begun + 1..=total {
-        let live = Live::new().await;
+        let live = RunningCore::new().await;
         live.disk.fail_at([fail_at]);
-        let told = application(&live.root, &live.disk).await;
-        for number in 0..told.tried {
-            let (got, unknown) = told.got.get(&number).copied().unwrap_or_default();
+        let acks = run_application(&live.root, &live.disk).await;
+        for number in 0..acks.tried {
+            let (got, unknown) = acks.got.get(&number).copied().unwrap_or_default();
             assert!(got <= 1, "{number} came {got} times, failure at {fail_at}");
-            if told.put.contains(&number) {
+            if acks.put.contains(&number) {
                 assert!(got == 1 || unknown, "{number} is lost, failure at {fail_at}");
             }
         }
         assert_eq!(live.disk.messages(), [], "failure at {fail_at}");
         if live.disk.batches() < fail_at {
             // Batching depends on timing, and this run had too few batches to reach the failure.
-            live.end().await;
+            live.stop().await;
             continue;
         }
         let store = live.status().await.store;
         assert_eq!(store.recoveries, 1, "failure at {fail_at}");
         assert!(store.recovered.is_some_and(|why| why.contains("input/output error")));
-        live.end().await;
+        live.stop().await;
     }
 }
 
 #[tokio::test]
-async fn what_a_dropped_connection_left_is_not_applied_after_the_recovery() {
-    let live = Live::new().await;
+async fn old_commands_are_dropped_after_recovery() {
+    let live = RunningCore::new().await;
     let mut app = App::connect(&live.root).await.unwrap();
-    let old = live.root.newest().await.unwrap();
+    let old = live.root.live_connection().await.unwrap();
     live.disk.hold(true);
     live.disk.fail_next();
     // The first put is being written, and the second waits for it.
@@ -240,10 +244,10 @@ async fn what_a_dropped_connection_left_is_not_applied_after_the_recovery() {
     app.send(put("DEV.QUEUE.1", 2, PutOptions::NO_SYNCPOINT)).await.unwrap();
     live.status().await;
     live.disk.hold(false);
-    assert_eq!(app.answer().await.map(drop), Err(Gone));
+    assert_eq!(app.receive().await.map(drop), Err(Disconnected));
     // No other task has run yet, so this command is either queued when the lanes close, or finds them closed.
     let left = app.send(put("DEV.QUEUE.1", 3, PutOptions::NO_SYNCPOINT)).await;
-    let newest = live.root.newest().await.unwrap();
+    let newest = live.root.live_connection().await.unwrap();
     assert!(left.is_err() || newest.conn() > old.conn());
     assert_eq!(old.ask(Lane::Control, |answer| Command::Status { answer }).await.map(drop), Err(Stopped));
     assert!(live.status().await.queues.is_empty());
@@ -251,12 +255,12 @@ async fn what_a_dropped_connection_left_is_not_applied_after_the_recovery() {
     let mut again = App::connect(&live.root).await.unwrap();
     again.call(put("DEV.QUEUE.1", 4, PutOptions::NO_SYNCPOINT)).await.unwrap();
     assert_eq!(live.disk.messages().len(), 1);
-    live.end().await;
+    live.stop().await;
 }
 
 #[tokio::test]
-async fn what_is_not_persistent_waits_for_no_disk() {
-    let live = Live::new().await;
+async fn non_persistent_calls_skip_disk_wait() {
+    let live = RunningCore::new().await;
     let mut app = App::connect(&live.root).await.unwrap();
     let (_, handle) = app.get("DEV.QUEUE.1", None).await.unwrap();
     live.disk.hold(true);
@@ -270,22 +274,22 @@ async fn what_is_not_persistent_waits_for_no_disk() {
         app.call(Verb::Put1(put)).await.unwrap();
         let gmo = Mqgmo { options: GetOptions::NO_SYNCPOINT, ..Mqgmo::default() };
         app.send(Verb::Get(Box::new(qmgr::GetRequest::new(handle, gmo, 10)))).await.unwrap();
-        let answer = app.answers.recv().await.unwrap();
+        let answer = app.responses.recv().await.unwrap();
         let MqReply::Got(_, records) = answer.reply else { panic!("{answer:?}") };
         // The body is readable although its batch was not submitted.
-        assert_eq!((answer.needs, records.first.is_cached()), (None, true));
+        assert_eq!((answer.after_durable, records.first.is_cached()), (None, true));
         assert_eq!(records.first.read().unwrap().body[..], number.to_be_bytes());
     }
     assert_eq!(live.disk.messages(), [], "the other one waits");
     live.disk.hold(false);
-    persistent.answer().await.unwrap();
+    persistent.receive().await.unwrap();
     assert!(live.disk.messages().iter().any(|message| message.persistent));
-    live.end().await;
+    live.stop().await;
 }
 
 #[tokio::test]
-async fn a_waiting_get_ends_with_its_generation() {
-    let live = Live::new().await;
+async fn waiting_get_fails_on_recovery() {
+    let live = RunningCore::new().await;
     let mut app = App::connect(&live.root).await.unwrap();
     let (_, handle) = app.get("DEV.QUEUE.1", None).await.unwrap();
     let gmo =
@@ -296,14 +300,14 @@ async fn a_waiting_get_ends_with_its_generation() {
     let mut other = App::connect(&live.root).await.unwrap();
     live.disk.fail_next();
     let put = put("DEV.QUEUE.2", 1, PutOptions::NO_SYNCPOINT);
-    let (waited, put) = tokio::join!(app.answer(), other.call(put));
+    let (waited, put) = tokio::join!(app.receive(), other.call(put));
     assert!(waited.is_err() && put.is_err());
-    live.end().await;
+    live.stop().await;
 }
 
 #[tokio::test]
-async fn only_a_process_that_serves_recovers() {
-    let live = Live::new().await;
+async fn unrecoverable_failures_stop_core() {
+    let live = RunningCore::new().await;
     let mut app = App::connect(&live.root).await.unwrap();
     live.serving.store(false, Ordering::Release);
     live.disk.fail_next();
@@ -311,51 +315,51 @@ async fn only_a_process_that_serves_recovers() {
     let why = live.failed().await;
     assert!(why.starts_with("cannot write the journal; only durable data"), "{why}");
 
-    let live = Live::new().await;
+    let live = RunningCore::new().await;
     let directory = "mqe-data".to_owned();
     live.disk.fail_with(StoreError::Replaced { directory });
     let why = live.failed().await;
     assert!(why.contains("the data directory mqe-data was removed or replaced"), "{why}");
 
-    let live = Live::new().await;
+    let live = RunningCore::new().await;
     live.disk.fail_recovery();
     live.disk.fail_with(StoreError::Stopped);
     let root = live.root.connection();
     let why = live.failed().await;
     assert!(why.contains("store recovery failed") && why.contains("input/output error"), "{why}");
-    assert!(root.newest().await.is_err(), "nobody waits for a core that is gone");
+    assert!(root.live_connection().await.is_err(), "nobody waits for a core that is gone");
 }
 
 #[tokio::test]
-async fn room_is_told_to_all_and_comes_back_by_itself() {
-    let live = Live::new().await;
+async fn full_disk_refuses_puts_until_freed() {
+    let live = RunningCore::new().await;
     let mut app = App::connect(&live.root).await.unwrap();
     let reason = |reply: Reply| match reply {
         Reply::Put(done) => done.reason,
         Reply::Plain { reason, .. } => reason,
         reply => panic!("{reply:?}"),
     };
-    live.disk.set_room(Room::Short);
+    live.disk.set_disk_space(DiskSpace::Short);
     let report = live.status().await;
-    assert_eq!(app.core.room(), Room::Short);
+    assert_eq!(app.core.disk_space(), DiskSpace::Short);
     assert!(report.problems.iter().any(|problem| problem.contains("the disk is full")), "{report:?}");
     let refused = app.call(put("DEV.QUEUE.1", 1, PutOptions::NO_SYNCPOINT)).await.unwrap();
     assert_eq!(reason(refused), Reason::MEDIUM_FULL);
-    live.disk.set_room(Room::Enough);
-    app.core.enough_room().await.unwrap();
+    live.disk.set_disk_space(DiskSpace::Enough);
+    app.core.wait_for_disk_space().await.unwrap();
     let taken = app.call(put("DEV.QUEUE.1", 1, PutOptions::NO_SYNCPOINT)).await.unwrap();
     assert_eq!(reason(taken), Reason::NONE);
     assert_eq!(live.status().await.problems, Vec::<String>::new());
-    live.end().await;
+    live.stop().await;
 }
 
 #[tokio::test]
-async fn what_compaction_moves_is_told_to_its_owner() {
-    let live = Live::new().await;
+async fn compaction_notifies_message_owner() {
+    let live = RunningCore::new().await;
     let mut app = App::connect(&live.root).await.unwrap();
     app.call(put("DEV.QUEUE.1", 1, PutOptions::NO_SYNCPOINT)).await.unwrap();
     let message = live.disk.messages()[0];
-    let to = store::Place { segment: 9, offset: 4096, record: 0 };
+    let to = store::Location { segment: 9, offset: 4096, record: 0 };
     let moved = store::Moved {
         id: message.id,
         owner: message.owner,
@@ -367,7 +371,7 @@ async fn what_compaction_moves_is_told_to_its_owner() {
     live.disk.move_message(moved);
     live.status().await;
     let disk = Arc::clone(&live.disk);
-    let core = live.end().await;
+    let core = live.stop().await;
     let queue = core.queue_manager.queues().find(|view| view.depth == 1).map(|view| view.name.to_string());
-    assert_eq!((queue.as_deref(), disk.let_go()), (Some("DEV.QUEUE.1"), vec![true]));
+    assert_eq!((queue.as_deref(), disk.move_results()), (Some("DEV.QUEUE.1"), vec![true]));
 }

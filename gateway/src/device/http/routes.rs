@@ -27,12 +27,12 @@ use tokio_util::task::TaskTracker;
 use super::Connection;
 use super::session::{Call, Delivery, Reply, Sessions, unavailable};
 use crate::clock;
-use crate::core::{Command, HostedCommand, Lane, Share};
+use crate::core::{Command, HostedCommand, Lane, MemoryPermit};
 use crate::device::DeviceServer;
 use crate::device::core_connection::Refusal;
 use crate::device::metadata::{self, Metadata};
 use crate::device::mqtt;
-use crate::net::{Charge, Partial, Sender, UploadError};
+use crate::net::{Charge, PartialMessage, SenderKind, UploadError};
 use crate::settings::QueueAddress;
 
 const OPENAPI: &str = include_str!("../../../device-openapi.json");
@@ -208,27 +208,30 @@ async fn next(
     let wait_ms = query?.wait.saturating_mul(1_000).min(device.sessions.server.limits.wait_ms_max);
     // A new request on a connection proves that the client has read the previous response.
     let name = device.id.name();
-    let unsettled = connection.replace_repeated(None).filter(|(of, _)| *of == name).map(|(_, uid)| uid);
+    let unsettled = connection.replace_redelivered(None).filter(|(of, _)| *of == name).map(|(_, uid)| uid);
     Ok(match device.call(Call::Next(Duration::from_millis(wait_ms.into()), unsettled)).await? {
         Reply::Message(delivery) => {
             // Do not count the first delivery, because that would cost a write for every message.
-            connection.replace_repeated(delivery.head.resent.then_some((name, delivery.head.uid)));
-            response_with(*delivery)
+            connection.replace_redelivered(delivery.head.resent.then_some((name, delivery.head.uid)));
+            message_response(*delivery)
         }
         _ => StatusCode::NO_CONTENT.into_response(),
     })
 }
 
-fn response_with(Delivery { packet, head, message, shares, .. }: Delivery) -> Response {
+fn message_response(Delivery { packet, head, message, permits, .. }: Delivery) -> Response {
     /// A payload that holds its memory permits until it has been written.
-    struct Held(Bytes, #[expect(dead_code, reason = "given back when it is dropped")] Vec<Share>);
-    impl AsRef<[u8]> for Held {
+    struct PayloadWithPermits(
+        Bytes,
+        #[expect(dead_code, reason = "given back when it is dropped")] Vec<MemoryPermit>,
+    );
+    impl AsRef<[u8]> for PayloadWithPermits {
         fn as_ref(&self) -> &[u8] {
             &self.0
         }
     }
 
-    let (metadata, payload) = Metadata::of(&message, &head);
+    let (metadata, payload) = Metadata::from_message(&message, &head);
     let plain = if metadata.is_text { "text/plain; charset=utf-8" } else { "application/octet-stream" };
     let properties = serde_urlencoded::to_string(&metadata.properties).ok();
     let own = [
@@ -246,7 +249,8 @@ fn response_with(Delivery { packet, head, message, shares, .. }: Delivery) -> Re
     let headers = own
         .chain(metadata.fields)
         .filter_map(|(name, value)| HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok()));
-    (headers.collect::<HeaderMap>(), Body::from(Bytes::from_owner(Held(payload, shares)))).into_response()
+    (headers.collect::<HeaderMap>(), Body::from(Bytes::from_owner(PayloadWithPermits(payload, permits))))
+        .into_response()
 }
 
 async fn confirm(device: Device) -> Result<StatusCode, Problem> {
@@ -283,7 +287,7 @@ async fn release(
 ) -> Result<StatusCode, Problem> {
     let packet = headers
         .get(header::IF_MATCH)
-        .map(|tag| parsed("If-Match", tag.to_str().unwrap_or_default().trim_matches('"')));
+        .map(|tag| parse_header("If-Match", tag.to_str().unwrap_or_default().trim_matches('"')));
     let deferred = query?.delay.map(|seconds| frame::Refusal::Deferred(seconds.saturating_mul(1_000)));
     device.settle(packet.transpose()?, Some(deferred.unwrap_or(frame::Refusal::Released))).await
 }
@@ -350,20 +354,22 @@ async fn read_put(
     let (mut metadata, mut incarnation, mut sequence) = (Metadata::default(), None, None);
     for (name, value) in headers.iter().filter(|(name, _)| name.as_str().starts_with("mq-")) {
         let (name, value) =
-            (name.as_str(), value.to_str().map_err(|_| invalid(name.as_str(), "expected ASCII"))?);
+            (name.as_str(), value.to_str().map_err(|_| invalid_header(name.as_str(), "expected ASCII"))?);
         match name {
-            "mq-incarnation" => incarnation = Some(Incarnation(parsed(name, value)?)),
-            "mq-sequence" => sequence = Some(Sequence(parsed::<std::num::NonZeroU64>(name, value)?.get())),
-            "mq-expiry" => metadata.expiry_s = Some(parsed::<std::num::NonZeroU32>(name, value)?.get()),
-            "mq-reply-to" => metadata.reply_to = Some(parsed(name, value)?),
+            "mq-incarnation" => incarnation = Some(Incarnation(parse_header(name, value)?)),
+            "mq-sequence" => {
+                sequence = Some(Sequence(parse_header::<std::num::NonZeroU64>(name, value)?.get()))
+            }
+            "mq-expiry" => metadata.expiry_s = Some(parse_header::<std::num::NonZeroU32>(name, value)?.get()),
+            "mq-reply-to" => metadata.reply_to = Some(parse_header(name, value)?),
             "mq-correlation-id" => {
                 let id = CorrelId::from_hex(&format!("{value:0<48}"));
                 metadata.correl_id =
-                    Some(id.ok_or_else(|| invalid(name, "expected up to 48 hexadecimal digits"))?);
+                    Some(id.ok_or_else(|| invalid_header(name, "expected up to 48 hexadecimal digits"))?);
             }
             "mq-properties" => {
                 let pairs: Vec<_> =
-                    serde_urlencoded::from_str(value).map_err(|error| invalid(name, error))?;
+                    serde_urlencoded::from_str(value).map_err(|error| invalid_header(name, error))?;
                 metadata.properties.extend(pairs);
             }
             _ => metadata.fields.push((name.to_owned(), value.to_owned())),
@@ -392,10 +398,10 @@ async fn read_body(server: &DeviceServer, mut body: Body) -> Result<(Bytes, Opti
         || Problem::new(StatusCode::PAYLOAD_TOO_LARGE, format!("a body may have up to {limit} bytes"));
     let expected = body.size_hint().exact().map_or(Ok(limit), usize::try_from);
     let expected = expected.ok().filter(|length| *length <= limit).ok_or_else(too_large)?;
-    let (mut upload, mut payload) = (server.incoming.upload(Sender::Device), BytesMut::new());
+    let (mut upload, mut payload) = (server.incoming.upload(SenderKind::Device), BytesMut::new());
     loop {
         // Count at least one byte, so that a request that sends no body can also be detected as stalled.
-        let partial = Partial { received: payload.len().max(1), expected };
+        let partial = PartialMessage { received: payload.len().max(1), expected };
         let frame = match upload.read(partial, body.frame()).await {
             Ok(Some(Ok(frame))) => frame,
             Ok(None) => break,
@@ -425,11 +431,11 @@ async fn discard(body: Body, bytes_max: usize) {
     while let Some(Ok(_)) = body.frame().await {}
 }
 
-fn parsed<T: FromStr<Err: std::fmt::Display>>(header: &str, value: &str) -> Result<T, Problem> {
-    value.parse().map_err(|error| invalid(header, error))
+fn parse_header<T: FromStr<Err: std::fmt::Display>>(header: &str, value: &str) -> Result<T, Problem> {
+    value.parse().map_err(|error| invalid_header(header, error))
 }
 
-fn invalid(header: &str, why: impl std::fmt::Display) -> Problem {
+fn invalid_header(header: &str, why: impl std::fmt::Display) -> Problem {
     Problem::malformed(format!("invalid header {header}: {why}"))
 }
 

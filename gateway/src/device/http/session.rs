@@ -18,8 +18,8 @@ use tokio_util::task::TaskTracker;
 use tracing::Instrument;
 
 use crate::clock;
-use crate::core::{Command, HostedCommand, Lane, Share, Stopped, ToDevice};
-use crate::device::core_connection::{Attachment, Failure, Refusal};
+use crate::core::{Command, HostedCommand, Lane, MemoryPermit, Stopped, ToDevice};
+use crate::device::core_connection::{CoreConnection, Failure, Refusal};
 use crate::device::puts::Submission;
 use crate::device::{DeviceServer, puts};
 
@@ -56,7 +56,7 @@ pub(super) struct Delivery {
     pub(super) head: MessageHead,
     pub(super) message: DeviceMessage,
     /// Memory permits that must be held until the body has been written.
-    pub(super) shares: Vec<Share>,
+    pub(super) permits: Vec<MemoryPermit>,
     /// The bytes charged to the byte rates, which are refunded if the response is not sent.
     bytes: u32,
 }
@@ -95,7 +95,7 @@ impl Sessions {
             sender
         };
         let sent = self.running().entry(key).or_insert_with(start).try_send((call, responder));
-        sent.map_err(|_| too_many())?;
+        sent.map_err(|_| too_many_requests())?;
         reply.await.unwrap_or_else(|_| Err(unavailable()))
     }
 
@@ -107,17 +107,17 @@ impl Sessions {
     ) {
         let _counted = self.server.count.enter();
         let mut session =
-            Session { sessions: &self, key, calls, is_listed: true, requests: Requests::default() };
+            Session { sessions: &self, key, calls, is_registered: true, requests: Requests::default() };
         let outcome = async {
-            let core = Arc::new(self.server.core.newest().await?);
-            let mut attachment = Attachment::open(&self.server, &core).await?;
+            let core = Arc::new(self.server.core.live_connection().await?);
+            let mut core_conn = CoreConnection::open(&self.server, &core).await?;
             let outcome = tokio::select! {
                 biased;
                 () = core.ended() => Err(Failure::Recovery),
                 () = self.server.quiesce.cancelled() => Err(Refusal::stopping().into()),
-                outcome = session.run(&mut attachment, (&token, caller)) => outcome,
+                outcome = session.run(&mut core_conn, (&token, caller)) => outcome,
             };
-            attachment.close().await;
+            core_conn.close().await;
             outcome
         }
         .await;
@@ -136,7 +136,7 @@ impl Sessions {
     }
 }
 
-fn too_many() -> Refusal {
+fn too_many_requests() -> Refusal {
     Refusal::new(
         ErrorCode::LATER,
         1_000,
@@ -167,7 +167,7 @@ impl Requests {
         RequestId(self.last)
     }
 
-    fn answer(&mut self, request: RequestId, reply: Reply) {
+    fn respond(&mut self, request: RequestId, reply: Reply) {
         // Ignore a failed send, because a client that has disconnected retries its request.
         self.sent.remove(&request).map(|responder| responder.send(Ok(reply)));
     }
@@ -183,34 +183,34 @@ struct Session<'a> {
     key: Key,
     calls: mpsc::Receiver<(Call, Responder)>,
     /// Whether this task is still registered in [`Sessions::running`].
-    is_listed: bool,
+    is_registered: bool,
     requests: Requests,
 }
 
 impl Session<'_> {
     async fn run(
         &mut self,
-        attachment: &mut Attachment<'_>,
+        core_conn: &mut CoreConnection<'_>,
         (token, caller): (&[u8], Caller),
     ) -> Result<(), Failure> {
         let mut join = Join::default();
         (join.protocol, join.expiry_s, join.window) = (Protocol::Http, u32::MAX, 1);
-        let (joined, _, needs) = attachment.join((self.key.0, token, caller), join).await?;
-        attachment.durable(needs).await?;
+        let (joined, _, after_durable) = core_conn.join((self.key.0, token, caller), join).await?;
+        core_conn.wait_durable(after_durable).await?;
         let (mut next_put, mut delivery) = (joined.next_put, None);
         loop {
-            self.start_put(attachment, &mut next_put).await?;
+            self.start_put(core_conn, &mut next_put).await?;
             tokio::select! {
                 biased;
-                answer = attachment.next_answer() => self.answer(attachment, *answer?, &mut delivery).await?,
-                Some((call, responder)) = self.calls.recv() => self.call(attachment, call, responder).await?,
+                answer = core_conn.next_response() => self.handle_response(core_conn, *answer?, &mut delivery).await?,
+                Some((call, responder)) = self.calls.recv() => self.handle_call(core_conn, call, responder).await?,
                 () = tokio::time::sleep(LINGER) => {
                     // Check while holding the lock, so that no call can arrive between the check and the
                     // removal.
                     let mut running = self.sessions.running();
                     if self.requests.len() == 0 && self.calls.is_empty() {
                         running.remove(&self.key);
-                        self.is_listed = false;
+                        self.is_registered = false;
                         return Ok(());
                     }
                 }
@@ -218,18 +218,18 @@ impl Session<'_> {
         }
     }
 
-    async fn call(
+    async fn handle_call(
         &mut self,
-        attachment: &mut Attachment<'_>,
+        core_conn: &mut CoreConnection<'_>,
         call: Call,
         responder: Responder,
     ) -> Result<(), Failure> {
         if self.requests.len() >= REQUESTS_MAX {
-            let _ = responder.send(Err(too_many()));
+            let _ = responder.send(Err(too_many_requests()));
             return Ok(());
         }
         let now = clock::now().instant;
-        let (conn, pause) = (attachment.conn, attachment.flow.requested(now));
+        let (conn, pause) = (core_conn.conn, core_conn.flow.count_request(now));
         if !pause.is_zero() {
             clock::until(Some(now + pause)).await;
         }
@@ -240,8 +240,8 @@ impl Session<'_> {
             }
             Call::Reserve => {
                 let reserve = |answer| Command::Hosted(HostedCommand::Reserve { conn, answer });
-                let (incarnation, needs) = attachment.core.ask(Lane::Control, reserve).await?;
-                attachment.durable(Some(needs)).await?;
+                let (incarnation, after_durable) = core_conn.core.ask(Lane::Control, reserve).await?;
+                core_conn.wait_durable(Some(after_durable)).await?;
                 let _ = responder.send(Ok(Reply::Reserved(incarnation)));
                 return Ok(());
             }
@@ -251,7 +251,7 @@ impl Session<'_> {
             }
             Call::Next(wait, unsettled) => {
                 if let Some(uid) = unsettled {
-                    attachment.count_failed_delivery(self.key.0.name(), uid).await?;
+                    core_conn.count_failed_delivery(self.key.0.name(), uid).await?;
                 }
                 let request = self.requests.add(responder);
                 (RequestId(0), Step::Get { request, qos: Some(1), bytes: 0, wait })
@@ -264,15 +264,15 @@ impl Session<'_> {
                 (self.requests.add(responder), Step::Settle { uid, packet, refusal })
             }
         };
-        Ok(attachment.tell(HostedCommand::Steps { conn, request, steps: vec![step] }).await?)
+        Ok(core_conn.send_hosted(HostedCommand::Steps { conn, request, steps: vec![step] }).await?)
     }
 
     async fn start_put(
         &mut self,
-        attachment: &mut Attachment<'_>,
+        core_conn: &mut CoreConnection<'_>,
         next: &mut Sequence,
     ) -> Result<(), Stopped> {
-        let (core, conn) = (attachment.core, attachment.conn);
+        let (core, conn) = (core_conn.core, core_conn.conn);
         while !self.requests.is_putting
             && let Some((mut put, reserved, responder)) = self.requests.puts.pop_front()
         {
@@ -288,46 +288,46 @@ impl Session<'_> {
             self.requests.is_putting = true;
             let request = self.requests.add(responder);
             let put = Submission::native(request, *put);
-            puts::deliver(core, conn, attachment.server, vec![put]).await?;
+            puts::submit(core, conn, core_conn.server, vec![put]).await?;
         }
         Ok(())
     }
 
     /// Handles a response from the core. `delivery` holds a message until the END frame that identifies its
     /// request.
-    async fn answer(
+    async fn handle_response(
         &mut self,
-        attachment: &mut Attachment<'_>,
+        core_conn: &mut CoreConnection<'_>,
         answer: ToDevice,
         delivery: &mut Option<Box<Delivery>>,
     ) -> Result<(), Failure> {
-        let (needs, request, frame) = match answer {
-            ToDevice::Frame { needs, request, frame } => (needs, request, frame),
-            ToDevice::Message { needs, request, head, body, bytes } => {
-                let record = attachment.read(needs, head.uid, body).await?;
+        let (after_durable, request, frame) = match answer {
+            ToDevice::Frame { after_durable, request, frame } => (after_durable, request, frame),
+            ToDevice::Message { after_durable, request, head, body, bytes } => {
+                let record = core_conn.read_message(after_durable, head.uid, body).await?;
                 let message = match DeviceMessage::from_envelope(&record.envelope, record.body) {
                     Ok(message) => message,
-                    Err(error) => return Err(attachment.damaged(head.uid, error.to_string()).await),
+                    Err(error) => return Err(core_conn.report_damaged(head.uid, error.to_string()).await),
                 };
-                let (packet, shares) =
-                    (Slot::of_message(request, head.uid).packet, std::mem::take(&mut attachment.shares));
-                *delivery = Some(Box::new(Delivery { packet, head, message, shares, bytes }));
+                let (packet, permits) =
+                    (Slot::of_message(request, head.uid).packet, std::mem::take(&mut core_conn.permits));
+                *delivery = Some(Box::new(Delivery { packet, head, message, permits, bytes }));
                 return Ok(());
             }
             ToDevice::Close { .. } | ToDevice::Joined { .. } => return Err(Failure::Closed),
         };
-        attachment.durable(needs).await?;
+        core_conn.wait_durable(after_durable).await?;
         match frame {
             Frame::End { .. } => {
                 // Refund the bytes, so that a client that timed out during the rate limit's delay does not
                 // wait as long again.
                 let is_abandoned = self.requests.sent.get(&request).is_none_or(Responder::is_closed);
                 if let Some(delivery) = delivery.as_ref().filter(|_| is_abandoned) {
-                    attachment.flow.refund(delivery.bytes.into());
+                    core_conn.flow.refund(delivery.bytes.into());
                 }
-                self.requests.answer(request, delivery.take().map_or(Reply::Done, Reply::Message));
+                self.requests.respond(request, delivery.take().map_or(Reply::Done, Reply::Message));
             }
-            Frame::Confirmed { .. } => self.requests.answer(request, Reply::Done),
+            Frame::Confirmed { .. } => self.requests.respond(request, Reply::Done),
             Frame::Rejected(uid, _) => {
                 for (_, responder) in
                     self.requests.rejections.extract_if(.., |(rejected, _)| *rejected == uid)
@@ -337,10 +337,10 @@ impl Session<'_> {
             }
             Frame::PutAnswer(_, mut outcome) => {
                 if let PutOutcome::Busy(ms) = &mut outcome {
-                    *ms = attachment.server.traffic.repeat_ms(clock::now().instant).max(*ms);
+                    *ms = core_conn.server.traffic.put_retry_ms(clock::now().instant).max(*ms);
                 }
                 self.requests.is_putting = false;
-                self.requests.answer(request, Reply::Put(outcome));
+                self.requests.respond(request, Reply::Put(outcome));
             }
             Frame::Error { code: code @ ErrorCode::FENCED, text, .. }
                 if let Some(responder) = self.requests.sent.remove(&request) =>
@@ -358,7 +358,7 @@ impl Session<'_> {
     }
 
     fn refuse_all(&mut self, refusal: &Refusal) {
-        self.unlist();
+        self.unregister();
         let Requests { sent, rejections, puts, .. } = std::mem::take(&mut self.requests);
         let unread = std::iter::from_fn(|| self.calls.try_recv().ok()).map(|(_, responder)| responder);
         let rejections = rejections.into_iter().map(|(_, responder)| responder);
@@ -368,8 +368,8 @@ impl Session<'_> {
         }
     }
 
-    fn unlist(&mut self) {
-        if std::mem::take(&mut self.is_listed) {
+    fn unregister(&mut self) {
+        if std::mem::take(&mut self.is_registered) {
             self.sessions.running().remove(&self.key);
         }
     }
@@ -378,6 +378,6 @@ impl Session<'_> {
 /// Unregisters the session even after a panic, so that the device's next request starts a new task.
 impl Drop for Session<'_> {
     fn drop(&mut self) {
-        self.unlist();
+        self.unregister();
     }
 }

@@ -16,7 +16,7 @@ const HALVINGS_MAX: u8 = 5;
 /// the client then proves that it is ignoring the message.
 const SUSPECT_DELIVERIES: u8 = 3;
 
-struct Flight {
+struct InFlightMessage {
     slot: Slot,
     uid: Uid,
     /// `None` until the message is sent on this connection.
@@ -29,33 +29,33 @@ struct Sent {
     deliveries: u8,
 }
 
-pub(super) struct Flights {
-    by_packet: BTreeMap<u16, Flight>,
+pub(super) struct InFlight {
+    by_packet: BTreeMap<u16, InFlightMessage>,
     /// Messages from an earlier connection that were acknowledged before their resend was written.
     settled_early: Vec<(u16, Uid)>,
     /// The last time a message was sent or acknowledged, or its download advanced.
-    pub(super) progressed: Instant,
+    pub(super) last_progress: Instant,
     /// The length of the socket's send queue, if it was measured since the last message was sent.
     backlog: Option<u32>,
 }
 
-impl Flights {
+impl InFlight {
     pub(super) fn new(slots: Vec<(Slot, Uid)>, now: Instant) -> Self {
         // Messages that the client has acknowledged with PUBREC count as sent, because their PUBREL is sent
         // at once.
-        let flight = |(slot, uid): (Slot, Uid)| {
-            (slot.packet, Flight { slot, uid, sent: slot.received.then(Sent::default) })
+        let message = |(slot, uid): (Slot, Uid)| {
+            (slot.packet, InFlightMessage { slot, uid, sent: slot.received.then(Sent::default) })
         };
         Self {
-            by_packet: slots.into_iter().map(flight).collect(),
+            by_packet: slots.into_iter().map(message).collect(),
             settled_early: Vec::new(),
-            progressed: now,
+            last_progress: now,
             backlog: None,
         }
     }
 
     pub(super) fn slot(&mut self, packet: u16) -> Option<&mut Slot> {
-        self.by_packet.get_mut(&packet).map(|flight| &mut flight.slot)
+        self.by_packet.get_mut(&packet).map(|message| &mut message.slot)
     }
 
     /// Adds a message, and returns whether it is a resend. Returns `None` if the client has acknowledged an
@@ -65,38 +65,38 @@ impl Flights {
         if known == Some(true) || self.settled_early.contains(&(slot.packet, uid)) {
             return None;
         }
-        self.by_packet.insert(slot.packet, Flight { slot, uid, sent: None });
+        self.by_packet.insert(slot.packet, InFlightMessage { slot, uid, sent: None });
         Some(known.is_some())
     }
 
-    pub(super) fn note_sent(&mut self, packet: u16, bytes: usize, deliveries: u8, now: Instant) {
-        if let Some(flight) = self.by_packet.get_mut(&packet) {
-            flight.sent = Some(Sent { bytes: bytes as u32, deliveries });
-            (self.progressed, self.backlog) = (now, None);
+    pub(super) fn record_sent(&mut self, packet: u16, bytes: usize, deliveries: u8, now: Instant) {
+        if let Some(message) = self.by_packet.get_mut(&packet) {
+            message.sent = Some(Sent { bytes: bytes as u32, deliveries });
+            (self.last_progress, self.backlog) = (now, None);
         }
     }
 
     /// Removes a message that the client has acknowledged.
     pub(super) fn remove(&mut self, packet: u16, now: Instant) -> Option<Uid> {
-        let Flight { uid, sent, .. } = self.by_packet.remove(&packet)?;
-        self.progressed = now;
+        let InFlightMessage { uid, sent, .. } = self.by_packet.remove(&packet)?;
+        self.last_progress = now;
         self.settled_early.extend(sent.is_none().then_some((packet, uid)));
         Some(uid)
     }
 
     /// Returns the message in flight, if there is exactly one.
-    pub(super) fn only(&self) -> Option<Uid> {
-        let mut sent = self.by_packet.values().filter(|flight| flight.sent.is_some());
-        sent.next().filter(|_| sent.next().is_none()).map(|flight| flight.uid)
+    pub(super) fn single_message(&self) -> Option<Uid> {
+        let mut sent = self.by_packet.values().filter(|message| message.sent.is_some());
+        sent.next().filter(|_| sent.next().is_none()).map(|message| message.uid)
     }
 
     pub(super) fn has_suspect(&self) -> bool {
         self.sent().any(|sent| sent.deliveries >= SUSPECT_DELIVERIES)
     }
 
-    /// Returns the time after [`Self::progressed`] within which an acknowledgement is due, or `None` if none
+    /// Returns the time after [`Self::last_progress`] within which an acknowledgement is due, or `None` if none
     /// is expected.
-    pub(super) fn patience(&self, ack_timeout: Duration) -> Option<Duration> {
+    pub(super) fn time_to_ack(&self, ack_timeout: Duration) -> Option<Duration> {
         let weighted =
             |sent: Sent| u64::from(sent.bytes) << sent.deliveries.saturating_sub(1).min(HALVINGS_MAX);
         let bytes = self.sent().map(weighted).reduce(|sum, bytes| sum + bytes)?;
@@ -110,13 +110,13 @@ impl Flights {
         let has_shrunk = u64::from(backlog)
             < before.unwrap_or_else(|| self.sent().map(|sent| u64::from(sent.bytes)).sum());
         if has_shrunk {
-            self.progressed = now;
+            self.last_progress = now;
         }
         has_shrunk
     }
 
     fn sent(&self) -> impl Iterator<Item = Sent> {
-        self.by_packet.values().filter_map(|flight| flight.sent)
+        self.by_packet.values().filter_map(|message| message.sent)
     }
 }
 
@@ -133,31 +133,34 @@ mod tests {
     }
 
     #[test]
-    fn patience_grows_with_size_and_repeats() {
+    fn ack_timeout_grows_with_size_and_redeliveries() {
         for (bytes, deliveries, seconds) in
             [(100, 1, 60), (200 << 10, 1, 260), (200 << 10, 3, 860), (1024, 7, 92)]
         {
             let now = clock::now().instant;
-            let mut flights = Flights::new(vec![slot(1)], now);
-            assert_eq!(flights.patience(Duration::from_secs(60)), None, "its repeat still waits");
-            flights.note_sent(1, bytes, deliveries, now);
-            assert_eq!(flights.patience(Duration::from_secs(60)).unwrap().as_secs(), seconds);
+            let mut in_flight = InFlight::new(vec![slot(1)], now);
+            assert_eq!(in_flight.time_to_ack(Duration::from_secs(60)), None, "its repeat still waits");
+            in_flight.record_sent(1, bytes, deliveries, now);
+            assert_eq!(in_flight.time_to_ack(Duration::from_secs(60)).unwrap().as_secs(), seconds);
         }
     }
 
     #[test]
-    fn only_a_shrinking_send_queue_is_progress() {
+    fn only_shrinking_send_queue_counts_as_progress() {
         let now = clock::now().instant;
-        let mut flights = Flights::new(vec![slot(1)], now);
-        flights.note_sent(1, 9_000, 1, now);
-        assert_eq!([9_000, 5_000, 5_000].map(|bytes| flights.is_draining(bytes, now)), [false, true, false]);
+        let mut in_flight = InFlight::new(vec![slot(1)], now);
+        in_flight.record_sent(1, 9_000, 1, now);
+        assert_eq!(
+            [9_000, 5_000, 5_000].map(|bytes| in_flight.is_draining(bytes, now)),
+            [false, true, false]
+        );
     }
 
     #[test]
-    fn a_waiting_repeat_is_dropped_once_acknowledged() {
+    fn pending_resend_is_dropped_once_acknowledged() {
         let ((slot, uid), now) = (slot(1), clock::now().instant);
-        let mut flights = Flights::new(vec![(slot, uid)], now);
-        assert_eq!(flights.remove(1, now), Some(uid));
-        assert_eq!(flights.add(slot, uid), None);
+        let mut in_flight = InFlight::new(vec![(slot, uid)], now);
+        assert_eq!(in_flight.remove(1, now), Some(uid));
+        assert_eq!(in_flight.add(slot, uid), None);
     }
 }

@@ -18,8 +18,8 @@ use rmqtt_codec::types::QoS;
 
 use super::publish::Publication;
 use super::reason::{self, Fault};
-use crate::core::PutTerms;
-use crate::device::core_connection::WAITING_BYTES_MAX;
+use crate::core::DevicePutOptions;
+use crate::device::core_connection::QUEUED_PUT_BYTES_MAX;
 use crate::device::puts::Submission;
 use crate::net::Charge;
 
@@ -31,7 +31,7 @@ const CLAIMS_MAX: usize = 4_096;
 const CLAIM_AGE_MAX: u64 = 128;
 
 /// The outcome of a publication, ready to be acknowledged.
-pub(super) struct Answer {
+pub(super) struct Acknowledgement {
     pub(super) qos: QoS,
     pub(super) packet: Option<NonZeroU16>,
     pub(super) outcome: Result<(), Fault>,
@@ -45,24 +45,24 @@ struct Entry {
 }
 
 impl Entry {
-    fn is_open_at_qos_0(&self) -> bool {
-        self.qos == QoS::AtMostOnce && matches!(self.state, State::Open(..))
+    fn is_pending_at_qos_0(&self) -> bool {
+        self.qos == QoS::AtMostOnce && matches!(self.state, State::Pending(..))
     }
 }
 
 #[expect(clippy::large_enum_variant, reason = "nearly every entry is open")]
 enum State {
     /// Has no outcome yet. The flag is set while the put is with the core.
-    Open(Submission, bool),
+    Pending(Submission, bool),
     /// A duplicate of a pending entry, whose outcome it shares.
-    Repeat,
+    Duplicate,
     Decided(Result<(), Fault>),
 }
 
 /// How a refused publication is reported to the client. If it cannot be reported, the publication becomes a
 /// dead letter.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Refusals {
+pub(super) enum RefusalMode {
     /// MQTT 5: by the reason code of the acknowledgement, at QoS 1 and 2.
     ReasonCode,
     /// MQTT 3.1.1: by a disconnect, but only at QoS 1 and 2, and only if no dead letter can be written.
@@ -71,7 +71,7 @@ pub(super) enum Refusals {
     Disconnect,
 }
 
-impl Refusals {
+impl RefusalMode {
     pub(super) fn has_reason_code(self, qos: QoS) -> bool {
         self == Self::ReasonCode && qos != QoS::AtMostOnce
     }
@@ -86,34 +86,39 @@ pub(super) struct Inbound {
     claims: BTreeMap<u16, Claim>,
     next: Sequence,
     credit: usize,
-    pub(super) refusals: Refusals,
+    pub(super) refusal_mode: RefusalMode,
     /// While the destination queue is full: the time of the first BUSY, and the time of the next retry.
     busy: Option<(Instant, Instant)>,
 }
 
 impl Inbound {
-    pub(super) fn new(claims: BTreeMap<u16, Claim>, next: Sequence, credit: u32, refusals: Refusals) -> Self {
-        Self { entries: VecDeque::new(), claims, next, credit: credit as usize, refusals, busy: None }
+    pub(super) fn new(
+        claims: BTreeMap<u16, Claim>,
+        next: Sequence,
+        credit: u32,
+        refusal_mode: RefusalMode,
+    ) -> Self {
+        Self { entries: VecDeque::new(), claims, next, credit: credit as usize, refusal_mode, busy: None }
     }
 
     /// Returns `true` if closing the connection would lose no publication. The client resends those that wait
     /// for a full queue, because they are unacknowledged.
     pub(super) fn is_settled(&self) -> bool {
-        self.entries.is_empty() || (self.retry_at().is_some() && self.open_at_qos_0(true) == 0)
+        self.entries.is_empty() || (self.retry_at().is_some() && self.pending_at_qos_0(true) == 0)
     }
 
     /// Returns the number of QoS 0 publications without an outcome. Those sent to the core count only if
     /// `with_sent` is set.
-    pub(super) fn open_at_qos_0(&self, with_sent: bool) -> usize {
-        let is_counted = |entry: &&Entry| with_sent || matches!(entry.state, State::Open(_, false));
-        self.entries.iter().filter(|entry| entry.is_open_at_qos_0()).filter(is_counted).count()
+    pub(super) fn pending_at_qos_0(&self, with_sent: bool) -> usize {
+        let is_counted = |entry: &&Entry| with_sent || matches!(entry.state, State::Pending(_, false));
+        self.entries.iter().filter(|entry| entry.is_pending_at_qos_0()).filter(is_counted).count()
     }
 
     /// Returns `true` if reading must stop at the next publication. A client that uses exactly its credit is
     /// not paused.
     pub(super) fn is_full(&self) -> bool {
         self.entries.len() > self.credit
-            || self.open().map(|(_, put, _)| put.put.payload.len()).sum::<usize>() > WAITING_BYTES_MAX
+            || self.pending().map(|(_, put, _)| put.put.payload.len()).sum::<usize>() > QUEUED_PUT_BYTES_MAX
     }
 
     /// Adds a publication, or its refusal. `digest` identifies its content.
@@ -125,7 +130,7 @@ impl Inbound {
     ) -> Result<(), Fault> {
         let unacknowledged = || self.entries.iter().filter(|entry| entry.packet.is_some()).count();
         let claimed = packet.filter(|_| qos == QoS::ExactlyOnce).map(NonZeroU16::get);
-        if (self.refusals == Refusals::ReasonCode
+        if (self.refusal_mode == RefusalMode::ReasonCode
             && packet.is_some()
             && self.entries.len() >= self.credit
             && unacknowledged() >= self.credit)
@@ -137,7 +142,7 @@ impl Inbound {
         let known = known.map(|claim| claim.sequence);
         let sequence = known.unwrap_or(self.next);
         let state = match put {
-            _ if known.is_some() && self.is_open(sequence) => State::Repeat,
+            _ if known.is_some() && self.is_pending(sequence) => State::Duplicate,
             Ok(_) if sequence.0 + CLAIM_AGE_MAX < self.next.0 => State::Decided(Ok(())),
             // A duplicate of a publication that was accepted before the routing rules changed.
             Err(_) if known.is_some() => State::Decided(Ok(())),
@@ -146,16 +151,16 @@ impl Inbound {
                 self.next.0 += u64::from(known.is_none());
                 let claim = claimed.map(|id| (id, Claim::new(sequence, digest)));
                 self.claims.extend(claim);
-                let terms = PutTerms {
+                let terms = DevicePutOptions {
                     claim,
                     correlation,
-                    letter: None,
-                    no_letter_if_forbidden: self.refusals == Refusals::Disconnect,
-                    refusal_closes: self.refusals.disconnects(qos),
+                    dead_letter: None,
+                    no_letter_if_forbidden: self.refusal_mode == RefusalMode::Disconnect,
+                    refusal_closes: self.refusal_mode.disconnects(qos),
                 };
-                let can_refuse = self.refusals.has_reason_code(qos);
+                let can_refuse = self.refusal_mode.has_reason_code(qos);
                 let (request, put) = (RequestId(0), Put { sequence, ..put });
-                State::Open(
+                State::Pending(
                     Submission {
                         request,
                         put,
@@ -176,7 +181,9 @@ impl Inbound {
     /// Releases a packet id, and returns whether it was claimed.
     pub(super) fn unclaim(&mut self, packet: NonZeroU16) -> Result<bool, Fault> {
         match self.claims.remove(&packet.get()) {
-            Some(claim) if self.is_open(claim.sequence) => Err(Fault::protocol("PUBREL came before PUBREC")),
+            Some(claim) if self.is_pending(claim.sequence) => {
+                Err(Fault::protocol("PUBREL came before PUBREC"))
+            }
             claim => Ok(claim.is_some()),
         }
     }
@@ -187,17 +194,17 @@ impl Inbound {
         let only = match self.busy {
             None => None,
             Some(_) if self.retry_at().is_none_or(|at| at > now) => return Vec::new(),
-            Some(_) => self.open().map(|(sequence, ..)| sequence).min(),
+            Some(_) => self.pending().map(|(sequence, ..)| sequence).min(),
         };
         let mut ready = Vec::new();
         for entry in self.entries.iter_mut().take(self.credit) {
             match &mut entry.state {
-                State::Open(put, is_sent @ false) if only.is_none_or(|only| only == entry.sequence) => {
+                State::Pending(put, is_sent @ false) if only.is_none_or(|only| only == entry.sequence) => {
                     *is_sent = true;
                     ready.push(put.clone());
                 }
                 // This refusal closes the connection, so later publications could not be acknowledged.
-                State::Decided(Err(_)) if self.refusals.disconnects(entry.qos) => break,
+                State::Decided(Err(_)) if self.refusal_mode.disconnects(entry.qos) => break,
                 _ => {}
             }
         }
@@ -212,11 +219,11 @@ impl Inbound {
             return Vec::new();
         }
         let is_urgent = is_closing || self.is_full();
-        let first = self.entries.iter().find(|entry| matches!(entry.state, State::Open(..)));
-        let is_cause = first.is_some_and(Entry::is_open_at_qos_0);
+        let first = self.entries.iter().find(|entry| matches!(entry.state, State::Pending(..)));
+        let is_cause = first.is_some_and(Entry::is_pending_at_qos_0);
         let (mut diverted, mut held) = (Vec::new(), Vec::new());
         self.entries.retain(|entry| {
-            let State::Open(submission, _) = &entry.state else { return true };
+            let State::Pending(submission, _) = &entry.state else { return true };
             let destination = (submission.put.queue, submission.put.queue_manager);
             // If a QoS 0 publication caused the block, removing it lets the rest proceed in order.
             let can_pass = if is_cause { held.is_empty() } else { is_urgent || !held.contains(&destination) };
@@ -234,7 +241,7 @@ impl Inbound {
 
     /// Returns the time to retry a put that got BUSY, once the core has responded to all other puts.
     pub(super) fn retry_at(&self) -> Option<Instant> {
-        self.busy.map(|(_, at)| at).filter(|_| self.open().all(|(.., is_sent)| !is_sent))
+        self.busy.map(|(_, at)| at).filter(|_| self.pending().all(|(.., is_sent)| !is_sent))
     }
 
     /// Returns how long puts have been getting BUSY.
@@ -243,21 +250,21 @@ impl Inbound {
     }
 
     /// Records the core's response to a put.
-    pub(super) fn decide(&mut self, now: Instant, sequence: Sequence, outcome: PutOutcome) {
+    pub(super) fn record_outcome(&mut self, now: Instant, sequence: Sequence, outcome: PutOutcome) {
         if matches!(outcome, PutOutcome::Refused(reason) if self.resubmit_as_dead_letter(sequence, reason)) {
             return;
         }
         for entry in self.entries.iter_mut().filter(|entry| entry.sequence == sequence) {
             match (&mut entry.state, outcome) {
-                (State::Decided(_), _) | (State::Repeat, PutOutcome::Busy(_)) => {}
-                (State::Open(_, is_sent), PutOutcome::Busy(ms)) => {
+                (State::Decided(_), _) | (State::Duplicate, PutOutcome::Busy(_)) => {}
+                (State::Pending(_, is_sent), PutOutcome::Busy(ms)) => {
                     *is_sent = false;
                     let since = self.busy.map_or(now, |(since, _)| since);
                     self.busy = Some((since, now + Duration::from_millis(ms.into())));
                 }
                 (state, PutOutcome::Taken) => (*state, self.busy) = (State::Decided(Ok(())), None),
                 (state, PutOutcome::Refused(reason)) => {
-                    (*state, self.busy) = (State::Decided(Err(Fault::of_put(reason))), None);
+                    (*state, self.busy) = (State::Decided(Err(Fault::from_put_reason(reason))), None);
                 }
             }
         }
@@ -268,7 +275,7 @@ impl Inbound {
     /// it.
     fn resubmit_as_dead_letter(&mut self, sequence: Sequence, reason: Reason) -> bool {
         let submission = self.entries.iter_mut().find_map(|entry| match &mut entry.state {
-            State::Open(submission, is_sent) if entry.sequence == sequence => Some((submission, is_sent)),
+            State::Pending(submission, is_sent) if entry.sequence == sequence => Some((submission, is_sent)),
             _ => None,
         });
         let Some((submission, is_sent)) = submission else { return false };
@@ -296,22 +303,22 @@ impl Inbound {
     }
 
     /// Removes and returns the oldest publication, if it has an outcome.
-    pub(super) fn next_answer(&mut self) -> Option<Answer> {
+    pub(super) fn next_acknowledgement(&mut self) -> Option<Acknowledgement> {
         let entry = self.entries.pop_front_if(|entry| matches!(entry.state, State::Decided(_)));
         if self.entries.is_empty() {
             self.entries = VecDeque::new();
         }
         let Entry { qos, packet, state: State::Decided(outcome), .. } = entry? else { return None };
-        Some(Answer { qos, packet, outcome })
+        Some(Acknowledgement { qos, packet, outcome })
     }
 
-    fn is_open(&self, sequence: Sequence) -> bool {
-        self.open().any(|(open, ..)| open == sequence)
+    fn is_pending(&self, sequence: Sequence) -> bool {
+        self.pending().any(|(open, ..)| open == sequence)
     }
 
-    fn open(&self) -> impl Iterator<Item = (Sequence, &Submission, bool)> {
+    fn pending(&self) -> impl Iterator<Item = (Sequence, &Submission, bool)> {
         self.entries.iter().filter_map(|entry| match &entry.state {
-            State::Open(put, is_sent) => Some((entry.sequence, put, *is_sent)),
+            State::Pending(put, is_sent) => Some((entry.sequence, put, *is_sent)),
             _ => None,
         })
     }

@@ -27,7 +27,7 @@ const PACKED_BYTES_MAX: usize = 22;
 const PACKED: u8 = 0xFE;
 
 /// The maximum length of the topic stored in a dead letter, in bytes.
-const LETTER_TOPIC_BYTES_MAX: usize = 1024;
+const DEAD_LETTER_TOPIC_BYTES_MAX: usize = 1024;
 
 /// A publication converted to a put.
 pub(super) struct Publication {
@@ -82,7 +82,7 @@ pub(super) fn to_put(topics: &Topics, publish: Publish, now_ms: u64) -> Result<P
 
 /// Returns the dead letter for a publication that cannot be converted to a put. It has no destination, and
 /// keeps only the topic and payload.
-pub(super) fn to_letter(topic: &str, payload: Bytes, fault: Fault) -> Result<Publication, Fault> {
+pub(super) fn to_dead_letter(topic: &str, payload: Bytes, fault: Fault) -> Result<Publication, Fault> {
     let refusal = Some(match fault.code {
         reason::NOT_AUTHORIZED => Reason::NOT_AUTHORIZED,
         reason::TOPIC_NAME_INVALID => Reason::UNKNOWN_OBJECT_NAME,
@@ -90,8 +90,8 @@ pub(super) fn to_letter(topic: &str, payload: Bytes, fault: Fault) -> Result<Pub
         _ => Reason::MD_ERROR,
     });
     // Use a placeholder, because an envelope needs a queue name. The dead letter omits it.
-    let nowhere = QueueAddress { queue: QName(Chars::cut("NONE")), q_mgr: QMgrName::BLANK };
-    let topic = Value::Unicode(topic[..topic.floor_char_boundary(LETTER_TOPIC_BYTES_MAX)].to_owned());
+    let nowhere = QueueAddress { queue: QName(Chars::truncated("NONE")), q_mgr: QMgrName::BLANK };
+    let topic = Value::Unicode(topic[..topic.floor_char_boundary(DEAD_LETTER_TOPIC_BYTES_MAX)].to_owned());
     let put = Metadata::default().into_message(nowhere, payload, 0).and_then(|mut message| {
         metadata::set_property(&mut message, "_mqtt_topic", topic)?;
         metadata::to_put(nowhere, message)
@@ -114,13 +114,13 @@ pub(super) fn shorten(publish: &mut Publish) -> bool {
 }
 
 /// Returns the PUBLISH for a message, at QoS 0.
-pub(super) fn of_message(
+pub(super) fn from_message(
     topics: &Topics,
     correlations: &Correlations,
     message: &DeviceMessage,
     head: &MessageHead,
 ) -> Publish {
-    let (metadata, payload) = Metadata::of(message, head);
+    let (metadata, payload) = Metadata::from_message(message, head);
     let text = |text: String| {
         ByteString::from(if text.contains('\0') { text.replace('\0', "\u{FFFD}") } else { text })
     };
@@ -129,12 +129,12 @@ pub(super) fn of_message(
         is_utf8_payload: metadata.is_text,
         content_type: metadata.content_type.map(text),
         message_expiry_interval: metadata.expiry_s.and_then(NonZeroU32::new),
-        response_topic: metadata.reply_to.map(|to| text(topics.of_put(to))),
-        correlation_data: metadata.correl_id.map(|id| correlations.data_of(id)),
+        response_topic: metadata.reply_to.map(|to| text(topics.put_topic(to))),
+        correlation_data: metadata.correl_id.map(|id| correlations.data_for(id)),
         user_properties: pairs.map(|(name, value)| (text(name), text(value))).collect(),
         ..PublishProperties::default()
     };
-    let (topic, properties) = (topics.of_delivery(message.queue).into(), Some(properties));
+    let (topic, properties) = (topics.delivery_topic(message.queue).into(), Some(properties));
     Publish { dup: false, retain: false, qos: QoS::AtMostOnce, topic, packet_id: None, payload, properties }
 }
 
@@ -164,7 +164,7 @@ impl Correlations {
     }
 
     /// Returns the correlation data for `id`. This is the inverse of [`correl_id`].
-    fn data_of(&self, id: CorrelId) -> Bytes {
+    fn data_for(&self, id: CorrelId) -> Bytes {
         if let Some((_, data)) = self.0.iter().find(|(known, _)| *known == id) {
             return data.clone();
         }
@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn correlation_data_of_any_length_comes_back() {
+    fn correlation_data_of_any_length_round_trips() {
         for length in 1..=CORRELATION_BYTES_MAX {
             for data in
                 [vec![0; length], vec![PACKED; length], (1..).map(|n: u32| n as u8).take(length).collect()]
@@ -189,7 +189,7 @@ mod tests {
                 if length > PACKED_BYTES_MAX && length != 24 {
                     correlations.add(data.clone().into());
                 }
-                assert_eq!(correlations.data_of(correl_id(&data)), data);
+                assert_eq!(correlations.data_for(correl_id(&data)), data);
             }
         }
     }

@@ -45,7 +45,7 @@ impl Fault {
         Self::new(PROTOCOL_ERROR, text)
     }
 
-    pub(super) fn of_put(reason: Reason) -> Self {
+    pub(super) fn from_put_reason(reason: Reason) -> Self {
         let code = match reason {
             Reason::NOT_AUTHORIZED => NOT_AUTHORIZED,
             Reason::UNKNOWN_OBJECT_NAME | Reason::UNKNOWN_REMOTE_Q_MGR => TOPIC_NAME_INVALID,
@@ -57,7 +57,7 @@ impl Fault {
 
 /// Returns the reason code for CONNACK, or for DISCONNECT if the client `is_accepted`. The two packets allow
 /// different codes.
-pub(super) fn of_refusal(code: ErrorCode, is_accepted: bool) -> u8 {
+pub(super) fn from_error_code(code: ErrorCode, is_accepted: bool) -> u8 {
     match (code, is_accepted) {
         (ErrorCode::LATER, _) => SERVER_BUSY,
         (ErrorCode::MOVED, _) => SERVER_MOVED,

@@ -15,19 +15,21 @@ use rmqtt_codec::v5::{
     SubscribeAckReason, Unsubscribe, UnsubscribeAck, UnsubscribeAckReason,
 };
 
-use super::Ended;
-use super::in_flight::Flights;
-use super::inbound::{Answer, Inbound, Refusals};
+use super::CloseReason;
+use super::in_flight::InFlight;
+use super::inbound::{Acknowledgement, Inbound, RefusalMode};
 use super::publish::{self, Correlations};
 use super::reason::{self, Fault};
-use super::takeover::{Place, Successor};
+use super::takeover::{Successor, TakeoverTicket};
 use super::topics::Topics;
 use super::wire::{Wire, ack, ack2};
 use crate::clock;
 use crate::core::{Command, HostedCommand, Lane, Stopped, ToDevice};
-use crate::device::core_connection::{Attachment, Failure, GATHER_BYTES_MAX, Refusal, Work, worked};
+use crate::device::core_connection::{
+    COALESCE_BYTES_MAX, CoreConnection, Failure, PutTask, Refusal, puts_finished,
+};
 use crate::device::{DeviceServer, puts};
-use crate::net::{Charge, Sender, Upload, UploadError};
+use crate::net::{Charge, SenderKind, Upload, UploadError};
 
 /// How long a request for messages waits in the core before it is renewed.
 const GET_WAIT: Duration = Duration::from_secs(3_600);
@@ -38,16 +40,16 @@ const QUOTA_RETRY_MS: u32 = 10_000;
 /// The time without input after which a connection counts as having caught up.
 const QUIET_TIME: Duration = Duration::from_millis(5);
 /// The request id for steps that must be durable before their reply packets are sent.
-const AWAITED: RequestId = RequestId(1);
+const AWAITED_REQUEST: RequestId = RequestId(1);
 
 pub(super) struct Session<'a> {
     server: &'a DeviceServer,
     topics: Topics,
     filters: Filters,
     correlations: Correlations,
-    flights: Flights,
+    in_flight: InFlight,
     inbound: Inbound,
-    work: Work<'a>,
+    put_task: PutTask<'a>,
     upload: Upload,
     /// Steps not yet sent to the core, and the reply packets to send once they are durable.
     steps: Vec<Step>,
@@ -56,13 +58,13 @@ pub(super) struct Session<'a> {
     awaiting: VecDeque<Vec<Packet>>,
     /// The id of the latest request for messages, and whether another is due.
     get: RequestId,
-    wants_get: bool,
+    is_get_due: bool,
     /// The last refusal, until it is reported to the core.
     refused: Option<(&'static str, String)>,
     /// The keep-alive timeout: one and a half keep-alive intervals.
-    silence_max: Option<Duration>,
+    keep_alive_timeout: Option<Duration>,
     had_expiry: bool,
-    heard: Instant,
+    last_input: Instant,
     /// The device's newer connections that wait for this one to catch up, and the time at which the newest
     /// began to wait.
     successors: Option<(Vec<Successor>, Instant)>,
@@ -70,7 +72,7 @@ pub(super) struct Session<'a> {
     paused_until: Option<Instant>,
     /// The result to close the connection with, once every publication already read has an outcome or is
     /// blocked by a full queue.
-    closing: Option<Result<(), Ended>>,
+    closing: Option<Result<(), CloseReason>>,
 }
 
 impl<'a> Session<'a> {
@@ -89,30 +91,30 @@ impl<'a> Session<'a> {
         let mut correlations = Correlations::default();
         joined.correlations.into_iter().for_each(|data| correlations.add(data));
         let now = clock::now().instant;
-        let refusals = match (wire.is_v5(), topics.rules.disconnect_on_refusal) {
-            (true, _) => Refusals::ReasonCode,
-            (false, false) => Refusals::LastResort,
-            (false, true) => Refusals::Disconnect,
+        let refusal_mode = match (wire.is_v5(), topics.rules.disconnect_on_refusal) {
+            (true, _) => RefusalMode::ReasonCode,
+            (false, false) => RefusalMode::LastResort,
+            (false, true) => RefusalMode::Disconnect,
         };
         Self {
             server,
             topics,
             filters: joined.filters,
             correlations,
-            flights: Flights::new(joined.slots, now),
-            inbound: Inbound::new(joined.claims, joined.next_put, server.limits.put_credit, refusals),
-            work: None,
-            upload: server.incoming.upload(Sender::Device),
+            in_flight: InFlight::new(joined.slots, now),
+            inbound: Inbound::new(joined.claims, joined.next_put, server.limits.put_credit, refusal_mode),
+            put_task: None,
+            upload: server.incoming.upload(SenderKind::Device),
             steps: Vec::new(),
             replies: Vec::new(),
             awaiting: VecDeque::new(),
-            get: AWAITED,
-            wants_get: true,
+            get: AWAITED_REQUEST,
+            is_get_due: true,
             refused: None,
-            silence_max: (connect.keep_alive > 0)
+            keep_alive_timeout: (connect.keep_alive > 0)
                 .then(|| Duration::from_millis(1_500) * connect.keep_alive.into()),
             had_expiry: connect.session_expiry_interval_secs > 0,
-            heard: now,
+            last_input: now,
             successors: None,
             paused_until: None,
             closing: None,
@@ -121,50 +123,50 @@ impl<'a> Session<'a> {
 
     pub(super) async fn run(
         &mut self,
-        attachment: &mut Attachment<'a>,
+        core_conn: &mut CoreConnection<'a>,
         wire: &mut Wire,
-        place: &Place<'_>,
-    ) -> Result<(), Ended> {
-        let outcome = self.serve(attachment, wire, place).await;
+        ticket: &TakeoverTicket<'_>,
+    ) -> Result<(), CloseReason> {
+        let outcome = self.serve(core_conn, wire, ticket).await;
         // The core responds to every accepted put before it closes a session. After other failures, the
         // outcome of a sent put is unknown.
         let is_known = match &outcome {
-            Err(Ended::Failure(Failure::Refused(Refusal { code, .. }))) => {
+            Err(CloseReason::Failure(Failure::Refused(Refusal { code, .. }))) => {
                 ![ErrorCode::STOPPING, ErrorCode::LATER].contains(code)
             }
-            outcome => matches!(outcome, Err(Ended::Fault(_))),
+            outcome => matches!(outcome, Err(CloseReason::Fault(_))),
         };
-        let count = self.inbound.open_at_qos_0(is_known) as u64;
+        let count = self.inbound.pending_at_qos_0(is_known) as u64;
         if count > 0 {
-            attachment.tell(HostedCommand::Dropped { device: self.topics.id.name(), count }).await?;
+            core_conn.send_hosted(HostedCommand::Dropped { device: self.topics.id.name(), count }).await?;
         }
         outcome
     }
 
     async fn serve(
         &mut self,
-        attachment: &mut Attachment<'a>,
+        core_conn: &mut CoreConnection<'a>,
         wire: &mut Wire,
-        place: &Place<'_>,
-    ) -> Result<(), Ended> {
+        ticket: &TakeoverTicket<'_>,
+    ) -> Result<(), CloseReason> {
         // Create this future once, because each new wait takes a lock that all connections share.
         let mut quiesce = std::pin::pin!(self.server.quiesce.cancelled());
         let mut alarm = clock::Alarm::new();
         loop {
             self.acknowledge(wire)?;
-            if let Err(fault) = self.take_packets(wire) {
+            if let Err(fault) = self.handle_packets(wire) {
                 self.closing = Some(Err(fault.into()));
             }
             let was_blocked = self.is_blocked(wire);
             self.acknowledge(wire)?;
-            self.send_steps(attachment).await?;
-            self.flush(attachment, wire).await?;
+            self.send_steps(core_conn).await?;
+            self.flush(core_conn, wire).await?;
             let is_idle = self.is_idle();
             if let Some(outcome) = self.closing.take_if(|_| is_idle) {
                 return outcome;
             }
-            if self.work.is_none() {
-                self.start_puts(attachment);
+            if self.put_task.is_none() {
+                self.start_puts(core_conn);
             }
             if was_blocked && !self.is_blocked(wire) {
                 // There is capacity again for packets that are already buffered.
@@ -174,12 +176,13 @@ impl<'a> Session<'a> {
             let reads = self.upload.may_read(wire.partial(), wants_input);
             let catch_up_at =
                 self.successors.as_ref().filter(|_| self.is_idle() && self.paused_until.is_none());
-            let catch_up_at = catch_up_at.map(|(_, since)| self.heard.max(*since) + QUIET_TIME);
+            let catch_up_at = catch_up_at.map(|(_, since)| self.last_input.max(*since) + QUIET_TIME);
             if !reads {
                 // Do not time out a client while its reads are paused.
-                (self.heard, self.flights.progressed) = (clock::now().instant, clock::now().instant);
+                (self.last_input, self.in_flight.last_progress) =
+                    (clock::now().instant, clock::now().instant);
             }
-            let retry_at = self.inbound.retry_at().filter(|_| self.work.is_none());
+            let retry_at = self.inbound.retry_at().filter(|_| self.put_task.is_none());
             let deadlines = self.deadlines().map(|deadline| deadline.filter(|_| reads));
             let timeout =
                 [self.paused_until, retry_at, catch_up_at].into_iter().chain(deadlines).flatten().min();
@@ -187,40 +190,40 @@ impl<'a> Session<'a> {
                 biased;
                 () = &mut quiesce => {
                     self.steps.push(Step::Stopping);
-                    self.send_steps(attachment).await?;
+                    self.send_steps(core_conn).await?;
                     return Err(Refusal::stopping().into());
                 }
-                outcome = worked(&mut self.work) => outcome?,
-                answer = attachment.next_answer() => {
+                outcome = puts_finished(&mut self.put_task) => outcome?,
+                response = core_conn.next_response() => {
                     // Boxed to keep an idle connection's task small.
-                    Box::pin(self.answers(answer?, attachment, wire)).await?;
+                    Box::pin(self.handle_responses(response?, core_conn, wire)).await?;
                 }
                 read = wire.read(), if reads => match read {
-                    Ok(true) => self.heard = clock::now().instant,
+                    Ok(true) => self.last_input = clock::now().instant,
                     Ok(false) => {}
                     Err(failure) => {
-                        if let Some(uid) = self.flights.only().filter(|_| wire.was_read_to_the_end(&failure)) {
-                            attachment.count_failed_delivery(self.topics.id.name(), uid).await?;
+                        if let Some(uid) = self.in_flight.single_message().filter(|_| wire.peer_read_all_output(&failure)) {
+                            core_conn.count_failed_delivery(self.topics.id.name(), uid).await?;
                         }
                         self.closing = Some(Err(failure.into()));
                     }
                 },
                 outcome = self.upload.watch() => match outcome {
-                    Ok(()) => (self.heard, self.flights.progressed) = (clock::now().instant, clock::now().instant),
+                    Ok(()) => (self.last_input, self.in_flight.last_progress) = (clock::now().instant, clock::now().instant),
                     Err(error) => {
                         wire.discard_input();
                         let code = if error == UploadError::NoMemory { reason::SERVER_BUSY } else { reason::UNSPECIFIED };
                         self.closing = Some(Err(Fault::new(code, error.to_string()).into()));
                     }
                 },
-                () = place.asked() => {
+                () = ticket.takeover_requested() => {
                     let mut successors = self.successors.take().map(|(earlier, _)| earlier).unwrap_or_default();
                     successors.retain(|successor| !successor.is_closed());
-                    successors.extend(place.successors());
+                    successors.extend(ticket.take_successors());
                     self.successors = Some((successors, clock::now().instant));
                 }
                 () = alarm.until(timeout) => {
-                    Box::pin(self.check_time(deadlines, catch_up_at, attachment, wire)).await?;
+                    Box::pin(self.handle_timeout(deadlines, catch_up_at, core_conn, wire)).await?;
                 }
             }
         }
@@ -233,29 +236,33 @@ impl<'a> Session<'a> {
     }
 
     fn is_idle(&self) -> bool {
-        self.work.is_none() && self.inbound.is_settled()
+        self.put_task.is_none() && self.inbound.is_settled()
     }
 
     /// Writes the output. Time spent writing to a slow link does not count toward the client's timeouts.
-    async fn flush(&mut self, attachment: &mut Attachment<'a>, wire: &mut Wire) -> Result<(), Ended> {
+    async fn flush(
+        &mut self,
+        core_conn: &mut CoreConnection<'a>,
+        wire: &mut Wire,
+    ) -> Result<(), CloseReason> {
         let begun = clock::now().instant;
-        attachment.flush(wire).await?;
-        let taken = clock::now().instant - begun;
-        self.heard += taken;
-        self.flights.progressed += taken;
+        core_conn.flush(wire).await?;
+        let elapsed = clock::now().instant - begun;
+        self.last_input += elapsed;
+        self.in_flight.last_progress += elapsed;
         Ok(())
     }
 
-    fn start_puts(&mut self, attachment: &Attachment<'a>) {
-        let (core, conn, server) = (attachment.core, attachment.conn, self.server);
+    fn start_puts(&mut self, core_conn: &CoreConnection<'a>) {
+        let (core, conn, server) = (core_conn.core, core_conn.conn, self.server);
         let diverted = self.inbound.take_diverted(self.closing.is_some() || self.successors.is_some());
         if diverted.is_empty() {
             let puts = self.inbound.take_ready(clock::now().instant);
-            self.work = (!puts.is_empty()).then(|| Box::pin(puts::deliver(core, conn, server, puts)) as _);
+            self.put_task = (!puts.is_empty()).then(|| Box::pin(puts::submit(core, conn, server, puts)) as _);
             return;
         }
         let diverted = diverted.into_iter().map(|put| (self.topics.id.name(), put)).collect();
-        self.work = Some(Box::pin(async move {
+        self.put_task = Some(Box::pin(async move {
             let puts = puts::prepare(core, server, diverted).await;
             core.send(Lane::Intake, Command::Hosted(HostedCommand::Diverted { conn, puts })).await
         }));
@@ -263,31 +270,33 @@ impl<'a> Session<'a> {
 
     /// Returns the keep-alive deadline and the acknowledgement deadline.
     fn deadlines(&self) -> [Option<Instant>; 2] {
-        let patience = self.flights.patience(self.server.ack_timeout).filter(|patience| {
-            self.silence_max.is_none() || self.has_shown_life(*patience) || !self.flights.has_suspect()
+        let time_to_ack = self.in_flight.time_to_ack(self.server.ack_timeout).filter(|time_to_ack| {
+            self.keep_alive_timeout.is_none()
+                || self.was_recently_active(*time_to_ack)
+                || !self.in_flight.has_suspect()
         });
         [
-            self.silence_max.map(|limit| self.heard + limit),
-            patience.map(|limit| self.flights.progressed + limit),
+            self.keep_alive_timeout.map(|limit| self.last_input + limit),
+            time_to_ack.map(|limit| self.in_flight.last_progress + limit),
         ]
     }
 
     /// Returns `true` if input arrived in the second half of the client's time to acknowledge.
-    fn has_shown_life(&self, patience: Duration) -> bool {
-        self.heard > self.flights.progressed + patience / 2
+    fn was_recently_active(&self, time_to_ack: Duration) -> bool {
+        self.last_input > self.in_flight.last_progress + time_to_ack / 2
     }
 
-    async fn check_time(
+    async fn handle_timeout(
         &mut self,
         deadlines: [Option<Instant>; 2],
         catch_up_at: Option<Instant>,
-        attachment: &mut Attachment<'a>,
+        core_conn: &mut CoreConnection<'a>,
         wire: &mut Wire,
     ) -> Result<(), Stopped> {
         let now = clock::now().instant;
         self.paused_until.take_if(|until| *until <= now);
         if catch_up_at.is_some_and(|at| at <= now) {
-            attachment.barrier().await?;
+            core_conn.barrier().await?;
             self.successors = None;
         }
         let [is_silent, is_late] = deadlines.map(|deadline| deadline.is_some_and(|at| at <= now));
@@ -295,19 +304,19 @@ impl<'a> Session<'a> {
             return Ok(());
         }
         let backlog = wire.backlog();
-        if backlog.is_some_and(|bytes| self.flights.is_draining(bytes, now)) {
-            self.heard = now;
+        if backlog.is_some_and(|bytes| self.in_flight.is_draining(bytes, now)) {
+            self.last_input = now;
             return Ok(());
         }
         let fault = if is_silent {
             Fault::new(reason::KEEP_ALIVE_TIMEOUT, "nothing was received within the keep-alive time")
         } else {
             let is_alive = self
-                .flights
-                .patience(self.server.ack_timeout)
-                .is_some_and(|limit| self.has_shown_life(limit));
-            if let Some(uid) = self.flights.only().filter(|_| is_alive && backlog.is_none()) {
-                attachment.count_failed_delivery(self.topics.id.name(), uid).await?;
+                .in_flight
+                .time_to_ack(self.server.ack_timeout)
+                .is_some_and(|limit| self.was_recently_active(limit));
+            if let Some(uid) = self.in_flight.single_message().filter(|_| is_alive && backlog.is_none()) {
+                core_conn.count_failed_delivery(self.topics.id.name(), uid).await?;
             }
             Fault::new(
                 reason::UNSPECIFIED,
@@ -319,28 +328,30 @@ impl<'a> Session<'a> {
     }
 
     /// Sends the accumulated steps to the core as one command.
-    pub(super) async fn send_steps(&mut self, attachment: &mut Attachment<'_>) -> Result<(), Stopped> {
+    pub(super) async fn send_steps(&mut self, core_conn: &mut CoreConnection<'_>) -> Result<(), Stopped> {
         if let Some((what, why)) = self.refused.take() {
-            attachment.tell(HostedCommand::Refused { device: self.topics.id.name(), what, why }).await?;
+            core_conn
+                .send_hosted(HostedCommand::Refused { device: self.topics.id.name(), what, why })
+                .await?;
         }
-        if std::mem::take(&mut self.wants_get) && self.closing.is_none() {
+        if std::mem::take(&mut self.is_get_due) && self.closing.is_none() {
             self.get = RequestId(self.get.0.wrapping_add(1));
-            let (qos, bytes) = (self.topics.delivery_qos(self.filters), attachment.flow.window(u32::MAX));
+            let (qos, bytes) = (self.topics.delivery_qos(self.filters), core_conn.flow.window(u32::MAX));
             self.steps.push(Step::Get { request: self.get, qos, bytes, wait: GET_WAIT });
         }
         if self.steps.is_empty() && self.replies.is_empty() {
             return Ok(());
         }
-        let request = if self.replies.is_empty() { RequestId(0) } else { AWAITED };
+        let request = if self.replies.is_empty() { RequestId(0) } else { AWAITED_REQUEST };
         self.awaiting.extend(Some(std::mem::take(&mut self.replies)).filter(|replies| !replies.is_empty()));
         let now = clock::now().instant;
-        let pause = attachment.flow.requested(now);
+        let pause = core_conn.flow.count_request(now);
         self.paused_until = (!pause.is_zero()).then(|| now + pause);
         let steps = std::mem::take(&mut self.steps);
-        attachment.tell(HostedCommand::Steps { conn: attachment.conn, request, steps }).await
+        core_conn.send_hosted(HostedCommand::Steps { conn: core_conn.conn, request, steps }).await
     }
 
-    fn take_packets(&mut self, wire: &mut Wire) -> Result<(), Fault> {
+    fn handle_packets(&mut self, wire: &mut Wire) -> Result<(), Fault> {
         while self.closing.is_none()
             && !self.is_blocked(wire)
             && let Some(packet) = wire.next_packet()?
@@ -349,10 +360,10 @@ impl<'a> Session<'a> {
                 if let Packet::Publish(publish) = &packet { publish.payload.len() } else { 0 };
             let charge = self.upload.complete(payload_bytes);
             match packet {
-                Packet::Publish(publish) => self.published(*publish, charge)?,
-                Packet::PublishAck(ack) => self.acknowledged(&ack, 1)?,
-                Packet::PublishReceived(ack) => self.acknowledged(&ack, 2)?,
-                Packet::PublishComplete(ack) => self.completed(ack.packet_id)?,
+                Packet::Publish(publish) => self.handle_publish(*publish, charge)?,
+                Packet::PublishAck(ack) => self.handle_ack(&ack, 1)?,
+                Packet::PublishReceived(ack) => self.handle_ack(&ack, 2)?,
+                Packet::PublishComplete(ack) => self.handle_pubcomp(ack.packet_id)?,
                 Packet::PublishRelease(release) => {
                     let is_known = self.inbound.unclaim(release.packet_id)?;
                     self.steps.push(Step::Unclaim(release.packet_id.get()));
@@ -368,16 +379,17 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    fn published(&mut self, publish: Publish, charge: Option<Charge>) -> Result<(), Fault> {
+    fn handle_publish(&mut self, publish: Publish, charge: Option<Charge>) -> Result<(), Fault> {
         let content = || digest(publish.topic.as_bytes()).rotate_left(1) ^ digest(&publish.payload);
         let header =
             (publish.qos, publish.packet_id, if publish.qos == QoS::ExactlyOnce { content() } else { 0 });
-        let (refusals, topic, payload) =
-            (self.inbound.refusals, publish.topic.clone(), publish.payload.clone());
+        let (refusal_mode, topic, payload) =
+            (self.inbound.refusal_mode, publish.topic.clone(), publish.payload.clone());
         let put = publish::to_put(&self.topics, publish, clock::now().wall_ms).or_else(|fault| {
-            self.note_refusal("a publication", &fault);
-            let is_told = refusals.has_reason_code(header.0) || refusals == Refusals::Disconnect;
-            if is_told { Err(fault) } else { publish::to_letter(&topic, payload, fault) }
+            self.record_refusal("a publication", &fault);
+            let is_reported =
+                refusal_mode.has_reason_code(header.0) || refusal_mode == RefusalMode::Disconnect;
+            if is_reported { Err(fault) } else { publish::to_dead_letter(&topic, payload, fault) }
         });
         if let Some(data) = put.as_ref().ok().and_then(|put| put.correlation.clone()) {
             self.correlations.add(data);
@@ -387,9 +399,9 @@ impl<'a> Session<'a> {
 
     /// Acknowledges the publications that have an outcome.
     fn acknowledge(&mut self, wire: &mut Wire) -> Result<(), Fault> {
-        while let Some(Answer { qos, packet, outcome }) = self.inbound.next_answer() {
+        while let Some(Acknowledgement { qos, packet, outcome }) = self.inbound.next_acknowledgement() {
             let refusal = match outcome {
-                Err(fault) if self.inbound.refusals.disconnects(qos) => return Err(fault),
+                Err(fault) if self.inbound.refusal_mode.disconnects(qos) => return Err(fault),
                 outcome => outcome.err(),
             };
             let Some(mut ack) = packet.map(ack) else { continue };
@@ -411,9 +423,9 @@ impl<'a> Session<'a> {
     }
 
     /// Handles PUBACK (QoS 1) and PUBREC (QoS 2).
-    fn acknowledged(&mut self, ack: &PublishAck, qos: u8) -> Result<(), Fault> {
+    fn handle_ack(&mut self, ack: &PublishAck, qos: u8) -> Result<(), Fault> {
         let packet = ack.packet_id.get();
-        let Some(slot) = self.flights.slot(packet) else {
+        let Some(slot) = self.in_flight.slot(packet) else {
             self.replies.extend((qos == 2).then(|| Packet::PublishRelease(ack2(ack.packet_id, true))));
             return Ok(());
         };
@@ -433,15 +445,15 @@ impl<'a> Session<'a> {
         } else {
             // Delete the message only at PUBCOMP, because some clients deliver it at PUBREL.
             slot.received = true;
-            self.flights.progressed = clock::now().instant;
+            self.in_flight.last_progress = clock::now().instant;
             self.steps.push(Step::Received(packet));
             self.replies.push(Packet::PublishRelease(ack2(ack.packet_id, true)));
         }
         Ok(())
     }
 
-    fn completed(&mut self, packet: NonZeroU16) -> Result<(), Fault> {
-        if self.flights.slot(packet.get()).is_some_and(|slot| !slot.received) {
+    fn handle_pubcomp(&mut self, packet: NonZeroU16) -> Result<(), Fault> {
+        if self.in_flight.slot(packet.get()).is_some_and(|slot| !slot.received) {
             return Err(Fault::protocol("PUBCOMP came before PUBREC"));
         }
         self.settle(packet.get(), None);
@@ -449,7 +461,7 @@ impl<'a> Session<'a> {
     }
 
     fn settle(&mut self, packet: u16, refusal: Option<frame::Refusal>) {
-        if let Some(uid) = self.flights.remove(packet, clock::now().instant) {
+        if let Some(uid) = self.in_flight.remove(packet, clock::now().instant) {
             self.steps.push(Step::Settle { uid, packet: Some(packet), refusal });
         }
     }
@@ -466,7 +478,7 @@ impl<'a> Session<'a> {
         for (filter, options) in topic_filters {
             let code = self.topics.subscribe(&mut self.filters, &filter, options.qos.value()).unwrap_or_else(
                 |fault| {
-                    self.note_refusal("a subscription", &fault);
+                    self.record_refusal("a subscription", &fault);
                     ack.reason_string.get_or_insert(fault.text.into());
                     fault.code
                 },
@@ -490,7 +502,7 @@ impl<'a> Session<'a> {
     fn filters_changed(&mut self, reply: Packet) {
         self.steps.push(Step::Subscribe(self.filters));
         self.replies.push(reply);
-        self.wants_get = true;
+        self.is_get_due = true;
     }
 
     fn disconnect(&mut self, disconnect: &Disconnect) -> Result<(), Fault> {
@@ -504,51 +516,52 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    fn note_refusal(&mut self, what: &'static str, fault: &Fault) {
+    fn record_refusal(&mut self, what: &'static str, fault: &Fault) {
         tracing::info!(device = %self.topics.id, why = fault.text, "{what} was refused");
         self.refused = Some((what, fault.text.clone()));
     }
 
     /// Handles the core's responses in order, each once it is durable, until enough output is buffered.
-    async fn answers(
+    async fn handle_responses(
         &mut self,
         first: Box<ToDevice>,
-        attachment: &mut Attachment<'_>,
+        core_conn: &mut CoreConnection<'_>,
         wire: &mut Wire,
-    ) -> Result<(), Ended> {
+    ) -> Result<(), CloseReason> {
         let mut next = Some(first);
-        while let Some(answer) = next {
-            match *answer {
-                ToDevice::Frame { needs, request, frame } => {
-                    attachment.durable(needs).await?;
-                    self.frame(request, frame, attachment, wire)?;
+        while let Some(response) = next {
+            match *response {
+                ToDevice::Frame { after_durable, request, frame } => {
+                    core_conn.wait_durable(after_durable).await?;
+                    self.handle_frame(request, frame, core_conn, wire)?;
                 }
-                ToDevice::Message { needs, request, head, body, .. } => {
-                    let record = attachment.read(needs, head.uid, body).await?;
+                ToDevice::Message { after_durable, request, head, body, .. } => {
+                    let record = core_conn.read_message(after_durable, head.uid, body).await?;
                     match DeviceMessage::from_envelope(&record.envelope, record.body) {
                         Ok(message) => {
                             self.deliver(Slot::of_message(request, head.uid), &head, &message, wire);
                         }
                         Err(error) => {
-                            return Err(attachment.damaged(head.uid, error.to_string()).await.into());
+                            return Err(core_conn.report_damaged(head.uid, error.to_string()).await.into());
                         }
                     }
                 }
                 // An ERROR frame precedes this and closes the connection.
                 ToDevice::Close { .. } | ToDevice::Joined { .. } => return Err(Failure::Closed.into()),
             }
-            next = if wire.output_bytes() < GATHER_BYTES_MAX { attachment.try_next_answer() } else { None };
+            next =
+                if wire.output_bytes() < COALESCE_BYTES_MAX { core_conn.try_next_response() } else { None };
         }
         Ok(())
     }
 
-    fn frame(
+    fn handle_frame(
         &mut self,
         request: RequestId,
         frame: Frame,
-        attachment: &mut Attachment<'_>,
+        core_conn: &mut CoreConnection<'_>,
         wire: &mut Wire,
-    ) -> Result<(), Ended> {
+    ) -> Result<(), CloseReason> {
         match frame {
             Frame::Confirmed { .. } => {
                 for packet in self.awaiting.pop_front().into_iter().flatten() {
@@ -556,8 +569,8 @@ impl<'a> Session<'a> {
                 }
             }
             Frame::End { waiting, .. } if request == self.get => {
-                attachment.flow.set_waiting(waiting);
-                self.wants_get = true;
+                core_conn.flow.set_waiting(waiting);
+                self.is_get_due = true;
             }
             Frame::PutAnswer(sequence, mut outcome) => {
                 let now = clock::now().instant;
@@ -566,9 +579,9 @@ impl<'a> Session<'a> {
                         let text = "the queue is full or not accepting messages; publish again later";
                         self.closing.get_or_insert(Err(Fault::new(reason::SERVER_BUSY, text).into()));
                     }
-                    *ms = self.server.traffic.repeat_ms(now).max(*ms);
+                    *ms = self.server.traffic.put_retry_ms(now).max(*ms);
                 }
-                self.inbound.decide(now, sequence, outcome);
+                self.inbound.record_outcome(now, sequence, outcome);
                 self.acknowledge(wire)?;
             }
             Frame::Error { code, retry_after_ms, text } => {
@@ -580,7 +593,7 @@ impl<'a> Session<'a> {
     }
 
     fn deliver(&mut self, slot: Slot, head: &MessageHead, message: &DeviceMessage, wire: &mut Wire) {
-        let Some(dup) = self.flights.add(slot, head.uid) else { return };
+        let Some(dup) = self.in_flight.add(slot, head.uid) else { return };
         if matches!(self.closing, Some(Ok(()))) {
             return;
         }
@@ -592,12 +605,12 @@ impl<'a> Session<'a> {
                     dup,
                     qos: slot.qos.try_into().unwrap_or(QoS::AtLeastOnce),
                     packet_id: NonZeroU16::new(slot.packet).filter(|_| slot.qos > 0),
-                    ..publish::of_message(&self.topics, &self.correlations, message, head)
+                    ..publish::from_message(&self.topics, &self.correlations, message, head)
                 };
                 (0..omitted).all(|_| publish::shorten(&mut publish)).then_some(publish)
             })
             .any(|publish| wire.send(Packet::Publish(Box::new(publish))));
-        self.flights.note_sent(
+        self.in_flight.record_sent(
             slot.packet,
             wire.output_bytes() - before,
             head.deliveries,
@@ -608,7 +621,7 @@ impl<'a> Session<'a> {
                 "message {} exceeds the client's Maximum Packet Size, and is a dead letter",
                 head.uid
             );
-            self.note_refusal("a delivery", &Fault::new(reason::PACKET_TOO_LARGE, text));
+            self.record_refusal("a delivery", &Fault::new(reason::PACKET_TOO_LARGE, text));
             self.settle(slot.packet, Some(frame::Refusal::Rejected(Reason::MSG_TOO_BIG_FOR_Q)));
         } else if slot.qos == 0 {
             self.settle(slot.packet, None);

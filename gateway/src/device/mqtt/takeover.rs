@@ -16,24 +16,24 @@ pub(super) type Successor = oneshot::Sender<()>;
 
 /// The MQTT connections that have sent CONNECT.
 #[derive(Debug, Default)]
-pub(in crate::device) struct Succession(Mutex<BTreeMap<(DeviceName, ConnId), Entry>>);
+pub(in crate::device) struct Takeovers(Mutex<BTreeMap<(DeviceName, ConnId), Entry>>);
 
 #[derive(Debug)]
 struct Entry {
-    asked: Arc<Notify>,
+    requested: Arc<Notify>,
     successors: Vec<Successor>,
 }
 
-/// A connection's entry in [`Succession`], removed on drop.
-pub(super) struct Place<'a> {
-    succession: &'a Succession,
+/// A connection's entry in [`Takeovers`], removed on drop.
+pub(super) struct TakeoverTicket<'a> {
+    takeovers: &'a Takeovers,
     key: (DeviceName, ConnId),
-    asked: Arc<Notify>,
+    takeover_requested: Arc<Notify>,
 }
 
-impl Succession {
+impl Takeovers {
     /// Returns whether the device has a connection.
-    pub(super) fn has(&self, device: DeviceName) -> bool {
+    pub(super) fn contains(&self, device: DeviceName) -> bool {
         self.entries().range((device, ConnId(0))..=(device, ConnId(u64::MAX))).next().is_some()
     }
 
@@ -44,7 +44,7 @@ impl Succession {
         device: DeviceName,
         conn: ConnId,
         waits: bool,
-    ) -> (Place<'_>, impl Future<Output = ()> + use<>) {
+    ) -> (TakeoverTicket<'_>, impl Future<Output = ()> + use<>) {
         let mut entries = self.entries();
         let mut others = entries.range_mut((device, ConnId(0))..=(device, ConnId(u64::MAX)));
         // Wait for the oldest and the newest. The newest has waited for those in between, but its login may
@@ -53,18 +53,18 @@ impl Succession {
             let ((_, entry), (successor, wait)) = (other.filter(|_| waits)?, oneshot::channel());
             entry.successors.retain(|successor| !successor.is_closed());
             entry.successors.push(successor);
-            entry.asked.notify_one();
+            entry.requested.notify_one();
             Some(wait)
         });
-        let (key, asked) = ((device, conn), Arc::<Notify>::default());
-        entries.insert(key, Entry { asked: Arc::clone(&asked), successors: Vec::new() });
+        let (key, requested) = ((device, conn), Arc::<Notify>::default());
+        entries.insert(key, Entry { requested: Arc::clone(&requested), successors: Vec::new() });
         let caught_up = async {
             for wait in waits.into_iter().flatten() {
                 // Completion is signalled by dropping the sender.
                 let _ = wait.await;
             }
         };
-        (Place { succession: self, key, asked }, caught_up)
+        (TakeoverTicket { takeovers: self, key, takeover_requested: requested }, caught_up)
     }
 
     fn entries(&self) -> MutexGuard<'_, BTreeMap<(DeviceName, ConnId), Entry>> {
@@ -72,21 +72,21 @@ impl Succession {
     }
 }
 
-impl Place<'_> {
+impl TakeoverTicket<'_> {
     /// Waits until a newer connection starts waiting for this one. Cancel safe.
-    pub(super) async fn asked(&self) {
-        self.asked.notified().await;
+    pub(super) async fn takeover_requested(&self) {
+        self.takeover_requested.notified().await;
     }
 
     /// Removes and returns the connections that wait for this one.
-    pub(super) fn successors(&self) -> Vec<Successor> {
-        let mut entries = self.succession.entries();
+    pub(super) fn take_successors(&self) -> Vec<Successor> {
+        let mut entries = self.takeovers.entries();
         entries.get_mut(&self.key).map(|entry| std::mem::take(&mut entry.successors)).unwrap_or_default()
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for TakeoverTicket<'_> {
     fn drop(&mut self) {
-        self.succession.entries().remove(&self.key);
+        self.takeovers.entries().remove(&self.key);
     }
 }

@@ -35,7 +35,7 @@ impl Topics {
     }
 
     /// Returns the topic for delivering a message from one of the device's queues.
-    pub(super) fn of_delivery(&self, queue: QName) -> String {
+    pub(super) fn delivery_topic(&self, queue: QName) -> String {
         if self.is_telemetry() {
             return queue.to_string();
         }
@@ -43,13 +43,13 @@ impl Topics {
     }
 
     /// Returns the topic on which the device publishes to a queue.
-    pub(super) fn of_put(&self, to: QueueAddress) -> String {
+    pub(super) fn put_topic(&self, to: QueueAddress) -> String {
         format!("devices/{}/out/{}", self.id, to.to_string().replace('/', SLASH))
     }
 
     /// Returns the queue that a publication on `topic` is put to.
     pub(super) fn destination(&self, topic: &str) -> Result<QueueAddress, Fault> {
-        if let Some(address) = self.own(topic)?.and_then(|rest| rest.strip_prefix("out/")) {
+        if let Some(address) = self.strip_device_prefix(topic)?.and_then(|rest| rest.strip_prefix("out/")) {
             return parse(topic, address);
         }
         if let Some(route) = self.rules.routes.iter().find(|route| route.matches(topic, self.id.as_str())) {
@@ -64,7 +64,7 @@ impl Topics {
 
     /// Returns the reply-to queue for a response topic. The device's own queues have no queue manager.
     pub(super) fn reply_to(&self, topic: &str) -> Result<QueueAddress, Fault> {
-        if let Some(queue) = self.own(topic)?.and_then(|rest| rest.strip_prefix("in/")) {
+        if let Some(queue) = self.strip_device_prefix(topic)?.and_then(|rest| rest.strip_prefix("in/")) {
             return parse(topic, queue);
         }
         if self.is_telemetry() && !topic.starts_with("devices/") {
@@ -79,7 +79,7 @@ impl Topics {
 
     /// Returns the index of a filter in the session's [`Filters`].
     pub(super) fn filter_index(&self, filter: &str) -> Option<usize> {
-        let rest = self.own(filter).ok()??;
+        let rest = self.strip_device_prefix(filter).ok()??;
         FILTERS.iter().position(|known| *known == rest)
     }
 
@@ -91,7 +91,7 @@ impl Topics {
                 "shared subscriptions are not supported",
             ));
         }
-        self.own(filter)?;
+        self.strip_device_prefix(filter)?;
         // Telemetry-style devices receive their messages regardless of their subscriptions.
         if self.is_telemetry() && is_topic_filter(filter) {
             return Ok(qos);
@@ -121,7 +121,7 @@ impl Topics {
 
     /// Returns the part of the topic after `devices/ID/`, or `None` if it has no such prefix. Another
     /// device's id is an error.
-    fn own<'t>(&self, topic: &'t str) -> Result<Option<&'t str>, Fault> {
+    fn strip_device_prefix<'t>(&self, topic: &'t str) -> Result<Option<&'t str>, Fault> {
         match topic.strip_prefix("devices/").and_then(|rest| rest.split_once('/')) {
             Some((id, _)) if id != self.id.as_str() => {
                 let text = format!("{} is not under devices/{}/", quoted(topic), self.id);

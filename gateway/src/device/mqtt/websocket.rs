@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn the_payload_is_the_same_however_reads_split_it() {
+    fn decodes_payload_split_at_any_boundary() {
         let long: Vec<u8> = (0..=255).collect();
         let frames = [
             (0x02, &b"abc"[..]),

@@ -19,7 +19,7 @@ use crate::device::puts::Submission;
 use crate::device::{DeviceServer, puts};
 
 /// The interval between checks for due wills. Will delays are whole seconds.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the put for a will, and its delay. The put's expiry is relative to 0 until the will is due.
 pub(super) fn to_put(topics: &Topics, will: LastWill) -> Result<(Put, u32), Fault> {
@@ -49,7 +49,7 @@ pub(in crate::device) async fn put_wills(server: Arc<DeviceServer>) {
         loop {
             // After a journal failure, the wills are recovered and become due again.
             if put_due(&server).await != Ok(true) {
-                let _ = tokio::time::timeout(LOOK_EVERY, server.wills.notified()).await;
+                let _ = tokio::time::timeout(CHECK_INTERVAL, server.wills.notified()).await;
             }
         }
     };
@@ -58,7 +58,7 @@ pub(in crate::device) async fn put_wills(server: Arc<DeviceServer>) {
 
 /// Puts the wills that are due, and returns whether there were any.
 async fn put_due(server: &DeviceServer) -> Result<bool, Stopped> {
-    let core = server.core.newest().await?;
+    let core = server.core.live_connection().await?;
     let due = core.ask(Lane::Intake, |answer| Command::Hosted(HostedCommand::DueWills { answer })).await?;
     if due.is_empty() {
         return Ok(false);
@@ -68,14 +68,15 @@ async fn put_due(server: &DeviceServer) -> Result<bool, Stopped> {
 
 /// Puts the pending wills of a device's earlier connections, so that none arrives after the new connection's
 /// publications.
-pub(super) async fn put_owed(
+pub(super) async fn put_pending(
     core: &CoreHandle,
     server: &DeviceServer,
     device: DeviceName,
 ) -> Result<(), Stopped> {
-    let owed =
-        core.ask(Lane::Intake, |answer| Command::Hosted(HostedCommand::OwedWills { device, answer })).await?;
-    put(core, server, owed, false).await
+    let pending = core
+        .ask(Lane::Intake, |answer| Command::Hosted(HostedCommand::PendingWills { device, answer }))
+        .await?;
+    put(core, server, pending, false).await
 }
 
 async fn put(

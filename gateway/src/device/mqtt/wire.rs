@@ -20,8 +20,8 @@ use tokio_util::codec::{Decoder, Encoder};
 
 use super::reason::{self, Fault};
 use super::websocket::Framing;
-use crate::device::core_connection::{Failure, Outlet};
-use crate::net::{Partial, Pipe};
+use crate::device::core_connection::{Failure, ProtocolOutput};
+use crate::net::{PartialMessage, Pipe};
 
 /// The maximum size of a CONNECT, including its will.
 const CONNECT_BYTES_MAX: usize = 16 * 1024;
@@ -59,7 +59,7 @@ pub(super) struct Wire {
     is_v31: bool,
     is_accepted: bool,
     /// Whether a write failed because the client closed its socket. Its remaining input is still processed.
-    is_deaf: bool,
+    is_write_closed: bool,
 }
 
 impl Wire {
@@ -76,7 +76,7 @@ impl Wire {
             has_connect: false,
             is_v31: false,
             is_accepted: false,
-            is_deaf: false,
+            is_write_closed: false,
         }
     }
 
@@ -92,12 +92,12 @@ impl Wire {
         self.is_accepted
     }
 
-    pub(super) fn wanted_tls(&self) -> bool {
-        self.pipe.wanted_tls()
+    pub(super) fn client_attempted_tls(&self) -> bool {
+        self.pipe.client_attempted_tls()
     }
 
-    pub(super) fn count_if_empty(&self) {
-        self.pipe.count_if_empty();
+    pub(super) fn count_if_no_input(&self) {
+        self.pipe.count_if_no_input();
     }
 
     /// Waits for more input, and returns whether it had MQTT bytes rather than only WebSocket framing. Cancel
@@ -122,11 +122,11 @@ impl Wire {
 
     /// Returns whether the client had read everything when it closed the connection. Call it after a failed
     /// read.
-    pub(super) fn was_read_to_the_end(&self, failure: &Failure) -> bool {
+    pub(super) fn peer_read_all_output(&self, failure: &Failure) -> bool {
         matches!(failure, Failure::Closed)
-            && !self.is_deaf
+            && !self.is_write_closed
             && !self.has_close_frame()
-            && self.pipe.was_read_to_the_end()
+            && self.pipe.peer_read_all_output()
     }
 
     /// Returns the number of written bytes that have not reached the client, or `None` if there are none.
@@ -139,9 +139,9 @@ impl Wire {
     }
 
     /// Returns the size of the buffered input, and the length of its first packet.
-    pub(super) fn partial(&self) -> Partial {
-        let expected = lengths(&self.input).ok().flatten().map_or(0, |(_, total)| total);
-        Partial { received: self.input.len(), expected }
+    pub(super) fn partial(&self) -> PartialMessage {
+        let expected = packet_lengths(&self.input).ok().flatten().map_or(0, |(_, total)| total);
+        PartialMessage { received: self.input.len(), expected }
     }
 
     pub(super) fn discard_input(&mut self) {
@@ -158,7 +158,7 @@ impl Wire {
             let text = if self.has_connect { "a second CONNECT" } else { "the first packet is not CONNECT" };
             return Err(Fault::protocol(text));
         }
-        let Some((header, total)) = lengths(&self.input)? else { return Ok(None) };
+        let Some((header, total)) = packet_lengths(&self.input)? else { return Ok(None) };
         if let Codec::Unknown = self.codec {
             self.codec = match VersionCodec.decode(&mut self.input) {
                 Ok(Some(ProtocolVersion::MQTT3)) => Codec::V3(v3::Codec::default()),
@@ -188,9 +188,11 @@ impl Wire {
             _ => {}
         }
         let packet = match &mut self.codec {
-            Codec::V5(codec) => codec.decode(&mut self.input).map_err(undecodable)?.map(|(packet, _)| packet),
+            Codec::V5(codec) => {
+                codec.decode(&mut self.input).map_err(decode_fault)?.map(|(packet, _)| packet)
+            }
             Codec::V3(codec) => {
-                let packet = codec.decode(&mut self.input).map_err(undecodable)?.map(|(packet, _)| packet);
+                let packet = codec.decode(&mut self.input).map_err(decode_fault)?.map(|(packet, _)| packet);
                 if let Some(v3::Packet::Connect(connect)) = &packet {
                     self.is_v31 = connect.protocol.level() == MQTT_LEVEL_31;
                 }
@@ -276,26 +278,26 @@ impl Wire {
     }
 }
 
-impl Outlet for Wire {
+impl ProtocolOutput for Wire {
     async fn flush(&mut self) -> io::Result<()> {
         let mut bytes: Bytes = std::mem::take(&mut self.output).freeze();
         if let Some(framing) = &mut self.framing {
             bytes = framing.encode(&bytes);
         }
-        if bytes.is_empty() || self.is_deaf {
+        if bytes.is_empty() || self.is_write_closed {
             return Ok(());
         }
         let written = self.pipe.write(bytes, self.write_stall).await;
         let is_gone = |error: &io::Error| {
             matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset)
         };
-        self.is_deaf = written.as_ref().is_err_and(is_gone);
-        if self.is_deaf { Ok(()) } else { written }
+        self.is_write_closed = written.as_ref().is_err_and(is_gone);
+        if self.is_write_closed { Ok(()) } else { written }
     }
 }
 
 /// Returns the lengths of the fixed header and of the whole packet, once the header has arrived.
-fn lengths(input: &[u8]) -> Result<Option<(usize, usize)>, Fault> {
+fn packet_lengths(input: &[u8]) -> Result<Option<(usize, usize)>, Fault> {
     let mut remaining = 0;
     for (index, byte) in input.iter().skip(1).take(4).enumerate() {
         remaining |= usize::from(byte & 0x7F) << (7 * index);
@@ -324,7 +326,7 @@ fn malformed(why: &str) -> Fault {
     Fault::new(reason::MALFORMED_PACKET, format!("malformed packet: {why}"))
 }
 
-fn undecodable(error: DecodeError) -> Fault {
+fn decode_fault(error: DecodeError) -> Fault {
     match error {
         DecodeError::InvalidClientId => Fault::new(reason::CLIENT_ID_NOT_VALID, "the client id is empty"),
         DecodeError::MalformedPacket => malformed("a field or property is invalid"),

@@ -7,17 +7,17 @@ use mq_channel::{ChannelRequest, ChannelTerms, Reply};
 use mq_wire::{Chars, QMgrName, Reason, StatusCode, UserId};
 use mqe_exits::channel::ChannelContext;
 use mqsc::Attribute;
-use qmgr::{Arrival, CallId, ClientSocket, Entrance, Login, Verb};
+use qmgr::{CallId, ClientSocket, ConnectionKind, ConnectionOrigin, Login, Verb};
 
-use super::{Channel, Ended, Socket, log_refusal};
+use super::{Channel, CloseReason, Socket, log_refusal};
 use crate::core::{self, Command, JmsCommand, Lane};
 use crate::mq::conversation::Conversation;
-use crate::mq::convert::{Kept, Pending};
+use crate::mq::convert::{PendingCall, ReplyContext};
 use crate::mq::exits::SocketExits;
 use crate::{channels, clock};
 
 impl Socket<'_> {
-    pub(super) async fn channel(&mut self, request: ChannelRequest) -> Result<(), Ended> {
+    pub(super) async fn admit_channel(&mut self, request: ChannelRequest) -> Result<(), CloseReason> {
         let name = request.channel;
         if let Some(limit) = self.over_limit {
             log_refusal(limit);
@@ -32,8 +32,11 @@ impl Socket<'_> {
         }
         let context =
             ChannelContext { name, partner: QMgrName::BLANK, address: self.peer.ip(), calls: false };
-        let mut view =
-            if self.admin { Some(core::ChannelTerms::for_admin()) } else { self.core.channel(name).await? };
+        let mut view = if self.admin {
+            Some(core::ChannelSettings::for_admin())
+        } else {
+            self.core.channel(name).await?
+        };
         if view.is_none() && self.server.channels.define_for_client(self.core, &context, self.exposed).await?
         {
             view = self.core.channel(name).await?;
@@ -50,7 +53,7 @@ impl Socket<'_> {
             tracing::info!(peer = %self.peer, channel = %name, "refused: the channel is stopped; START CHANNEL enables it");
             return Ok(self.machine.channel_refused(StatusCode::CHANNEL_UNAVAILABLE)?);
         }
-        let (all_max, client_max) = (view.instances_max, view.instances_of_client_max);
+        let (all_max, client_max) = (view.instances_max, view.instances_per_client_max);
         let instance = match self.server.channels.clients.enter(name, self.peer.ip(), all_max, client_max) {
             Ok(instance) => instance,
             Err(full) => {
@@ -94,9 +97,9 @@ impl Socket<'_> {
         connect: mq_channel::Connect,
         user: UserId,
         login: Login,
-    ) -> Result<(), Ended> {
+    ) -> Result<(), CloseReason> {
         // The conversation may have ended in the meantime.
-        let Some(Pending { call, conversation, .. }) = self.pending.remove(&id) else { return Ok(()) };
+        let Some(PendingCall { call, conversation, .. }) = self.pending.remove(&id) else { return Ok(()) };
         let Some(Channel { name, fail_delay, tls, status, .. }) = &self.channel else {
             return self.reply(call, Reply::failed(Reason::UNKNOWN_CHANNEL_NAME));
         };
@@ -107,8 +110,13 @@ impl Socket<'_> {
             Some(socket) => socket.exits.security_end().await?,
             None => None,
         };
-        let arrival =
-            Arrival { channel: *name, address: self.peer.ip(), login, exposed: self.exposed, exit_user };
+        let arrival = ConnectionOrigin {
+            channel: *name,
+            address: self.peer.ip(),
+            login,
+            exposed: self.exposed,
+            exit_user,
+        };
         let verb = Verb::Connect(Box::new(qmgr::Connect {
             // A name that begins with `*` matches any queue manager.
             q_mgr: match connect.qmgr_name.trimmed().first() {
@@ -119,9 +127,9 @@ impl Socket<'_> {
             appl_name: connect.appl_name,
             appl_type: connect.appl_type,
             entrance: if self.admin {
-                Entrance::Owner(qmgr::Rights::Admin)
+                ConnectionKind::Owner(qmgr::Rights::Admin)
             } else {
-                Entrance::Channel(arrival)
+                ConnectionKind::Channel(arrival)
             },
         }));
         let state = Conversation::new(self.core.connection());
@@ -134,8 +142,8 @@ impl Socket<'_> {
             state.core.send(Lane::Control, Command::MqSecured { conn, session }).await?;
         }
         self.conversations.insert(conversation, state);
-        let kept = Kept::Connect { connection_id: self.connection_id(conn), fail_delay };
-        self.pending.insert(id, Pending { call, conversation, kept, in_unit: false });
+        let reply_context = ReplyContext::Connect { connection_id: self.connection_id(conn), fail_delay };
+        self.pending.insert(id, PendingCall { call, conversation, reply_context, in_unit: false });
         self.send(id, conversation, verb, None).await
     }
 
@@ -143,8 +151,9 @@ impl Socket<'_> {
     pub(super) fn connection_id(&self, conn: qmgr::ConnId) -> [u8; 24] {
         let mut id = [0; 24];
         id[..4].copy_from_slice(b"AMQC");
-        id[4..16]
-            .copy_from_slice(&Chars::<12>::cut(&self.server.config.qmgr_name.to_string()).as_bytes()[..]);
+        id[4..16].copy_from_slice(
+            &Chars::<12>::truncated(&self.server.config.qmgr_name.to_string()).as_bytes()[..],
+        );
         id[16..].copy_from_slice(&conn.0.to_be_bytes());
         id
     }

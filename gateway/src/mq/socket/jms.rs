@@ -6,7 +6,7 @@ use mq_channel::CallDetails;
 use mq_wire::Reason;
 use qmgr::{CallExtras, ConnId, MessageSelector};
 
-use super::{Ended, Socket};
+use super::{CloseReason, Socket};
 use crate::core::{Command, JmsCommand, Lane};
 
 /// Converts the details of a call, if it has any. An invalid selector is logged, because the client only gets
@@ -26,7 +26,7 @@ pub(super) fn extras(details: CallDetails) -> Result<Option<CallExtras>, Reason>
 }
 
 impl Socket<'_> {
-    pub(super) async fn cancel_get(&mut self, get: mq_channel::CallId) -> Result<(), Ended> {
+    pub(super) async fn cancel_get(&mut self, get: mq_channel::CallId) -> Result<(), CloseReason> {
         if let Some((call, pending)) = self.pending.iter().find(|(_, pending)| pending.call == get)
             && let Some(state) = self.conversations.get(&pending.conversation)
         {
@@ -42,7 +42,7 @@ impl Socket<'_> {
         &mut self,
         conversation: u32,
         connection_id: [u8; 24],
-    ) -> Result<(), Ended> {
+    ) -> Result<(), CloseReason> {
         let target = ConnId(connection_id.last_chunk().copied().map_or(0, u64::from_be_bytes));
         if let Some(state) = self.conversations.get(&conversation)
             && self.connection_id(target) == connection_id

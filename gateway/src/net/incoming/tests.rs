@@ -12,9 +12,14 @@ fn budget(mebibytes: u64) -> IncomingBudget {
 }
 
 /// Starts an upload that has received some bytes, and returns it with whether it may read more.
-fn begin(budget: &IncomingBudget, sender: Sender, received: usize, expected: usize) -> (Upload, bool) {
+fn begin_upload(
+    budget: &IncomingBudget,
+    sender: SenderKind,
+    received: usize,
+    expected: usize,
+) -> (Upload, bool) {
     let mut upload = budget.upload(sender);
-    let may_read = upload.may_read(Partial { received, expected }, true);
+    let may_read = upload.may_read(PartialMessage { received, expected }, true);
     (upload, may_read)
 }
 
@@ -25,24 +30,24 @@ async fn outcome(upload: &mut Upload) -> (Result<(), UploadError>, u64) {
 }
 
 #[test]
-fn silent_uploads_cost_only_what_they_sent() {
+fn idle_uploads_charge_only_received_bytes() {
     let budget = budget(8);
-    let silent: Vec<_> = (0..1_000).map(|_| begin(&budget, Sender::Device, 2, 4 * MIB)).collect();
-    assert!(begin(&budget, Sender::Device, 4 * MIB - 1, 4 * MIB).1);
+    let silent: Vec<_> = (0..1_000).map(|_| begin_upload(&budget, SenderKind::Device, 2, 4 * MIB)).collect();
+    assert!(begin_upload(&budget, SenderKind::Device, 4 * MIB - 1, 4 * MIB).1);
     assert_eq!(budget.report().bytes, 2_000);
     drop(silent);
     assert_eq!(budget.report().bytes, 0);
 }
 
 #[test]
-fn interleaved_uploads_all_finish_within_the_budget() {
+fn interleaved_uploads_finish_within_budget() {
     for seed in 0..200 {
         let (budget, mut random) = (budget(32), StdRng::seed_from_u64(seed));
         // Some seeds include messages that are longer than the whole budget.
         let longest = if seed % 4 == 0 { 50 * MIB } else { 24 * MIB };
         let mut uploads: Vec<_> = (0..20)
-            .map(|_| Partial { received: 1, expected: random.random_range(MIB..longest) })
-            .map(|partial| (budget.upload(Sender::Server), partial))
+            .map(|_| PartialMessage { received: 1, expected: random.random_range(MIB..longest) })
+            .map(|partial| (budget.upload(SenderKind::Server), partial))
             .collect();
         while !uploads.is_empty() {
             uploads.rotate_left(1);
@@ -64,33 +69,34 @@ fn interleaved_uploads_all_finish_within_the_budget() {
 #[test]
 fn long_messages_leave_memory_for_shorter_ones() {
     let budget = budget(256);
-    let long: Vec<_> = (0..9).map(|_| begin(&budget, Sender::Server, 44 * MIB, 44 * MIB + 1)).collect();
+    let long: Vec<_> =
+        (0..9).map(|_| begin_upload(&budget, SenderKind::Server, 44 * MIB, 44 * MIB + 1)).collect();
     assert_eq!(long.iter().filter(|(_, may_read)| *may_read).count(), 3);
-    assert!(begin(&budget, Sender::Device, 4 * MIB - 1, 4 * MIB).1);
+    assert!(begin_upload(&budget, SenderKind::Device, 4 * MIB - 1, 4 * MIB).1);
     let _rest = budget.charge(124 * MIB);
-    assert!(!begin(&budget, Sender::Device, 1, MIB).1);
-    assert!(begin(&budget, Sender::Device, 1, SHORT_BYTES_MAX).1);
+    assert!(!begin_upload(&budget, SenderKind::Device, 1, MIB).1);
+    assert!(begin_upload(&budget, SenderKind::Device, 1, SHORT_BYTES_MAX).1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_complete_message_counts_until_it_is_stored() {
+async fn complete_message_is_charged_until_stored() {
     let budget = budget(8);
-    let charge = begin(&budget, Sender::Device, 3 * MIB, 5 * MIB).0.complete(5 * MIB);
+    let charge = begin_upload(&budget, SenderKind::Device, 3 * MIB, 5 * MIB).0.complete(5 * MIB);
     assert_eq!(budget.report().bytes, 5 << 20);
-    for (sender, seconds) in [(Sender::Device, 5), (Sender::Server, 45)] {
-        let (mut upload, _) = begin(&budget, sender, 1, 4 * MIB);
+    for (sender, seconds) in [(SenderKind::Device, 5), (SenderKind::Server, 45)] {
+        let (mut upload, _) = begin_upload(&budget, sender, 1, 4 * MIB);
         assert_eq!(outcome(&mut upload).await, (Err(UploadError::NoMemory), seconds));
     }
-    let (mut upload, _) = begin(&budget, Sender::Device, 1, 4 * MIB);
+    let (mut upload, _) = begin_upload(&budget, SenderKind::Device, 1, 4 * MIB);
     let (granted, ()) = tokio::join!(biased; outcome(&mut upload), async { drop(charge) });
     assert_eq!(granted, (Ok(()), 0));
     assert_eq!((budget.report().refused, budget.report().waiting), (2, 0));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stalled_upload_ends_sooner_if_others_wait() {
+async fn stalled_upload_aborts_sooner_under_contention() {
     let budget = budget(8);
-    let stalled = || begin(&budget, Sender::Device, 4 * MIB, 5 * MIB).0;
+    let stalled = || begin_upload(&budget, SenderKind::Device, 4 * MIB, 5 * MIB).0;
     assert_eq!(outcome(&mut stalled()).await, (Err(UploadError::Stalled(30)), 30));
     let (mut holder, _waiting) = (stalled(), stalled());
     assert_eq!(outcome(&mut holder).await, (Err(UploadError::Stalled(3)), 3));
@@ -98,12 +104,12 @@ async fn a_stalled_upload_ends_sooner_if_others_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_link_makes_progress_but_a_trickle_does_not() {
+async fn slow_link_progresses_but_trickle_stalls() {
     for (bytes_per_second, expected) in [(50, Ok(())), (1, Err(UploadError::Stalled(30)))] {
-        let mut upload = budget(8).upload(Sender::Device);
+        let mut upload = budget(8).upload(SenderKind::Device);
         let send = async {
             for second in 1..300 {
-                let partial = Partial { received: second * bytes_per_second, expected: MIB };
+                let partial = PartialMessage { received: second * bytes_per_second, expected: MIB };
                 let arrival = tokio::time::timeout(Duration::from_secs(1), std::future::pending::<()>());
                 upload
                     .read(partial, async {

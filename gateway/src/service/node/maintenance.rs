@@ -20,9 +20,9 @@ use crate::{admin, clock};
 const DIGEST_ROUNDS: u64 = 60;
 
 /// A handle that stops the maintenance thread when it is dropped.
-pub(super) struct Chores(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
+pub(super) struct MaintenanceHandle(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
 
-pub(super) fn start(state: Arc<NodeState>) -> anyhow::Result<Chores> {
+pub(super) fn start(state: Arc<NodeState>) -> anyhow::Result<MaintenanceHandle> {
     let (database, (stop, stopped)) = (state.database()?, mpsc::channel());
     let run = move || {
         let mut is_connected = false;
@@ -31,7 +31,7 @@ pub(super) fn start(state: Arc<NodeState>) -> anyhow::Result<Chores> {
                 update_digests(&state);
             }
             // Log at debug level only, because the watcher or the lease already reports database failures.
-            let outcome = round(&state, &database).inspect_err(|error| tracing::debug!("{error:#}"));
+            let outcome = run_round(&state, &database).inspect_err(|error| tracing::debug!("{error:#}"));
             is_connected = outcome.is_ok();
             if stopped.recv_timeout(state.lease_time() / 10) != Err(RecvTimeoutError::Timeout) {
                 break;
@@ -39,14 +39,14 @@ pub(super) fn start(state: Arc<NodeState>) -> anyhow::Result<Chores> {
         }
         if is_connected {
             // If this fails, the other nodes can tell from the report's age that it is stale.
-            let _ = database.leave();
+            let _ = database.remove_report();
         }
     };
     let thread = std::thread::Builder::new().name("ha-chores".to_owned()).spawn(run);
-    Ok(Chores(Some((stop, thread.context("cannot start a thread")?))))
+    Ok(MaintenanceHandle(Some((stop, thread.context("cannot start a thread")?))))
 }
 
-impl Drop for Chores {
+impl Drop for MaintenanceHandle {
     fn drop(&mut self) {
         if let Some((stop, thread)) = self.0.take() {
             drop(stop);
@@ -56,22 +56,22 @@ impl Drop for Chores {
 }
 
 fn update_digests(state: &NodeState) {
-    let config = state.wanted_config().map_or_else(|_| state.config(), Arc::new);
+    let config = state.load_next_config().map_or_else(|_| state.config(), Arc::new);
     let token = admin::read_token(&config.store.directory).unwrap_or_default();
     let digests = ha::digests(&config, &token);
-    state.edit(|report| report.own.digests = digests);
+    state.edit_report(|report| report.own.digests = digests);
 }
 
-fn round(state: &NodeState, database: &Database) -> anyhow::Result<()> {
+fn run_round(state: &NodeState, database: &Database) -> anyhow::Result<()> {
     let directory = &state.config().store.directory;
     let last = last_backup::read(directory);
-    state.edit(|report| report.own.last_backup = last);
+    state.edit_report(|report| report.own.last_backup = last);
     let own = state.report().own;
     let rows =
         database.report(&serde_json::to_string(&own)?, state.lease_time()).and_then(|()| database.nodes());
     let recent = rows.iter().flatten().filter(|row| row.age < state.lease_time());
     let others = recent.filter_map(|row| serde_json::from_str(&row.report).ok()).collect();
-    state.edit(|report| report.others = others);
+    state.edit_report(|report| report.others = others);
     // Each node keeps the newest backup record, so that it survives a takeover.
     let reports = rows?.into_iter().filter_map(|row| serde_json::from_str::<NodeReport>(&row.report).ok());
     let newer = own.last_backup.map_or(0, |own| own.time_ms + 1)..=clock::now().wall_ms;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use store::mirror::Lease;
 
-use super::Check;
+use super::ConfigCheck;
 use crate::ha;
 use crate::net::Certificates;
 use crate::report::{HaReport, NodeReport, NodeRole};
@@ -14,7 +14,7 @@ use crate::settings::Config;
 
 pub(in crate::service) struct NodeState {
     pub(super) invocation: Invocation,
-    check: Check,
+    check: ConfigCheck,
     lease_time: Duration,
     /// The TLS connector for the database, which is kept across terms.
     connector: Option<mqe_tls::Connector>,
@@ -29,7 +29,7 @@ struct Current {
 }
 
 impl NodeState {
-    pub(super) fn new(config: Config, invocation: Invocation, check: Check) -> anyhow::Result<Self> {
+    pub(super) fn new(config: Config, invocation: Invocation, check: ConfigCheck) -> anyhow::Result<Self> {
         let connector = ha::connector(&config)?;
         let version = env!("CARGO_PKG_VERSION").to_owned();
         let own = NodeReport { node: ha::node_name(&config), version, ..NodeReport::default() };
@@ -59,7 +59,7 @@ impl NodeState {
 
     /// Loads the configuration that a takeover would use now. Changes to the listeners, the directory and
     /// `[ha]` need a restart, so their old values are kept.
-    pub(super) fn wanted_config(&self) -> anyhow::Result<Config> {
+    pub(super) fn load_next_config(&self) -> anyhow::Result<Config> {
         let Invocation { file, overrides, .. } = &self.invocation;
         let (old, mut new) = (self.config(), Config::load(file.as_deref(), overrides)?);
         anyhow::ensure!(
@@ -76,7 +76,7 @@ impl NodeState {
     /// Rereads the configuration, as a restart would. If it is invalid, keeps the previous one, so that a
     /// takeover remains possible.
     pub(super) fn reload(&self) {
-        match self.wanted_config().and_then(|config| self.check(&config).map(|()| config)) {
+        match self.load_next_config().and_then(|config| self.check(&config).map(|()| config)) {
             Ok(config) => {
                 let changes = self.config().changes(&config);
                 tracing::info!(
@@ -116,13 +116,13 @@ impl NodeState {
         self.lock().is_serving
     }
 
-    pub(super) fn edit<T>(&self, edit: impl FnOnce(&mut HaReport) -> T) -> T {
+    pub(super) fn edit_report<T>(&self, edit: impl FnOnce(&mut HaReport) -> T) -> T {
         edit(&mut self.lock().report)
     }
 
     /// Records the standby's problem, and logs it if it is new.
     pub(super) fn set_problem(&self, problem: Option<String>) {
-        let before = self.edit(|report| std::mem::replace(&mut report.own.problem, problem.clone()));
+        let before = self.edit_report(|report| std::mem::replace(&mut report.own.problem, problem.clone()));
         match problem {
             problem if problem == before => {}
             Some(problem) => tracing::warn!("the standby is waiting: {problem}"),
@@ -131,7 +131,7 @@ impl NodeState {
     }
 
     pub(in crate::service) fn report(&self) -> HaReport {
-        let (mut report, lease) = (self.edit(|report| report.clone()), self.lease());
+        let (mut report, lease) = (self.edit_report(|report| report.clone()), self.lease());
         if let Some(lease) = lease.filter(|lease| lease.end().is_none()) {
             let (epoch, seq, problem) =
                 (lease.epoch(), lease.seq(), lease.error().map(|error| error.to_string()));

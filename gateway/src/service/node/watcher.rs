@@ -30,7 +30,7 @@ pub(super) struct Watcher {
 /// The configuration is invalid with the accounts in the database.
 #[derive(Debug, thiserror::Error)]
 #[error("{0:#}")]
-struct Unfit(anyhow::Error);
+struct ConfigMismatch(anyhow::Error);
 
 impl Watcher {
     pub(super) fn new(state: Arc<NodeState>) -> anyhow::Result<Self> {
@@ -63,8 +63,8 @@ impl Watcher {
         Ok(self.replica.insert(replica))
     }
 
-    pub(super) fn stepped_down(&mut self, end: &LeaseEnd) {
-        self.state.edit(|report| report.own.problem = Some(end.to_string()));
+    pub(super) fn on_step_down(&mut self, end: &LeaseEnd) {
+        self.state.edit_report(|report| report.own.problem = Some(end.to_string()));
         if matches!(end, LeaseEnd::LocalDisk(_)) {
             self.not_before = clock::now().instant + self.state.lease_time();
         }
@@ -78,7 +78,7 @@ impl Watcher {
     ) -> anyhow::Result<Option<Active>> {
         self.unchanged = None;
         while !stop.is_cancelled() {
-            let pause = match self.round(stop) {
+            let pause = match self.poll_once(stop) {
                 Ok(Some(active)) => return Ok(Some(active)),
                 Ok(None) => {
                     self.state.set_problem(self.obstacle.clone());
@@ -95,7 +95,7 @@ impl Watcher {
         Ok(None)
     }
 
-    fn round(&mut self, stop: &CancellationToken) -> anyhow::Result<Option<Active>> {
+    fn poll_once(&mut self, stop: &CancellationToken) -> anyhow::Result<Option<Active>> {
         let (began, before) = (clock::now().instant, self.unchanged.take());
         let (head, is_complete) = self.follow(stop)?;
         let since = before.filter(|(earlier, _)| *earlier == head).map_or(began, |(_, since)| since);
@@ -105,15 +105,17 @@ impl Watcher {
             "a file in the database is incomplete"
         );
         let (config, now) = (self.state.config(), clock::now().instant);
-        let is_meant_for_us = head.successor.as_ref().is_none_or(|node| *node == ha::node_name(&config));
-        let is_free = head.holder.is_none() || self.open_directory()?.held(&head);
+        let may_succeed = head.successor.as_ref().is_none_or(|node| *node == ha::node_name(&config));
+        let is_free = head.holder.is_none() || self.open_directory()?.holds_lease(&head);
         let has_expired = began - since >= self.state.lease_time();
-        let takes = is_complete && now >= self.not_before && (is_free && is_meant_for_us || has_expired);
-        if takes || self.accounts_read_at.is_none_or(|at| now - at >= self.state.lease_time() / 10) {
+        let should_take_over =
+            is_complete && now >= self.not_before && (is_free && may_succeed || has_expired);
+        if should_take_over || self.accounts_read_at.is_none_or(|at| now - at >= self.state.lease_time() / 10)
+        {
             self.read_accounts(&head)?;
             self.obstacle = self.database.check_durability().err().map(|error| error.to_string());
         }
-        if !takes || stop.is_cancelled() {
+        if !should_take_over || stop.is_cancelled() {
             return Ok(None);
         }
         let mut options = LeaseOptions::new(self.state.lease_time());
@@ -136,14 +138,14 @@ impl Watcher {
         let mut lag_at_start = None;
         let followed = replica.follow(&mut |lag_bytes| {
             lag_at_start.get_or_insert(lag_bytes);
-            state.edit(|report| report.own.lag_bytes = lag_bytes);
+            state.edit_report(|report| report.own.lag_bytes = lag_bytes);
             if stop.is_cancelled() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
         if matches!(followed, Err(ReplicaError::Mirror(_))) && database.exists() == Ok(false) {
             return Err(ReplicaError::OtherStore { directory: directory.display().to_string() }.into());
         }
         let (head, is_complete) = followed?;
-        state.edit(|report| {
+        state.edit_report(|report| {
             (report.own.epoch, report.own.seq) = (head.epoch, head.seq);
             report.own.lag_bytes = lag_at_start.unwrap_or_default();
         });
@@ -157,15 +159,15 @@ impl Watcher {
         // Check the configuration again. Whether the MQ listener may be exposed depends on the users, which a
         // new node has only just downloaded.
         if self.accounts_read_at.replace(clock::now().instant).is_none() {
-            self.state.check(&config).map_err(Unfit)?;
+            self.state.check(&config).map_err(ConfigMismatch)?;
         }
         Ok(())
     }
 }
 
 fn is_permanent(error: &anyhow::Error) -> bool {
-    let of_mirror = error.downcast_ref().cloned().map(ReplicaError::Mirror);
-    error.downcast_ref().or(of_mirror.as_ref()).is_some_and(ReplicaError::is_permanent)
+    let mirror_error = error.downcast_ref().cloned().map(ReplicaError::Mirror);
+    error.downcast_ref().or(mirror_error.as_ref()).is_some_and(ReplicaError::is_permanent)
         || error.is::<accounts::Conflict>()
-        || error.is::<Unfit>()
+        || error.is::<ConfigMismatch>()
 }

@@ -1,6 +1,8 @@
 //! Tests of message channels with disk syncs suspended, and with a stalled partner.
 
-use mq_channel::message::{Call, Called, Caller, LastBatch, MessageTerms, SendingEnd, SendingEvent};
+use mq_channel::message::{
+    Caller, ChannelResponder, HandshakeOutcome, LastBatch, MessageTerms, SendingEnd, SendingEvent,
+};
 use mq_wire::{Ccsid, Coding, Luwid, Mqxqh, Writer};
 use tokio::net::TcpListener;
 
@@ -12,8 +14,8 @@ fn terms() -> MessageTerms {
     MessageTerms {
         channel: "LINK".parse().unwrap(),
         qmgr_name: "QM2".parse().unwrap(),
-        qmgr_id: Chars::cut("QM2"),
-        product_id: Chars::cut("MQMM09040000"),
+        qmgr_id: Chars::truncated("QM2"),
+        product_id: Chars::truncated("MQMM09040000"),
         ccsid: Ccsid::LATIN_1,
         batch_messages: 50,
         max_msg_length: 1 << 25,
@@ -25,14 +27,14 @@ fn terms() -> MessageTerms {
 }
 
 /// Runs an MQSC command directly in the core, without waiting for durability.
-async fn mqsc(running: &Running, text: &str) -> String {
+async fn mqsc(running: &TestService, text: &str) -> String {
     let command = Box::new(mqsc::read_command(text).unwrap());
     let result = running.service.core.ask(Lane::Control, |answer| Command::Mqsc { command, answer }).await;
     mqsc::print_outcome(&result.unwrap().outcome)
 }
 
 async fn read(pipe: &mut Pipe) -> Bytes {
-    tokio::time::timeout(LONG, pipe.read()).await.unwrap().unwrap().unwrap()
+    tokio::time::timeout(TIMEOUT, pipe.read()).await.unwrap().unwrap().unwrap()
 }
 
 /// The sending end of a channel that is connected to the service.
@@ -43,28 +45,28 @@ struct Sender {
 
 impl Sender {
     /// Connects, and asks the receiver whether `batch` was committed.
-    async fn ask(running: &Running, batch: LastBatch) -> Self {
+    async fn connect_and_resolve(running: &TestService, batch: LastBatch) -> Self {
         let now = clock::now().instant;
         let mut pipe = net::dial(running.service.backend.listeners.mq.parse().unwrap(), &[]).await.unwrap();
-        let mut caller = Caller::new(terms(), true, now, LONG);
+        let mut caller = Caller::new(terms(), true, now, TIMEOUT);
         let mut end = loop {
-            pipe.write_from(|| caller.poll_output(), LONG).await.unwrap();
+            pipe.write_from(|| caller.poll_output(), TIMEOUT).await.unwrap();
             caller.handle_bytes(now, &read(&mut pipe).await).unwrap();
             match caller.outcome() {
-                Call::Goes(goes) => caller = goes,
-                Call::Opened(opened) => break SendingEnd::new(opened).unwrap(),
-                Call::CallsBack => panic!("no requester"),
+                HandshakeOutcome::Goes(goes) => caller = goes,
+                HandshakeOutcome::Opened(opened) => break SendingEnd::new(opened).unwrap(),
+                HandshakeOutcome::CallsBack => panic!("no requester"),
             }
         };
         end.resolve(now, batch);
-        pipe.write_from(|| end.poll_output(), LONG).await.unwrap();
+        pipe.write_from(|| end.poll_output(), TIMEOUT).await.unwrap();
         Self { pipe, end }
     }
 
     /// Returns the next event, or `None` if the connection closes first.
-    async fn answer(&mut self) -> Option<SendingEvent> {
+    async fn next_event(&mut self) -> Option<SendingEvent> {
         loop {
-            let bytes = tokio::time::timeout(LONG, self.pipe.read()).await.unwrap().ok()??;
+            let bytes = tokio::time::timeout(TIMEOUT, self.pipe.read()).await.unwrap().ok()??;
             let outcome = self.end.handle_bytes(clock::now().instant, &bytes);
             if let Some(event) = self.end.poll_event() {
                 return Some(event);
@@ -75,14 +77,14 @@ impl Sender {
 }
 
 #[tokio::test]
-async fn row_a_partner_hears_of_the_last_batch_when_it_is_on_disk() {
-    let running = Running::start().await;
+async fn batch_resolution_waits_for_durability() {
+    let running = TestService::start().await;
     mqsc(&running, "DEFINE CHANNEL(LINK) CHLTYPE(RCVR)").await;
     let shows =
         async |text| until(async || mqsc(&running, "DISPLAY CHSTATUS(LINK) ALL").await.contains(text)).await;
     let batch = LastBatch { luwid: Luwid([7; 8]), sequence: 1 };
-    let mut first = Sender::ask(&running, batch).await;
-    assert_eq!(first.answer().await, Some(SendingEvent::Resolved { committed: false }));
+    let mut first = Sender::connect_and_resolve(&running, batch).await;
+    assert_eq!(first.next_event().await, Some(SendingEvent::Resolved { committed: false }));
 
     running.disk.hold(true);
     let msg_desc = Mqmd { version: 1, persistence: Persistence::PERSISTENT, ..Mqmd::default() };
@@ -91,23 +93,23 @@ async fn row_a_partner_hears_of_the_last_batch_when_it_is_on_disk() {
     header.encode(&mut Writer::new(&mut message, Coding::NATIVE));
     first.end.send(clock::now().instant, batch.luwid, 1, message.freeze());
     first.end.confirm(clock::now().instant, None);
-    first.pipe.write_from(|| first.end.poll_output(), LONG).await.unwrap();
+    first.pipe.write_from(|| first.end.poll_output(), TIMEOUT).await.unwrap();
     shows("LSTSEQNO(1)").await;
 
-    let mut second = Sender::ask(&running, batch).await;
+    let mut second = Sender::connect_and_resolve(&running, batch).await;
     shows(" STATUS(RUNNING)").await;
     // The third connection closes the second, so that everything that was sent to the second can be read.
-    let mut third = Sender::ask(&running, batch).await;
-    assert_eq!((first.answer().await, second.answer().await), (None, None));
+    let mut third = Sender::connect_and_resolve(&running, batch).await;
+    assert_eq!((first.next_event().await, second.next_event().await), (None, None));
     running.disk.hold(false);
-    assert_eq!(third.answer().await, Some(SendingEvent::Resolved { committed: true }));
+    assert_eq!(third.next_event().await, Some(SendingEvent::Resolved { committed: true }));
     drop((first, second, third));
-    running.end().await;
+    running.shut_down().await;
 }
 
 #[tokio::test]
-async fn a_receiver_that_takes_nothing_keeps_nobody_else_from_long_messages() {
-    let running = Running::start_with(|config, _| config.limits.in_flight_bytes_max = 1 << 20).await;
+async fn stalled_receiver_does_not_hold_memory_budget() {
+    let running = TestService::start_with(|config, _| config.limits.in_flight_bytes_max = 1 << 20).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     for command in [
@@ -123,19 +125,19 @@ async fn a_receiver_that_takes_nothing_keeps_nobody_else_from_long_messages() {
     }
     let mut pipe = Pipe::new(Stream::Tcp(listener.accept().await.unwrap().0));
     let now = clock::now().instant;
-    let mut called = Called::new(now, LONG);
+    let mut called = ChannelResponder::new(now, TIMEOUT);
     while called.call().is_none() {
         called.handle_bytes(now, &read(&mut pipe).await).unwrap();
     }
     called.accept(now, terms()).unwrap();
-    pipe.write_from(|| called.poll_output(), LONG).await.unwrap();
+    pipe.write_from(|| called.poll_output(), TIMEOUT).await.unwrap();
     // The message is larger than the socket buffers.
-    let (od, md, pmo) = put_for("ORDERS", "QM2", PutOptions::NO_SYNCPOINT);
+    let (od, md, pmo) = put_args("ORDERS", "QM2", PutOptions::NO_SYNCPOINT);
     let md = Mqmd { persistence: Persistence::NOT_PERSISTENT, ..md };
     let mut app = Connection::connect(&running.mq()).await.unwrap();
     app.put1(od, md, pmo, Bytes::from(vec![0; 1 << 24])).await.unwrap();
     read(&mut pipe).await;
-    assert!(running.service.devices.bodies.try_share(1 << 19).is_some());
+    assert!(running.service.devices.bodies.try_acquire(1 << 19).is_some());
     drop((pipe, app));
-    running.end().await;
+    running.shut_down().await;
 }

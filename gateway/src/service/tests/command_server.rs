@@ -4,7 +4,7 @@ use mq_wire::pcf::{CommandId, Control, Header, Message, Parameter, ParameterId a
 use mq_wire::{Ccsid, Coding, CompCode, CorrelId, Encoding, FormatName, MatchOptions, MsgType, Reason};
 
 use super::*;
-use crate::audit::Who;
+use crate::audit::Actor;
 use crate::report::MqscRequest;
 
 const CODING: Coding = Coding { ccsid: Ccsid::UTF_8, ..Coding::NATIVE };
@@ -12,23 +12,23 @@ const CODING: Coding = Coding { ccsid: Ccsid::UTF_8, ..Coding::NATIVE };
 /// An administration client.
 struct Administrator {
     connection: Connection,
-    answers: i32,
+    responses: i32,
     reply_to: QName,
 }
 
 impl Administrator {
-    async fn connect(running: &Running) -> Self {
+    async fn connect(running: &TestService) -> Self {
         Self::connect_on(running, "DEV.ADMIN.SVRCONN").await
     }
 
-    async fn connect_on(running: &Running, channel: &str) -> Self {
+    async fn connect_on(running: &TestService, channel: &str) -> Self {
         let channel = channel.parse().unwrap();
         let options = ConnectOptions { channel, ..running.mq() };
         let mut connection = Connection::connect(&options).await.unwrap();
         let (object_name, dynamic_q_name) = (name("SYSTEM.DEFAULT.MODEL.QUEUE"), name("ANSWERS.*"));
         let od = Mqod { object_name, dynamic_q_name, ..Mqod::default() };
         let opened = connection.open(od, Mqoo::INPUT_EXCLUSIVE).await.unwrap();
-        Self { connection, answers: opened.handle, reply_to: QName(opened.od.object_name.0) }
+        Self { connection, responses: opened.handle, reply_to: QName(opened.od.object_name.0) }
     }
 
     async fn put(&mut self, md: Mqmd, data: impl Into<Bytes>) -> mq_wire::MsgId {
@@ -37,7 +37,7 @@ impl Administrator {
         self.connection.put1(od, md, pmo, data.into()).await.unwrap().md.msg_id
     }
 
-    fn request(&self) -> Mqmd {
+    fn request_md(&self) -> Mqmd {
         Mqmd {
             msg_type: MsgType::REQUEST,
             encoding: Encoding::NATIVE,
@@ -48,8 +48,8 @@ impl Administrator {
         }
     }
 
-    async fn answers(&mut self, to: mq_wire::MsgId) -> Vec<Message> {
-        let mut answers = Vec::new();
+    async fn responses(&mut self, to: mq_wire::MsgId) -> Vec<Message> {
+        let mut responses = Vec::new();
         loop {
             let md = Mqmd { correl_id: CorrelId::from(to), ..Mqmd::default() };
             let gmo = Mqgmo {
@@ -59,49 +59,49 @@ impl Administrator {
                 match_options: MatchOptions::CORREL_ID,
                 ..Mqgmo::default()
             };
-            let got = self.connection.get_whole(self.answers, md, gmo).await.unwrap().expect("an answer");
+            let got = self.connection.get_whole(self.responses, md, gmo).await.unwrap().expect("an answer");
             assert_eq!((got.md.msg_type, got.md.format), (MsgType::REPLY, FormatName::ADMIN));
             let answer = Message::decode(CODING, &got.data).unwrap();
             let is_last = answer.header.control == Control::Last;
-            answers.push(answer);
+            responses.push(answer);
             if is_last {
-                return answers;
+                return responses;
             }
         }
     }
 
-    async fn ask(&mut self, command: CommandId, parameters: Vec<Parameter>) -> Vec<Message> {
+    async fn execute(&mut self, command: CommandId, parameters: Vec<Parameter>) -> Vec<Message> {
         let message = Message { header: Header::command(command), parameters };
-        let asked = self.put(self.request(), message.encode(CODING)).await;
-        self.answers(asked).await
+        let request_id = self.put(self.request_md(), message.encode(CODING)).await;
+        self.responses(request_id).await
     }
 
     async fn mqsc(&mut self, text: &str) -> String {
         let parameters =
             vec![Parameter::int(P::IACF_ESCAPE_TYPE, 1), Parameter::text(P::CACF_ESCAPE_TEXT, text)];
-        let answers = self.ask(CommandId::ESCAPE, parameters).await;
+        let responses = self.execute(CommandId::ESCAPE, parameters).await;
         let text = |answer: &Message| match answer.value(P::CACF_ESCAPE_TEXT) {
             Some(ParameterValue::Text { text, .. }) => format!("{text}\n"),
             other => panic!("{other:?}"),
         };
-        answers.iter().map(text).collect()
+        responses.iter().map(text).collect()
     }
 
-    async fn is_served(&mut self) {
-        let answers = self.ask(CommandId::PING_Q_MGR, Vec::new()).await;
-        assert_eq!((answers.len(), answers[0].header.comp_code), (1, CompCode::OK));
+    async fn assert_responsive(&mut self) {
+        let responses = self.execute(CommandId::PING_Q_MGR, Vec::new()).await;
+        assert_eq!((responses.len(), responses[0].header.comp_code), (1, CompCode::OK));
     }
 }
 
 fn name(text: &str) -> ObjectName {
-    ObjectName(Chars::cut(text))
+    ObjectName(Chars::truncated(text))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commands_in_messages_are_done_and_answered() {
-    let running = Running::start().await;
+async fn executes_pcf_commands_and_responds() {
+    let running = TestService::start().await;
     let mut admin = Administrator::connect(&running).await;
-    admin.is_served().await;
+    admin.assert_responsive().await;
 
     // Define more objects than one DISPLAY step scans, and more than one unit of responses holds.
     for number in 0..1_100 {
@@ -109,9 +109,9 @@ async fn commands_in_messages_are_done_and_answered() {
         let (command, answer) = (Box::new(define.unwrap()), tokio::sync::oneshot::channel().0);
         running.service.core.send(Lane::Control, Command::Mqsc { command, answer }).await.unwrap();
     }
-    let said = admin.mqsc("define qlocal(many.1100)").await;
-    assert!(said.starts_with("AMQ8006I"), "{said}");
-    let all = admin.ask(CommandId::INQUIRE_Q, vec![Parameter::text(P::CA_Q_NAME, "MANY.*")]).await;
+    let output = admin.mqsc("define qlocal(many.1100)").await;
+    assert!(output.starts_with("AMQ8006I"), "{output}");
+    let all = admin.execute(CommandId::INQUIRE_Q, vec![Parameter::text(P::CA_Q_NAME, "MANY.*")]).await;
     let numbers: Vec<i32> = all.iter().map(|answer| answer.header.msg_seq_number).collect();
     assert_eq!(numbers, (1..=1_101).collect::<Vec<_>>());
     assert_eq!(all[77].value(P(15)), Some(&ParameterValue::Int(77)));
@@ -122,7 +122,7 @@ async fn commands_in_messages_are_done_and_answered() {
             &running.service.core,
             &running.service.certificates,
             &request,
-            Who::this_process(),
+            Actor::this_process(),
         )
         .await
         .unwrap();
@@ -133,7 +133,8 @@ async fn commands_in_messages_are_done_and_answered() {
         }
     }
     assert!(shown == 1_101 && pieces > 1, "{shown} in {pieces}");
-    let names = admin.ask(CommandId::INQUIRE_Q_NAMES, vec![Parameter::text(P::CA_Q_NAME, "MANY.*")]).await;
+    let names =
+        admin.execute(CommandId::INQUIRE_Q_NAMES, vec![Parameter::text(P::CA_Q_NAME, "MANY.*")]).await;
     assert!(
         matches!(names[0].value(P::CACF_Q_NAMES), Some(ParameterValue::TextList { texts, .. }) if texts.len() == 1_101)
     );
@@ -161,12 +162,12 @@ async fn commands_in_messages_are_done_and_answered() {
     let stopped = admin.mqsc("stop cmdserv").await;
     assert!(stopped.starts_with("AMQ5025I"), "{stopped}");
     let ping = Message { header: Header::command(CommandId::PING_Q_MGR), parameters: Vec::new() };
-    let asked = admin.put(admin.request(), ping.encode(CODING)).await;
+    let request_id = admin.put(admin.request_md(), ping.encode(CODING)).await;
     let start = execute::run(
         &running.service.core,
         &running.service.certificates,
         &"dis qmstatus cmdserv".into(),
-        Who::this_process(),
+        Actor::this_process(),
     )
     .await
     .unwrap();
@@ -176,33 +177,33 @@ async fn commands_in_messages_are_done_and_answered() {
             &running.service.core,
             &running.service.certificates,
             &"start cmdserv".into(),
-            Who::this_process()
+            Actor::this_process()
         )
         .await
         .unwrap()
         .failed
     );
-    assert_eq!(admin.answers(asked).await.len(), 1);
+    assert_eq!(admin.responses(request_id).await.len(), 1);
     drop(admin);
-    running.end().await;
+    running.shut_down().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nonsense_is_answered_or_dead_lettered_and_ends_nothing() {
-    let running = Running::start().await;
+async fn invalid_commands_are_rejected_or_dead_lettered() {
+    let running = TestService::start().await;
     let mut admin = Administrator::connect(&running).await;
-    let refused = |answers: Vec<Message>, reason: Reason| {
-        assert_eq!((answers[0].header.comp_code, answers[0].header.reason), (CompCode::FAILED, reason));
+    let refused = |responses: Vec<Message>, reason: Reason| {
+        assert_eq!((responses[0].header.comp_code, responses[0].header.reason), (CompCode::FAILED, reason));
     };
     let ping =
         Message { header: Header::command(CommandId::PING_Q_MGR), parameters: Vec::new() }.encode(CODING);
-    let asked = admin.put(admin.request(), &b"no command"[..]).await;
-    refused(admin.answers(asked).await, Reason::CCF_CFH_LENGTH_ERROR);
-    let asked = admin.put(admin.request(), ping.slice(..20)).await;
-    refused(admin.answers(asked).await, Reason::CCF_MSG_LENGTH_ERROR);
-    let text = Mqmd { format: FormatName::STRING, ..admin.request() };
-    let asked = admin.put(text, &b"dis qmgr"[..]).await;
-    refused(admin.answers(asked).await, Reason::CCF_MD_FORMAT_ERROR);
+    let request_id = admin.put(admin.request_md(), &b"no command"[..]).await;
+    refused(admin.responses(request_id).await, Reason::CCF_CFH_LENGTH_ERROR);
+    let request_id = admin.put(admin.request_md(), ping.slice(..20)).await;
+    refused(admin.responses(request_id).await, Reason::CCF_MSG_LENGTH_ERROR);
+    let text = Mqmd { format: FormatName::STRING, ..admin.request_md() };
+    let request_id = admin.put(text, &b"dis qmgr"[..]).await;
+    refused(admin.responses(request_id).await, Reason::CCF_MD_FORMAT_ERROR);
     // Corrupt every third byte of a command in turn. Each corrupted command must get a response.
     let inquire = Message {
         header: Header::command(CommandId::INQUIRE_Q),
@@ -212,27 +213,28 @@ async fn nonsense_is_answered_or_dead_lettered_and_ends_nothing() {
     for at in (0..bytes.len()).step_by(3) {
         let mut changed = bytes.to_vec();
         changed[at] ^= 0x15;
-        let asked = admin.put(admin.request(), changed).await;
-        assert!(!admin.answers(asked).await.is_empty(), "byte {at}");
+        let request_id = admin.put(admin.request_md(), changed).await;
+        assert!(!admin.responses(request_id).await.is_empty(), "byte {at}");
     }
 
     // A datagram cannot be replied to.
-    let datagram = Mqmd { msg_type: MsgType::DATAGRAM, ..admin.request() };
+    let datagram = Mqmd { msg_type: MsgType::DATAGRAM, ..admin.request_md() };
     admin.put(datagram, ping.clone()).await;
     // The response is put to the command queue itself, where it is not a request.
-    let to_itself = Mqmd { reply_to_q: QName(Chars::cut("SYSTEM.ADMIN.COMMAND.QUEUE")), ..admin.request() };
+    let to_itself =
+        Mqmd { reply_to_q: QName(Chars::truncated("SYSTEM.ADMIN.COMMAND.QUEUE")), ..admin.request_md() };
     admin.put(to_itself, ping.clone()).await;
-    let to_nowhere = Mqmd { reply_to_q: QName(Chars::cut("NO.SUCH.QUEUE")), ..admin.request() };
+    let to_nowhere = Mqmd { reply_to_q: QName(Chars::truncated("NO.SUCH.QUEUE")), ..admin.request_md() };
     admin.put(to_nowhere, ping).await;
     until(async || browse_all(&running, "DEV.DEAD.LETTER.QUEUE").await.len() == 3).await;
-    admin.is_served().await;
+    admin.assert_responsive().await;
     drop(admin);
-    running.end().await;
+    running.shut_down().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_command_in_a_message_has_the_rights_of_its_user() {
-    let running = Running::start().await;
+async fn command_runs_with_sender_authority() {
+    let running = TestService::start().await;
     for command in [
         "define qlocal(shop.in)",
         "define qlocal(bank.in)",
@@ -246,7 +248,7 @@ async fn a_command_in_a_message_has_the_rights_of_its_user() {
             &running.service.core,
             &running.service.certificates,
             &command.into(),
-            Who::this_process(),
+            Actor::this_process(),
         )
         .await
         .unwrap();
@@ -262,5 +264,5 @@ async fn a_command_in_a_message_has_the_rights_of_its_user() {
         assert!(refused.starts_with("AMQ8135E"), "{command}: {refused}");
     }
     drop(operator);
-    running.end().await;
+    running.shut_down().await;
 }

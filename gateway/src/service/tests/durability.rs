@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
 use super::*;
-use crate::audit::Who;
+use crate::audit::Actor;
 use crate::core::Application;
 use crate::report::{MessageQuery, Operation};
 
@@ -16,7 +16,7 @@ use crate::report::{MessageQuery, Operation};
 const CONNECT: &[u8] = b"\x10\x10\0\x04MQTT\x04\0\0\0\0\x04DEV1";
 
 /// Runs `work` with disk syncs suspended, and asserts that it finishes only after they resume.
-async fn after_sync<T>(running: &Running, what: &str, work: impl Future<Output = T>) -> T {
+async fn after_sync<T>(running: &TestService, what: &str, work: impl Future<Output = T>) -> T {
     poll(async || !running.disk.has_pending()).await;
     running.disk.hold(true);
     let mut work = std::pin::pin!(work);
@@ -25,13 +25,13 @@ async fn after_sync<T>(running: &Running, what: &str, work: impl Future<Output =
         _ = &mut work => panic!("{what} did not wait for the disk"),
         () = until_blocked(running) => running.disk.hold(false),
     }
-    tokio::time::timeout(LONG, work).await.expect(what)
+    tokio::time::timeout(TIMEOUT, work).await.expect(what)
 }
 
 /// Runs `work`, syncing a batch only when nothing else can proceed. Returns the disk's contents when the work
 /// finishes. Work that writes several batches needs this, because the core submits no batch while an earlier
 /// one is pending.
-async fn on_disk_after(running: &Running, work: impl Future<Output = ()>) -> Recovered {
+async fn on_disk_after(running: &TestService, work: impl Future<Output = ()>) -> Recovered {
     running.disk.hold(true);
     let steps = async {
         loop {
@@ -51,7 +51,7 @@ async fn on_disk_after(running: &Running, work: impl Future<Output = ()>) -> Rec
 
 /// Waits until a batch is pending, then runs all tasks that do not depend on it. Returning too early can only
 /// hide a bug, not cause a false failure.
-async fn until_blocked(running: &Running) {
+async fn until_blocked(running: &TestService) {
     poll(async || running.disk.has_pending()).await;
     // All tasks share this thread, so each round lets every ready task take a step.
     for _ in 0..300 {
@@ -67,7 +67,7 @@ async fn poll(condition: impl AsyncFn() -> bool) {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(LONG, polling).await.expect("the condition is met");
+    tokio::time::timeout(TIMEOUT, polling).await.expect("the condition is met");
 }
 
 /// Returns a free address, and a socket that reserves it. The socket does not listen, so a service can still
@@ -80,22 +80,22 @@ fn reserve_address() -> (SocketAddr, TcpSocket) {
 }
 
 /// Starts a service with an additional listener, and returns that listener's address.
-async fn start_listening(set: impl FnOnce(&mut Config, SocketAddr)) -> (Running, SocketAddr) {
+async fn start_listening(set: impl FnOnce(&mut Config, SocketAddr)) -> (TestService, SocketAddr) {
     let (address, _reserved) = reserve_address();
-    (Running::start_with(|config, _| set(config, address)).await, address)
+    (TestService::start_with(|config, _| set(config, address)).await, address)
 }
 
-async fn mqsc(running: &Running, command: &str) -> String {
+async fn mqsc(running: &TestService, command: &str) -> String {
     let answer =
-        running.service.backend.try_mqsc(&command.into(), Who::named("token", "test")).await.unwrap();
+        running.service.backend.try_mqsc(&command.into(), Actor::named("token", "test")).await.unwrap();
     assert!(!answer.failed, "{command}: {}", answer.text);
     answer.text
 }
 
-async fn open_device(running: &Running) -> Device {
+async fn open_device(running: &TestService) -> Device {
     let address = running.service.backend.listeners.devices.clone();
     let mut device = Device::open(DeviceOptions::new(address, "DEV1".parse().unwrap())).await.unwrap();
-    assert!(device.settle(LONG).await.unwrap());
+    assert!(device.settle(TIMEOUT).await.unwrap());
     device
 }
 
@@ -108,7 +108,7 @@ async fn start_put(device: &Device) {
 }
 
 /// Puts a message for DEV1, and waits until it is durable in the device's queue.
-async fn put_for_device(running: &Running) {
+async fn put_for_device(running: &TestService) {
     let before = running.status().await.area.messages;
     put(running, "ORDERS%DEV1", "GATE1", &mut 0).await;
     poll(async || running.status().await.area.messages > before).await;
@@ -117,7 +117,7 @@ async fn put_for_device(running: &Running) {
 }
 
 /// Puts a message as soon as [`after_sync`] has suspended disk syncs.
-async fn put_once_held(running: &Running, queue: &str, q_mgr: &str) {
+async fn put_once_held(running: &TestService, queue: &str, q_mgr: &str) {
     poll(async || running.disk.is_held()).await;
     put(running, queue, q_mgr, &mut 0).await;
 }
@@ -162,19 +162,19 @@ async fn mqtt_responses_wait_for_the_disk() {
     let published = on_disk_after(&running, async { assert_eq!(exchange(client, b"").await.0, 0x34) });
     let (on_disk, ()) = tokio::join!(biased; published, put_once_held(&running, "ORDERS%DEV1", "GATE1"));
     assert_eq!(stored(&on_disk.messages), before + 1, "PUBLISH did not wait for the disk");
-    running.end().await;
+    running.shut_down().await;
 }
 
 /// Uses a large message, because a small one is written together with the response that follows it, whose own
 /// wait would hide a bug.
 #[tokio::test]
-async fn a_long_message_waits_for_the_record_of_its_delivery() {
+async fn large_publish_waits_for_delivery_record() {
     let (running, address) = start_listening(|config, address| config.mqtt.listen = Some(address)).await;
     let (admin, client) = (&running.service.backend, &mut TcpStream::connect(address).await.unwrap());
     exchange(client, CONNECT).await;
     exchange(client, b"\x82\x16\0\x09\0\x11devices/DEV1/in/#\x02").await;
     admin.try_operate(Operation::PauseDevice { device: "DEV1".to_owned() }).await.unwrap();
-    let (od, md, pmo) = put_for("ORDERS%DEV1", "GATE1", PutOptions::NO_SYNCPOINT);
+    let (od, md, pmo) = put_args("ORDERS%DEV1", "GATE1", PutOptions::NO_SYNCPOINT);
     let mut connection = Connection::connect(&running.mq()).await.unwrap();
     connection.put1(od, md, pmo, Bytes::from(vec![0; 500_000])).await.unwrap();
     poll(async || running.status().await.area.messages > 0).await;
@@ -188,7 +188,7 @@ async fn a_long_message_waits_for_the_record_of_its_delivery() {
     client.shutdown().await.unwrap();
     client.read_to_end(&mut Vec::new()).await.unwrap();
     drop(connection);
-    running.end().await;
+    running.shut_down().await;
 }
 
 #[tokio::test]
@@ -222,12 +222,12 @@ async fn http_responses_wait_for_the_disk() {
         let uid = response.lines().find_map(|line| line.strip_prefix("mq-uid: ")).unwrap();
         check(method, &format!("messages/{uid}{action}"), "204").await;
     }
-    running.end().await;
+    running.shut_down().await;
 }
 
 #[tokio::test]
 async fn operations_wait_for_the_disk() {
-    let running = Running::start().await;
+    let running = TestService::start().await;
     let admin = &running.service.backend;
     let operate = async |operation: Operation| {
         after_sync(&running, &format!("{operation:?}"), admin.try_operate(operation)).await.unwrap();
@@ -247,35 +247,35 @@ async fn operations_wait_for_the_disk() {
     let moved =
         on_disk_after(&running, async { _ = mqsc(&running, "MOVE QLOCAL(DEV.QUEUE.3) TOQLOCAL(NEW)").await });
     assert_ne!(moved.await.messages, before, "MOVE did not wait for the disk");
-    running.end().await;
+    running.shut_down().await;
 }
 
 #[tokio::test]
-async fn a_display_waits_for_the_change_that_it_shows() {
-    let running = Running::start().await;
+async fn display_shows_only_durable_changes() {
+    let running = TestService::start().await;
     let shown = after_sync(&running, "DISPLAY", async {
         let command = Box::new(mqsc::read_command("DEFINE QLOCAL(NEW)").unwrap());
         running.service.core.ask(Lane::Control, |answer| Command::Mqsc { command, answer }).await.unwrap();
         mqsc(&running, "DISPLAY QLOCAL(NEW)").await
     });
     assert!(shown.await.contains("QUEUE(NEW)"));
-    running.end().await;
+    running.shut_down().await;
 }
 
 #[tokio::test]
 async fn puts_and_gets_wait_for_the_disk() {
-    let running = Running::start().await;
+    let running = TestService::start().await;
     let mut device = open_device(&running).await;
     let flushed = after_sync(&running, "a native put", async {
         start_put(&device).await;
-        device.flush(LONG).await.unwrap()
+        device.flush(TIMEOUT).await.unwrap()
     });
     assert_eq!(flushed.await.open, 0);
 
     let mut connection = Connection::connect(&running.mq()).await.unwrap();
-    let (od, md, pmo) = put_for("DEV.QUEUE.1", "", PutOptions::NO_SYNCPOINT);
+    let (od, md, pmo) = put_args("DEV.QUEUE.1", "", PutOptions::NO_SYNCPOINT);
     after_sync(&running, "MQPUT1", connection.put1(od, md, pmo, Bytes::new())).await.unwrap();
-    let (od, md, pmo) = put_for("DEV.QUEUE.1", "", PutOptions::NO_SYNCPOINT | PutOptions::ASYNC_RESPONSE);
+    let (od, md, pmo) = put_args("DEV.QUEUE.1", "", PutOptions::NO_SYNCPOINT | PutOptions::ASYNC_RESPONSE);
     let checked = after_sync(&running, "MQSTAT", async {
         connection.put1(od, md, pmo, Bytes::new()).await?;
         connection.stat().await
@@ -286,12 +286,12 @@ async fn puts_and_gets_wait_for_the_disk() {
     let handle = own.open(QName::new("DEV.QUEUE.1").unwrap(), Mqoo::INPUT_SHARED).await.unwrap();
     after_sync(&running, "the service's own MQGET", own.get(handle, 100)).await.unwrap();
     drop((own, connection, device));
-    running.end().await;
+    running.shut_down().await;
 }
 
 #[tokio::test]
-async fn a_start_waits_for_its_scripts_and_replayed_operations() {
-    let running = Running::start().await;
+async fn startup_scripts_and_replay_wait_for_disk() {
+    let running = TestService::start().await;
     let (core, folder) = (&running.service.core, running.folder.path());
     let mut config = Config::default().queue_manager;
     config.mqsc = vec![folder.join("start.mqsc")];
@@ -301,11 +301,11 @@ async fn a_start_waits_for_its_scripts_and_replayed_operations() {
     put_for_device(&running).await;
     crate::audit::replay::replace(folder, &[Operation::RevokeDevice { device: "DEV1".to_owned() }]).unwrap();
     after_sync(&running, "a replay", startup::before_serving(core, folder)).await.unwrap();
-    running.end().await;
+    running.shut_down().await;
 }
 
 #[tokio::test]
-async fn a_refused_login_waits_for_its_cause() {
+async fn login_refusal_waits_for_durable_disable() {
     let (running, address) = start_listening(|config, address| config.mqtt.listen = Some(address)).await;
     put_for_device(&running).await;
     let (_, body) = after_sync(&running, "a refusal", async {
@@ -316,5 +316,5 @@ async fn a_refused_login_waits_for_its_cause() {
     })
     .await;
     assert_ne!(body[1], 0);
-    running.end().await;
+    running.shut_down().await;
 }

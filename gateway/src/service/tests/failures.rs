@@ -6,7 +6,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::*;
 
 /// Sends a GET, or a POST if there is a body, and returns the HTTP status.
-async fn request(running: &Running, path: &str, body: Option<Value>) -> u16 {
+async fn request(running: &TestService, path: &str, body: Option<Value>) -> u16 {
     let token = admin::read_token(running.folder.path()).unwrap();
     let (method, body) = body.map_or(("GET", String::new()), |body| ("POST", body.to_string()));
     let request = format!(
@@ -21,14 +21,14 @@ async fn request(running: &Running, path: &str, body: Option<Value>) -> u16 {
     response.split(' ').nth(1).unwrap().parse().unwrap()
 }
 
-fn last_audited_outcome(running: &Running) -> Value {
+fn last_audited_outcome(running: &TestService) -> Value {
     let trail = std::fs::read_to_string(running.folder.path().join("audit.jsonl")).unwrap();
     serde_json::from_str::<Value>(trail.lines().last().unwrap()).unwrap()["outcome"].take()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_operation_whose_write_fails_has_an_unknown_outcome() {
-    let running = Running::start().await;
+async fn failed_write_has_unknown_outcome() {
+    let running = TestService::start().await;
     std::fs::write(running.folder.path().join(reload::FILE), "[devices]\nlisted = ['NEW']").unwrap();
     let add = json!({ "do": "add-device", "device": "DEV1" });
     for (path, body) in [
@@ -45,15 +45,15 @@ async fn an_operation_whose_write_fails_has_an_unknown_outcome() {
     request(&running, "/v1/operate", Some(add.clone())).await;
     let status = request(&running, "/v1/operate", Some(add)).await;
     assert_eq!((status, last_audited_outcome(&running)), (409, json!("refused")));
-    running.end().await;
+    running.shut_down().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stopped_core_makes_every_route_unavailable() {
-    let running = Running::start().await;
+async fn stopped_core_makes_every_route_unavailable() {
+    let running = TestService::start().await;
     running.service.core.send(Lane::Control, Command::Stop).await.unwrap();
     until(async || running.core_task.is_finished()).await;
-    assert!(running.service.core.newest().await.is_err());
+    assert!(running.service.core.live_connection().await.is_err());
     let queries =
         "status health store sources park route?queue=Q trigger?queue=Q definitions?kind=all dead-letters";
     for path in queries.split(' ').map(|query| format!("/v1/{query}")).chain(["/metrics".to_owned()]) {
@@ -70,5 +70,5 @@ async fn a_stopped_core_makes_every_route_unavailable() {
     ] {
         assert_eq!(request(&running, path, Some(body.clone())).await, 503, "{body}");
     }
-    running.end().await;
+    running.shut_down().await;
 }

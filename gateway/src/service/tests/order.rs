@@ -10,13 +10,13 @@ use super::*;
 use crate::core::OutboxCommand;
 
 /// A device connection that sends and receives raw frames.
-struct Frames {
+struct RawDevice {
     stream: TcpStream,
     splitter: Splitter,
 }
 
-impl Frames {
-    async fn connect(gateway: &Running, name: &str) -> Self {
+impl RawDevice {
+    async fn connect(gateway: &TestService, name: &str) -> Self {
         let stream = TcpStream::connect(&gateway.service.backend.listeners.devices).await.unwrap();
         let mut frames = Self { stream, splitter: Splitter::new(1 << 20) };
         let (incarnation, last_session, token) = (Incarnation(0), SessionId(0), Bytes::new());
@@ -42,7 +42,7 @@ impl Frames {
                 let Decoded::Frame(frame) = Frame::decode(&bytes).unwrap().1 else { panic!("a frame") };
                 return frame;
             }
-            let read = tokio::time::timeout(LONG, self.stream.read(&mut buffer)).await.unwrap().unwrap();
+            let read = tokio::time::timeout(TIMEOUT, self.stream.read(&mut buffer)).await.unwrap().unwrap();
             assert!(read > 0, "the connection has ended");
             self.splitter.extend(&buffer[..read]);
         }
@@ -50,16 +50,16 @@ impl Frames {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn row_a_body_that_is_slow_to_read_holds_the_answers_behind_it() {
-    let running = Running::start_with(|config, _| config.limits.in_flight_bytes_max = 1 << 20).await;
+async fn slow_body_delays_later_responses() {
+    let running = TestService::start_with(|config, _| config.limits.in_flight_bytes_max = 1 << 20).await;
     let mut tried = 0;
     put(&running, "ORDERS%DEV1", "GATE1", &mut tried).await;
     let report = async || running.service.backend.device("DEV1").await.ok().map(|found| found.device);
     until(async || report().await.is_some_and(|device| device.waiting == 1)).await;
-    let mut frames = Frames::connect(&running, "DEV1").await;
+    let mut frames = RawDevice::connect(&running, "DEV1").await;
     // Exhaust the memory budget, so that reading a body has to wait.
     let bodies = &running.service.devices.bodies;
-    let all: Vec<_> = std::iter::from_fn(|| bodies.try_share(1)).collect();
+    let all: Vec<_> = std::iter::from_fn(|| bodies.try_acquire(1)).collect();
     assert!(!all.is_empty());
     // Send both requests in one write, because the connection reads nothing more while the first is in
     // progress.
@@ -68,7 +68,7 @@ async fn row_a_body_that_is_slow_to_read_holds_the_answers_behind_it() {
     until(async || report().await.is_some_and(|device| device.in_doubt == 1)).await;
     // After this round trip, the core has also responded to the second request, which needs no body.
     let depths = |answer| Command::Outbox { command: OutboxCommand::Depths { answer } };
-    running.service.core.newest().await.unwrap().ask(Lane::Intake, depths).await.unwrap();
+    running.service.core.live_connection().await.unwrap().ask(Lane::Intake, depths).await.unwrap();
     drop(all);
     let order = [frames.next().await, frames.next().await, frames.next().await];
     assert!(
@@ -76,5 +76,5 @@ async fn row_a_body_that_is_slow_to_read_holds_the_answers_behind_it() {
         "{order:?}"
     );
     drop(frames);
-    running.end().await;
+    running.shut_down().await;
 }

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use super::{Running, put};
+use super::{TestService, put};
 use crate::report::RemoveMode;
 
 pub(super) const FILE: &str = "reloaded.toml";
 
-async fn reload(running: &Running, text: &str) -> Result<Vec<String>, String> {
+async fn reload(running: &TestService, text: &str) -> Result<Vec<String>, String> {
     std::fs::write(running.folder.path().join(FILE), text).unwrap();
     running
         .service
@@ -19,23 +19,24 @@ async fn reload(running: &Running, text: &str) -> Result<Vec<String>, String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_recovery_of_the_journal_keeps_what_was_reloaded() {
-    let running = Running::start_with(|config, _| config.devices.listed = vec!["OLD".parse().unwrap()]).await;
+async fn journal_recovery_keeps_reloaded_configuration() {
+    let running =
+        TestService::start_with(|config, _| config.devices.listed = vec!["OLD".parse().unwrap()]).await;
     reload(&running, "[[class]]\nname = 'pumps'\npattern = 'PUMP*'").await.unwrap();
     running.disk.fail_at([running.disk.batches() + 1]);
     put(&running, "DEV.QUEUE.1", "", &mut 0).await;
     let status = running.status().await;
     assert_eq!((status.store.recoveries, status.area.devices, status.area.classes.len()), (1, 0, 1));
-    running.end().await;
+    running.shut_down().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_listener_that_others_can_reach_goes_on_needing_tokens() {
-    let running = Running::start().await;
-    let in_force = &running.service.backend.reloader.in_force;
-    Arc::make_mut(&mut in_force.lock().await.config).devices.listen = "0.0.0.0:7414".parse().unwrap();
+async fn exposed_listener_keeps_requiring_tokens() {
+    let running = TestService::start().await;
+    let current = &running.service.backend.reloader.current;
+    Arc::make_mut(&mut current.lock().await.config).devices.listen = "0.0.0.0:7414".parse().unwrap();
     reload(&running, "[devices]\nrequire_token = true").await.unwrap();
     // The file now specifies loopback, but the exposed socket stays open.
     assert!(reload(&running, "").await.unwrap_err().contains("without a token"));
-    running.end().await;
+    running.shut_down().await;
 }

@@ -8,8 +8,8 @@ const DEFINITIONS: &str = "DEFINE QLOCAL(GATE1) USAGE(XMITQ)\nDEFINE QLOCAL(MQE.
 const TEXTS: [&str; 3] = ["one", "two", "three"];
 
 /// Starts the remote queue manager that the applications use.
-pub(super) async fn queue_manager() -> Running {
-    Running::start_with(|config, folder| {
+pub(super) async fn queue_manager() -> TestService {
+    TestService::start_with(|config, folder| {
         config.queue_manager.name = QMgrName::new("HQ").unwrap();
         config.gateway.name = QMgrName::new("GATEHQ").unwrap();
         let script = folder.join("definitions.mqsc");
@@ -20,7 +20,7 @@ pub(super) async fn queue_manager() -> Running {
 }
 
 /// Returns a function that adds `hq` to a configuration as a remote source.
-pub(super) fn source(hq: &Running) -> impl FnOnce(&mut Config, &Path) {
+pub(super) fn add_source(hq: &TestService) -> impl FnOnce(&mut Config, &Path) {
     let (host, port) = hq.service.backend.listeners.mq.rsplit_once(':').unwrap();
     let connect = format!("DEV.ADMIN.SVRCONN/TCP/{host}({port})").parse().unwrap();
     move |config, _| {
@@ -33,7 +33,7 @@ pub(super) fn source(hq: &Running) -> impl FnOnce(&mut Config, &Path) {
     }
 }
 
-pub(super) async fn until_running(gateway: &Running) {
+pub(super) async fn until_running(gateway: &TestService) {
     until(async || {
         let status = gateway.status().await;
         let mut sources = status.sources.iter().filter(|source| source.name == "hq");
@@ -43,11 +43,11 @@ pub(super) async fn until_running(gateway: &Running) {
 }
 
 /// Puts three messages for a device and one undeliverable message, in one unit of work.
-async fn put_batch(hq: &Running) {
+async fn put_batch(hq: &TestService) {
     let mut connection = Connection::connect(&hq.mq()).await.unwrap();
     let addressed = TEXTS.map(|text| ("ORDERS%DEV1", text));
     for (queue, text) in addressed.into_iter().chain([("NOWHERE", "dead")]) {
-        let (od, md, pmo) = put_for(queue, "GATE1", PutOptions::SYNCPOINT);
+        let (od, md, pmo) = put_args(queue, "GATE1", PutOptions::SYNCPOINT);
         connection.put1(od, md, pmo, Bytes::from_static(text.as_bytes())).await.unwrap();
     }
     connection.commit().await.unwrap();
@@ -55,39 +55,39 @@ async fn put_batch(hq: &Running) {
 }
 
 /// Connects as the device, receives all expected messages and replies to each.
-async fn take(gateway: &Running) -> Vec<String> {
+async fn receive_and_reply(gateway: &TestService) -> Vec<String> {
     let options = DeviceOptions {
         pause_first: Duration::from_millis(5),
         ..DeviceOptions::new(gateway.service.backend.listeners.devices.clone(), "DEV1".parse().unwrap())
     };
     let mut device = Device::open(options).await.unwrap();
-    let mut came = Vec::new();
-    while came.len() < TEXTS.len() {
-        let received = device.next(LONG).await.unwrap().expect("it comes");
+    let mut delivered = Vec::new();
+    while delivered.len() < TEXTS.len() {
+        let received = device.next(TIMEOUT).await.unwrap().expect("it comes");
         let text = String::from_utf8(received.message.payload.to_vec()).unwrap();
         let queue = QName::new("DEV.QUEUE.1").unwrap();
         let message = sim::text_message(queue, format!("answer to {text}"));
         let put = NewPut { queue, queue_manager: QMgrName::BLANK, message };
         device.answer(&[received.uid], vec![put]).await.unwrap();
-        came.push(text);
+        delivered.push(text);
     }
-    assert_eq!(device.flush(LONG).await.unwrap().open, 0);
-    assert!(device.settle(LONG).await.unwrap());
+    assert_eq!(device.flush(TIMEOUT).await.unwrap().open, 0);
+    assert!(device.settle(TIMEOUT).await.unwrap());
     while let Some(received) = device.try_next() {
-        came.push(String::from_utf8(received.message.payload.to_vec()).unwrap());
+        delivered.push(String::from_utf8(received.message.payload.to_vec()).unwrap());
     }
-    device.close(LONG).await.unwrap();
-    came
+    device.close(TIMEOUT).await.unwrap();
+    delivered
 }
 
-pub(super) async fn depth(hq: &Running, queue: &str) -> u64 {
+pub(super) async fn depth(hq: &TestService, queue: &str) -> u64 {
     let status = hq.status().await;
     status.queues.iter().find(|report| report.name == queue).map_or(0, |report| report.depth)
 }
 
 /// Asserts that all messages and replies arrive exactly once and in order.
-async fn arrives(hq: &Running, gateway: &Running, what: &str) {
-    assert_eq!(take(gateway).await, TEXTS, "{what}");
+async fn assert_delivered_once(hq: &TestService, gateway: &TestService, what: &str) {
+    assert_eq!(receive_and_reply(gateway).await, TEXTS, "{what}");
     until(async || depth(hq, "DEV.QUEUE.1").await >= TEXTS.len() as u64).await;
     until(async || {
         let report = gateway.status().await;
@@ -102,28 +102,28 @@ async fn arrives(hq: &Running, gateway: &Running, what: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn row_a_batch_of_a_remote_source_is_there_once_wherever_the_journal_fails() {
+async fn remote_batch_arrives_once_despite_failures() {
     let hq = queue_manager().await;
-    let gateway = Running::start_with(source(&hq)).await;
+    let gateway = TestService::start_with(add_source(&hq)).await;
     until_running(&gateway).await;
     let begun = gateway.disk.batches();
     put_batch(&hq).await;
-    arrives(&hq, &gateway, "no failure").await;
+    assert_delivered_once(&hq, &gateway, "no failure").await;
     let total = gateway.disk.batches();
-    gateway.end().await;
-    hq.end().await;
+    gateway.shut_down().await;
+    hq.shut_down().await;
     assert!(total > begun + 8, "{begun} {total}");
     let mut recovered = 0;
     for fail_at in begun + 1..=total {
         let hq = queue_manager().await;
-        let gateway = Running::start_with(source(&hq)).await;
+        let gateway = TestService::start_with(add_source(&hq)).await;
         until_running(&gateway).await;
         gateway.disk.fail_at([fail_at]);
         put_batch(&hq).await;
-        arrives(&hq, &gateway, &format!("failure at {fail_at}")).await;
+        assert_delivered_once(&hq, &gateway, &format!("failure at {fail_at}")).await;
         recovered += gateway.status().await.store.recoveries;
-        gateway.end().await;
-        hq.end().await;
+        gateway.shut_down().await;
+        hq.shut_down().await;
     }
     // The number of batches depends on how writes are grouped, so the last failure points may not be reached.
     assert!(recovered >= (total - begun) * 2 / 3, "{recovered} of {}", total - begun);
@@ -131,10 +131,10 @@ async fn row_a_batch_of_a_remote_source_is_there_once_wherever_the_journal_fails
 
 /// Without a back-out, MQDISC would commit gets that are not in the journal.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn row_a_stop_backs_out_what_is_not_on_disk_before_it_disconnects() {
+async fn stop_backs_out_unsynced_batch() {
     for written in [true, false] {
         let hq = queue_manager().await;
-        let gateway = Running::start_with(source(&hq)).await;
+        let gateway = TestService::start_with(add_source(&hq)).await;
         until_running(&gateway).await;
         gateway.disk.hold(true);
         put_batch(&hq).await;
@@ -148,8 +148,8 @@ async fn row_a_stop_backs_out_what_is_not_on_disk_before_it_disconnects() {
             uncommitted == [Some(4), Some(1), Some(2)]
         })
         .await;
-        let Running { service, core_task, disk, folder } = gateway;
-        let ends = tokio::spawn(service.end(Duration::ZERO));
+        let TestService { service, core_task, disk, folder } = gateway;
+        let ends = tokio::spawn(service.shut_down(Duration::ZERO));
         until(async || depth(&hq, "GATE1").await == 4).await;
         if !written {
             disk.fail_next();
@@ -158,18 +158,18 @@ async fn row_a_stop_backs_out_what_is_not_on_disk_before_it_disconnects() {
         ends.await.unwrap();
         assert_eq!(close(core_task).await.is_ok(), written);
         drop(folder);
-        assert_eq!(backouts(&hq).await, [1; 4]);
-        let gateway = Running::start_again(disk, source(&hq)).await;
-        arrives(&hq, &gateway, &format!("written: {written}")).await;
-        gateway.end().await;
-        hq.end().await;
+        assert_eq!(backout_counts(&hq).await, [1; 4]);
+        let gateway = TestService::restart(disk, add_source(&hq)).await;
+        assert_delivered_once(&hq, &gateway, &format!("written: {written}")).await;
+        gateway.shut_down().await;
+        hq.shut_down().await;
     }
 }
 
 /// Returns the backout count of each message on the transmission queue.
-async fn backouts(hq: &Running) -> Vec<i32> {
+async fn backout_counts(hq: &TestService) -> Vec<i32> {
     let mut connection = Connection::connect(&hq.mq()).await.unwrap();
-    let od = Mqod { object_name: ObjectName(Chars::cut("GATE1")), ..Mqod::default() };
+    let od = Mqod { object_name: ObjectName(Chars::truncated("GATE1")), ..Mqod::default() };
     let opened = connection.open(od, Mqoo::BROWSE).await.unwrap();
     let gmo = Mqgmo { options: GetOptions::BROWSE_NEXT, ..Mqgmo::default() };
     let mut found = Vec::new();

@@ -51,7 +51,7 @@ impl GetSizes {
     }
 
     /// Records the length of a message.
-    pub(super) fn saw(&mut self, length: u32) {
+    pub(super) fn record_length(&mut self, length: u32) {
         let (longest, count) = (self.recent.0.max(length), self.recent.1 + 1);
         if count == MESSAGES_BEFORE_SHRINKING {
             (self.buffer_bytes, self.recent) = (longest.max(BUFFER_BYTES_MIN), (0, 0));
@@ -61,7 +61,7 @@ impl GetSizes {
     }
 
     /// Adapts the window, so that a nearly empty queue is not sent dozens of gets for each message.
-    pub(super) fn pipelined(&mut self, sent: usize, found: usize) {
+    pub(super) fn record_pipeline(&mut self, sent: usize, found: usize) {
         self.has_backlog = found == sent;
         self.window = (if self.has_backlog { self.window * 4 } else { found * 2 }).clamp(2, WINDOW_MAX);
     }
@@ -81,24 +81,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_buffer_keeps_the_longest_recent_length() {
+    fn buffer_tracks_longest_recent_message() {
         let mut sizes = GetSizes::new(false);
-        sizes.saw(100_000);
-        (1..MESSAGES_BEFORE_SHRINKING).for_each(|_| sizes.saw(5000));
+        sizes.record_length(100_000);
+        (1..MESSAGES_BEFORE_SHRINKING).for_each(|_| sizes.record_length(5000));
         assert_eq!(sizes.buffer_bytes(), 100_000);
-        (0..MESSAGES_BEFORE_SHRINKING).for_each(|_| sizes.saw(5000));
+        (0..MESSAGES_BEFORE_SHRINKING).for_each(|_| sizes.record_length(5000));
         assert_eq!(sizes.buffer_bytes(), 5000);
     }
 
     #[test]
-    fn the_window_follows_the_backlog_and_respects_limits_and_errors() {
+    fn window_adapts_to_backlog_limits_and_errors() {
         assert_eq!(GetSizes::new(false).window(false, 50, usize::MAX), 1);
         let mut sizes = GetSizes::new(true);
         assert_eq!([true, false].map(|is_first| sizes.window(is_first, 50, usize::MAX)), [1, 50]);
         assert_eq!(sizes.window(false, 50, 3 * 4096), 3);
-        sizes.pipelined(50, 0);
+        sizes.record_pipeline(50, 0);
         assert_eq!(sizes.window(false, 50, usize::MAX), 2);
-        sizes.pipelined(2, 2);
+        sizes.record_pipeline(2, 2);
         assert_eq!(sizes.window(true, 50, usize::MAX), 8);
         sizes.fall_back();
         assert_eq!(sizes.window(false, 50, usize::MAX), 1);

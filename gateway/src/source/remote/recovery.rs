@@ -13,10 +13,10 @@ use std::sync::Arc;
 
 use mq_wire::{GetOptions, MatchOptions, Mqgmo, Mqmd, MsgId};
 
-use super::super::listener::Pause;
+use super::super::listener::Interruption;
 use super::RemoteQueue;
 use crate::core::{Command, CoreHandle, Lane, RemoteState};
-use crate::remote::{Failed, Found, Link, SyncDirection, SyncKey, SyncQueue};
+use crate::remote::{Link, LinkError, SyncDirection, SyncKey, SyncLookup, SyncQueue};
 
 impl RemoteQueue {
     /// Resolves the last batch, and returns the open sync queue if the source has one.
@@ -25,15 +25,15 @@ impl RemoteQueue {
         core: &Arc<CoreHandle>,
         link: &mut Link,
         queue: i32,
-    ) -> Result<Option<SyncQueue>, Pause> {
+    ) -> Result<Option<SyncQueue>, Interruption> {
         let source = self.settings.name.clone();
         let state = core.ask(Lane::Control, |answer| Command::RemoteState { source, answer }).await?;
         // Act only on state that is durable, so that it still holds after a crash.
-        core.durable(state.needs).await.map_err(|_| Pause::Recovery)?;
+        core.durable(state.after_durable).await.map_err(|_| Interruption::Recovery)?;
         let RemoteState { q_mgr_id, .. } = &state;
         if !q_mgr_id.is_empty() && *q_mgr_id != link.q_mgr_id {
             let name = &self.settings.name;
-            return Err(Pause::Stop(format!(
+            return Err(Interruption::Stop(format!(
                 "the queue manager is {}, but the last batch was with {q_mgr_id}; if it was replaced and \
                  the old one's last batch cannot be redelivered, run `sources start {name} \
                  --new-queue-manager`",
@@ -41,7 +41,7 @@ impl RemoteQueue {
             )));
         }
         let Some(sync_queue) = self.settings.sync_queue else {
-            self.look_up(core, link, queue, &state).await?;
+            self.resolve_by_message_ids(core, link, queue, &state).await?;
             if q_mgr_id.is_empty() {
                 self.begin(core, link, state.committed).await?;
             }
@@ -54,27 +54,29 @@ impl RemoteQueue {
         };
         let mut sync = match SyncQueue::open(link, sync_queue, key).await {
             Ok(sync) => sync,
-            Err(failed) => return Err(self.lost(failed)),
+            Err(failed) => return Err(self.disconnect_and_retry(failed)),
         };
         let found = match sync.find(link).await {
             Ok(found) => found,
-            Err(failed) => return Err(self.lost(failed)),
+            Err(failed) => return Err(self.disconnect_and_retry(failed)),
         };
         match found {
-            Found::Message { number, .. } => self.compare(core, link, &state, number).await?,
-            Found::Foreign => {
-                return Err(Pause::Stop(format!(
+            SyncLookup::Message { number, .. } => {
+                self.resolve_by_sync_message(core, link, &state, number).await?
+            }
+            SyncLookup::Foreign => {
+                return Err(Interruption::Stop(format!(
                     "the sync message on {sync_queue} belongs to a different store: the store was \
                      copied, or another gateway uses the same name; rename one of the gateways, or \
                      remove the message"
                 )));
             }
-            Found::Unsettled => {
+            SyncLookup::Unsettled => {
                 let why =
                     format!("recovery is waiting for an earlier unit of work on {sync_queue} to finish");
-                return Err(Pause::Retry { why, after: self.backoff.next() });
+                return Err(Interruption::Retry { why, after: self.backoff.next() });
             }
-            Found::None => {
+            SyncLookup::None => {
                 // This is the first connection, or the sync queue was cleared and the message ids must
                 // decide.
                 if !q_mgr_id.is_empty() || state.prepared.is_some() {
@@ -84,9 +86,9 @@ impl RemoteQueue {
                         "the sync message is missing; searching for the last batch by message id"
                     );
                 }
-                let committed = self.look_up(core, link, queue, &state).await?;
-                if let Err(failed) = write_anew(&mut sync, link, committed).await {
-                    return Err(self.lost(failed));
+                let committed = self.resolve_by_message_ids(core, link, queue, &state).await?;
+                if let Err(failed) = write_sync_message(&mut sync, link, committed).await {
+                    return Err(self.disconnect_and_retry(failed));
                 }
                 self.begin(core, link, committed).await?;
             }
@@ -94,13 +96,13 @@ impl RemoteQueue {
         Ok(Some(sync))
     }
 
-    async fn compare(
+    async fn resolve_by_sync_message(
         &mut self,
         core: &CoreHandle,
         link: &Link,
         state: &RemoteState,
         number: u64,
-    ) -> Result<(), Pause> {
+    ) -> Result<(), Interruption> {
         let prepared = state.prepared.as_ref().map(|batch| batch.number);
         if prepared == Some(number) {
             tracing::info!(
@@ -124,7 +126,7 @@ impl RemoteQueue {
             }
             Ok(())
         } else {
-            Err(Pause::Stop(format!(
+            Err(Interruption::Stop(format!(
                 "the sync message has batch {number}, but the store has {} (in doubt: {prepared:?}); \
                  cannot recover: the store is an older copy, or another gateway uses the same name",
                 state.committed
@@ -134,22 +136,22 @@ impl RemoteQueue {
 
     /// Resolves the last batch without a sync message: MQ has committed it if none of its messages is still
     /// on the queue. Returns the number of the last committed batch.
-    async fn look_up(
+    async fn resolve_by_message_ids(
         &mut self,
         core: &CoreHandle,
         link: &mut Link,
         queue: i32,
         state: &RemoteState,
-    ) -> Result<u64, Pause> {
+    ) -> Result<u64, Interruption> {
         let Some(batch) = &state.prepared else { return Ok(state.committed) };
         for id in &batch.msg_ids {
-            match is_there(link, queue, *id).await {
+            match is_on_queue(link, queue, *id).await {
                 Ok(false) => {}
                 Ok(true) => {
                     self.decide(core, batch.number, false).await?;
                     return Ok(state.committed);
                 }
-                Err(failed) => return Err(self.lost(failed)),
+                Err(failed) => return Err(self.disconnect_and_retry(failed)),
             }
         }
         self.decide(core, batch.number, true).await?;
@@ -157,16 +159,16 @@ impl RemoteQueue {
     }
 
     /// Durably records the source's queue manager and the batch number to continue from.
-    async fn begin(&self, core: &CoreHandle, link: &Link, number: u64) -> Result<(), Pause> {
+    async fn begin(&self, core: &CoreHandle, link: &Link, number: u64) -> Result<(), Interruption> {
         let (source, q_mgr_id) = (self.settings.name.clone(), link.q_mgr_id.clone());
         let begin = |answer| Command::RemoteBegin { source, q_mgr_id, number, answer };
-        let needs = core.ask(Lane::Complete, begin).await?;
-        core.durable(Some(needs)).await.map_err(|_| Pause::Recovery)
+        let after_durable = core.ask(Lane::Complete, begin).await?;
+        core.durable(Some(after_durable)).await.map_err(|_| Interruption::Recovery)
     }
 }
 
 /// Writes a new sync message with the number of the last committed batch, in its own unit of work.
-async fn write_anew(sync: &mut SyncQueue, link: &mut Link, number: u64) -> Result<(), Failed> {
+async fn write_sync_message(sync: &mut SyncQueue, link: &mut Link, number: u64) -> Result<(), LinkError> {
     sync.replace(link, number, &[]).await?;
     link.connection.commit().await?;
     sync.committed();
@@ -175,7 +177,7 @@ async fn write_anew(sync: &mut SyncQueue, link: &mut Link, number: u64) -> Resul
 
 /// Returns whether a message is on the transmission queue. The exclusive open ensures that no other unit of
 /// work holds it.
-async fn is_there(link: &mut Link, queue: i32, id: MsgId) -> Result<bool, Failed> {
+async fn is_on_queue(link: &mut Link, queue: i32, id: MsgId) -> Result<bool, LinkError> {
     let options = GetOptions::BROWSE_FIRST | GetOptions::ACCEPT_TRUNCATED_MSG | GetOptions::FAIL_IF_QUIESCING;
     let gmo = Mqgmo { version: 2, options, match_options: MatchOptions::MSG_ID, ..Mqgmo::default() };
     let md = Mqmd { msg_id: id, ..Mqmd::default() };

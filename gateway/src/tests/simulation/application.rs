@@ -10,14 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mq_client::{ClientError, ConnectOptions, Connection, Got};
+use mq_client::{ClientError, ConnectOptions, Connection, GetResult};
 use mq_wire::{
-    Ccsid, Coding, CorrelId, Described, Feedback, FormatName, GetOptions, GroupId, MatchOptions,
+    Ccsid, Coding, CorrelId, DataDescription, Feedback, FormatName, GetOptions, GroupId, MatchOptions,
     MessageFlags, Mqdlh, Mqgmo, Mqmd, Mqod, Mqpmo, MsgId, MsgType, OpenOptions, Persistence, Properties,
     PropertyValue, PutOptions, Reader, ReportOptions,
 };
 
-use super::context::{chance, moment, roll};
+use super::context::{chance, random_below, random_duration};
 use super::history::{Event, ReportKind};
 use super::net;
 use super::operator::DEAD_LETTER_QUEUE;
@@ -63,14 +63,14 @@ impl Application {
     pub(super) async fn send(self: Rc<Self>) {
         while let Err(error) = self.send_units().await {
             tracing::debug!(%error, "the sender reconnects");
-            tokio::time::sleep(moment(RECONNECT_MS_MAX)).await;
+            tokio::time::sleep(random_duration(RECONNECT_MS_MAX)).await;
         }
     }
 
     pub(super) async fn read(self: Rc<Self>) {
         while let Err(error) = self.read_units().await {
             tracing::debug!(%error, "the reader reconnects");
-            tokio::time::sleep(moment(RECONNECT_MS_MAX)).await;
+            tokio::time::sleep(random_duration(RECONNECT_MS_MAX)).await;
         }
     }
 
@@ -83,9 +83,9 @@ impl Application {
             self.run.until_due(first).await;
             let unit = unsent.clone().take_while(|message| message.due <= first.due.max(self.run.now()));
             let mut events = Events::new();
-            for message in unit.take(1 + roll(UNIT_MESSAGES_MAX) as usize) {
+            for message in unit.take(1 + random_below(UNIT_MESSAGES_MAX) as usize) {
                 let (od, md, data) = to_mq(message);
-                session.connection.put1(od, md, in_unit(), data).await?;
+                session.connection.put1(od, md, syncpoint_options(), data).await?;
                 events.push((message.number, Event::Accepted));
             }
             self.finish_unit(&mut session, events).await?;
@@ -97,7 +97,9 @@ impl Application {
         let mut session = self.connect("READER.UNITS").await?;
         let mut handles = Vec::new();
         for queue in ["SALES", "REPORTS", DEAD_LETTER_QUEUE] {
-            handles.push(session.connection.open(named(queue), OpenOptions::INPUT_EXCLUSIVE).await?.handle);
+            handles.push(
+                session.connection.open(queue_descriptor(queue), OpenOptions::INPUT_EXCLUSIVE).await?.handle,
+            );
         }
         let gmo = Mqgmo { options: GetOptions::SYNCPOINT, ..Mqgmo::default() };
         loop {
@@ -115,7 +117,7 @@ impl Application {
             if !events.is_empty() {
                 self.finish_unit(&mut session, events).await?;
             }
-            tokio::time::sleep(moment(READ_EVERY_MS_MAX)).await;
+            tokio::time::sleep(random_duration(READ_EVERY_MS_MAX)).await;
         }
     }
 
@@ -126,7 +128,7 @@ impl Application {
         let mut connection =
             net::connect(&ConnectOptions { connect_timeout: Duration::from_secs(5), ..options }).await?;
         let options = OpenOptions::INPUT_EXCLUSIVE | OpenOptions::BROWSE | OpenOptions::OUTPUT;
-        let markers = connection.open(named(markers), options).await?.handle;
+        let markers = connection.open(queue_descriptor(markers), options).await?.handle;
         if self.is_in_doubt() {
             let (options, match_options) = (GetOptions::BROWSE_FIRST, MatchOptions::CORREL_ID);
             let gmo = Mqgmo { version: 2, options, match_options, ..Mqgmo::default() };
@@ -142,7 +144,7 @@ impl Application {
             return session.connection.back().await;
         }
         self.units.set(self.units.get() + 1);
-        session.connection.put(session.markers, self.marker(), in_unit(), Bytes::new()).await?;
+        session.connection.put(session.markers, self.marker(), syncpoint_options(), Bytes::new()).await?;
         self.in_doubt.replace(Some(events));
         session.connection.commit().await?;
         self.resolve(true);
@@ -164,7 +166,7 @@ impl Application {
     }
 
     /// Identifies a retrieved message, and checks its content.
-    fn interpret(&self, Got { md, mut data, .. }: Got) -> (usize, Event) {
+    fn interpret(&self, GetResult { md, mut data, .. }: GetResult) -> (usize, Event) {
         let header = (md.format == FormatName::DEAD_LETTER_HEADER).then(|| {
             let header =
                 Mqdlh::decode(&mut Reader::new(&data, Coding::of_header(md.encoding, md.ccsid, &data)));
@@ -180,7 +182,7 @@ impl Application {
             self.run.require(message, data == message.changed_data(), "the application got other data");
             return (number, Event::Got);
         };
-        self.run.require(message, is_whole(message, data), "the dead letter has other data");
+        self.run.require(message, is_complete_data(message, data), "the dead letter has other data");
         let destination = format!("{} {}", header.dest_q_name, header.dest_q_mgr_name);
         let named = (0..=REMOVED_DEVICE).find(|device| destination.contains(&device_name(*device)));
         // A dead letter has the address that the application used, even if an exit has redirected the
@@ -207,7 +209,7 @@ impl Application {
         let has_ids = md.correl_id.0 == correl_id && (md.msg_id.0 == id(b'M', number)) == has(R::PASS_MSG_ID);
         self.run.require(message, has_ids, "a report has the wrong MsgId or CorrelId");
         let has_data = match find_tag(data) {
-            Some((_, data)) if has(with_full_data) => is_whole(message, data),
+            Some((_, data)) if has(with_full_data) => is_complete_data(message, data),
             Some((_, data)) => {
                 has(with_data)
                     && data.len() >= message.data().len().min(100)
@@ -221,14 +223,17 @@ impl Application {
 }
 
 /// Returns `true` if `data` is the message's complete data, before or after the exits.
-fn is_whole(message: &Message, data: &[u8]) -> bool {
+fn is_complete_data(message: &Message, data: &[u8]) -> bool {
     data == message.data() || data == message.changed_data()
 }
 
 fn to_mq(message: &Message) -> (Mqod, Mqmd, Bytes) {
     let address =
         if let Route::ToDevice(device) = message.route { device_name(device) } else { "/shops".to_owned() };
-    let od = Mqod { object_q_mgr_name: "GATE1".parse().unwrap(), ..named(&format!("ORDERS%{address}")) };
+    let od = Mqod {
+        object_q_mgr_name: "GATE1".parse().unwrap(),
+        ..queue_descriptor(&format!("ORDERS%{address}"))
+    };
     let mut md = Mqmd {
         version: 2,
         report: message.report,
@@ -253,9 +258,9 @@ fn to_mq(message: &Message) -> (Mqod, Mqmd, Bytes) {
     if message.has_property {
         let mut properties = Properties::default();
         properties.set(PROPERTY, PropertyValue::Int32(message.number as i32)).unwrap();
-        let of = Described { format: md.format, encoding: md.encoding, ccsid: md.ccsid };
-        (Described { format: md.format, encoding: md.encoding, ccsid: md.ccsid }, data) =
-            mq_wire::rfh2_of(&properties, of, &data);
+        let of = DataDescription { format: md.format, encoding: md.encoding, ccsid: md.ccsid };
+        (DataDescription { format: md.format, encoding: md.encoding, ccsid: md.ccsid }, data) =
+            mq_wire::prepend_properties(&properties, of, &data);
     }
     (od, md, data)
 }
@@ -267,10 +272,10 @@ pub(super) fn id(letter: u8, number: usize) -> [u8; 24] {
     id
 }
 
-fn named(queue: &str) -> Mqod {
+fn queue_descriptor(queue: &str) -> Mqod {
     Mqod { object_name: queue.parse().unwrap(), ..Mqod::default() }
 }
 
-fn in_unit() -> Mqpmo {
+fn syncpoint_options() -> Mqpmo {
     Mqpmo { options: PutOptions::SYNCPOINT, ..Mqpmo::default() }
 }

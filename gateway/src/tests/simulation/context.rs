@@ -15,13 +15,13 @@ use turmoil::net::TcpStream;
 
 #[derive(Debug)]
 struct Context {
-    chance: StdRng,
+    rng: StdRng,
     /// The open sockets, in the order in which they were opened.
     sockets: Vec<(IpAddr, Weak<Socket>)>,
     /// The number of times each link has been broken.
-    cuts: BTreeMap<(IpAddr, IpAddr), u64>,
-    trace: Vec<Sent>,
-    aim: Option<Aim>,
+    link_breaks: BTreeMap<(IpAddr, IpAddr), u64>,
+    trace: Vec<SentBytes>,
+    trigger: Option<FaultTrigger>,
     /// The send buffer of each direction of a connection, by sender and receiver.
     buffers: BTreeMap<(SocketAddr, SocketAddr), Weak<Mutex<SendBuffer>>>,
     has_panicked: bool,
@@ -37,9 +37,9 @@ pub(super) struct SendBuffer {
 
 /// A pending fault that fires after a number of sends on a link, while the last send's bytes are in flight.
 #[derive(Debug, Clone, Copy)]
-struct Aim {
+struct FaultTrigger {
     link: (IpAddr, IpAddr),
-    at: Target,
+    target: Target,
     sends: u64,
 }
 
@@ -52,7 +52,7 @@ pub(crate) enum Target {
 }
 
 impl Target {
-    fn is(self, bytes: &[u8]) -> bool {
+    fn matches(self, bytes: &[u8]) -> bool {
         let commits = [SegmentType::MQCMIT, SegmentType::MQCMIT_REPLY];
         // The type is the tenth byte of a segment header.
         let kind = bytes.get(9).filter(|_| bytes.starts_with(b"TSH"));
@@ -65,7 +65,7 @@ pub(super) type Socket = Mutex<Option<TcpStream>>;
 
 /// A trace entry for one write to a socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Sent {
+pub(crate) struct SentBytes {
     pub(crate) at: Duration,
     pub(crate) from: SocketAddr,
     pub(crate) to: SocketAddr,
@@ -84,11 +84,11 @@ pub(crate) struct Guard(());
 impl Guard {
     pub(crate) fn begin(seed: u64) -> Self {
         let context = Context {
-            chance: StdRng::seed_from_u64(seed),
+            rng: StdRng::seed_from_u64(seed),
             sockets: Vec::new(),
-            cuts: BTreeMap::new(),
+            link_breaks: BTreeMap::new(),
             trace: Vec::new(),
-            aim: None,
+            trigger: None,
             buffers: BTreeMap::new(),
             has_panicked: false,
         };
@@ -97,8 +97,8 @@ impl Guard {
     }
 
     /// Takes the trace of all writes.
-    pub(crate) fn trace(&self) -> Vec<Sent> {
-        with(|context| std::mem::take(&mut context.trace)).unwrap_or_default()
+    pub(crate) fn trace(&self) -> Vec<SentBytes> {
+        with_context(|context| std::mem::take(&mut context.trace)).unwrap_or_default()
     }
 }
 
@@ -108,37 +108,37 @@ impl Drop for Guard {
     }
 }
 
-fn with<T>(f: impl FnOnce(&mut Context) -> T) -> Option<T> {
+fn with_context<T>(f: impl FnOnce(&mut Context) -> T) -> Option<T> {
     CONTEXT.with(|current| current.borrow_mut().as_mut().map(f))
 }
 
 /// Returns a random number below `sides`.
-pub(crate) fn roll(sides: u64) -> u64 {
-    with(|context| context.chance.random_range(0..sides)).unwrap_or_default()
+pub(crate) fn random_below(sides: u64) -> u64 {
+    with_context(|context| context.rng.random_range(0..sides)).unwrap_or_default()
 }
 
 /// Returns `true` with this probability in percent.
 pub(super) fn chance(percent: u64) -> bool {
-    roll(100) < percent
+    random_below(100) < percent
 }
 
 pub(super) fn pick<T: Copy>(choices: &[T]) -> T {
-    choices[roll(choices.len() as u64) as usize]
+    choices[random_below(choices.len() as u64) as usize]
 }
 
 /// Returns a random duration of up to `milliseconds_max`.
-pub(crate) fn moment(milliseconds_max: u64) -> Duration {
-    Duration::from_micros(roll(milliseconds_max * 1000 + 1))
+pub(crate) fn random_duration(milliseconds_max: u64) -> Duration {
+    Duration::from_micros(random_below(milliseconds_max * 1000 + 1))
 }
 
 /// Fills `bytes` from the seeded generator. Returns `false` outside a simulation.
 pub(crate) fn random(bytes: &mut [u8]) -> bool {
-    with(|context| context.chance.fill_bytes(bytes)).is_some()
+    with_context(|context| context.rng.fill_bytes(bytes)).is_some()
 }
 
 /// Registers a host's newly opened socket.
-pub(super) fn opened(host: IpAddr, socket: &Arc<Socket>) {
-    with(|context| {
+pub(super) fn register_socket(host: IpAddr, socket: &Arc<Socket>) {
+    with_context(|context| {
         context.sockets.retain(|(_, socket)| socket.strong_count() > 0);
         context.sockets.push((host, Arc::downgrade(socket)));
     });
@@ -152,16 +152,16 @@ pub(super) fn send_buffer(from: SocketAddr, to: SocketAddr) -> Arc<Mutex<SendBuf
         context.buffers.insert((from, to), Arc::downgrade(&buffer));
         buffer
     };
-    with(shared).unwrap_or_default()
+    with_context(shared).unwrap_or_default()
 }
 
 /// Records that a task has panicked, because its runtime would hide the panic.
 pub(super) fn set_panicked() {
-    with(|context| context.has_panicked = true);
+    with_context(|context| context.has_panicked = true);
 }
 
 pub(super) fn take_panic() -> bool {
-    with(|context| std::mem::take(&mut context.has_panicked)).unwrap_or_default()
+    with_context(|context| std::mem::take(&mut context.has_panicked)).unwrap_or_default()
 }
 
 /// Returns a host's sockets, in the order in which they were opened.
@@ -170,42 +170,43 @@ pub(super) fn sockets(host: IpAddr) -> Vec<Arc<Socket>> {
         let of_host = context.sockets.iter().filter(|(local, _)| *local == host);
         of_host.filter_map(|(_, socket)| socket.upgrade()).collect()
     };
-    with(of_host).unwrap_or_default()
+    with_context(of_host).unwrap_or_default()
 }
 
 /// Records that a link was broken. Its existing connections no longer work, but neither end is notified.
-pub(crate) fn cut(a: IpAddr, b: IpAddr) {
-    with(|context| *context.cuts.entry(link(a, b)).or_default() += 1);
+pub(crate) fn record_link_break(a: IpAddr, b: IpAddr) {
+    with_context(|context| *context.link_breaks.entry(link(a, b)).or_default() += 1);
 }
 
 /// Returns the number of times a link has been broken.
-pub(super) fn cuts(a: IpAddr, b: IpAddr) -> u64 {
-    with(|context| context.cuts.get(&link(a, b)).copied()).flatten().unwrap_or_default()
+pub(super) fn link_break_count(a: IpAddr, b: IpAddr) -> u64 {
+    with_context(|context| context.link_breaks.get(&link(a, b)).copied()).flatten().unwrap_or_default()
 }
 
 /// Arms the next fault to fire after `sends` matching sends on a link.
-pub(crate) fn aim(a: IpAddr, b: IpAddr, at: Target, sends: u64) {
-    with(|context| context.aim = Some(Aim { link: link(a, b), at, sends }));
+pub(crate) fn arm_trigger(a: IpAddr, b: IpAddr, target: Target, sends: u64) {
+    with_context(|context| context.trigger = Some(FaultTrigger { link: link(a, b), target, sends }));
 }
 
 /// Returns `true`, once, when the armed fault is due.
-pub(crate) fn hits() -> bool {
-    with(|context| context.aim.take_if(|aim| aim.sends == 0).is_some()).unwrap_or_default()
+pub(crate) fn take_due_trigger() -> bool {
+    with_context(|context| context.trigger.take_if(|aim| aim.sends == 0).is_some()).unwrap_or_default()
 }
 
 fn link(a: IpAddr, b: IpAddr) -> (IpAddr, IpAddr) {
     (a.min(b), a.max(b))
 }
 
-pub(super) fn sent(from: SocketAddr, to: SocketAddr, bytes: &[u8]) {
+pub(super) fn record_send(from: SocketAddr, to: SocketAddr, bytes: &[u8]) {
     let at = turmoil::sim_elapsed().unwrap_or_default();
     // The Date header of an HTTP response has the real time.
     let checksum = if from.port() == super::host::HTTP_PORT { 0 } else { crc32fast::hash(bytes) };
-    let sent = Sent { at, from, to, length: bytes.len(), checksum };
-    with(|context| {
+    let sent = SentBytes { at, from, to, length: bytes.len(), checksum };
+    with_context(|context| {
         context.trace.push(sent);
-        let on_link = |aim: &&mut Aim| aim.link == link(from.ip(), to.ip()) && aim.at.is(bytes);
-        if let Some(aim) = context.aim.as_mut().filter(on_link) {
+        let on_link =
+            |aim: &&mut FaultTrigger| aim.link == link(from.ip(), to.ip()) && aim.target.matches(bytes);
+        if let Some(aim) = context.trigger.as_mut().filter(on_link) {
             aim.sends = aim.sends.saturating_sub(1);
         }
     });

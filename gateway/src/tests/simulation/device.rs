@@ -15,7 +15,7 @@ use bytes::BytesMut;
 use mq_wire::Reason;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::context::{chance, moment};
+use super::context::{chance, random_duration};
 use super::feature::Feature;
 use super::history::Event;
 use super::net::Stream;
@@ -59,17 +59,17 @@ impl Device {
     }
 
     /// Runs until the host crashes.
-    pub(super) async fn live(self: Rc<Self>) {
+    pub(super) async fn run_forever(self: Rc<Self>) {
         let device = &*self;
         let main_protocol = async {
-            match self.plan().protocol {
-                Protocol::Native => native::live(device).await,
+            match self.config().protocol {
+                Protocol::Native => native::run_forever(device).await,
                 Protocol::Mqtt(client) => self.reconnect(|| mqtt::connect(device, client)).await,
                 Protocol::Http => self.reconnect(|| http::receive(device)).await,
             }
         };
         let second_receiver = async {
-            if self.plan().has_two_receivers() {
+            if self.config().has_two_receivers() {
                 self.reconnect(|| http::receive(device)).await;
             }
         };
@@ -80,20 +80,20 @@ impl Device {
         device_name(self.index)
     }
 
-    fn plan(&self) -> scenario::Device {
+    fn config(&self) -> scenario::Device {
         self.run.scenario.devices[self.index]
     }
 
     async fn reconnect<F: Future<Output = io::Result<()>>>(&self, connection: impl Fn() -> F) {
         loop {
-            self.stay_online(connection()).await;
+            self.run_connection_then_pause(connection()).await;
         }
     }
 
     /// Runs a connection until it fails or the device goes offline, and then waits before the next reconnect.
-    async fn stay_online(&self, connection: impl Future<Output = io::Result<()>>) {
+    async fn run_connection_then_pause(&self, connection: impl Future<Output = io::Result<()>>) {
         let goes_offline = async {
-            tokio::time::sleep(moment(ONLINE_MS_MAX)).await;
+            tokio::time::sleep(random_duration(ONLINE_MS_MAX)).await;
             if self.run.faults_have_stopped() || chance(30) {
                 std::future::pending::<()>().await;
             }
@@ -106,7 +106,7 @@ impl Device {
             }
             () = goes_offline => OFFLINE_MS_MAX,
         };
-        tokio::time::sleep(moment(pause_ms_max)).await;
+        tokio::time::sleep(random_duration(pause_ms_max)).await;
     }
 
     /// Returns this device's puts over HTTP, or those over its other protocol.
@@ -117,7 +117,7 @@ impl Device {
     }
 
     /// Checks a message that has arrived, and decides what to do with it. Fails if the firmware crashes.
-    fn read(&self, arrival: &Arrival<'_>) -> io::Result<(usize, Reaction)> {
+    fn handle_arrival(&self, arrival: &Arrival<'_>) -> io::Result<(usize, Reaction)> {
         let (run, device) = (&self.run, self.index);
         let (number, _) = find_tag(arrival.data).expect("every message has a tag");
         let message = &run.scenario.messages[number];
@@ -141,23 +141,23 @@ impl Device {
         let reaction = match message.reaction {
             Reaction::Crash => return Err(io::Error::other("the firmware crashed")),
             Reaction::Release(times) if earlier >= times as usize => Reaction::Store,
-            reaction if self.plan().can_refuse() => reaction,
+            reaction if self.config().can_refuse() => reaction,
             _ => Reaction::Store,
         };
         Ok((number, reaction))
     }
 
-    fn stored(&self, message: usize) {
+    fn record_stored(&self, message: usize) {
         self.run.record(message, Event::Stored { device: self.index });
     }
 
-    fn put_decided(&self, message: usize, is_accepted: bool) {
+    fn record_put_outcome(&self, message: usize, is_accepted: bool) {
         self.run.record(message, if is_accepted { Event::Accepted } else { Event::Refused });
     }
 }
 
 /// Returns the queue to which a device puts a message.
-fn queue_of(message: &Message) -> &'static str {
+fn destination_queue(message: &Message) -> &'static str {
     if matches!(message.route, Route::FromDevice { to_unknown_queue: true, .. }) {
         "UNKNOWN"
     } else {
@@ -176,7 +176,7 @@ struct Link {
 impl Link {
     async fn connect(device: &Device, port: u16) -> io::Result<Self> {
         let stream = tokio::time::timeout(CONNECT_TIMEOUT, Stream::connect("gateway", port)).await??;
-        Ok(Self { stream, input: BytesMut::new(), rate: device.plan().link_rate, next_read: now() })
+        Ok(Self { stream, input: BytesMut::new(), rate: device.config().link_rate, next_read: now() })
     }
 
     /// Appends to the input. Cancel safe.

@@ -35,13 +35,13 @@ pub(super) fn final_action(message: &Message) -> UndeliveredAction {
 struct Scripted(Arc<Run>);
 
 impl Scripted {
-    fn planned(&self, message: &ExitMessage) -> &Message {
+    fn planned_message(&self, message: &ExitMessage) -> &Message {
         &self.0.scenario.messages[find_tag(message.bytes()).expect("every message has a tag").0]
     }
 
     /// Returns `true`, and records the event, if the exit is to stop the message. It stops the first
     /// `attempts` attempts, but none after `REPAIRED_AT`.
-    fn stops(&self, message: &Message, attempts: u32) -> bool {
+    fn should_stop(&self, message: &Message, attempts: u32) -> bool {
         let earlier = self
             .0
             .history()
@@ -63,18 +63,18 @@ impl ReceiveExit for Scripted {
         _: &mut ExitContext,
         message: &mut ExitMessage,
     ) -> Result<ExitResponse, ExitError> {
-        let (planned, limit) = (self.planned(message), Duration::from_millis(EXIT_TIME_LIMIT_MS));
+        let (planned, limit) = (self.planned_message(message), Duration::from_millis(EXIT_TIME_LIMIT_MS));
         match planned.exit {
-            ExitAction::Refuse(attempts) if self.stops(planned, attempts) => {
+            ExitAction::Refuse(attempts) if self.should_stop(planned, attempts) => {
                 return Ok(ExitResponse::suppress("scripted refusal"));
             }
-            ExitAction::Fail(attempts) if self.stops(planned, attempts) => {
+            ExitAction::Fail(attempts) if self.should_stop(planned, attempts) => {
                 return Err(ExitError::failed("scripted failure"));
             }
-            ExitAction::StopSource(attempts) if self.stops(planned, attempts) => {
+            ExitAction::StopSource(attempts) if self.should_stop(planned, attempts) => {
                 return Ok(ExitResponse::CloseChannel);
             }
-            ExitAction::Stall(attempts) if self.stops(planned, attempts) => {
+            ExitAction::Stall(attempts) if self.should_stop(planned, attempts) => {
                 tokio::time::sleep(2 * limit).await;
             }
             ExitAction::Delay => tokio::time::sleep(limit / 2).await,
@@ -95,7 +95,7 @@ impl ReceiveExit for Scripted {
 #[async_trait]
 impl UndeliveredRule for Scripted {
     async fn decide(&self, undelivered: &UndeliveredMessage) -> Result<UndeliveredAction, ExitError> {
-        let message = self.planned(&undelivered.message);
+        let message = self.planned_message(&undelivered.message);
         let retries = message.number % 2 == 1 && undelivered.attempt < 3;
         Ok(if retries { UndeliveredAction::Retry(Duration::from_millis(300)) } else { final_action(message) })
     }

@@ -10,10 +10,10 @@ use super::operator::Operator;
 use super::run::Run;
 use super::scenario::service_config;
 use super::{context, exits};
-use crate::core::Announcer;
-use crate::core::tests::faulty::{Disk, Faulty};
+use crate::core::DurabilityNotifier;
+use crate::core::tests::faulty::{Disk, FaultyStore};
 use crate::net;
-use crate::service::{Invocation, Service, Sockets, core_on, start_chain, undelivered_rule};
+use crate::service::{Invocation, Service, Sockets, start_chain, start_core_with_store, undelivered_rule};
 use crate::settings::{Config, Overrides};
 
 pub(super) const MQ_PORT: u16 = 1414;
@@ -38,7 +38,7 @@ pub(super) struct Host {
 
 impl Host {
     pub(super) fn new(name: &'static str, run: &Arc<Run>, parent: &Path) -> Self {
-        let (folder, disk) = (parent.join(name), Arc::new(Disk::new(Announcer::new().0)));
+        let (folder, disk) = (parent.join(name), Arc::new(Disk::new(DurabilityNotifier::new().0)));
         std::fs::create_dir(&folder).unwrap();
         std::fs::write(folder.join("queues.mqsc"), QUEUES).unwrap();
         run.history().watch(name, Arc::clone(&disk));
@@ -77,10 +77,10 @@ impl Host {
     async fn run_service(&self) -> turmoil::Result {
         let (file, overrides) = (self.config_file(), Overrides::default());
         let config = Arc::new(Config::load(Some(&file), &overrides)?);
-        let (announcer, durable) = Announcer::new();
-        let (store, recovered) = Faulty::start(&self.disk, Arc::clone(&announcer));
+        let (announcer, durable) = DurabilityNotifier::new();
+        let (store, recovered) = FaultyStore::start(&self.disk, Arc::clone(&announcer));
         tokio::spawn(sync(Arc::clone(&self.disk)));
-        let (core, parts) = core_on(
+        let (core, parts) = start_core_with_store(
             &config,
             qmgr::ExitNames::default(),
             Box::new(store),
@@ -104,14 +104,14 @@ impl Host {
         let mut service = Service::new(&config, parts, Arc::new(chain), Arc::new(rule), invocation, sockets)?;
         let core = tokio::spawn(core.serve());
         service.start(&config).await?;
-        service.serving(true);
+        service.set_serving(true);
         let (admin, tasks) = service.controls();
         let operator = Operator { host: self, admin };
         tokio::select! {
             biased;
             ended = core => Err(ended?.err().map_or_else(|| "the core stopped".into(), Into::into)),
             failure = tasks.failure() => Err(failure.into()),
-            never = operator.work() => match never {},
+            never = operator.run() => match never {},
         }
     }
 }
@@ -121,8 +121,8 @@ async fn sync(disk: Arc<Disk>) {
     loop {
         disk.submitted().await;
         loop {
-            let longest = if context::roll(3) == 0 { SLOW_SYNC_MS_MAX } else { SYNC_MS_MAX };
-            tokio::time::sleep(context::moment(longest)).await;
+            let longest = if context::random_below(3) == 0 { SLOW_SYNC_MS_MAX } else { SYNC_MS_MAX };
+            tokio::time::sleep(context::random_duration(longest)).await;
             if !disk.sync() {
                 break;
             }

@@ -74,16 +74,16 @@ pub(super) fn check(scenario: &Scenario, history: &[Entry], counters: Counters) 
     let observed: Vec<_> = observed.collect();
     // A run that has stopped early has messages without an outcome.
     if observed.is_empty() {
-        model.check_puts_of_devices();
+        model.check_device_puts();
         model.check_outcomes(counters);
     }
     [observed, model.violations].concat()
 }
 
 impl Model<'_> {
-    fn require(&mut self, message: &Message, condition: bool, otherwise: impl Into<String>) {
+    fn require(&mut self, message: &Message, condition: bool, text: impl Into<String>) {
         if !condition {
-            self.violations.push(Violation { messages: vec![message.number], text: otherwise.into() });
+            self.violations.push(Violation { messages: vec![message.number], text: text.into() });
         }
     }
 
@@ -129,7 +129,7 @@ impl Model<'_> {
         }
     }
 
-    fn check_puts_of_devices(&mut self) {
+    fn check_device_puts(&mut self) {
         for message in &self.scenario.messages {
             let Route::FromDevice { device, over_http, to_unknown_queue } = message.route else { continue };
             let guarantee = if over_http { Guarantee::ExactlyOnce } else { self.guarantee(device) };

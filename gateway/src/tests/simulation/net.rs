@@ -1,5 +1,5 @@
 //! Simulated sockets with the interface of real ones. A broken link gives no error until a keepalive probe
-//! detects it, as in a real kernel ([`PROBE_EVERY`]).
+//! detects it, as in a real kernel ([`PROBE_INTERVAL`]).
 
 use std::fmt;
 use std::future::poll_fn;
@@ -23,7 +23,7 @@ use super::host::{HTTP_PORT, MQTT_PORT, NATIVE_PORT};
 use crate::clock;
 
 /// The interval between keepalive probes. A real socket starts probing after a minute.
-const PROBE_EVERY: Duration = Duration::from_secs(5);
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The number of bytes that the gateway can write to a device before the device must read.
 const SEND_BUFFER_BYTES: usize = 24 << 10;
@@ -33,7 +33,7 @@ pub(crate) async fn connect(options: &ConnectOptions) -> Result<Connection, Clie
     let connecting = Stream::connect(&options.host, options.port);
     let connected = tokio::time::timeout(options.connect_timeout, connecting).await;
     match connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
-        Ok(stream) => Connection::over(stream, options).await,
+        Ok(stream) => Connection::from_transport(stream, options).await,
         Err(source) => {
             Err(ClientError::Unreachable { host: options.host.clone(), port: options.port, source })
         }
@@ -49,7 +49,7 @@ pub(crate) struct Kernel {
 }
 
 impl Kernel {
-    pub(crate) fn of(host: &str) -> Self {
+    pub(crate) fn for_host(host: &str) -> Self {
         Self { host: host.to_owned(), killed: Notify::new() }
     }
 
@@ -72,14 +72,14 @@ impl Kernel {
         let kernel = Rc::clone(&self);
         tokio::task::spawn_local(async move {
             kernel.killed.notified().await;
-            kernel.hang_up();
+            kernel.close_sockets();
         });
         let outcome = software.await;
-        self.hang_up();
+        self.close_sockets();
         outcome
     }
 
-    fn hang_up(&self) {
+    fn close_sockets(&self) {
         for socket in context::sockets(turmoil::lookup(self.host.as_str())) {
             drop(socket.lock().unwrap_or_else(PoisonError::into_inner).take());
         }
@@ -117,7 +117,7 @@ pub(crate) struct Stream {
     local: SocketAddr,
     peer: SocketAddr,
     /// The number of times the link had been broken when this socket connected.
-    cuts: u64,
+    link_breaks: u64,
     probe: Pin<Box<Sleep>>,
     outgoing: Arc<Mutex<SendBuffer>>,
     incoming: Arc<Mutex<SendBuffer>>,
@@ -136,12 +136,12 @@ impl Drop for Stream {
 impl Stream {
     fn new(socket: TcpStream) -> io::Result<Self> {
         let (local, peer) = (socket.local_addr()?, socket.peer_addr()?);
-        let cuts = context::cuts(local.ip(), peer.ip());
+        let link_breaks = context::link_break_count(local.ip(), peer.ip());
         let socket = Arc::new(Mutex::new(Some(socket)));
-        context::opened(local.ip(), &socket);
+        context::register_socket(local.ip(), &socket);
         let (outgoing, incoming) = (context::send_buffer(local, peer), context::send_buffer(peer, local));
-        let probe = Box::pin(tokio::time::sleep(PROBE_EVERY));
-        Ok(Self { socket, local, peer, cuts, probe, outgoing, incoming })
+        let probe = Box::pin(tokio::time::sleep(PROBE_INTERVAL));
+        Ok(Self { socket, local, peer, link_breaks, probe, outgoing, incoming })
     }
 
     /// Returns how many bytes fit into the send buffer. If none do, the waker is woken when that changes.
@@ -157,13 +157,13 @@ impl Stream {
     }
 
     /// Returns `true` if the peer has read everything, so that its close is not a reset.
-    pub(crate) fn was_read_to_the_end(&self) -> bool {
+    pub(crate) fn peer_read_all_output(&self) -> bool {
         self.outgoing.lock().unwrap().bytes == 0
     }
 
     fn count_written(&self, bytes: &[u8]) {
         self.outgoing.lock().unwrap().bytes += bytes.len();
-        context::sent(self.local, self.peer, bytes);
+        context::record_send(self.local, self.peer, bytes);
     }
 
     fn count_read(&self, bytes: usize) {
@@ -183,7 +183,7 @@ impl Stream {
 
     fn poll_ready(&mut self, interest: Interest, cx: &mut Context<'_>) -> Poll<io::Result<Ready>> {
         self.probe(cx)?;
-        self.with(|socket| {
+        self.with_socket(|socket| {
             let mut ready = Ready::EMPTY;
             let mut byte = [0];
             // An error also counts as readable, and is returned by the read.
@@ -202,7 +202,7 @@ impl Stream {
     }
 
     /// Runs `f` on the socket. Fails if the kernel has closed it.
-    fn with<T>(&self, f: impl FnOnce(&mut TcpStream) -> io::Result<T>) -> io::Result<T> {
+    fn with_socket<T>(&self, f: impl FnOnce(&mut TcpStream) -> io::Result<T>) -> io::Result<T> {
         let mut socket = self.socket.lock().unwrap_or_else(PoisonError::into_inner);
         f(socket.as_mut().ok_or(io::ErrorKind::BrokenPipe)?)
     }
@@ -211,7 +211,7 @@ impl Stream {
         let mut piece = [0; 4096];
         let mut read = ReadBuf::new(&mut piece);
         let cx = &mut Context::from_waker(Waker::noop());
-        match self.with(|socket| Ok(Pin::new(socket).poll_read(cx, &mut read)))? {
+        match self.with_socket(|socket| Ok(Pin::new(socket).poll_read(cx, &mut read)))? {
             Poll::Pending => return Err(io::ErrorKind::WouldBlock.into()),
             Poll::Ready(outcome) => outcome?,
         }
@@ -225,7 +225,7 @@ impl Stream {
         if capacity == 0 {
             return Err(io::ErrorKind::WouldBlock.into());
         }
-        let written = self.with(|socket| socket.try_write(&bytes[..bytes.len().min(capacity)]))?;
+        let written = self.with_socket(|socket| socket.try_write(&bytes[..bytes.len().min(capacity)]))?;
         self.count_written(&bytes[..written]);
         Ok(written)
     }
@@ -237,10 +237,10 @@ impl Stream {
     /// Runs the keepalive probes that are due, and fails if they find the link broken.
     fn probe(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         while self.probe.as_mut().poll(cx).is_ready() {
-            if context::cuts(self.local.ip(), self.peer.ip()) > self.cuts {
+            if context::link_break_count(self.local.ip(), self.peer.ip()) > self.link_breaks {
                 return Err(io::Error::new(io::ErrorKind::TimedOut, "no probe was answered"));
             }
-            self.probe.as_mut().reset((clock::now().instant + PROBE_EVERY).into());
+            self.probe.as_mut().reset((clock::now().instant + PROBE_INTERVAL).into());
         }
         Ok(())
     }
@@ -254,7 +254,7 @@ impl AsyncRead for Stream {
     ) -> Poll<io::Result<()>> {
         self.probe(cx)?;
         let before = buf.filled().len();
-        ready!(self.with(|socket| Ok(Pin::new(socket).poll_read(cx, buf)))?)?;
+        ready!(self.with_socket(|socket| Ok(Pin::new(socket).poll_read(cx, buf)))?)?;
         self.count_read(buf.filled().len() - before);
         Poll::Ready(Ok(()))
     }
@@ -268,16 +268,16 @@ impl AsyncWrite for Stream {
             return Poll::Pending;
         }
         let bytes = &bytes[..bytes.len().min(capacity)];
-        let written = ready!(self.with(|socket| Ok(Pin::new(socket).poll_write(cx, bytes)))?)?;
+        let written = ready!(self.with_socket(|socket| Ok(Pin::new(socket).poll_write(cx, bytes)))?)?;
         self.count_written(&bytes[..written]);
         Poll::Ready(Ok(written))
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.with(|socket| Ok(Pin::new(socket).poll_flush(cx)))?
+        self.with_socket(|socket| Ok(Pin::new(socket).poll_flush(cx)))?
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.with(|socket| Ok(Pin::new(socket).poll_shutdown(cx)))?
+        self.with_socket(|socket| Ok(Pin::new(socket).poll_shutdown(cx)))?
     }
 }

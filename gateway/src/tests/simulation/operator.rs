@@ -6,14 +6,14 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::context::{chance, moment, pick, roll};
+use super::context::{chance, pick, random_below, random_duration};
 use super::feature::Feature::*;
 use super::history::Event;
 use super::host::Host;
 use super::run::Status;
 use super::scenario::{REMOVED_DEVICE, UNKNOWN_DEVICE, device_name};
 use crate::admin::AdminBackend;
-use crate::audit::Who;
+use crate::audit::Actor;
 use crate::report::{DeviceQuery, Intake, MessageQuery, Operation, ParkAct, RemoveMode, SourceAct};
 
 pub(super) const DEAD_LETTER_QUEUE: &str = "DEV.DEAD.LETTER.QUEUE";
@@ -26,14 +26,14 @@ pub(super) struct Operator<'a> {
 }
 
 impl Operator<'_> {
-    pub(super) async fn work(&self) -> Infallible {
+    pub(super) async fn run(&self) -> Infallible {
         let run = &self.host.run;
         while !run.faults_have_stopped() {
             self.block_or_unblock_queues().await;
             if self.host.is_gateway() {
                 self.act_at_random().await;
             }
-            tokio::time::sleep(moment(ACTION_EVERY_MS_MAX)).await;
+            tokio::time::sleep(random_duration(ACTION_EVERY_MS_MAX)).await;
         }
         for queue in ["REPORTS", "SALES", DEAD_LETTER_QUEUE] {
             while !self.alter(queue, UNBLOCKED).await {
@@ -43,7 +43,7 @@ impl Operator<'_> {
         loop {
             if let Some(status) = self.read_status().await {
                 if self.host.is_gateway() {
-                    self.remove_obstacles(&status).await;
+                    self.fix_reported_problems(&status).await;
                 }
                 run.status.lock().unwrap().insert(self.host.name, status);
             }
@@ -71,7 +71,7 @@ impl Operator<'_> {
     async fn act_at_random(&self) {
         let (run, scenario) = (&self.host.run, &self.host.run.scenario);
         if scenario.has(Reloads) && chance(30) {
-            self.reload(Some(roll(2) as usize)).await;
+            self.reload(Some(random_below(2) as usize)).await;
         }
         if scenario.has(UnknownDevice) && chance(5) {
             self.operate(Operation::AddDevice { device: device_name(UNKNOWN_DEVICE) }).await;
@@ -89,9 +89,9 @@ impl Operator<'_> {
         if !scenario.has(OperatorActions) {
             return;
         }
-        let index = roll(scenario.devices.len() as u64) as usize;
+        let index = random_below(scenario.devices.len() as u64) as usize;
         let device = device_name(index);
-        let operation = match roll(16) {
+        let operation = match random_below(16) {
             0..=1 => Operation::PauseDevice { device },
             2..=4 => Operation::ResumeDevice { device },
             5 => Operation::DisableDevice { device, intake: Intake::Keep },
@@ -132,7 +132,7 @@ impl Operator<'_> {
         Some(Status { at, report, health, diagnoses })
     }
 
-    async fn remove_obstacles(&self, status: &Status) {
+    async fn fix_reported_problems(&self, status: &Status) {
         let is_named =
             |reason: &String| status.report.problems.iter().any(|problem| problem.contains(reason));
         let halted =
@@ -195,7 +195,7 @@ impl Operator<'_> {
     async fn alter(&self, queue: &str, attributes: &str) -> bool {
         let command = format!("ALTER QLOCAL({queue}) {attributes}");
         self.host.run.note(Event::Note(format!("{}: {command}", self.host.name)));
-        let answer = self.admin.mqsc(&command.as_str().into(), Who::named("token", "operator")).await;
-        answer.is_ok_and(|answer| !answer.failed)
+        let response = self.admin.mqsc(&command.as_str().into(), Actor::named("token", "operator")).await;
+        response.is_ok_and(|response| !response.failed)
     }
 }

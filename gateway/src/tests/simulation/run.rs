@@ -56,9 +56,9 @@ impl Run {
     }
 
     /// Records a violation unless the condition holds.
-    pub(super) fn require(&self, message: &Message, condition: bool, otherwise: &str) {
+    pub(super) fn require(&self, message: &Message, condition: bool, text: &str) {
         if !condition {
-            self.record(message.number, Event::Violation(otherwise.to_owned()));
+            self.record(message.number, Event::Violation(text.to_owned()));
         }
     }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::Path;
 
-use super::context::{chance, pick, roll};
+use super::context::{chance, pick, random_below};
 use super::feature::Feature::{self, *};
 use super::workload::{self, Message};
 
@@ -34,7 +34,7 @@ pub(super) enum Protocol {
 
 /// How a native or MQTT device uses HTTP as a second protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum AlsoHttp {
+pub(super) enum SecondaryHttp {
     No,
     Puts,
     PutsAndReceives,
@@ -58,7 +58,7 @@ pub(super) enum Session {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Device {
     pub(super) protocol: Protocol,
-    pub(super) also_http: AlsoHttp,
+    pub(super) also_http: SecondaryHttp,
     /// The download rate in bytes per second, if the link is slow.
     pub(super) link_rate: Option<u64>,
 }
@@ -72,7 +72,7 @@ impl Device {
     }
 
     pub(super) fn has_two_receivers(&self) -> bool {
-        self.also_http == AlsoHttp::PutsAndReceives
+        self.also_http == SecondaryHttp::PutsAndReceives
     }
 
     /// Returns `true` if the device's main protocol lets it reject or release a message.
@@ -209,22 +209,22 @@ impl Scenario {
             let sessions = [Session::Persistent, Session::Persistent, Session::Clean, Session::Expiring];
             let session = pick(&sessions[..3 + usize::from(is_v5)]);
             let client = MqttClient { is_v5, qos: pick(&[0, 1, 1, 2, 2, 2]), session };
-            let (protocol, feature) = match roll(8) {
+            let (protocol, feature) = match random_below(8) {
                 0..=2 => (Protocol::Native, Native),
                 3..=6 => (Protocol::Mqtt(client), Mqtt),
                 _ => (Protocol::Http, Http),
             };
             self.features.insert(feature);
-            let also_http = match roll(10) {
-                _ if feature == Http => AlsoHttp::No,
-                0 => AlsoHttp::Puts,
-                1 => AlsoHttp::PutsAndReceives,
-                _ => AlsoHttp::No,
+            let also_http = match random_below(10) {
+                _ if feature == Http => SecondaryHttp::No,
+                0 => SecondaryHttp::Puts,
+                1 => SecondaryHttp::PutsAndReceives,
+                _ => SecondaryHttp::No,
             };
-            if also_http != AlsoHttp::No {
+            if also_http != SecondaryHttp::No {
                 self.features
                     .extend([TwoProtocols, if feature == Mqtt { MqttAndHttp } else { NativeAndHttp }]);
-                self.features.extend((also_http == AlsoHttp::PutsAndReceives).then_some(TwoReceivers));
+                self.features.extend((also_http == SecondaryHttp::PutsAndReceives).then_some(TwoReceivers));
             }
             if feature == Mqtt {
                 self.features.extend([
@@ -237,7 +237,7 @@ impl Scenario {
             self.devices.push(Device {
                 protocol,
                 also_http,
-                link_rate: is_slow.then(|| 2_000 + roll(6_000)),
+                link_rate: is_slow.then(|| 2_000 + random_below(6_000)),
             });
         }
     }
@@ -257,7 +257,7 @@ impl Scenario {
              time_limit_ms = {EXIT_TIME_LIMIT_MS}\non_failure = '{}'\n\
              [mqtt]\nack_seconds_max = 8\n",
             self.has(LocalSource),
-            1 + roll(3),
+            1 + random_below(3),
             pick(&["dead-letter", "dead-letter", "pass", "stop"]),
         );
         if self.has(ByteRate) {
@@ -296,7 +296,7 @@ impl Scenario {
             self.features.insert(feature);
             set(format!("when_full = '{policy}'"));
             set(if chance(70) {
-                format!("messages_max = {}", 1 + roll(4))
+                format!("messages_max = {}", 1 + random_below(4))
             } else {
                 format!("bytes_max = {}", pick(&[1_500, 45_000]))
             });
@@ -305,7 +305,7 @@ impl Scenario {
             // Keep the byte limit above the largest message, which would otherwise wait forever, as `status`
             // reports.
             set(if self.has(BodyFiles) || chance(70) {
-                format!("total_messages_max = {}", 2 + roll(10))
+                format!("total_messages_max = {}", 2 + random_below(10))
             } else {
                 format!("total_bytes_max = {}", if self.has(LargeMessages) { 50_000 } else { 4_000 })
             });
@@ -314,10 +314,10 @@ impl Scenario {
             set(format!("age_seconds_max = {AGE_SECONDS_MAX}"));
         }
         if self.has(InDoubtLimit) {
-            set(format!("in_doubt_seconds_max = {}", 3 + roll(10)));
+            set(format!("in_doubt_seconds_max = {}", 3 + random_below(10)));
         }
         if self.has(ClassLimit) {
-            limits.class = format!("total_messages_max = {}\n", 2 + roll(6));
+            limits.class = format!("total_messages_max = {}\n", 2 + random_below(6));
         }
         limits.park = format!("messages_max = {}\n", pick(&[0, 2, 1_000, 1_000]));
         limits

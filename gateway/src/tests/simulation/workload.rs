@@ -5,9 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use mq_wire::ReportOptions;
 
-use super::context::{chance, moment, pick, roll};
+use super::context::{chance, pick, random_below, random_duration};
 use super::feature::Feature::*;
-use super::scenario::{AlsoHttp, MEMBERS, Protocol, REMOVED_DEVICE, Scenario};
+use super::scenario::{MEMBERS, Protocol, REMOVED_DEVICE, Scenario, SecondaryHttp};
 use super::world::FAULT_PERIOD;
 
 const TAG: &[u8] = b"<message ";
@@ -116,19 +116,19 @@ pub(super) fn find_tag(bytes: &[u8]) -> Option<(usize, &[u8])> {
 pub(super) fn generate(scenario: &Scenario) -> Vec<Message> {
     let mut messages: Vec<Message> = Vec::new();
     // Bursts put several messages for one device into one batch.
-    for _ in 0..8 + roll(12) {
-        let (due, favourite) = (moment(FAULT_PERIOD.as_millis() as u64), recipient(scenario));
-        for _ in 0..=roll(8) {
+    for _ in 0..8 + random_below(12) {
+        let (due, favourite) = (random_duration(FAULT_PERIOD.as_millis() as u64), recipient(scenario));
+        for _ in 0..=random_below(8) {
             let route = if chance(60) { favourite } else { recipient(scenario) };
             messages.push(Message { route, due, ..to_device(scenario) });
         }
     }
     for (device, plan) in scenario.devices.iter().enumerate() {
-        for _ in 0..roll(4) {
-            let due = moment(FAULT_PERIOD.as_millis() as u64);
-            for _ in 0..=roll(3) {
+        for _ in 0..random_below(4) {
+            let due = random_duration(FAULT_PERIOD.as_millis() as u64);
+            for _ in 0..=random_below(3) {
                 let over_http =
-                    plan.protocol == Protocol::Http || plan.also_http != AlsoHttp::No && chance(50);
+                    plan.protocol == Protocol::Http || plan.also_http != SecondaryHttp::No && chance(50);
                 let route = Route::FromDevice { device, over_http, to_unknown_queue: chance(5) };
                 messages.push(Message {
                     route,
@@ -141,34 +141,34 @@ pub(super) fn generate(scenario: &Scenario) -> Vec<Message> {
     }
     messages.sort_by_key(|message| message.due);
     for (number, message) in messages.iter_mut().enumerate() {
-        (message.number, message.filler_bytes) = (number, roll(200) as usize);
+        (message.number, message.filler_bytes) = (number, random_below(200) as usize);
     }
     let count = messages.len() as u64;
     for _ in 0..if scenario.has(LargeMessages) { 3 } else { 0 } {
-        messages[roll(count) as usize].filler_bytes = 20_000 + roll(20_000) as usize;
+        messages[random_below(count) as usize].filler_bytes = 20_000 + random_below(20_000) as usize;
     }
     if scenario.has(TightMemory) {
         // Create a burst in which no two messages fit in the budget together.
-        let burst = &mut messages[roll(count) as usize..];
+        let burst = &mut messages[random_below(count) as usize..];
         let due = burst[0].due;
         for message in burst.iter_mut().take(6) {
-            (message.due, message.filler_bytes) = (due, 500_000 + roll(100_000) as usize);
+            (message.due, message.filler_bytes) = (due, 500_000 + random_below(100_000) as usize);
         }
     }
     if scenario.has(BodyFiles) {
-        messages[roll(count) as usize].filler_bytes = store::BODY_FILE_BYTES + 1;
+        messages[random_below(count) as usize].filler_bytes = store::BODY_FILE_BYTES + 1;
     }
     if scenario.has(PoisonMessages) {
-        messages[roll(count) as usize].reaction = Reaction::Crash;
+        messages[random_below(count) as usize].reaction = Reaction::Crash;
     }
     messages
 }
 
 fn recipient(scenario: &Scenario) -> Route {
-    match roll(8) {
+    match random_below(8) {
         0 if scenario.has(ClassMessages) => Route::ToClass,
         1 if scenario.has(RemovedDevice) => Route::ToDevice(REMOVED_DEVICE),
-        _ => Route::ToDevice(roll(scenario.devices.len() as u64) as usize),
+        _ => Route::ToDevice(random_below(scenario.devices.len() as u64) as usize),
     }
 }
 
@@ -213,7 +213,7 @@ fn report_options() -> ReportOptions {
 
 fn exit_action(scenario: &Scenario, is_to_device: bool) -> ExitAction {
     let attempts = pick(&[1, 1, 2, ALWAYS]);
-    match roll(40) {
+    match random_below(40) {
         0..=4 if scenario.has(ExitRefuses) => ExitAction::Refuse(attempts),
         5..=6 if scenario.has(ExitFails) => ExitAction::Fail(attempts),
         7 if scenario.has(ExitStalls) => ExitAction::Stall(attempts),
@@ -223,7 +223,7 @@ fn exit_action(scenario: &Scenario, is_to_device: bool) -> ExitAction {
         18..=23 if scenario.has(ExitChanges) && is_to_device => pick(&[
             ExitAction::SetExpiry,
             ExitAction::SetPriority(7),
-            ExitAction::Redirect(roll(scenario.devices.len() as u64) as usize),
+            ExitAction::Redirect(random_below(scenario.devices.len() as u64) as usize),
         ]),
         _ => ExitAction::Pass,
     }

@@ -7,12 +7,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use store::Room;
+use store::DiskSpace;
 use tokio::task::JoinSet;
 use turmoil::Sim;
 
 use super::application::Application;
-use super::context::{self, Target, chance, moment, roll};
+use super::context::{self, Target, chance, random_below, random_duration};
 use super::device::Device;
 use super::feature::Feature::*;
 use super::history::Event;
@@ -53,7 +53,7 @@ pub(super) struct World<'a> {
     /// The outages in progress, with their end times.
     outages: Vec<(Duration, Outage)>,
     /// The link on which the next fault is armed.
-    aimed_at: (usize, usize),
+    armed_link: (usize, usize),
 }
 
 impl World<'_> {
@@ -77,7 +77,7 @@ impl World<'_> {
             services: services.clone(),
             applications: readers.iter().chain([&sender]).cloned().collect(),
             outages: Vec::new(),
-            aimed_at: (0, 0),
+            armed_link: (0, 0),
         };
         for service in services {
             world.add_host(service.name, move || Arc::clone(&service).serve());
@@ -90,7 +90,7 @@ impl World<'_> {
             let indexes = (site..run.scenario.devices.len()).step_by(SITES);
             let devices: Vec<_> = indexes.map(|index| Device::new(run, index)).collect();
             world.add_client_host(&format!("site{site}"), move |tasks| {
-                devices.iter().for_each(|device| _ = tasks.spawn_local(Rc::clone(device).live()));
+                devices.iter().for_each(|device| _ = tasks.spawn_local(Rc::clone(device).run_forever()));
             });
         }
         world
@@ -99,11 +99,11 @@ impl World<'_> {
     /// Injects faults, and then waits until everything has drained. Stops early at a violation.
     pub(super) fn run(mut self) {
         while !self.run.faults_have_stopped() {
-            if context::hits() {
-                self.inject_fault(self.aimed_at);
-            } else if roll(FAULT_EVERY_TICKS) == 0 {
-                let link = self.some_link();
-                if chance(50) { self.aim_at(link) } else { self.inject_fault(link) }
+            if context::take_due_trigger() {
+                self.inject_fault(self.armed_link);
+            } else if random_below(FAULT_EVERY_TICKS) == 0 {
+                let link = self.random_link();
+                if chance(50) { self.arm_fault(link) } else { self.inject_fault(link) }
             }
             if !self.advance() {
                 return;
@@ -115,7 +115,7 @@ impl World<'_> {
         let mut quiet = (self.sim.elapsed(), 0);
         while (0..100).all(|_| self.advance()) {
             let (now, length) = (self.sim.elapsed(), self.run.history().entries.len());
-            let undrained = self.undrained();
+            let undrained = self.find_undrained();
             if undrained.is_some() || length != quiet.1 {
                 quiet = (now, length);
             }
@@ -133,7 +133,7 @@ impl World<'_> {
         name: &str,
         software: impl Fn() -> F + 'static,
     ) {
-        let kernel = Rc::new(Kernel::of(name));
+        let kernel = Rc::new(Kernel::for_host(name));
         self.kernels.push(Rc::clone(&kernel));
         self.sim.host(name, move || Rc::clone(&kernel).run(software()));
     }
@@ -167,7 +167,7 @@ impl World<'_> {
                     self.sim.repair(self.kernels[server].host(), self.kernels[client].host());
                 }
                 Outage::Host(host) => self.sim.bounce(self.kernels[host].host()),
-                Outage::FullDisk(host) => self.services[host].disk.set_room(Room::Enough),
+                Outage::FullDisk(host) => self.services[host].disk.set_disk_space(DiskSpace::Enough),
             }
         }
         self.tick();
@@ -187,12 +187,12 @@ impl World<'_> {
     }
 
     /// Returns a random server and one of its clients.
-    fn some_link(&self) -> (usize, usize) {
+    fn random_link(&self) -> (usize, usize) {
         let (applications, source) = (self.services.len(), self.services.len() - 1);
-        match roll(6) {
+        match random_below(6) {
             0..=1 if source != 0 => (source, 0),
             0..=2 => (source, applications),
-            _ => (0, applications + 1 + roll(SITES as u64) as usize),
+            _ => (0, applications + 1 + random_below(SITES as u64) as usize),
         }
     }
 
@@ -201,41 +201,42 @@ impl World<'_> {
     }
 
     /// Delays the next fault until bytes are in transit on a link.
-    fn aim_at(&mut self, link: (usize, usize)) {
+    fn arm_fault(&mut self, link: (usize, usize)) {
         let speaks_mq = link.1 <= self.services.len();
         let (target, sends_max) =
             if speaks_mq && chance(50) { (Target::Commits, 4) } else { (Target::All, 12) };
-        context::aim(self.address(link.0), self.address(link.1), target, 1 + roll(sends_max));
-        self.aimed_at = link;
+        context::arm_trigger(self.address(link.0), self.address(link.1), target, 1 + random_below(sends_max));
+        self.armed_link = link;
     }
 
     fn inject_fault(&mut self, (server, client): (usize, usize)) {
         let run = Arc::clone(&self.run);
         let service = if client < self.services.len() && chance(50) { client } else { server };
-        match roll(11) {
-            0..=2 if run.scenario.has(BrokenLinks) && self.begin(Outage::Link(server, client)) => {
+        match random_below(11) {
+            0..=2 if run.scenario.has(BrokenLinks) && self.begin_outage(Outage::Link(server, client)) => {
                 self.sim.partition(self.kernels[server].host(), self.kernels[client].host());
-                context::cut(self.address(server), self.address(client));
+                context::record_link_break(self.address(server), self.address(client));
             }
             3..=5 if run.scenario.has(Crashes) => self.crash(if chance(50) { server } else { client }),
             6..=7 if run.scenario.has(FailingDisk) => {
                 run.note(Event::Restart { host: format!("the disk of {}", self.services[service].name) });
                 self.services[service].disk.fail_next();
             }
-            8 if run.scenario.has(FullDisk) && self.begin(Outage::FullDisk(service)) => {
-                self.services[service].disk.set_room(Room::Short);
+            8 if run.scenario.has(FullDisk) && self.begin_outage(Outage::FullDisk(service)) => {
+                self.services[service].disk.set_disk_space(DiskSpace::Short);
             }
-            9 => self.sim.set_max_message_latency(Duration::from_millis(1 + roll(100))),
+            9 => self.sim.set_max_message_latency(Duration::from_millis(1 + random_below(100))),
             _ => {}
         }
     }
 
     /// Schedules the end of an outage. Returns `false` if it is already in progress.
-    fn begin(&mut self, outage: Outage) -> bool {
+    fn begin_outage(&mut self, outage: Outage) -> bool {
         if self.outages.iter().any(|(_, other)| *other == outage) {
             return false;
         }
-        let (length, name) = (moment(1 + roll(FAULT_MS_MAX)), |host: usize| self.kernels[host].host());
+        let (length, name) =
+            (random_duration(1 + random_below(FAULT_MS_MAX)), |host: usize| self.kernels[host].host());
         self.run.note(Event::Note(match outage {
             Outage::Link(server, client) => {
                 format!("the link {}-{} breaks for {length:.2?}", name(server), name(client))
@@ -248,19 +249,19 @@ impl World<'_> {
     }
 
     fn crash(&mut self, host: usize) {
-        if self.begin(Outage::Host(host)) {
+        if self.begin_outage(Outage::Host(host)) {
             self.kernels[host].kill();
             self.tick();
             self.sim.crash(self.kernels[host].host());
             if let Some(service) = self.services.get(host) {
                 self.run.note(Event::Restart { host: service.name.to_owned() });
-                service.disk.crash(roll(3) as usize);
+                service.disk.crash(random_below(3) as usize);
             }
         }
     }
 
     /// Describes something that has not drained yet, if anything.
-    fn undrained(&self) -> Option<String> {
+    fn find_undrained(&self) -> Option<String> {
         if let Some(unsent) = (0..self.run.scenario.messages.len()).find(|number| !self.run.is_sent(*number))
         {
             return Some(format!("the put of message {unsent} has no outcome"));
@@ -278,10 +279,10 @@ impl World<'_> {
 
     fn report_stuck(&self, undrained: &str) {
         let all = self.run.status.lock().unwrap();
-        let said: BTreeSet<_> =
+        let diagnostics: BTreeSet<_> =
             all.values().flat_map(|status| status.report.problems.iter().chain(&status.diagnoses)).collect();
         let text = format!(
-            "stuck {DRAIN_TIME_MAX:?} after the last fault: {undrained}; the operator sees {said:#?}"
+            "stuck {DRAIN_TIME_MAX:?} after the last fault: {undrained}; the operator sees {diagnostics:#?}"
         );
         // Attach the oldest message that is still on a disk, because its history probably explains the stall.
         let history = self.run.history();

@@ -11,16 +11,16 @@ use integration_tests::service::Service;
 use integration_tests::{tools, wait};
 use rand::RngExt;
 
-use super::{TIME, lease_ms};
-use crate::channels::{put_numbers, take};
+use super::{TIMEOUT, lease_ms};
+use crate::channels::{get_numbers, put_numbers};
 use crate::{CONFIG, GATEWAY};
 
-const UNIT: usize = 100;
+const UNIT_MESSAGES: usize = 100;
 
 /// Messages travel from QM.ONE through the gateway to QM.THREE, so that the active node is both a receiver
 /// and a sender.
 #[test]
-fn channels_at_both_ends_are_exact_through_takeovers() {
+fn channels_deliver_exactly_once_across_takeovers() {
     let seed = Seed::new("takeovers_channels");
     let Some(cluster) = Cluster::start(1) else { return };
     let mut rng = seed.rng();
@@ -44,15 +44,15 @@ fn channels_at_both_ends_are_exact_through_takeovers() {
     }
     let mut got = Vec::new();
     let mut wait_for = |count: usize| {
-        wait::until(&format!("{count} messages"), TIME, || {
-            take(&three, &mut got, Duration::ZERO);
+        wait::until(&format!("{count} messages"), TIMEOUT, || {
+            get_numbers(&three, &mut got, Duration::ZERO);
             (got.len() >= count).then_some(())
         });
     };
     let rounds = tools::count(30, 2);
     for round in 0..rounds {
         let victim = nodes.active();
-        put_numbers(&one, "QM.THREE", round * UNIT..(round + 1) * UNIT);
+        put_numbers(&one, "QM.THREE", round * UNIT_MESSAGES..(round + 1) * UNIT_MESSAGES);
         wait::pause(Duration::from_millis(rng.random_range(0..tools::count(60, 200))));
         if round % 3 == 2 {
             nodes[victim].destroy();
@@ -64,15 +64,15 @@ fn channels_at_both_ends_are_exact_through_takeovers() {
             // Resume the old node either after its channel partners have failed over, or while they are still
             // resolving its batches.
             if round % 3 == 0 {
-                wait_for((round + 1) * UNIT);
+                wait_for((round + 1) * UNIT_MESSAGES);
             }
             nodes[victim].resume();
         }
         nodes[victim].wait_until(Role::Standby);
-        wait_for((round + 1) * UNIT);
+        wait_for((round + 1) * UNIT_MESSAGES);
     }
     // A duplicate would arrive before this last message.
-    put_numbers(&one, "QM.THREE", rounds * UNIT..rounds * UNIT + 1);
-    wait_for(rounds * UNIT + 1);
-    assert_eq!(got, (0..=rounds * UNIT).collect::<Vec<_>>());
+    put_numbers(&one, "QM.THREE", rounds * UNIT_MESSAGES..rounds * UNIT_MESSAGES + 1);
+    wait_for(rounds * UNIT_MESSAGES + 1);
+    assert_eq!(got, (0..=rounds * UNIT_MESSAGES).collect::<Vec<_>>());
 }

@@ -10,8 +10,8 @@ use integration_tests::service::Service;
 use integration_tests::{remote, tools, wait};
 use serde_json::Value;
 
-use super::TIME;
-use crate::fleet::exact;
+use super::TIMEOUT;
+use crate::fleet::assert_fleet_exact;
 use crate::{CONFIG, DEVICE_SIM, GATEWAY};
 
 /// One kind of fleet. When a run finishes with an exact ledger, the next run starts with new devices.
@@ -46,7 +46,12 @@ impl Load {
             hq.server("DEV.ADMIN.SVRCONN")
         );
         let node = |name| {
-            Node::at(Service::prepare(GATEWAY).with_protocols(), (database, "synchronous"), name, &config)
+            Node::with_database(
+                Service::prepare(GATEWAY).with_protocols(),
+                (database, "synchronous"),
+                name,
+                &config,
+            )
         };
         let fleet = |name, (devices, messages), options| Fleet {
             name,
@@ -70,10 +75,10 @@ impl Load {
     /// queue manager.
     pub(super) fn wait_for_progress(&mut self, nodes: &mut Nodes) {
         let mut first = None;
-        wait::until("traffic in both directions", TIME, || {
+        wait::until("traffic in both directions", TIMEOUT, || {
             self.keep_running(nodes);
             wait::pause(Duration::from_millis(50));
-            let active = nodes.active_now()?;
+            let active = nodes.try_active()?;
             let now = counts(&nodes[active])?;
             // A source's counter restarts at each takeover, and a busy host can cause an extra takeover.
             let before = first.get_or_insert(now);
@@ -127,7 +132,7 @@ impl Fleet {
     /// Waits for the current run to finish, and asserts that its ledger is exact.
     fn check(&mut self, hq: &Service) {
         if let Some(process) = self.running.take() {
-            exact(process, &hq.folder().join(format!("{}.json", self.name)), TIME);
+            assert_fleet_exact(process, &hq.folder().join(format!("{}.json", self.name)), TIMEOUT);
         }
     }
 

@@ -13,7 +13,7 @@ use integration_tests::service::free_address;
 use integration_tests::{ha, tools, wait};
 use rustix::process::{Pid, Signal};
 
-use super::TIME;
+use super::TIMEOUT;
 use super::load::Load;
 
 const SUPERUSER_PASSWORD: &str = "superuser-password";
@@ -48,13 +48,13 @@ impl Member {
     }
 
     /// Returns `true` if Patroni's health check for `role` passes.
-    fn is(&self, role: &str) -> bool {
-        let ask = || {
+    fn has_role(&self, role: &str) -> bool {
+        let request = || {
             let (mut stream, mut response) = (TcpStream::connect(self.api)?, String::new());
             write!(stream, "GET /{role} HTTP/1.0\r\n\r\n")?;
             stream.read_to_string(&mut response).map(|_| response)
         };
-        ask().is_ok_and(|response| response.split(' ').nth(1) == Some("200"))
+        request().is_ok_and(|response| response.split(' ').nth(1) == Some("200"))
     }
 }
 
@@ -65,7 +65,7 @@ impl Drop for Member {
         if let Some(server) = lock.lines().next().and_then(|line| Pid::from_raw(line.parse().ok()?))
             && rustix::process::kill_process(server, Signal::QUIT).is_ok()
         {
-            wait::until("the end of PostgreSQL", TIME, || {
+            wait::until("the end of PostgreSQL", TIMEOUT, || {
                 (!self.directory.join("postmaster.pid").exists()).then_some(())
             });
         }
@@ -74,19 +74,19 @@ impl Drop for Member {
 
 #[track_caller]
 fn wait_for_role(members: &[Member], role: &str) -> usize {
-    wait::until(&format!("a {role} member"), TIME, || {
+    wait::until(&format!("a {role} member"), TIMEOUT, || {
         wait::pause(Duration::from_millis(200));
-        members.iter().position(|member| member.is(role))
+        members.iter().position(|member| member.has_role(role))
     })
 }
 
 #[test]
-fn a_fleet_is_exact_through_a_failover_of_the_database() {
-    if !tools::full() {
+fn fleet_survives_database_failover() {
+    if !tools::is_full_run() {
         return tools::report_skip("Patroni runs only with MQE_TESTS=full, as in .ci/soak");
     }
     let (Some(programs), Some(patroni), Some(etcd)) =
-        (postgres::programs(), tools::program("patroni"), tools::program("etcd"))
+        (postgres::bin_dir(), tools::program("patroni"), tools::program("etcd"))
     else {
         return;
     };
@@ -115,7 +115,7 @@ fn a_fleet_is_exact_through_a_failover_of_the_database() {
         .env("PGPASSWORD", SUPERUSER_PASSWORD);
     psql.args(["-X", "-c", &format!("CREATE ROLE {USER} LOGIN PASSWORD '{PASSWORD}'")]);
     psql.args(["-c", &format!("CREATE DATABASE {DATABASE} OWNER {USER}")]);
-    Process::run("psql", psql, folder, TIME).succeeded();
+    Process::run("psql", psql, folder, TIMEOUT).succeeded();
 
     let ports: Vec<u16> = members.iter().map(|member| member.database.port()).collect();
     let (mut load, mut nodes) = Load::start((&postgres::connection(&ports, false), 10_000), seed.number);

@@ -10,7 +10,7 @@ fn cluster_replicates_fails_over_and_rolls_back() {
     let Some(mut cluster) = Cluster::start(2) else { return };
     cluster.use_tls(&Pki::default());
     let as_user = |cluster: &Cluster, statement: &str| {
-        let mut psql = Command::new(postgres::programs().unwrap().join("psql"));
+        let mut psql = Command::new(postgres::bin_dir().unwrap().join("psql"));
         psql.arg(cluster.connection() + " target_session_attrs=read-write")
             .env("PGPASSWORD", postgres::PASSWORD);
         let output = psql.args(["-XAtqc", statement]).output().unwrap();

@@ -11,17 +11,17 @@ use integration_tests::process::{self, Process};
 use integration_tests::service::{Service, free_address};
 use integration_tests::{tools, wait};
 
-use super::TIME;
+use super::TIMEOUT;
 use crate::{DEVICE_SIM, GATEWAY};
 
 #[test]
-fn the_demo_fails_over_and_cleans_up() {
-    let Some(programs) = postgres::programs() else { return };
+fn demo_fails_over_and_cleans_up() {
+    let Some(programs) = postgres::bin_dir() else { return };
     let (logs, temporary) = (process::folder(), postgres::private_folder());
     let mut command = Command::new(ha::example("demo"));
     command.env("MQE_GATEWAY", GATEWAY).env("DEVICE_SIM", DEVICE_SIM).env("PG_BIN", programs);
     command.env("TMPDIR", temporary.path());
-    let output = Process::run("demo", command, logs.path(), TIME).succeeded().stdout;
+    let output = Process::run("demo", command, logs.path(), TIMEOUT).succeeded().stdout;
     assert!(
         output.contains("Node b took over") && output.ends_with("arrived, once and in order.\n"),
         "{output}"
@@ -31,7 +31,7 @@ fn the_demo_fails_over_and_cleans_up() {
 
 /// The devices have a single address and no timeouts, so only HAProxy can move them off the frozen node.
 #[test]
-fn haproxy_moves_mqtt_and_http_devices_off_a_frozen_node() {
+fn haproxy_moves_devices_off_frozen_node() {
     let (Some(haproxy), Some(_)) = (tools::program("haproxy"), tools::program("mosquitto_sub")) else {
         return;
     };
@@ -59,7 +59,7 @@ fn haproxy_moves_mqtt_and_http_devices_off_a_frozen_node() {
     let mut command = Command::new(haproxy);
     command.args(["-db", "-n", "100", "-f", "haproxy.cfg"]).current_dir(folder.path());
     let balancer = Process::start("haproxy", command, folder.path());
-    wait::until("the standby is marked down", TIME, || {
+    wait::until("the standby is marked down", TIMEOUT, || {
         balancer.log().contains("mqtt/b is DOWN").then_some(())
     });
 
@@ -68,7 +68,7 @@ fn haproxy_moves_mqtt_and_http_devices_off_a_frozen_node() {
     command.args("-i DEV1 -c -q 2 -k 3600 -t devices/DEV1/in/#".split(' '));
     let mut subscriber = Process::start("mosquitto_sub", command, folder.path());
     app(&nodes[0]).put_one("Q%DEV1", "GATE1", "before").unwrap();
-    assert_eq!(subscriber.line(TIME).as_deref(), Some("before"));
+    assert_eq!(subscriber.line(TIMEOUT).as_deref(), Some("before"));
     assert!(poll(http).is_some_and(|response| response.starts_with("HTTP/1.1 20")));
 
     nodes[0].freeze();
@@ -77,8 +77,8 @@ fn haproxy_moves_mqtt_and_http_devices_off_a_frozen_node() {
     for device in ["Q%DEV1", "Q%DEV2"] {
         app(&nodes[1]).put_one(device, "GATE1", "after").unwrap();
     }
-    assert_eq!(subscriber.line(TIME).as_deref(), Some("after"));
-    wait::until("the HTTP device's message", TIME, || {
+    assert_eq!(subscriber.line(TIMEOUT).as_deref(), Some("after"));
+    wait::until("the HTTP device's message", TIMEOUT, || {
         poll(http).filter(|response| response.ends_with("after"))
     });
 }
@@ -86,7 +86,7 @@ fn haproxy_moves_mqtt_and_http_devices_off_a_frozen_node() {
 /// Requests the next message for DEV2. Returns `None` if the connection closes without a response.
 fn poll(address: SocketAddr) -> Option<String> {
     let (mut stream, mut response) = (TcpStream::connect(address).unwrap(), String::new());
-    stream.set_read_timeout(Some(TIME)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     stream
         .write_all(
             b"GET /v1/devices/DEV2/messages/next HTTP/1.1\r\nHost: gateway\r\nConnection: close\r\n\r\n",

@@ -8,11 +8,11 @@ use integration_tests::tls::Pki;
 use mq_wire::Reason;
 
 use super::*;
-use crate::{command, refused};
+use crate::{command, expect_refusal};
 
 /// Runs a command with the node's configuration.
-fn configured(node: &Node, args: &[&str]) -> String {
-    tool(node, &[args, &["--config", node.config_file().to_str().unwrap()]].concat())
+fn run_with_config(node: &Node, args: &[&str]) -> String {
+    run_tool(node, &[args, &["--config", node.config_file().to_str().unwrap()]].concat())
 }
 
 /// Sends an HTTP GET with a bearer token to the admin API, and returns the raw response.
@@ -24,30 +24,32 @@ fn fetch(node: &Service, path: &str, token: &str) -> String {
 }
 
 #[test]
-fn roles_and_lag_are_shown_everywhere_and_a_switch_exchanges_them() {
+fn roles_are_reported_and_switch_swaps_them() {
     let Some(cluster) = Cluster::start(0) else { return };
     let mut nodes = start(&cluster, 2, "[ha]\nlease_ms = 6000");
     put(&nodes[0], "kept");
-    tool(&nodes[0], &["store", "backup", "backup"]);
+    run_tool(&nodes[0], &["store", "backup", "backup"]);
     for (active, standby, epoch) in [(0, 1, 1), (1, 0, 2)] {
         let [first, second] = [active, standby].map(|node| nodes[node].name().to_owned());
         let (is_active, is_standby) = (
             format!("node {first} is active in epoch {epoch}"),
             format!("node {second} is a standby, 0 B behind"),
         );
-        let says = |node: usize, status, text: String| {
-            wait::until(&text, PATIENCE, || {
+        let wait_for_readyz = |node: usize, status, text: String| {
+            wait::until(&text, TIMEOUT, || {
                 Some(nodes[node].get("/readyz")).filter(|it| it.0 == status && it.1.contains(&text))
             });
         };
-        says(active, 200, format!("ready: {is_active}; {is_standby}"));
-        says(standby, 503, format!("not ready: {is_standby}; {is_active}"));
-        assert!(tool(&nodes[active], &["status"]).contains(&is_active));
-        wait::until("the backup on every node", PATIENCE, || {
+        wait_for_readyz(active, 200, format!("ready: {is_active}; {is_standby}"));
+        wait_for_readyz(standby, 503, format!("not ready: {is_standby}; {is_active}"));
+        assert!(run_tool(&nodes[active], &["status"]).contains(&is_active));
+        wait::until("the backup on every node", TIMEOUT, || {
             (nodes[active].status()["last_backup"]["node"] == "a").then_some(())
         });
         assert!(std::os::unix::net::UnixStream::connect(nodes[standby].data().join("admin.sock")).is_ok());
-        assert!(refused(&nodes[standby], &["status"]).contains(&format!("node {second} is a standby")));
+        assert!(
+            expect_refusal(&nodes[standby], &["status"]).contains(&format!("node {second} is a standby"))
+        );
         assert_eq!(nodes[active].status()["ha"]["others"][0]["role"], "standby");
         assert_eq!([active, standby].map(|node| nodes[node].metric("mqe_ha_active")), [1.0, 0.0]);
         assert_eq!(
@@ -73,36 +75,36 @@ fn roles_and_lag_are_shown_everywhere_and_a_switch_exchanges_them() {
         nodes[active].wait_until(Role::Standby);
     }
     assert_eq!(drain(&nodes[0]), ["kept"]);
-    let mut namesake = node(&cluster, "a", "[ha]\nlease_ms = 6000");
-    namesake.start();
+    let mut duplicate = node(&cluster, "a", "[ha]\nlease_ms = 6000");
+    duplicate.start();
     nodes[0].wait_until_problem("two nodes are named a");
-    namesake.stop().succeeded();
+    duplicate.stop().succeeded();
     nodes[1].stop().succeeded();
-    assert!(tool(&nodes[1], &["dspmq"]).contains("Ended normally"));
+    assert!(run_tool(&nodes[1], &["dspmq"]).contains("Ended normally"));
     nodes[0].wait_until_problem("no standby is running");
     let alone = nodes[0].ha(&["status"]);
     assert!(!alone.status.success() && alone.stdout.contains("PROBLEM: no standby is running"), "{alone:?}");
 }
 
 #[test]
-fn users_and_operators_are_changed_on_any_node_and_survive_a_takeover() {
+fn account_changes_survive_takeover() {
     let Some(cluster) = Cluster::start(0) else { return };
     let first = node(&cluster, "a", "");
-    let early = configured(&first, &["operators", "add", "early", "--role", "admin"]);
+    let early = run_with_config(&first, &["operators", "add", "early", "--role", "admin"]);
     let mut nodes = Nodes::start_all([first, node(&cluster, "b", "")]);
     wait_until_caught_up(&cluster, &nodes[1]);
     let password = nodes[1].folder().join("password");
     std::fs::write(&password, "a long password").unwrap();
-    configured(&nodes[1], &["users", "add", "ann", "--password-file", password.to_str().unwrap()]);
-    let late = configured(&nodes[1], &["operators", "add", "late", "--role", "admin"]);
+    run_with_config(&nodes[1], &["users", "add", "ann", "--password-file", password.to_str().unwrap()]);
+    let late = run_with_config(&nodes[1], &["operators", "add", "late", "--role", "admin"]);
     let admits = |node: &Node, token: &str| fetch(node, "/v1/ha", token.trim()).contains(" 200 ");
-    wait::until("the active node admits the operator", PATIENCE, || admits(&nodes[0], &late).then_some(()));
+    wait::until("the active node admits the operator", TIMEOUT, || admits(&nodes[0], &late).then_some(()));
     let without_database = command(&nodes[1], &["operators", "remove", "late", "--config", "/dev/null"]);
     assert!(
         String::from_utf8_lossy(&without_database.stderr).contains("is mirrored"),
         "{without_database:?}"
     );
-    configured(&nodes[0], &["operators", "remove", "late"]);
+    run_with_config(&nodes[0], &["operators", "remove", "late"]);
     assert!(!admits(&nodes[0], &late));
     nodes.0.iter_mut().for_each(Node::destroy);
 
@@ -119,13 +121,14 @@ fn users_and_operators_are_changed_on_any_node_and_survive_a_takeover() {
 }
 
 #[test]
-fn the_database_is_reached_over_verified_tls_with_the_current_password() {
+fn database_connection_verifies_tls_and_rereads_password() {
     let (Some(mut cluster), pki, other) = (Cluster::start(0), Pki::default(), Pki::default()) else { return };
     let trusting = |pki: &Pki| format!("[ha]\nca_file = {:?}", pki.file("ca.pem"));
     assert_failed(&node(&cluster, "a", &trusting(&pki)).ha(&["status"]), "sslmode=disable");
     let without_mode = cluster.connection().replace("sslmode=disable", "");
-    let insisting = Node::at(Service::prepare(GATEWAY), (&without_mode, "external"), "a", &trusting(&pki));
-    assert_failed(&insisting.ha(&["status"]), "server does not support TLS");
+    let requires_tls =
+        Node::with_database(Service::prepare(GATEWAY), (&without_mode, "external"), "a", &trusting(&pki));
+    assert_failed(&requires_tls.ha(&["status"]), "server does not support TLS");
     cluster.use_tls(&pki);
     assert_failed(&node(&cluster, "a", &trusting(&other)).ha(&["status"]), "not signed by a trusted CA");
 
@@ -134,7 +137,7 @@ fn the_database_is_reached_over_verified_tls_with_the_current_password() {
     std::fs::write(&file, "hush").unwrap();
     node.start();
     node.wait_until(Role::Standby);
-    wait_until_waiting(&node, "password authentication failed");
+    wait_for_standby_problem(&node, "password authentication failed");
     std::fs::write(&file, integration_tests::postgres::PASSWORD).unwrap();
     node.wait_until(Role::Active);
     let encrypted =
@@ -142,19 +145,19 @@ fn the_database_is_reached_over_verified_tls_with_the_current_password() {
     assert_eq!(cluster.sql(0, encrypted), "t");
     // An invalid CA file is reported, and the next connection uses the previous certificates.
     std::fs::write(pki.file("ca.pem"), "half a renewal").unwrap();
-    assert!(refused(&node, &["reload"]).contains("[ha] keeps its previous certificates"));
+    assert!(expect_refusal(&node, &["reload"]).contains("[ha] keeps its previous certificates"));
     cluster.sql(0, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'gate'");
     cluster.wait_until_sql(0, encrypted, "t");
     assert!(!node.log().contains("hush") && !node.log().contains(integration_tests::postgres::PASSWORD));
 }
 
 #[test]
-fn an_unreplicated_database_and_the_schema_of_another_gateway_are_refused() {
+fn refuses_unreplicated_database_and_foreign_schema() {
     let Some(cluster) = Cluster::start(0) else { return };
     let mut strict = node(&cluster, "a", "[ha]\nreplication = 'synchronous'");
     strict.start();
     strict.wait_until(Role::Standby);
-    wait_until_waiting(&strict, "synchronous_standby_names is empty");
+    wait_for_standby_problem(&strict, "synchronous_standby_names is empty");
     strict.stop().succeeded();
     let _first = start(&cluster, 1, "");
     cluster.sql(0, "CREATE SCHEMA closed");
@@ -165,43 +168,43 @@ fn an_unreplicated_database_and_the_schema_of_another_gateway_are_refused() {
     let config = "[gateway]\nname = 'GATE2'\n[ha]\nschema = 'mqe_gate1'";
     let mut other = Node::new(Service::prepare(GATEWAY).named("QM1", "GATE2"), &cluster, "b", config);
     other.start();
-    assert_failed(&other.ended(), "belongs to gateway GATE1");
+    assert_failed(&other.wait_for_exit(), "belongs to gateway GATE1");
 }
 
 #[test]
-fn a_schema_of_version_1_opens_whole() {
+fn opens_schema_version_1() {
     let Some(cluster) = Cluster::start(0) else { return };
     let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/mirror-1/dump.sql.gz");
     let dump = std::process::Command::new("gzip").args(["-dc", fixture]).output().unwrap().stdout;
     cluster.sql(0, &format!("SET ROLE gate; {}", String::from_utf8(dump).unwrap()));
     let nodes = start(&cluster, 1, "");
     assert_eq!(drain(&nodes[0]), ["written by schema version 1"]);
-    assert!(configured(&nodes[0], &["operators", "list"]).contains("ann"));
+    assert!(run_with_config(&nodes[0], &["operators", "list"]).contains("ann"));
 }
 
 /// Runs a command and kills it at its `step`th update of the `head` row. That update commits if `step` is
 /// even, and is rolled back otherwise. Returns `false` if the command finished before that update.
-fn is_killed_at(cluster: &Cluster, node: &Node, args: &[&str], step: usize) -> bool {
-    let hold = Hold::at(cluster, "UPDATE ON head", &format!("nextval('counter') = {step}"));
+fn kill_at_step(cluster: &Cluster, node: &Node, args: &[&str], step: usize) -> bool {
+    let hold = Breakpoint::at(cluster, "UPDATE ON head", &format!("nextval('counter') = {step}"));
     let folder = process::folder();
     let mut running = Process::start("ha", node.ha_command(args), folder.path());
-    let is_held = wait::until("the command is held or done", PATIENCE, || {
+    let is_held = wait::until("the command is held or done", TIMEOUT, || {
         hold.is_reached().then_some(true).or((!running.is_running()).then_some(false))
     });
     if is_held {
         running.kill();
         hold.finish(step.is_multiple_of(2));
     }
-    remove_hold(cluster);
+    remove_breakpoint(cluster);
     is_held
 }
 
 #[test]
-fn a_store_is_imported_and_exported_under_its_identity_and_no_kill_leaves_two_that_can_start() {
+fn import_and_export_are_crash_safe() {
     let Some(cluster) = Cluster::start(0) else { return };
     let mut alone = Service::start(GATEWAY);
     put(&alone, "imported");
-    let token = tool(&alone, &["operators", "add", "ann", "--role", "admin"]);
+    let token = run_tool(&alone, &["operators", "add", "ann", "--role", "admin"]);
     let mut first = Node::new(Service::prepare(GATEWAY).with_data(alone.data()), &cluster, "a", LONG_LEASE);
     assert_failed(&first.ha(&["import"]), "in use");
     assert_failed(&first.ha(&["import", "--dry-run"]), "in use");
@@ -212,7 +215,7 @@ fn a_store_is_imported_and_exported_under_its_identity_and_no_kill_leaves_two_th
         "{predicted}"
     );
     first.start();
-    assert_failed(&first.ended(), "ha import");
+    assert_failed(&first.wait_for_exit(), "ha import");
 
     // The test's triggers need an existing schema, so first fill it with the leftovers of another import.
     let mut scratch = Service::start(GATEWAY);
@@ -226,13 +229,13 @@ fn a_store_is_imported_and_exported_under_its_identity_and_no_kill_leaves_two_th
         directory.join("format").exists() && !store::mirror::is_replica(directory)
     };
     let kills = (1..).take_while(|step| {
-        let is_killed = is_killed_at(&cluster, &first, &["import"], *step);
+        let is_killed = kill_at_step(&cluster, &first, &["import"], *step);
         assert!(!(is_live() && can_start(&alone.data())), "step {step}");
         is_killed
     });
     assert!(kills.count() > 4 && is_live());
     alone.launch();
-    assert_failed(&alone.ended(), "is a copy of a store in PostgreSQL");
+    assert_failed(&alone.wait_for_exit(), "is a copy of a store in PostgreSQL");
 
     let mut second = node(&cluster, "b", "");
     second.start();
@@ -245,15 +248,15 @@ fn a_store_is_imported_and_exported_under_its_identity_and_no_kill_leaves_two_th
     assert!(second.ha(&["export", "--dry-run", export[1]]).succeeded().stdout.contains("would be retired"));
     assert_failed(&second.ha(&["export", "--dry-run", second.folder().to_str().unwrap()]), "is not empty");
     assert!(is_live() && !out.exists());
-    let hasty = node(&cluster, "c", "[ha]\nlease_ms = 3000");
+    let short_lease = node(&cluster, "c", "[ha]\nlease_ms = 3000");
     let kills = (1..).take_while(|step| {
-        let is_killed = is_killed_at(&cluster, &hasty, &export, *step);
+        let is_killed = kill_at_step(&cluster, &short_lease, &export, *step);
         assert!(!(is_live() && can_start(&out)), "step {step}");
         is_killed
     });
     assert!(kills.count() > 1 && can_start(&out));
     second.start();
-    assert_failed(&second.ended(), "ha export");
+    assert_failed(&second.wait_for_exit(), "ha export");
     let mut exported = Service::prepare(GATEWAY).with_data(out);
     exported.restart();
     assert_eq!(drain(&exported), ["imported", "mirrored"]);

@@ -7,20 +7,20 @@ use mq_wire::{GetOptions, OpenOptions, Reason};
 
 use super::*;
 
-const WAITING: &str = "FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND usename = 'gate'";
+const FROM_SYNC_REP_WAITERS: &str = "FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND usename = 'gate'";
 
 /// Waits until a step that contains `text` is visible on the primary, which can happen before any replica has
 /// it. Runs the given SQL statement before each poll.
-fn wait_until_visible(cluster: &Cluster, text: &str, meanwhile: &str) {
+fn wait_until_visible(cluster: &Cluster, text: &str, statement: &str) {
     let query = format!("SELECT count(*) FROM mqe_gate1.extent WHERE position('{text}' IN bytes) > 0");
-    wait::until("the step is visible", PATIENCE, || {
-        cluster.sql(0, meanwhile);
+    wait::until("the step is visible", TIMEOUT, || {
+        cluster.sql(0, statement);
         (cluster.sql(0, &query) == "1").then_some(())
     });
 }
 
 #[test]
-fn a_step_with_an_unknown_outcome_is_applied_once_and_acknowledged_only_when_a_replica_has_it() {
+fn in_doubt_write_applies_once_after_replication() {
     let Some(mut cluster) = Cluster::start(1) else { return };
     let nodes = start(&cluster, 1, "[ha]\nlease_ms = 600000");
     // The store writes a mark group shortly after a put. Wait for it, so that it is not the step that blocks
@@ -29,17 +29,21 @@ fn a_step_with_an_unknown_outcome_is_applied_once_and_acknowledged_only_when_a_r
     let is_marked = "SELECT length(bytes) = 4096 AND position('before' IN bytes) = 0 FROM mqe_gate1.extent \
          WHERE file = (SELECT id FROM mqe_gate1.file WHERE path = 'journal/00000001.seg') ORDER BY start DESC LIMIT 1";
     cluster.wait_until_sql(0, is_marked, "t");
-    cluster.wait_until_sql(0, &format!("SELECT count(*) {WAITING}"), "0");
+    cluster.wait_until_sql(0, &format!("SELECT count(*) {FROM_SYNC_REP_WAITERS}"), "0");
     cluster.stop_server(1);
     let pending = begin_put(&nodes[0], "in doubt");
     let still_waits = |cluster: &Cluster| {
-        cluster.wait_until_sql(0, &format!("SELECT count(*) {WAITING}"), "1");
+        cluster.wait_until_sql(0, &format!("SELECT count(*) {FROM_SYNC_REP_WAITERS}"), "1");
         assert!(!pending.is_finished());
     };
-    wait_until_visible(&cluster, "in doubt", &format!("SELECT pg_cancel_backend(pid) {WAITING}"));
+    wait_until_visible(
+        &cluster,
+        "in doubt",
+        &format!("SELECT pg_cancel_backend(pid) {FROM_SYNC_REP_WAITERS}"),
+    );
     nodes[0].wait_until_logged("did not confirm that a replica has the commit");
     still_waits(&cluster);
-    cluster.sql(0, &format!("SELECT pg_terminate_backend(pid, 30000) {WAITING}"));
+    cluster.sql(0, &format!("SELECT pg_terminate_backend(pid, 30000) {FROM_SYNC_REP_WAITERS}"));
     still_waits(&cluster);
     cluster.kill_server(0);
     cluster.start_server(0);
@@ -48,17 +52,17 @@ fn a_step_with_an_unknown_outcome_is_applied_once_and_acknowledged_only_when_a_r
     assert!(pending.join().unwrap());
     wait_until_visible(&cluster, "in doubt", "SELECT");
     assert_eq!(drain(&nodes[0]), ["before", "in doubt"]);
-    assert_eq!(report(&nodes[0])["epoch"], 1);
+    assert_eq!(ha_report(&nodes[0])["epoch"], 1);
 }
 
 #[test]
-fn switching_replication_off_acknowledges_nothing_even_if_it_releases_a_waiting_commit() {
+fn unsafe_database_settings_block_acknowledgements() {
     let Some(mut cluster) = Cluster::start(1) else { return };
     let nodes = start(&cluster, 1, "[ha]\nlease_ms = 600000");
     cluster.stop_server(1);
     let pending = begin_put(&nodes[0], "released");
-    cluster.wait_until_sql(0, &format!("SELECT count(*) {WAITING}"), "1");
-    let acknowledged = report(&nodes[0])["seq"].clone();
+    cluster.wait_until_sql(0, &format!("SELECT count(*) {FROM_SYNC_REP_WAITERS}"), "1");
+    let acknowledged = ha_report(&nodes[0])["seq"].clone();
     let faults = [
         ("synchronous_standby_names", "", "*"),
         ("synchronous_commit", "local", "on"),
@@ -67,7 +71,7 @@ fn switching_replication_off_acknowledges_nothing_even_if_it_releases_a_waiting_
     for (setting, unsafe_value, _) in faults {
         cluster.set(0, setting, unsafe_value);
         nodes[0].wait_until_problem(&format!("{setting} is"));
-        assert!(!pending.is_finished() && report(&nodes[0])["seq"] == acknowledged, "{setting}");
+        assert!(!pending.is_finished() && ha_report(&nodes[0])["seq"] == acknowledged, "{setting}");
     }
     assert!(nodes[0].ha(&["status"]).stdout.contains("PROBLEM: PostgreSQL: fsync is off"));
     faults.iter().for_each(|(setting, _, safe_value)| cluster.set(0, setting, safe_value));
@@ -77,7 +81,7 @@ fn switching_replication_off_acknowledges_nothing_even_if_it_releases_a_waiting_
 }
 
 #[test]
-fn losing_one_replica_costs_nothing_and_losing_the_primary_a_pause() {
+fn survives_loss_of_replica_or_primary() {
     let Some(mut cluster) = Cluster::start(2) else { return };
     let mut nodes = start(&cluster, 2, LONG_LEASE);
     cluster.kill_server(2);
@@ -88,24 +92,24 @@ fn losing_one_replica_costs_nothing_and_losing_the_primary_a_pause() {
     nodes[0].wait_until_problem("cannot connect to a PostgreSQL primary");
     cluster.promote(cluster.best_replica());
     assert!(pending.join().unwrap());
-    assert_eq!(report(&nodes[0])["epoch"], 1);
+    assert_eq!(ha_report(&nodes[0])["epoch"], 1);
     nodes[0].stop().succeeded();
     nodes[1].wait_until(Role::Active);
     assert_eq!(drain(&nodes[1]), ["one replica", "no primary"]);
 }
 
 #[test]
-fn without_replicas_the_nodes_wait_and_say_why_and_the_primary_may_be_lost_with_the_active_node() {
+fn recovers_from_replica_outage_and_double_failure() {
     let Some(mut cluster) = Cluster::start(2) else { return };
     let mut nodes = start(&cluster, 2, "");
     put(&nodes[0], "first");
     [1, 2].into_iter().for_each(|replica| cluster.stop_server(replica));
     assert!(!begin_put(&nodes[0], "unknown").join().unwrap());
-    nodes.0.iter().for_each(|node| wait_until_waiting(node, "waiting for a synchronous replica"));
-    assert!(crate::refused(&nodes[1], &["status"]).contains("waiting for a synchronous replica"));
+    nodes.0.iter().for_each(|node| wait_for_standby_problem(node, "waiting for a synchronous replica"));
+    assert!(crate::expect_refusal(&nodes[1], &["status"]).contains("waiting for a synchronous replica"));
     [1, 2].into_iter().for_each(|replica| cluster.start_server(replica));
-    let active = wait::until("a node serves again", PATIENCE, || {
-        let active = nodes.active_now()?;
+    let active = wait::until("a node serves again", TIMEOUT, || {
+        let active = nodes.try_active()?;
         let mut app =
             integration_tests::mq::Mq::connect(&nodes[active].connect_options("DEV.APP.SVRCONN")).ok()?;
         app.put_one("DEV.QUEUE.2", "", "probe").ok().map(|_| active)
@@ -113,7 +117,7 @@ fn without_replicas_the_nodes_wait_and_say_why_and_the_primary_may_be_lost_with_
     put(&nodes[active], "second");
     nodes[active].destroy();
     cluster.kill_server(0);
-    wait_until_waiting(&nodes[1 - active], "it is a replica");
+    wait_for_standby_problem(&nodes[1 - active], "it is a replica");
     cluster.promote(cluster.best_replica());
     nodes[1 - active].wait_until(Role::Active);
     let mut texts = drain(&nodes[1 - active]);
@@ -122,7 +126,7 @@ fn without_replicas_the_nodes_wait_and_say_why_and_the_primary_may_be_lost_with_
 }
 
 #[test]
-fn promoting_a_lagging_replica_stops_the_nodes_and_the_best_directory_is_imported() {
+fn promoting_lagging_replica_requires_import() {
     let Some(mut cluster) = Cluster::start(2) else { return };
     let mut nodes = start(&cluster, 1, "");
     put(&nodes[0], "on all");
@@ -133,15 +137,15 @@ fn promoting_a_lagging_replica_stops_the_nodes_and_the_best_directory_is_importe
     cluster.start_server(2);
     cluster.promote(2);
     cluster.rejoin(1);
-    assert_failed(&nodes[0].ended(), "the database has lost acknowledged writes");
+    assert_failed(&nodes[0].wait_for_exit(), "the database has lost acknowledged writes");
     // A node with an empty data directory cannot detect the loss itself, but must still refuse to start.
     let mut empty = node(&cluster, "b", "");
     empty.start();
-    assert_failed(&empty.ended(), "ha import");
+    assert_failed(&empty.wait_for_exit(), "ha import");
     assert_failed(&nodes[0].ha(&["import"]), "already holds a store");
     cluster.sql(2, "DROP SCHEMA mqe_gate1 CASCADE");
     nodes[0].start();
-    assert_failed(&nodes[0].ended(), "belongs to a different store");
+    assert_failed(&nodes[0].wait_for_exit(), "belongs to a different store");
     assert!(nodes[0].ha(&["import"]).succeeded().stdout.contains("it takes a new identity"));
     empty.start();
     empty.wait_until(Role::Active);
@@ -149,22 +153,22 @@ fn promoting_a_lagging_replica_stops_the_nodes_and_the_best_directory_is_importe
 }
 
 #[test]
-fn a_loss_is_recorded_while_another_session_locks_the_head() {
+fn data_loss_is_recorded_despite_row_lock() {
     let Some(cluster) = Cluster::start(0) else { return };
     let mut nodes = start(&cluster, 1, "");
     put(&nodes[0], "lost by the database");
     nodes[0].stop().succeeded();
     cluster.sql(0, "UPDATE mqe_gate1.head SET seq = 0");
     // Lock the `head` row, as a commit that is waiting for a replica would.
-    let _blocker = cluster.begin_sql(0, "UPDATE mqe_gate1.head SET seq = seq; SELECT pg_sleep(600)");
+    let _blocker = cluster.spawn_sql(0, "UPDATE mqe_gate1.head SET seq = seq; SELECT pg_sleep(600)");
     cluster.wait_until_sql(0, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'", "1");
     nodes[0].start();
-    assert_failed(&nodes[0].ended(), "the database has lost acknowledged writes");
+    assert_failed(&nodes[0].wait_for_exit(), "the database has lost acknowledged writes");
     assert_eq!(cluster.sql(0, "SELECT state FROM mqe_gate1.head"), "rolled-back");
 }
 
 #[test]
-fn a_database_restored_from_a_backup_is_refused_until_it_is_accepted_and_gets_a_new_identity() {
+fn restored_database_is_refused_until_accepted() {
     let Some(mut cluster) = Cluster::start(0) else { return };
     let mut nodes = start(&cluster, 1, "");
     put(&nodes[0], "in the backup");
@@ -177,10 +181,10 @@ fn a_database_restored_from_a_backup_is_refused_until_it_is_accepted_and_gets_a_
     put(&nodes[0], "after the backup");
     assert_failed(&nodes[0].ha(&["restored"]), "stop all nodes first");
     cluster.stop_server(0);
-    wait_until_waiting(&nodes[0], "cannot connect to a PostgreSQL primary");
+    wait_for_standby_problem(&nodes[0], "cannot connect to a PostgreSQL primary");
     cluster.restore(0, &backup);
     cluster.start_server(0);
-    assert_failed(&nodes[0].ended(), "ha restored");
+    assert_failed(&nodes[0].wait_for_exit(), "ha restored");
     let predicted = nodes[0].ha(&["restored", "--dry-run"]).succeeded().stdout;
     assert!(predicted.contains("so acknowledged changes would be lost"), "{predicted}");
     assert!(nodes[0].ha(&["status"]).stdout.contains("PROBLEM: the database has lost"));
@@ -192,14 +196,14 @@ fn a_database_restored_from_a_backup_is_refused_until_it_is_accepted_and_gets_a_
 }
 
 #[test]
-fn above_bytes_max_intake_pauses_and_draining_goes_on() {
+fn bytes_max_blocks_puts_but_not_gets() {
     let Some(cluster) = Cluster::start(0) else { return };
     let nodes = start(&cluster, 1, &format!("{SMALL_SEGMENTS}{LONG_LEASE}bytes_max = 4194304"));
     // Messages of the second size are stored in body files.
     for (bytes, expected) in [(200_000, 15..23), (1_500_000, 1..5)] {
         let (mut app, mut accepted) = (app(&nodes[0]), 0);
         // Intake can resume after a refusal, when compaction frees the segments of the previous round.
-        let refusal = wait::until("the limit is reported", PATIENCE, || {
+        let refusal = wait::until("the limit is reported", TIMEOUT, || {
             let refusal = loop {
                 match app.put_one(QUEUE, "", padded("filler", bytes)) {
                     Ok(_) => accepted += 1,
@@ -215,7 +219,7 @@ fn above_bytes_max_intake_pauses_and_draining_goes_on() {
         (0..accepted)
             .for_each(|_| assert!(app.get(queue, GetOptions::SYNCPOINT, Duration::ZERO).unwrap().is_some()));
         app.commit().unwrap();
-        wait::until("intake resumes", PATIENCE, || {
+        wait::until("intake resumes", TIMEOUT, || {
             (nodes[0].metric("mqe_store_short_of_room") == 0.0).then_some(())
         });
     }
@@ -223,8 +227,8 @@ fn above_bytes_max_intake_pauses_and_draining_goes_on() {
 }
 
 #[test]
-fn while_the_database_is_full_everything_waits() {
-    let Some(disk) = Disk::sound(32) else { return };
+fn put_to_full_database_is_not_acknowledged() {
+    let Some(disk) = Disk::healthy(32) else { return };
     let Some(cluster) = Cluster::start(0) else { return };
     let mut nodes = start(&cluster, 1, "");
     let space = disk.path().join("space");

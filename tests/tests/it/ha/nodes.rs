@@ -12,8 +12,8 @@ use store::mirror::Replica;
 use super::*;
 
 #[test]
-fn a_node_destroyed_before_or_after_any_kind_of_step_loses_nothing_acknowledged() {
-    let places = [
+fn acknowledged_puts_survive_node_loss() {
+    let crash_points = [
         ("INSERT ON extent", "true", 10),
         ("INSERT ON file", "NEW.path LIKE 'journal/%'", 400_000),
         ("UPDATE ON file", "NEW.path = 'checkpoint'", 400_000),
@@ -21,14 +21,14 @@ fn a_node_destroyed_before_or_after_any_kind_of_step_loses_nothing_acknowledged(
     ];
     let Some(cluster) = Cluster::start(0) else { return };
     let mut nodes = start(&cluster, 2, SMALL_SEGMENTS);
-    for (number, (event, condition, bytes)) in places.into_iter().enumerate() {
+    for (number, (event, condition, bytes)) in crash_points.into_iter().enumerate() {
         for commits in
-            [false, true].into_iter().filter(|commits| tools::full() || *commits == (number % 2 == 0))
+            [false, true].into_iter().filter(|commits| tools::is_full_run() || *commits == (number % 2 == 0))
         {
             let active = nodes.active();
 
             put(&nodes[active], "first");
-            let hold = Hold::at(&cluster, event, condition);
+            let hold = Breakpoint::at(&cluster, event, condition);
             // Put and get messages continuously, so that the store starts new segments and takes checkpoints.
             let (mut churn, filler) = (app(&nodes[active]), padded("", bytes));
             let churn = std::thread::spawn(move || {
@@ -40,13 +40,13 @@ fn a_node_destroyed_before_or_after_any_kind_of_step_loses_nothing_acknowledged(
                 {
                 }
             });
-            wait::until("the step is held", PATIENCE, || hold.is_reached().then_some(()));
+            wait::until("the step is held", TIMEOUT, || hold.is_reached().then_some(()));
             nodes[active].destroy();
             hold.finish(commits);
             churn.join().unwrap();
             nodes[active].start();
             let next = nodes.active();
-            remove_hold(&cluster);
+            remove_breakpoint(&cluster);
             put(&nodes[next], "second");
             assert_eq!(drain(&nodes[next]), ["first", "second"], "{condition}, commits: {commits}");
         }
@@ -56,13 +56,13 @@ fn a_node_destroyed_before_or_after_any_kind_of_step_loses_nothing_acknowledged(
 }
 
 #[test]
-fn of_three_standbys_one_takes_over_and_the_next_when_the_winner_dies_while_starting() {
+fn next_standby_takes_over_after_failed_takeover() {
     let Some(cluster) = Cluster::start(0) else { return };
     let mut nodes = start(&cluster, 4, "");
     put(&nodes[0], "kept");
-    let hold = Hold::at(&cluster, "INSERT ON file", "NEW.id >> 32 > 1");
+    let hold = Breakpoint::at(&cluster, "INSERT ON file", "NEW.id >> 32 > 1");
     nodes[0].destroy();
-    wait::until("the winner's first step is held", PATIENCE, || hold.is_reached().then_some(()));
+    wait::until("the winner's first step is held", TIMEOUT, || hold.is_reached().then_some(()));
     let winner = cluster.sql(0, "SELECT node FROM mqe_gate1.head");
     nodes.0.iter_mut().find(|node| node.name() == winner).unwrap().destroy();
     // The killed node's PostgreSQL backend still locks the `head` row, so the next standby has to terminate
@@ -74,7 +74,7 @@ fn of_three_standbys_one_takes_over_and_the_next_when_the_winner_dies_while_star
 }
 
 #[test]
-fn a_clock_that_jumps_takes_no_lease_and_one_that_runs_fast_only_fences_the_holder() {
+fn lease_is_safe_under_clock_faults() {
     let (Some(cluster), Some(faketime)) = (Cluster::start(0), tools::program("faketime")) else { return };
     let library =
         Command::new(faketime).args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output().unwrap().stdout;
@@ -83,35 +83,35 @@ fn a_clock_that_jumps_takes_no_lease_and_one_that_runs_fast_only_fences_the_hold
          FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_FORCE_MONOTONIC_FIX=0",
         String::from_utf8(library).unwrap().trim()
     );
-    let jumping = Node::new(Service::prepare(GATEWAY).after_shell(&shell), &cluster, "b", LONG_LEASE);
+    let jumping = Node::new(Service::prepare(GATEWAY).with_shell_setup(&shell), &cluster, "b", LONG_LEASE);
     let mut nodes = Nodes::start_all([node(&cluster, "a", LONG_LEASE), jumping]);
     std::fs::write(nodes[1].folder().join("next"), "+400d\n").unwrap();
     std::fs::rename(nodes[1].folder().join("next"), nodes[1].folder().join("offset")).unwrap();
     put(&nodes[0], "before");
     wait_until_caught_up(&cluster, &nodes[1]);
-    assert_eq!(report(&nodes[1])["epoch"], 1);
+    assert_eq!(ha_report(&nodes[1])["epoch"], 1);
     nodes[1].stop().succeeded();
 
     // A lease that is shorter than the active node's heartbeat interval simulates a clock that runs fast.
-    let (mut hasty, mut old) = (node(&cluster, "c", "[ha]\nlease_ms = 3000"), app(&nodes[0]));
-    hasty.start();
-    hasty.wait_until(Role::Active);
+    let (mut short_lease, mut old) = (node(&cluster, "c", "[ha]\nlease_ms = 3000"), app(&nodes[0]));
+    short_lease.start();
+    short_lease.wait_until(Role::Active);
     assert!(old.put_one(QUEUE, "", "fenced").is_err());
     nodes[0].wait_until(Role::Standby);
-    assert_eq!(drain(&hasty), ["before"]);
+    assert_eq!(drain(&short_lease), ["before"]);
 }
 
 #[test]
-fn a_longer_journal_and_a_damaged_file_are_made_equal_to_the_database() {
+fn diverged_files_are_repaired_from_database() {
     let Some(cluster) = Cluster::start(0) else { return };
     let mut nodes = start(&cluster, 2, "");
     put(&nodes[0], "acknowledged");
     wait_until_caught_up(&cluster, &nodes[1]);
     let segment = std::fs::OpenOptions::new().write(true).open(nodes[1].data().join("journal/00000001.seg"));
     segment.unwrap().write_all_at(b"damage", 200).unwrap();
-    let hold = Hold::at(&cluster, "INSERT ON extent", "position('only local' IN NEW.bytes) > 0");
+    let hold = Breakpoint::at(&cluster, "INSERT ON extent", "position('only local' IN NEW.bytes) > 0");
     let pending = begin_put(&nodes[0], "only local");
-    wait::until("the step is held", PATIENCE, || hold.is_reached().then_some(()));
+    wait::until("the step is held", TIMEOUT, || hold.is_reached().then_some(()));
     nodes[0].kill();
     hold.finish(false);
     assert!(!pending.join().unwrap());
@@ -127,7 +127,7 @@ fn a_longer_journal_and_a_damaged_file_are_made_equal_to_the_database() {
 }
 
 #[test]
-fn a_node_whose_directory_disappears_steps_down_and_fetches_it_again() {
+fn node_refetches_lost_data_directory() {
     let Some(cluster) = Cluster::start(0) else { return };
     let mut nodes = start(&cluster, 2, "");
     put(&nodes[0], "kept");
@@ -140,7 +140,7 @@ fn a_node_whose_directory_disappears_steps_down_and_fetches_it_again() {
 }
 
 #[test]
-fn a_file_that_is_trimmed_while_it_is_fetched_is_dropped_and_its_rows_are_deleted() {
+fn file_trimmed_during_fetch_is_dropped() {
     let Some(cluster) = Cluster::start(0) else { return };
     let nodes = start(&cluster, 1, SMALL_SEGMENTS);
     (0..3).for_each(|_| put(&nodes[0], &padded("large", 2_000_000)));
@@ -152,7 +152,7 @@ fn a_file_that_is_trimmed_while_it_is_fetched_is_dropped_and_its_rows_are_delete
         gateway: "GATE1".to_owned(),
         node: "test".to_owned(),
         is_replicated_externally: true,
-        timeout: PATIENCE,
+        timeout: TIMEOUT,
     };
     let directory = process::folder();
     let mut replica =
@@ -162,21 +162,21 @@ fn a_file_that_is_trimmed_while_it_is_fetched_is_dropped_and_its_rows_are_delete
         if !std::mem::replace(&mut is_trimmed, true) {
             assert_eq!(drain(&nodes[0]).len(), 3);
             // A backup takes a checkpoint, after which the bodies are removed.
-            tool(&nodes[0], &["store", "backup", nodes[0].folder().join("backup").to_str().unwrap()]);
+            run_tool(&nodes[0], &["store", "backup", nodes[0].folder().join("backup").to_str().unwrap()]);
             cluster.wait_until_sql(0, "SELECT count(*) FROM mqe_gate1.file WHERE path LIKE 'bodies/%'", "0");
             cluster.wait_until_sql(0, "SELECT sum(length(bytes)) < 1000000 FROM mqe_gate1.extent", "t");
         }
         ControlFlow::Continue(())
     };
     assert!(!replica.follow(&mut trim).unwrap().1);
-    wait::until("a complete pass", PATIENCE, || replica.follow(&mut trim).unwrap().1.then_some(()));
+    wait::until("a complete pass", TIMEOUT, || replica.follow(&mut trim).unwrap().1.then_some(()));
     drop(replica);
     assert_eq!(std::fs::read_dir(directory.path().join("bodies")).unwrap().count(), 0);
     assert!(!store::tools::check(directory.path()).unwrap().is_damaged());
 }
 
 #[test]
-fn a_source_opens_nothing_on_a_new_connection_before_a_further_step() {
+fn reconnected_source_waits_for_lease_renewal() {
     let Some(cluster) = Cluster::start(0) else { return };
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
@@ -186,10 +186,10 @@ fn a_source_opens_nothing_on_a_new_connection_before_a_further_step() {
     // The second connection has nothing to record in the store, so only the lease check can delay it.
     nodes[0].wait_until_source("remote", "RUNNING");
     hq.stop().succeeded();
-    let hold = Hold::at(&cluster, "UPDATE ON head", "true");
+    let hold = Breakpoint::at(&cluster, "UPDATE ON head", "true");
     hq.restart();
     let readers = || hq.mqsc("DISPLAY QLOCAL(GATE1) IPPROCS");
-    wait::until("a connection that waits for a step", PATIENCE, || {
+    wait::until("a connection that waits for a step", TIMEOUT, || {
         assert!(readers().contains("IPPROCS(0)"));
         (nodes[0].source("remote")["state"] == "STARTING" && hold.is_reached()).then_some(())
     });

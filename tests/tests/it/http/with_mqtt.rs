@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use integration_tests::expect;
-use integration_tests::frames::Frames;
+use integration_tests::frames::FrameClient;
 use integration_tests::mqtt::*;
 use mqe::{Incarnation, SessionId};
 
@@ -13,11 +13,11 @@ const OUT: &str = "devices/DEV-1/out/DEV.QUEUE.1";
 
 fn numbered_put(service: &Service, device: &str, incarnation: &str, text: &str) -> u16 {
     let headers = [&format!("Mq-Incarnation: {incarnation}"), "Mq-Sequence: 1"];
-    ask(service, &format!("POST /v1/devices/{device}/queues/DEV.QUEUE.2"), &headers, text).status
+    call(service, &format!("POST /v1/devices/{device}/queues/DEV.QUEUE.2"), &headers, text).status
 }
 
-fn reserve(service: &Service) -> String {
-    ask(service, "POST incarnations", &[], "").header("mq-incarnation").to_owned()
+fn reserve_incarnation(service: &Service) -> String {
+    call(service, "POST incarnations", &[], "").header("mq-incarnation").to_owned()
 }
 
 fn publish_until_pubrec(client: &mut Client) {
@@ -26,9 +26,9 @@ fn publish_until_pubrec(client: &mut Client) {
 }
 
 #[test]
-fn mqtt_and_http_keep_their_states_apart() {
+fn mqtt_and_http_sessions_are_independent() {
     let mut service = start("");
-    let incarnation = reserve(&service);
+    let incarnation = reserve_incarnation(&service);
     assert_eq!(numbered_put(&service, "DEV-1", &incarnation, "photo"), 201);
     send(&service, "DEV_1", &["command"]);
     let mut client = Client::subscribed(&service, "DEV-1", QoS::ExactlyOnce);
@@ -37,10 +37,10 @@ fn mqtt_and_http_keep_their_states_apart() {
 
     for _ in 0..2 {
         assert_eq!(numbered_put(&service, "DEV-1", &incarnation, "photo"), 201);
-        assert_eq!(ask(&service, "POST queues/DEV.QUEUE.3", &[], "log").status, 201);
+        assert_eq!(call(&service, "POST queues/DEV.QUEUE.3", &[], "log").status, 201);
         assert_eq!(next(&service).status, 409);
         client.sync();
-        kill(&mut service);
+        kill_and_restart(&mut service);
         assert_eq!(next(&service).status, 409, "the session holds a packet id");
         client = Client::connect(&service, connect("DEV-1", false), true);
         assert_eq!(client.message("command").pkid, pkid);
@@ -50,7 +50,7 @@ fn mqtt_and_http_keep_their_states_apart() {
 }
 
 #[test]
-fn a_message_in_flight_stays_with_http_until_it_is_settled() {
+fn in_flight_message_stays_with_http() {
     let service = start("");
     send(&service, "DEV_1", &["one", "two"]);
     let mut client = Client::connect(&service, connect("DEV-1", true), false);
@@ -59,22 +59,22 @@ fn a_message_in_flight_stays_with_http_until_it_is_settled() {
     client.sync();
     wait_until_shown(&service, "DEV-1", "sent over HTTP");
     assert_eq!(next(&service).body, "one");
-    assert_eq!(ask(&service, &format!("DELETE messages/{}", first.header("mq-uid")), &[], "").status, 204);
+    assert_eq!(call(&service, &format!("DELETE messages/{}", first.header("mq-uid")), &[], "").status, 204);
     client.message("two");
     assert_eq!(next(&service).status, 409);
 }
 
 #[test]
-fn a_native_device_can_upload_over_http() {
+fn native_device_can_upload_over_http() {
     let service = start("");
     send(&service, "DEV1", &["command"]);
-    let mut native = Frames::connect(service.devices(), "DEV1", Incarnation(0), SessionId(0));
+    let mut native = FrameClient::connect(service.devices(), "DEV1", Incarnation(0), SessionId(0));
     let (uid, _) = native.get(1).remove(0);
-    let reserved = ask(&service, "POST /v1/devices/DEV1/incarnations", &[], "");
+    let reserved = call(&service, "POST /v1/devices/DEV1/incarnations", &[], "");
     for _ in 0..2 {
         assert_eq!(numbered_put(&service, "DEV1", reserved.header("mq-incarnation"), "photo"), 201);
-        assert_eq!(ask(&service, "GET /v1/devices/DEV1/messages/next", &[], "").status, 409);
-        native = Frames::resume(service.devices(), native.hello("DEV1"), vec![uid]);
+        assert_eq!(call(&service, "GET /v1/devices/DEV1/messages/next", &[], "").status, 409);
+        native = FrameClient::resume(service.devices(), native.hello("DEV1"), vec![uid]);
     }
     let counters = &service.device("DEV1").unwrap()["counters"];
     assert_eq!([&counters["delivered"], &counters["put_taken"]], [1, 1]);
@@ -83,10 +83,10 @@ fn a_native_device_can_upload_over_http() {
 /// Opens a store in which each device has a session for a single protocol.
 /// `tests/fixtures/sessions-1/README.md` describes its contents.
 #[test]
-fn sessions_with_one_protocol_each_open_whole() {
+fn loads_stored_single_protocol_sessions() {
     let config = "[store]\nsegment_bytes = 1048576\n[devices]\nin_doubt_seconds_max = 0\n";
     let mut service = Service::prepare(crate::GATEWAY).with_protocols().with_config(config);
-    crate::upgrade::copy(
+    crate::upgrade::copy_dir(
         &Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/sessions-1/data"),
         &service.data(),
     );
@@ -96,7 +96,7 @@ fn sessions_with_one_protocol_each_open_whole() {
     publish_until_pubrec(&mut client);
 
     assert_eq!(numbered_put(&service, "DEV-2", "2", "photo"), 201);
-    let repeat = ask(&service, "GET /v1/devices/DEV-2/messages/next", &[], "");
+    let repeat = call(&service, "GET /v1/devices/DEV-2/messages/next", &[], "");
     assert_eq!((repeat.body.as_str(), repeat.header("etag")), ("order", "\"1\""));
     Client::connect(&service, connect("DEV-2", false), false);
     assert_eq!(numbered_put(&service, "DEV-2", "2", "photo"), 201);

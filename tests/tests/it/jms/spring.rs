@@ -15,13 +15,13 @@ const ORDERS: usize = 300;
 /// `prefix` in a line.
 fn read_until(application: &mut Process, prefix: &str, seen: &mut BTreeSet<String>, count: usize) {
     while seen.len() < count {
-        let line = application.line(TIME).expect("the application ended");
+        let line = application.line(TIMEOUT).expect("the application ended");
         seen.extend(line.split_once(prefix).map(|(_, order)| order.to_owned()));
     }
 }
 
 #[test]
-fn the_example_loses_nothing_in_a_kill_and_shuts_down() {
+fn example_survives_crashes_and_shuts_down() {
     let mut service = Service::start(GATEWAY);
     let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("../gateway/examples/spring-boot");
     let (Some(java), Some(())) =
@@ -29,7 +29,7 @@ fn the_example_loses_nothing_in_a_kill_and_shuts_down() {
     else {
         return;
     };
-    user(&service, "add", "app", PASSWORD);
+    set_user(&service, "add", "app", PASSWORD);
     let mut command = Command::new(java);
     command
         .current_dir(service.folder())
@@ -51,7 +51,7 @@ fn the_example_loses_nothing_in_a_kill_and_shuts_down() {
     service.restart();
     read_until(&mut application, ": sent: ", &mut sent, ORDERS);
 
-    service.wait_until_handed_over();
+    service.wait_until_transferred();
     let device = Device::new(DEVICE_SIM, service.devices(), "DEV00042", service.folder());
     let waiting = service.status()["area"]["messages"].as_u64().unwrap();
     let orders = device.pull(waiting as usize);
@@ -63,7 +63,7 @@ fn the_example_loses_nothing_in_a_kill_and_shuts_down() {
     read_until(&mut application, ": reply: ", &mut replies, 20);
     service.kill();
     service.restart();
-    pushing.wait(TIME).succeeded();
+    pushing.wait(TIMEOUT).succeeded();
     read_until(&mut application, ": reply: ", &mut replies, ORDERS);
     assert_eq!(replies, sent);
 

@@ -2,7 +2,7 @@
 
 use std::net::TcpStream;
 
-use integration_tests::linked::{app, texts};
+use integration_tests::linked::{app, get_texts};
 use integration_tests::mqtt::DisconnectReasonCode::{
     MalformedPacket, PacketTooLarge, ProtocolError, ReceiveMaximumExceeded, TopicAliasInvalid,
     UnspecifiedError,
@@ -15,10 +15,10 @@ use rand::RngExt;
 use super::{OUT, qos_1, send, start, wait_until_shown};
 
 #[test]
-fn a_connection_must_begin_with_a_valid_connect() {
+fn first_packet_must_be_valid_connect() {
     let service = start("");
     let connect_v3 = |level, flags, rest: &[u8]| v3(0x10, &[&string("MQTT"), &[level, flags, 0, 0], rest]);
-    for (what, bytes, answer) in [
+    for (what, bytes, expected) in [
         ("PUBLISH", v3(0x30, &[&string(OUT), b"x"]), &[][..]),
         ("HTTP", b"GET / HTTP/1.1\r\n\r\n".to_vec(), &[]),
         ("a length of five bytes", vec![0x10, 0xFF, 0xFF, 0xFF, 0xFF, 1], &[]),
@@ -33,14 +33,14 @@ fn a_connection_must_begin_with_a_valid_connect() {
     ] {
         let mut client = Client::open(&service);
         client.send_bytes(&bytes);
-        assert_eq!(client.rest(), answer, "{what}");
+        assert_eq!(client.read_to_end(), expected, "{what}");
     }
     assert_eq!((service.device("DEV1"), service.depth("DEV.QUEUE.1")), (None, 0));
     assert!(!service.log().contains("secret"));
 }
 
 #[test]
-fn a_malformed_packet_ends_the_connection_after_those_before_it() {
+fn malformed_packet_disconnects_after_earlier_puts() {
     let service = start("");
     let publish_v5 = |first, topic: &str, rest: &[u8]| v3(first, &[&string(topic), rest]);
     let cases = [
@@ -69,11 +69,11 @@ fn a_malformed_packet_ends_the_connection_after_those_before_it() {
 
     let mut client = Client::connect_v3(&service, "DEV1");
     client.send_bytes(&v3(0x82, &[&[0, 1], &string("devices/DEV1/in/#"), &[0x41]]));
-    assert_eq!(client.rest(), b"");
+    assert_eq!(client.read_to_end(), b"");
 }
 
 #[test]
-fn no_filter_or_topic_reaches_another_device() {
+fn cannot_access_other_devices_topics() {
     let service = start("");
     send(&service, "DEV2", &["secret"]);
     let mut client = Client::connect(&service, connect("DEV1", true), false);
@@ -98,7 +98,7 @@ fn no_filter_or_topic_reaches_another_device() {
 }
 
 #[test]
-fn reused_packet_ids_lose_and_duplicate_nothing() {
+fn reused_packet_ids_keep_exactly_once() {
     let service = start("");
     let mut client = Client::connect(&service, connect("DEV1", true), false);
     // Duplicates are acknowledged. A new payload under the same packet id, as from a client that lost its
@@ -115,7 +115,7 @@ fn reused_packet_ids_lose_and_duplicate_nothing() {
     client.send(Packet::Publish(publish(OUT, QoS::ExactlyOnce, 1, "two")));
     expect!(client, Packet::PubRec(_));
     assert_eq!(service.depth("DEV.QUEUE.1"), 2);
-    assert_eq!(texts(&mut app(&service), "DEV.QUEUE.1", 2), ["one", "two"]);
+    assert_eq!(get_texts(&mut app(&service), "DEV.QUEUE.1", 2), ["one", "two"]);
 
     service.mqsc("ALTER QLOCAL(DEV.QUEUE.1) PUT(DISABLED)");
     (1..=65).for_each(|pkid| client.send(Packet::Publish(publish(OUT, QoS::AtLeastOnce, pkid, "held"))));
@@ -123,7 +123,7 @@ fn reused_packet_ids_lose_and_duplicate_nothing() {
 }
 
 #[test]
-fn a_client_that_never_acknowledges_gets_one_window_and_is_disconnected() {
+fn client_that_never_acknowledges_is_disconnected() {
     let service = start("[devices]\nwindow_messages_max = 2\n[mqtt]\nack_seconds_max = 1\n");
     send(&service, "DEV1", &["one", "two", "three"]);
     let mut client = Client::subscribed(&service, "DEV1", QoS::AtLeastOnce);
@@ -136,7 +136,7 @@ fn a_client_that_never_acknowledges_gets_one_window_and_is_disconnected() {
 }
 
 #[test]
-fn silent_sockets_and_mutated_packets_keep_no_device_out() {
+fn survives_idle_sockets_and_mutated_packets() {
     drop(swarm::runtime());
     let mut service = start("[limits]\ndevice_connections_max = 100\n");
     send(&service, "DEV1", &["kept"]);
@@ -164,7 +164,7 @@ fn silent_sockets_and_mutated_packets_keep_no_device_out() {
 }
 
 #[test]
-fn a_caller_without_the_token_learns_and_records_nothing() {
+fn will_is_validated_only_after_authentication() {
     let service = start("");
     let token = super::enrol(&service, "DEV1");
     let attempt = |topic: &str, token: &str| {
@@ -175,8 +175,8 @@ fn a_caller_without_the_token_learns_and_records_nothing() {
     assert_eq!(attempt("planted/text", ""), attempt(OUT, ""));
     let mut enhanced = connect("DEV1", true);
     enhanced.properties.as_mut().unwrap().authentication_method = Some("SCRAM-SHA-1".to_owned());
-    Client::try_connect(&service, enhanced, None, "").0.rest();
-    let shown = crate::tool(&service, &["devices", "show", "DEV1"]);
+    Client::try_connect(&service, enhanced, None, "").0.read_to_end();
+    let shown = crate::run_tool(&service, &["devices", "show", "DEV1"]);
     assert!(shown.contains("it sent no token") && !shown.contains("planted"), "{shown}");
     assert!(attempt("planted/text", &token).1.unwrap().contains("invalid will"));
     wait_until_shown(&service, "DEV1", "invalid will");

@@ -3,13 +3,13 @@
 
 use std::process::Command;
 
-use integration_tests::linked::{app, texts};
+use integration_tests::linked::{app, get_texts};
 use integration_tests::process::Process;
 use integration_tests::service::Service;
 use integration_tests::tls::Pki;
 use integration_tests::tools;
 
-use super::{TIME, send, start};
+use super::{TIMEOUT, send, start};
 
 /// Debian's Python, which has the packages that apt installs.
 const PYTHON: &str = "/usr/bin/python3";
@@ -27,23 +27,23 @@ fn spawn(service: &Service, line: &str, more: &[&str]) -> Process {
 
 #[track_caller]
 fn run(service: &Service, line: &str, more: &[&str]) -> String {
-    spawn(service, line, more).wait(TIME).succeeded().stdout
+    spawn(service, line, more).wait(TIMEOUT).succeeded().stdout
 }
 
 fn has_paho() -> bool {
     let found =
         Command::new(PYTHON).args(["-c", "import paho.mqtt"]).output().is_ok_and(|ran| ran.status.success());
     if !found {
-        tools::missing("python3-paho-mqtt is not installed");
+        tools::skip_or_fail("python3-paho-mqtt is not installed");
     }
     found
 }
 
 #[test]
-fn each_client_answers_a_request_of_ibms_java_client() {
-    let are_there =
+fn each_client_replies_to_java_request() {
+    let are_installed =
         ["mosquitto_sub", "mqtt", "curl"].iter().all(|name| tools::program(name).is_some()) && has_paho();
-    let Some(java) = crate::interop::java().filter(|_| are_there) else { return };
+    let Some(java) = crate::interop::java().filter(|_| are_installed) else { return };
     let service = start("[devices]\npattern = 'SHOP-*'\n");
     let (mqtt, http) = (service.mqtt().port(), service.http().port());
     let args = [&service.mq().port().to_string(), "SHOP_1", "SHOP_2", "SHOP_3", "SHOP_4"].map(str::to_owned);
@@ -62,7 +62,7 @@ fn each_client_answers_a_request_of_ibms_java_client() {
     // The MQTT.js command line uses MQTT 3.1.1, which has no correlation data.
     let web = format!("-C ws -h 127.0.0.1 -p {http} --path /mqtt -q 1 -i SHOP-3");
     let text =
-        spawn(&service, &format!("mqtt subscribe {web} -t devices/SHOP-3/in/+"), &[]).line(TIME).unwrap();
+        spawn(&service, &format!("mqtt subscribe {web} -t devices/SHOP-3/in/+"), &[]).line(TIMEOUT).unwrap();
     let line = format!("mqtt publish {web} -t devices/SHOP-3/out/DEV.QUEUE.1 -m");
     run(&service, &line, &[&format!("SHOP-3 got {text}")]);
 
@@ -76,12 +76,12 @@ fn each_client_answers_a_request_of_ibms_java_client() {
     run(&service, &line, &[&format!("SHOP-4 got {text}")]);
     run(&service, &format!("{curl} -X DELETE {url}/messages/{uid}"), &[]);
 
-    let output = application.wait(TIME).succeeded().stdout;
+    let output = application.wait(TIMEOUT).succeeded().stdout;
     let mut replies: Vec<_> = output.lines().map(str::trim).collect();
     replies.sort_unstable();
     let correlated = |device| format!("SHOP-{device} got price? request{device:017}");
     assert_eq!(replies, [correlated(1), correlated(2), "SHOP-3 got price?".to_owned(), correlated(4)]);
-    assert_eq!(paho.line(TIME).unwrap(), "request 1: noon");
+    assert_eq!(paho.line(TIMEOUT).unwrap(), "request 1: noon");
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn certificates_identify_devices_over_mqtts_wss_and_https() {
     pki.ca.client("DEV-1").unwrap();
     let listeners =
         "[devices]\ntls = true\nrequire_certificate = true\n[mqtt]\ntls = true\n[http]\ntls = true\n";
-    let service = start(&format!("{}{listeners}", pki.section()));
+    let service = start(&format!("{}{listeners}", pki.config_section()));
     let (mqtt, http, folder) = (service.mqtt().port(), service.http().port(), pki.folder().display());
     let identity = format!("--cert {folder}/DEV-1.pem --key {folder}/DEV-1.key");
     let mosquitto = format!("-h 127.0.0.1 -p {mqtt} -q 2 --cafile {folder}/ca.pem");
@@ -119,8 +119,8 @@ fn certificates_identify_devices_over_mqtts_wss_and_https() {
         format!("{curl} {} -d anonymous", url("DEV-1")),
         format!("mosquitto_pub {mosquitto} {identity} -i DEV-2 -t devices/DEV-2/out/DEV.QUEUE.1 -m forged"),
     ] {
-        assert!(!spawn(&service, &line, &[]).wait(TIME).status.success(), "{line}");
+        assert!(!spawn(&service, &line, &[]).wait(TIMEOUT).status.success(), "{line}");
     }
     assert_eq!(service.depth("DEV.QUEUE.1"), 2);
-    assert_eq!(texts(&mut app(&service), "DEV.QUEUE.1", 2), ["wss", "https"]);
+    assert_eq!(get_texts(&mut app(&service), "DEV.QUEUE.1", 2), ["wss", "https"]);
 }

@@ -1,6 +1,6 @@
 //! Deliveries that are slow, delayed, too large, or never acknowledged.
 
-use integration_tests::frames::Frames;
+use integration_tests::frames::FrameClient;
 use mqe::frame::{Frame, PutOutcome};
 use mqe::{DeviceMessage, Incarnation, SessionId};
 
@@ -15,13 +15,13 @@ fn ping(client: &mut Client) {
 }
 
 fn wait_until_offline(service: &Service) {
-    wait::until("the disconnect", TIME, || {
+    wait::until("the disconnect", TIMEOUT, || {
         (service.device("DEV1").unwrap()["connected"] == false).then_some(())
     });
 }
 
 #[test]
-fn mqtt_is_served_while_a_message_waits_for_its_rate() {
+fn rate_limited_delivery_does_not_block_mqtt() {
     let service = start(SLOW);
     send(&service, "DEV1", &["small", &"x".repeat(200_000)]);
     let mut client = Client::subscribed(&service, "DEV1", QoS::ExactlyOnce);
@@ -33,10 +33,10 @@ fn mqtt_is_served_while_a_message_waits_for_its_rate() {
 }
 
 #[test]
-fn the_native_protocol_is_served_while_a_message_waits_for_its_rate() {
+fn rate_limited_delivery_does_not_block_native() {
     let service = start(SLOW);
     send(&service, "DEV1", &["small", &"x".repeat(200_000)]);
-    let mut native = Frames::connect(service.devices(), "DEV1", Incarnation(0), SessionId(0));
+    let mut native = FrameClient::connect(service.devices(), "DEV1", Incarnation(0), SessionId(0));
     let (uid, _) = native.get(1).remove(0);
     native.send(&Frame::Get { messages: 1, bytes: u32::MAX, wait_ms: 0 });
     native.send(&Frame::Confirm(vec![uid]));
@@ -46,7 +46,7 @@ fn the_native_protocol_is_served_while_a_message_waits_for_its_rate() {
 }
 
 #[test]
-fn a_download_may_take_longer_than_the_time_to_acknowledge() {
+fn slow_download_may_exceed_ack_timeout() {
     let service = start("[mqtt]\nack_seconds_max = 1\n");
     let large = "x".repeat(200_000);
     send(&service, "DEV1", &[&large]);
@@ -61,7 +61,7 @@ fn a_download_may_take_longer_than_the_time_to_acknowledge() {
 }
 
 #[test]
-fn the_gateways_properties_give_way_to_the_packet_size() {
+fn gateway_properties_are_dropped_to_fit_packet() {
     let service = start("");
     let (fits, too_large) = ("x".repeat(225), "y".repeat(256));
     send(&service, "DEV1", &[&too_large, &fits, "last"]);
@@ -74,7 +74,7 @@ fn the_gateways_properties_give_way_to_the_packet_size() {
 }
 
 #[test]
-fn a_message_that_crashes_the_client_is_isolated() {
+fn message_that_crashes_client_is_isolated() {
     for is_clean in [true, false] {
         let service = start("");
         send(&service, "DEV1", &["poison", "innocent"]);
@@ -95,7 +95,7 @@ fn a_message_that_crashes_the_client_is_isolated() {
 }
 
 #[test]
-fn broken_links_and_restarts_are_not_failed_deliveries() {
+fn disconnects_and_restarts_are_not_failed_deliveries() {
     let mut service = start("[devices]\ndeliveries_max = 1\n");
     let large = "x".repeat(50_000);
     send(&service, "DEV1", &[&large]);
@@ -113,14 +113,14 @@ fn broken_links_and_restarts_are_not_failed_deliveries() {
 }
 
 #[test]
-fn a_message_that_the_client_ignores_is_isolated() {
+fn unacknowledged_message_is_isolated() {
     let service = start("[devices]\ndeliveries_max = 1\n[mqtt]\nack_seconds_max = 1\n");
     send(&service, "DEV1", &["ignored", "innocent"]);
     let mut client = Client::subscribed(&service, "DEV1", QoS::AtLeastOnce);
     client.message("ignored");
     let pkid = client.message("innocent").pkid;
     client.send(Packet::PubAck(PubAck::new(pkid, None)));
-    wait::until("the disconnect", TIME, || {
+    wait::until("the disconnect", TIMEOUT, || {
         client.send(Packet::PingReq(PingReq));
         (client.receive_bytes(2)[0] == 0xE0).then_some(())
     });
@@ -129,13 +129,13 @@ fn a_message_that_the_client_ignores_is_isolated() {
 }
 
 #[test]
-fn a_message_that_crashes_a_native_device_is_isolated() {
+fn message_that_crashes_native_device_is_isolated() {
     let service = start("");
     send(&service, "DEV1", &["poison", "innocent"]);
     let mut hello = mqe::frame::Hello::new("DEV1".parse().unwrap());
     let mut first_message = || {
         wait_until_offline(&service);
-        let mut native = Frames::resume(service.devices(), hello.clone(), Vec::new());
+        let mut native = FrameClient::resume(service.devices(), hello.clone(), Vec::new());
         hello = native.hello("DEV1");
         native.send(&Frame::Get { messages: 10, bytes: u32::MAX, wait_ms: 0 });
         let payload = expect!(native, Frame::Message(_, _, payload) => payload);

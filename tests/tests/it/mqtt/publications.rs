@@ -18,21 +18,21 @@ fn connect_with_will(service: &Service, topic: &str, packets: Vec<Packet>) -> Cl
     client
 }
 
-fn reasons(service: &Service, count: u64) -> Vec<Reason> {
+fn dead_letter_reasons(service: &Service, count: u64) -> Vec<Reason> {
     dead_letters(service, count).into_iter().map(|(reason, _)| reason).collect()
 }
 
 #[test]
-fn refusals_without_an_acknowledgement_become_dead_letters() {
+fn unreportable_refusals_are_dead_lettered() {
     let service = start("[devices]\nmay_put = ['DEV.*']\n");
     let topics = ["devices/DEV1/out/DEV.NONE", "debug/boot", "devices/DEV1/out/PAYROLL"];
     drop(connect_with_will(&service, topics[0], topics.map(|topic| qos_0(topic, "x")).into()));
     let (unknown, forbidden) = (Reason::UNKNOWN_OBJECT_NAME, Reason::NOT_AUTHORIZED);
-    assert_eq!(reasons(&service, 4), [unknown, unknown, forbidden, unknown]);
+    assert_eq!(dead_letter_reasons(&service, 4), [unknown, unknown, forbidden, unknown]);
 }
 
 #[test]
-fn a_refusal_does_not_silence_a_3_1_1_client() {
+fn v3_client_can_publish_after_refusal() {
     let service = start("[devices]\nmay_put = ['DEV.*']\n");
     let mut client = Client::connect_v3(&service, "DEV1");
     for topic in ["debug/boot", "devices/DEV1/out/PAYROLL", "devices/DEV2/out/DEV.QUEUE.1", OUT] {
@@ -47,7 +47,7 @@ fn a_refusal_does_not_silence_a_3_1_1_client() {
 }
 
 #[test]
-fn a_full_queue_does_not_hold_up_qos_0() {
+fn full_queue_does_not_block_qos_0() {
     let service = start("");
     service.mqsc("ALTER QLOCAL(DEV.QUEUE.2) MAXDEPTH(0)");
     let full = "devices/DEV1/out/DEV.QUEUE.2";
@@ -64,12 +64,12 @@ fn a_full_queue_does_not_hold_up_qos_0() {
     client.send(Packet::Publish(qos_1(full, "waits")));
     (0..100).for_each(|_| client.send(qos_0(OUT, "reading")));
     client.send_bytes(&[0xE0, 0]);
-    client.rest();
+    client.read_to_end();
     assert_eq!(service.depth("DEV.QUEUE.1"), 101);
 }
 
 #[test]
-fn a_will_never_follows_the_next_connections_publication() {
+fn will_precedes_publications_of_next_connection() {
     let service = start("");
     let online = || vec![Packet::Publish(qos_1(OUT, "online"))];
     service.mqsc("ALTER QLOCAL(DEV.QUEUE.2) PUT(DISABLED)");
@@ -81,11 +81,11 @@ fn a_will_never_follows_the_next_connections_publication() {
     expect!(client, Packet::PubAck(_));
     assert_eq!(service.depth("DEV.DEAD.LETTER.QUEUE"), 1, "the will that had to wait");
     let expected = [&["online", "online"][..], &["offline", "online"].repeat(29)].concat();
-    assert_eq!(texts(&mut app(&service), "DEV.QUEUE.1", 60), expected);
+    assert_eq!(get_texts(&mut app(&service), "DEV.QUEUE.1", 60), expected);
 }
 
 #[test]
-fn a_quick_reconnection_loses_nothing_and_fires_no_will() {
+fn quick_reconnect_keeps_publications_and_skips_will() {
     let service = start("");
     for _ in 0..10 {
         let mut client = connect_with_will(&service, "devices/DEV1/out/DEV.QUEUE.2", Vec::new());
@@ -97,7 +97,7 @@ fn a_quick_reconnection_loses_nothing_and_fires_no_will() {
 }
 
 #[test]
-fn the_sender_property_has_the_whole_id_and_cannot_be_forged() {
+fn sender_property_cannot_be_forged() {
     let service = start("[devices]\nsender_property = true\n");
     let id = "DEV-livingroom-temperature-a4cf12b3c4d5";
     let user_properties = vec![("_device_id".to_owned(), "DEV2".to_owned())];
@@ -105,6 +105,6 @@ fn the_sender_property_has_the_whole_id_and_cannot_be_forged() {
     let forged = Publish { properties, ..qos_1(&format!("devices/{id}/out/DEV.QUEUE.1"), "21") };
     Client::connect(&service, connect(id, true), false).put(forged);
     let got = app(&service).drain("DEV.QUEUE.1").remove(0);
-    let found = mq_wire::properties_of(Described::by(&got.md), &got.data);
+    let found = mq_wire::parse_properties(DataDescription::from_md(&got.md), &got.data);
     assert_eq!(found.get("_device_id"), Some(&PropertyValue::String(id.to_owned())));
 }

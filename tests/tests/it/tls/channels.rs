@@ -7,7 +7,7 @@ use mq_wire::StatusCode;
 use mqe_tls::Connector;
 
 use super::*;
-use crate::refused;
+use crate::expect_refusal;
 
 fn connect(service: &Service, connector: Option<&Connector>) -> Result<Mq, ClientError> {
     let tls = connector.cloned().map(TlsOptions::new);
@@ -15,9 +15,9 @@ fn connect(service: &Service, connector: Option<&Connector>) -> Result<Mq, Clien
 }
 
 #[test]
-fn a_channel_admits_only_what_its_tls_attributes_allow() {
+fn channel_enforces_tls_attributes() {
     let pki = Pki::default();
-    let service = secured(&pki, "");
+    let service = start_with_tls(&pki, "");
     let (anonymous, till) = (pki.anonymous(), pki.connector("till"));
     let [cipher, certificate, name] =
         [StatusCode::CIPHER_SPEC, StatusCode::SSL_CLIENT_CERTIFICATE, StatusCode::PEER_NAME].map(Some);
@@ -38,7 +38,10 @@ fn a_channel_admits_only_what_its_tls_attributes_allow() {
     let long = vec![7; 3 << 20];
     app.put_one("DEV.QUEUE.1", "", long.clone()).unwrap();
     assert!(app.drain("DEV.QUEUE.1")[0].data == long);
-    assert_has(&service.mqsc("DISPLAY CHSTATUS(DEV.APP.SVRCONN) SSLPEER"), ",CN=till,O=mqe-gateway trial)");
+    assert_contains(
+        &service.mqsc("DISPLAY CHSTATUS(DEV.APP.SVRCONN) SSLPEER"),
+        ",CN=till,O=mqe-gateway trial)",
+    );
 
     let expired = Connector::new(pki.ca.issue("old", "till", Vec::new(), -1).unwrap()).unwrap();
     let error = connect(&service, Some(&expired)).unwrap_err();
@@ -47,13 +50,13 @@ fn a_channel_admits_only_what_its_tls_attributes_allow() {
 }
 
 #[test]
-fn a_listener_without_tls_and_one_that_requires_it_explain_a_mismatch() {
+fn tls_mismatch_is_explained() {
     let pki = Pki::default();
     let plain = Service::start(GATEWAY);
-    assert_has(&connect(&plain, Some(&pki.anonymous())).unwrap_err().to_string(), "TLS");
+    assert_contains(&connect(&plain, Some(&pki.anonymous())).unwrap_err().to_string(), "TLS");
     plain.wait_until_logged("[queue_manager] lacks tls = true");
 
-    let config = format!("{}[queue_manager]\ntls = true\nrequire_tls = true\n", pki.section());
+    let config = format!("{}[queue_manager]\ntls = true\nrequire_tls = true\n", pki.config_section());
     let mut strict = Service::prepare(GATEWAY).with_config(&config);
     strict.restart();
     assert_eq!(connect(&strict, None).unwrap_err().status(), Some(StatusCode::CIPHER_SPEC));
@@ -62,10 +65,10 @@ fn a_listener_without_tls_and_one_that_requires_it_explain_a_mismatch() {
 }
 
 #[test]
-fn a_sender_channel_checks_its_partner_and_is_checked_by_it() {
+fn sender_and_receiver_verify_each_other() {
     let pki = Pki::default();
     let [one, two] = ["QM.ONE", "QM.TWO"].map(|name| {
-        let config = format!("{}[queue_manager]\nname = '{name}'\ntls = true\n", pki.section());
+        let config = format!("{}[queue_manager]\nname = '{name}'\ntls = true\n", pki.config_section());
         let mut service = Service::prepare(GATEWAY).named(name, "GATE1").with_config(&config);
         service.restart();
         service
@@ -79,22 +82,22 @@ fn a_sender_channel_checks_its_partner_and_is_checked_by_it() {
         (right, "SSLPEER('CN=other')", "AMQ9643"),
     ] {
         Pair::CHANNEL.alter((&pair.one, sender), (&pair.two, receiver));
-        assert_has(&pair.one.try_mqsc("PING CHANNEL(ONE.TWO)").0, expected);
+        assert_contains(&pair.one.try_mqsc("PING CHANNEL(ONE.TWO)").0, expected);
     }
-    pair.run_with(right, right);
+    pair.restart_channel_with(right, right);
     pair.send("DEV.QUEUE.1", "an order");
     pair.expect("DEV.QUEUE.1", &["an order"]);
     for service in [&pair.one, &pair.two] {
         let status = service.mqsc("DISPLAY CHSTATUS(ONE.TWO) ALL");
-        assert_has(&status, ",CN=localhost,");
-        assert_has(&status, "SSLCIPH(ECDHE_ECDSA_AES_256_GCM_SHA384)");
+        assert_contains(&status, ",CN=localhost,");
+        assert_contains(&status, "SSLCIPH(ECDHE_ECDSA_AES_256_GCM_SHA384)");
     }
 }
 
 #[test]
-fn a_bad_file_leaves_the_old_certificate_and_an_expiring_one_is_reported() {
+fn reports_invalid_and_expiring_certificates() {
     let pki = Pki::default();
-    let service = secured(&pki, "");
+    let service = start_with_tls(&pki, "");
     let expiring = format!("mqe_certificate_expiring{{file=\"{}\"}}", pki.file("server.pem").display());
     assert_eq!((service.problems().as_str(), service.metric(&expiring)), ("", 0.0));
     let mut app = connect(&service, Some(&pki.anonymous())).unwrap();
@@ -103,8 +106,8 @@ fn a_bad_file_leaves_the_old_certificate_and_an_expiring_one_is_reported() {
     std::fs::rename(pki.file("other.key"), pki.file("server.key")).unwrap();
     let (text, failed) = service.try_mqsc("REFRESH SECURITY TYPE(SSL)");
     assert!(failed);
-    for said in [text, refused(&service, &["reload"]), service.problems()] {
-        assert_has(&said, "server.key: the key does not match the certificate");
+    for output in [text, expect_refusal(&service, &["reload"]), service.problems()] {
+        assert_contains(&output, "server.key: the key does not match the certificate");
     }
     connect(&service, Some(&pki.anonymous())).unwrap();
 

@@ -9,7 +9,7 @@ use mqe_device::{AfterFailure, Device, DeviceOptions, Poller, Status};
 use mqe_tls::Connector;
 
 use super::*;
-use crate::tool;
+use crate::run_tool;
 
 async fn open(service: &Service, name: &str, token: &str, tls: Option<Connector>) -> Device {
     let options = DeviceOptions::new(service.devices().to_string(), name.parse().unwrap());
@@ -22,9 +22,9 @@ fn describe(status: &Status) -> String {
 }
 
 /// Waits until the device's status contains `text`, which is either `ready` or part of an error message.
-async fn expect(device: &Device, text: &str) {
+async fn wait_for_status(device: &Device, text: &str) {
     let mut status = device.watch();
-    let seen = tokio::time::timeout(TIME, status.wait_for(|status| describe(status).contains(text))).await;
+    let seen = tokio::time::timeout(TIMEOUT, status.wait_for(|status| describe(status).contains(text))).await;
     assert!(seen.is_ok_and(|seen| seen.is_ok()), "expected {text:?}: {:?}", device.status());
 }
 
@@ -32,16 +32,16 @@ async fn put(device: &mut Device, data: Vec<u8>) {
     let (queue, queue_manager) = ("DEV.QUEUE.1".parse().unwrap(), mq_wire::QMgrName::BLANK);
     let message = mqe_device::text_message(queue, data);
     device.put(mqe_device::NewPut { queue, queue_manager, message }).await.unwrap();
-    assert_eq!(device.flush(TIME).await.unwrap().open, 0);
+    assert_eq!(device.flush(TIMEOUT).await.unwrap().open, 0);
 }
 
 #[test]
-fn a_certificate_or_a_token_logs_in_its_own_device() {
+fn credentials_authenticate_only_their_device() {
     let pki = Pki::default();
-    let service = secured(&pki, "require_token = true\nonboarding = 'registered'");
+    let service = start_with_tls(&pki, "require_token = true\nonboarding = 'registered'");
     let token = "0123456789abcdef";
     std::fs::write(service.folder().join("tokens"), format!("DEV2 {token}\n")).unwrap();
-    tool(&service, &["devices", "enrol", "--file", "tokens"]);
+    run_tool(&service, &["devices", "enrol", "--file", "tokens"]);
     swarm::runtime().block_on(async {
         for (name, token, connector, expected) in [
             ("DEV1", "", pki.connector("DEV1"), "ready"),
@@ -51,26 +51,26 @@ fn a_certificate_or_a_token_logs_in_its_own_device() {
             ("DEV2", token, pki.connector("not a device"), "names no device"),
             ("PUMP1", "", pki.connector("PUMP1"), "is not known"),
         ] {
-            expect(&open(&service, name, token, Some(connector)).await, expected).await;
+            wait_for_status(&open(&service, name, token, Some(connector)).await, expected).await;
         }
     });
 }
 
 #[test]
-fn a_poller_logs_in_with_its_certificate() {
+fn poller_logs_in_with_certificate() {
     let pki = Pki::default();
-    let service = secured(&pki, "require_certificate = true");
+    let service = start_with_tls(&pki, "require_certificate = true");
     let options = DeviceOptions::new(service.devices().to_string(), "DEV1".parse().unwrap());
     swarm::runtime().block_on(async {
-        let mut poller = Poller::new(options, TIME, AfterFailure::Stop).with_tls(pki.connector("DEV1"));
-        expect(&poller.poll().await.unwrap(), "ready").await;
+        let mut poller = Poller::new(options, TIMEOUT, AfterFailure::Stop).with_tls(pki.connector("DEV1"));
+        wait_for_status(&poller.poll().await.unwrap(), "ready").await;
     });
 }
 
 #[test]
-fn a_required_certificate_can_name_its_device_in_an_alternative_name() {
+fn subject_alternative_name_identifies_device() {
     let pki = Pki::default();
-    let service = secured(&pki, "require_certificate = true\ncertificate_name = 'san'");
+    let service = start_with_tls(&pki, "require_certificate = true\ncertificate_name = 'san'");
     let files = pki.ca.issue("san", "DEV2", vec!["DEV1.fleet.test".to_owned()], 1).unwrap();
     let connector = Connector::new(files).unwrap();
     swarm::runtime().block_on(async {
@@ -79,15 +79,15 @@ fn a_required_certificate_can_name_its_device_in_an_alternative_name() {
             ("DEV2", connector, "credentials are not valid"),
             ("DEV1", pki.anonymous(), "requires a client certificate"),
         ] {
-            expect(&open(&service, name, "", Some(connector)).await, expected).await;
+            wait_for_status(&open(&service, name, "", Some(connector)).await, expected).await;
         }
     });
 }
 
 #[test]
-fn revocation_closes_live_connections_and_reconnecting_resumes() {
+fn sessions_resume_and_revocation_disconnects() {
     let pki = Pki::default();
-    let service = secured(&pki, "require_certificate = true");
+    let service = start_with_tls(&pki, "require_certificate = true");
     let listed = pki.ca.client("DEV1").unwrap();
     swarm::runtime().block_on(async {
         let by_list = open(&service, "DEV1", "", Some(Connector::new(listed.clone()).unwrap())).await;
@@ -98,37 +98,38 @@ fn revocation_closes_live_connections_and_reconnecting_resumes() {
         );
         let first = Device::open_with(options.clone(), Some(tls.clone())).await.unwrap();
         for device in [&by_list, &by_command, &first] {
-            expect(device, "ready").await;
+            wait_for_status(device, "ready").await;
         }
-        first.close(TIME).await.unwrap();
+        first.close(TIMEOUT).await.unwrap();
         let mut innocent = Device::open_with(options, Some(tls)).await.unwrap();
-        expect(&innocent, "ready").await;
+        wait_for_status(&innocent, "ready").await;
         assert_eq!(service.metric("mqe_tls_handshakes_resumed_total"), 1.0);
 
-        tool(&service, &["devices", "revoke", "DEV2"]);
-        expect(&by_command, "revoked").await;
+        run_tool(&service, &["devices", "revoke", "DEV2"]);
+        wait_for_status(&by_command, "revoked").await;
         // The service detects the changed revocation list without a reload command.
         pki.ca.revoke(&[&listed]).unwrap();
-        expect(&by_list, "certificate is revoked").await;
+        wait_for_status(&by_list, "certificate is revoked").await;
         put(&mut innocent, b"hello".to_vec()).await;
         assert_eq!(innocent.status().sessions, 1);
     });
 }
 
 #[test]
-fn plain_text_and_stalled_handshakes_are_explained_and_closed() {
+fn rejects_plaintext_and_stalled_handshakes() {
     let pki = Pki::default();
-    let (service, plain) = (secured(&pki, "[limits]\nhandshake_seconds_max = 1"), Service::start(GATEWAY));
+    let (service, plain) =
+        (start_with_tls(&pki, "[limits]\nhandshake_seconds_max = 1"), Service::start(GATEWAY));
     swarm::runtime().block_on(async {
-        expect(&open(&service, "DEV1", "", None).await, "this port requires TLS").await;
-        expect(&open(&plain, "DEV1", "", Some(pki.anonymous())).await, "not TLS").await;
+        wait_for_status(&open(&service, "DEV1", "", None).await, "this port requires TLS").await;
+        wait_for_status(&open(&plain, "DEV1", "", Some(pki.anonymous())).await, "not TLS").await;
     });
     service.wait_until_logged("not TLS");
     plain.wait_until_logged("[devices] lacks tls = true");
     let stalled = [service.mq(), service.devices()].map(|address| {
         [&b""[..], b"\x16\x03\x01"].map(|start| {
             let mut socket = TcpStream::connect(address).unwrap();
-            socket.set_read_timeout(Some(TIME)).unwrap();
+            socket.set_read_timeout(Some(TIMEOUT)).unwrap();
             socket.write_all(start).unwrap();
             socket
         })
@@ -141,7 +142,7 @@ fn plain_text_and_stalled_handshakes_are_explained_and_closed() {
 }
 
 #[test]
-fn a_device_follows_a_move_between_gateways_that_require_certificates() {
+fn device_moves_between_mutual_tls_gateways() {
     let pki = Pki::default();
     std::fs::write(pki.file("secret"), "0123456789abcdef".repeat(2)).unwrap();
     let (one, two) = (Service::prepare(GATEWAY), Service::prepare(GATEWAY));
@@ -151,7 +152,7 @@ fn a_device_follows_a_move_between_gateways_that_require_certificates() {
             let mut service = service.named("QM1", own).with_config(&format!(
                 "{}[gateway]\nname = '{own}'\n[devices]\ntls = true\nrequire_certificate = true\n\
              [[peer]]\nname = '{peer}'\naddress = '{at}'\ntls = true\nsecret_file = '{}'",
-                pki.section(),
+                pki.config_section(),
                 pki.file("secret").display()
             ));
             service.restart();
@@ -159,11 +160,11 @@ fn a_device_follows_a_move_between_gateways_that_require_certificates() {
         });
     let long = vec![7; 3 << 20];
     app(&one).put_one("ORDERS%DEV1", "GATE1", long.clone()).unwrap();
-    one.wait_until_handed_over();
-    tool(&one, &["devices", "move", "DEV1", "--to", "GATE2"]);
+    one.wait_until_transferred();
+    run_tool(&one, &["devices", "move", "DEV1", "--to", "GATE2"]);
     swarm::runtime().block_on(async {
         let mut device = open(&one, "DEV1", "", Some(pki.connector("DEV1"))).await;
-        let received = device.next(TIME).await.unwrap().unwrap();
+        let received = device.next(TIMEOUT).await.unwrap().unwrap();
         assert!(received.message.payload == long);
         put(&mut device, long.clone()).await;
     });
@@ -171,9 +172,9 @@ fn a_device_follows_a_move_between_gateways_that_require_certificates() {
 }
 
 #[test]
-fn a_simulated_fleet_is_exact_over_mutual_tls() {
+fn fleet_delivers_exactly_once_over_mtls() {
     let pki = Pki::default();
-    let service = secured(&pki, "require_certificate = true");
+    let service = start_with_tls(&pki, "require_certificate = true");
     alter_app_channel(&service, "SSLCIPH(ANY) SSLPEER('CN=app')");
     for name in (0..=5).map(|number| format!("DEV{number:05}")).chain(["app".to_owned()]) {
         pki.ca.client(&name).unwrap();

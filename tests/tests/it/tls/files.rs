@@ -5,7 +5,7 @@ use integration_tests::tls::PASSWORD;
 use integration_tests::tools;
 
 use super::*;
-use crate::{refused, tool};
+use crate::{expect_refusal, run_tool};
 
 /// Returns whether `check` accepts the service's configuration, and its output.
 fn check(pki: &Pki, service: &Service) -> (bool, String) {
@@ -23,7 +23,7 @@ fn put(pki: &Pki, service: &Service, options: &str) -> String {
 }
 
 /// Writes a self-signed `NAME.pem` and `NAME.key`, and adds the certificate to `ca.pem`.
-fn pin(pki: &Pki, name: &str, string_mask: &str, options: &str) {
+fn add_self_signed(pki: &Pki, name: &str, string_mask: &str, options: &str) {
     std::fs::write(
         pki.file("req.cnf"),
         format!("[req]\ndistinguished_name=req\nstring_mask={string_mask}\n"),
@@ -42,20 +42,20 @@ fn pin(pki: &Pki, name: &str, string_mask: &str, options: &str) {
 }
 
 #[test]
-fn an_expired_certificate_fails_check_and_reload_but_not_a_start() {
+fn expired_certificate_fails_reload_but_not_startup() {
     let pki = Pki::default();
-    let mut service = secured(&pki, "");
+    let mut service = start_with_tls(&pki, "");
     let expired = "CN=old,O=mqe-gateway trial expired on";
     pki.ca.issue("server", "old", vec!["127.0.0.1".to_owned()], -1).unwrap();
     let (is_accepted, checked) = check(&pki, &service);
     assert!(!is_accepted);
-    for said in [
+    for output in [
         checked,
-        refused(&service, &["reload", "--dry-run"]),
-        refused(&service, &["reload"]),
+        expect_refusal(&service, &["reload", "--dry-run"]),
+        expect_refusal(&service, &["reload"]),
         service.problems(),
     ] {
-        assert_has(&said, expired);
+        assert_contains(&output, expired);
     }
     assert_eq!(put(&pki, &service, "--ca ca.pem"), "");
 
@@ -65,21 +65,21 @@ fn an_expired_certificate_fails_check_and_reload_but_not_a_start() {
     let problems = service.problems();
     assert!(problems.contains(expired) && problems.lines().count() == 1, "{problems}");
     pki.ca.issue("server", "new", vec!["127.0.0.1".to_owned()], 20).unwrap();
-    tool(&service, &["reload"]);
+    run_tool(&service, &["reload"]);
     assert_eq!(put(&pki, &service, "--ca ca.pem"), "");
     let (is_accepted, checked) = check(&pki, &service);
     assert!(is_accepted && checked.contains("CN=new,O=mqe-gateway trial expires on"), "{checked}");
 }
 
 #[test]
-fn rules_match_names_and_serial_numbers_in_any_encoding() {
+fn chlauth_matches_certificates_in_any_encoding() {
     let Some(_) = tools::program("openssl") else { return };
     let pki = Pki::default();
-    pin(&pki, "till", "MASK:0x800", "-set_serial 0x9F03");
-    let service = secured(&pki, "");
+    add_self_signed(&pki, "till", "MASK:0x800", "-set_serial 0x9F03");
+    let service = start_with_tls(&pki, "");
     let options = "--ca ca.pem --cert till.pem --key till.key";
     alter_app_channel(&service, "SSLCIPH(ANY_TLS12) SSLPEER('CN=till')");
-    assert_has(
+    assert_contains(
         &put(&pki, &service, options),
         "negotiated TLS_AES_256_GCM_SHA384, so pass the channel's SSLCIPH as --cipher",
     );
@@ -89,16 +89,16 @@ fn rules_match_names_and_serial_numbers_in_any_encoding() {
     {
         let record = format!("SET CHLAUTH(DEV.APP.SVRCONN) TYPE(SSLPEERMAP) {names}");
         service.mqsc(&format!("{record} USERSRC(NOACCESS)"));
-        assert_has(&put(&pki, &service, &options), "2035");
+        assert_contains(&put(&pki, &service, &options), "2035");
         service.mqsc(&format!("{record} ACTION(REMOVE)"));
     }
 }
 
 #[test]
-fn a_sender_channel_presents_only_a_certificate_for_clients() {
+fn sender_presents_only_client_certificates() {
     let Some(_) = tools::program("openssl") else { return };
     let pki = Pki::default();
-    pin(&pki, "public", "utf8only", "-addext extendedKeyUsage=serverAuth");
+    add_self_signed(&pki, "public", "utf8only", "-addext extendedKeyUsage=serverAuth");
     pki.ca.client("sender").unwrap();
     let start = |name: &'static str, tls: &str| {
         let config = format!("{tls}[queue_manager]\nname = '{name}'\ntls = true\n");
@@ -106,7 +106,8 @@ fn a_sender_channel_presents_only_a_certificate_for_clients() {
         service.restart();
         service
     };
-    let (public, two) = (pki.section().replace("/server.", "/public."), start("QM.TWO", &pki.section()));
+    let (public, two) =
+        (pki.config_section().replace("/server.", "/public."), start("QM.TWO", &pki.config_section()));
     let outgoing = format!(
         "{public}outgoing_cert_file = '{}'\noutgoing_key_file = '{}'\n",
         pki.file("sender.pem").display(),
@@ -126,7 +127,7 @@ fn a_sender_channel_presents_only_a_certificate_for_clients() {
 }
 
 #[test]
-fn an_elliptic_curve_key_store_from_keytool_works() {
+fn accepts_ec_key_store_from_keytool() {
     let Some(_) = tools::program("keytool") else { return };
     let pki = Pki::default();
     let key = "-genkeypair -keyalg EC -alias app -dname CN=app";

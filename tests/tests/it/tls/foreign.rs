@@ -14,10 +14,10 @@ use super::*;
 use crate::interop::java;
 
 #[test]
-fn ibm_java_connects_one_way_and_mutually() {
+fn ibm_java_supports_server_and_mutual_tls() {
     let (Some(java), Some(_)) = (java(), tools::program("openssl")) else { return };
     let pki = Pki::default();
-    let service = secured(&pki, "");
+    let service = start_with_tls(&pki, "");
     let args: Vec<_> =
         format!("put {} 2 10 5 40000", service.mq().port()).split(' ').map(str::to_owned).collect();
     let (tls12, tls13) = ("TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384");
@@ -30,20 +30,21 @@ fn ibm_java_connects_one_way_and_mutually() {
         ("SSLCAUTH(REQUIRED)", tls13, Some("java"), None),
     ] {
         alter_app_channel(&service, attributes);
-        let ended =
-            java.start_with(&pki.java_options(suite, identity), "Fleet", &args, service.folder()).wait(TIME);
+        let ended = java
+            .start_with(&pki.java_options(suite, identity), "Fleet", &args, service.folder())
+            .wait(TIMEOUT);
         assert_eq!(ended.status.success(), refusal.is_none(), "{attributes}: {}", ended.stderr);
         refusal.into_iter().for_each(|message| service.wait_until_logged(message));
     }
-    wait::until("40 messages", TIME, || (service.status()["area"]["messages"] == 40).then_some(()));
+    wait::until("40 messages", TIMEOUT, || (service.status()["area"]["messages"] == 40).then_some(()));
 }
 
 #[test]
-fn openssl_connects_one_way_and_mutually() {
+fn openssl_supports_server_and_mutual_tls() {
     let Some(_) = tools::program("openssl") else { return };
     let pki = Pki::default();
     pki.ca.client("DEV1").unwrap();
-    let service = secured(&pki, "require_certificate = true\n[limits]\nhandshake_seconds_max = 2");
+    let service = start_with_tls(&pki, "require_certificate = true\n[limits]\nhandshake_seconds_max = 2");
     let client = |address: std::net::SocketAddr, options: &str| {
         let verify = "-CAfile ca.pem -verify_return_error -verify_hostname localhost";
         let ended = pki.run("openssl", &format!("s_client -connect {address} {verify} {options}"));
@@ -67,7 +68,7 @@ fn openssl_connects_one_way_and_mutually() {
     }
     client(service.devices(), &format!("-tls1_3 -ign_eof {mutual} -cert_chain long.pem"));
     service.wait_until_logged("larger than 64 KiB");
-    wait::until("the server's count", TIME, || {
+    wait::until("the server's count", TIMEOUT, || {
         (service.metric("mqe_tls_handshakes_failed_total") == 4.0).then_some(())
     });
 }
@@ -108,7 +109,7 @@ fn tools_channels_and_devices_connect_to_stunnel() {
     let mut command = Command::new(stunnel);
     command.arg("stunnel.conf").current_dir(pki.folder());
     let _stunnel = Process::start("stunnel", command, pki.folder());
-    wait::until("stunnel", TIME, || std::net::TcpStream::connect(front).ok());
+    wait::until("stunnel", TIMEOUT, || std::net::TcpStream::connect(front).ok());
 
     let addresses =
         [nowhere, front].map(|address| serde_json::json!({ "host": "127.0.0.1", "port": address.port() }));
@@ -145,10 +146,10 @@ fn tools_channels_and_devices_connect_to_stunnel() {
             .with_identity(pki.file("app.pem"), pki.file("app.key"));
         let options = DeviceOptions::new(format!("localhost:{}", front.port()), "DEV1".parse().unwrap());
         let mut device = Device::open_with(options, Some(Connector::new(files).unwrap())).await.unwrap();
-        assert!(device.until(TIME, |status| status.ready).await.unwrap(), "{:?}", device.status());
+        assert!(device.until(TIMEOUT, |status| status.ready).await.unwrap(), "{:?}", device.status());
     });
 
-    let section = pki.section().replace("/ca.pem'\ncrl", "/qm2.pem'\ncrl");
+    let section = pki.config_section().replace("/ca.pem'\ncrl", "/qm2.pem'\ncrl");
     let mut near = Service::prepare(GATEWAY).with_config(&section);
     near.restart();
     Pair::CHANNEL.define((&near, near.mq()), (&far, front), "SSLCIPH(ANY_TLS13) SSLPEER('CN=qm2')");

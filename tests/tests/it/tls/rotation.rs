@@ -9,25 +9,25 @@ use tokio::sync::watch;
 
 use super::*;
 use crate::interop::java;
-use crate::{mqsc, tool};
+use crate::{mqsc, run_tool};
 
 const DEVICES: usize = 40;
 const PER_DEVICE: usize = 40;
 const MESSAGES: usize = DEVICES * PER_DEVICE;
 const SUITE: &str = "TLS_AES_128_GCM_SHA256";
 
-fn name(number: usize) -> String {
+fn device_name(number: usize) -> String {
     format!("DEV{number:05}")
 }
 
-fn number_of(text: &str) -> usize {
+fn message_number(text: &str) -> usize {
     text.split(':').next().unwrap().parse().unwrap()
 }
 
 /// Runs one device, which replies to every message. Even-numbered devices keep one connection, and
 /// odd-numbered ones reconnect every fifth message. The last quarter of the messages is read only after the
 /// rotation.
-async fn play(
+async fn run_device(
     number: usize,
     options: DeviceOptions,
     tls: Connector,
@@ -39,24 +39,24 @@ async fn play(
     for index in 0..PER_DEVICE {
         rotated.wait_for(|done| *done || index < PER_DEVICE * 3 / 4).await.unwrap();
         if number % 2 == 1 && index % 5 == 4 {
-            device.close(TIME).await.unwrap();
+            device.close(TIMEOUT).await.unwrap();
             device = open().await;
         }
-        let request = device.next(TIME).await.unwrap().unwrap_or_else(|| panic!("{:?}", device.status()));
+        let request = device.next(TIMEOUT).await.unwrap().unwrap_or_else(|| panic!("{:?}", device.status()));
         let text = String::from_utf8(request.message.payload.to_vec()).unwrap();
-        assert_eq!(number_of(&text), number + index * DEVICES);
+        assert_eq!(message_number(&text), number + index * DEVICES);
         device.answer(&[request.uid], vec![request.reply(text).unwrap()]).await.unwrap();
         replied.fetch_add(1, Ordering::Relaxed);
     }
-    assert_eq!(device.flush(TIME).await.unwrap().open, 0);
+    assert_eq!(device.flush(TIMEOUT).await.unwrap().open, 0);
     assert!(device.try_next().is_none());
     assert!(number % 2 == 1 || device.status().sessions == 1, "the rotation dropped a connection");
-    assert!(device.close(TIME).await.unwrap());
+    assert!(device.close(TIMEOUT).await.unwrap());
 }
 
 /// Replaces the CA and all certificates in the order that the manual prescribes, and returns the new PKI.
 fn rotate(pki: &Pki, services: [&Service; 2]) -> Pki {
-    let reload = || services.map(|service| tool(service, &["reload"]));
+    let reload = || services.map(|service| run_tool(service, &["reload"]));
     let replace = |from: &str, to: &str| std::fs::rename(pki.file(from), pki.file(to)).unwrap();
     let read = |name: &str| std::fs::read_to_string(pki.file(name)).unwrap();
     let new = Pki::default();
@@ -64,8 +64,10 @@ fn rotate(pki: &Pki, services: [&Service; 2]) -> Pki {
     std::fs::write(pki.file("both.pem"), read("ca.pem") + &read("new/ca.pem")).unwrap();
     replace("both.pem", "ca.pem");
     reload();
-    for stem in
-        (0..DEVICES).map(name).inspect(|name| drop(new.ca.client(name).unwrap())).chain(["server".to_owned()])
+    for stem in (0..DEVICES)
+        .map(device_name)
+        .inspect(|name| drop(new.ca.client(name).unwrap()))
+        .chain(["server".to_owned()])
     {
         replace(&format!("new/{stem}.pem"), &format!("{stem}.pem"));
         replace(&format!("new/{stem}.key"), &format!("{stem}.key"));
@@ -78,11 +80,15 @@ fn rotate(pki: &Pki, services: [&Service; 2]) -> Pki {
 }
 
 #[test]
-fn every_message_and_reply_arrives_once_through_a_rotation() {
+fn delivery_is_exactly_once_during_rotation() {
     let (Some(java), Some(_)) = (java(), tools::program("openssl")) else { return };
     let pki = Pki::default();
-    let section: String =
-        pki.section().lines().filter(|line| !line.starts_with("crl")).flat_map(|line| [line, "\n"]).collect();
+    let section: String = pki
+        .config_section()
+        .lines()
+        .filter(|line| !line.starts_with("crl"))
+        .flat_map(|line| [line, "\n"])
+        .collect();
     let config =
         format!("{section}[queue_manager]\ntls = true\nrequire_tls = true\n[gateway]\nname = 'GATEHQ'\n");
     let mut hq = Service::prepare(GATEWAY).named("QM1", "GATEHQ").with_config(&config);
@@ -104,28 +110,35 @@ fn every_message_and_reply_arrives_once_through_a_rotation() {
     let (replied, (rotation_done, rotated)) = (Arc::new(AtomicUsize::new(0)), watch::channel(false));
     let address = gateway.devices().to_string();
     let device = |number| {
-        (number, DeviceOptions::new(&address, name(number).parse().unwrap()), pki.connector(&name(number)))
+        (
+            number,
+            DeviceOptions::new(&address, device_name(number).parse().unwrap()),
+            pki.connector(&device_name(number)),
+        )
     };
     let (devices, progress) = (Vec::from_iter((0..DEVICES).map(device)), Arc::clone(&replied));
     let new = std::thread::scope(|scope| {
-        let play =
-            move |(number, options, tls)| play(number, options, tls, Arc::clone(&progress), rotated.clone());
-        scope.spawn(|| swarm::runtime().block_on(swarm::each(devices, DEVICES, play)));
-        wait::until("the first replies", TIME, || {
+        let play = move |(number, options, tls)| {
+            run_device(number, options, tls, Arc::clone(&progress), rotated.clone())
+        };
+        scope.spawn(|| swarm::runtime().block_on(swarm::map_concurrent(devices, DEVICES, play)));
+        wait::until("the first replies", TIMEOUT, || {
             (replied.load(Ordering::Relaxed) > MESSAGES / 10).then_some(())
         });
         let (done, new) = (rotation_done, rotate(&pki, [&hq, &gateway]));
         done.send(true).unwrap();
         new
     });
-    putter.wait(TIME).succeeded();
+    putter.wait(TIMEOUT).succeeded();
 
     let replies =
-        fleet(&new, format!("answers {port} DEV.QUEUE.1 {MESSAGES} 60000")).wait(TIME).succeeded().stdout;
-    let mut numbers: Vec<usize> = replies.lines().map(number_of).collect();
+        fleet(&new, format!("answers {port} DEV.QUEUE.1 {MESSAGES} 60000")).wait(TIMEOUT).succeeded().stdout;
+    let mut numbers: Vec<usize> = replies.lines().map(message_number).collect();
     numbers.sort_unstable();
     assert_eq!(numbers, Vec::from_iter(0..MESSAGES));
-    wait::until("an empty device store", TIME, || (gateway.status()["area"]["messages"] == 0).then_some(()));
+    wait::until("an empty device store", TIMEOUT, || {
+        (gateway.status()["area"]["messages"] == 0).then_some(())
+    });
     for queue in ["GATE1", "DEV.QUEUE.1", "DEV.DEAD.LETTER.QUEUE", "SYSTEM.DEAD.LETTER.QUEUE"] {
         assert_eq!(hq.depth(queue), 0, "{queue}");
     }
@@ -137,7 +150,7 @@ fn every_message_and_reply_arrives_once_through_a_rotation() {
     swarm::runtime().block_on(async {
         let options = DeviceOptions::new(&address, "DEV99999".parse().unwrap());
         let mut stale = Device::open_with(options, Some(before)).await.unwrap();
-        stale.until(TIME, |status| status.trouble.is_some()).await.unwrap();
-        assert_has(&stale.status().trouble.unwrap(), "does not trust the CA");
+        stale.until(TIMEOUT, |status| status.trouble.is_some()).await.unwrap();
+        assert_contains(&stale.status().trouble.unwrap(), "does not trust the CA");
     });
 }

@@ -12,9 +12,9 @@ use mq_wire::{
 
 use super::{ClientConfig, ReservedIds};
 use crate::characters;
-use crate::error::{OwnerError, PeerError};
-use crate::link::{Arrived, Message};
-use crate::negotiate::Agreed;
+use crate::error::{PeerError, UsageError};
+use crate::link::{Frame, Message};
+use crate::negotiate::Negotiated;
 use crate::reply::{AsyncPuts, OpenDefaults, PutObject, Reply};
 use crate::request::Request;
 
@@ -27,7 +27,7 @@ const FCNO_OFFSET: usize = 120;
 
 /// The details of a request that are needed to validate and decode its reply.
 #[derive(Debug)]
-pub(crate) struct Form {
+pub(crate) struct PendingCall {
     segment_type: SegmentType,
     name: &'static str,
     /// For MQGET, the maximum length of the returned data.
@@ -40,33 +40,33 @@ pub(crate) struct Form {
 
 /// Whether a put expects a reply, if asynchronous puts were negotiated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum PutAnswer {
+pub(crate) enum PutReplyMode {
     Awaited,
     None,
 }
 
-impl PutAnswer {
+impl PutReplyMode {
     /// Returns `options` with the matching response option set. Without SPIREQUEST every put gets a reply, so
     /// the options are unchanged.
-    fn say(self, agreed: Agreed, options: PutOptions) -> PutOptions {
+    fn apply(self, negotiated: Negotiated, options: PutOptions) -> PutOptions {
         let both = PutOptions::ASYNC_RESPONSE | PutOptions::SYNC_RESPONSE;
         match self {
-            _ if !agreed.spi => options,
+            _ if !negotiated.spi => options,
             Self::Awaited => (options - both) | PutOptions::SYNC_RESPONSE,
             Self::None => (options - both) | PutOptions::ASYNC_RESPONSE,
         }
     }
 }
 
-/// Encodes a request for the negotiated FAP level. `room` is the maximum size of the request as a single
+/// Encodes a request for the negotiated FAP level. `limit` is the maximum size of the request as a single
 /// segment.
-pub(crate) fn ask(
+pub(crate) fn encode_request(
     request: Request,
-    agreed: Agreed,
-    answer: PutAnswer,
-    room: u32,
+    negotiated: Negotiated,
+    reply_mode: PutReplyMode,
+    limit: u32,
     out: Coding,
-) -> Result<(Form, Message), OwnerError> {
+) -> Result<(PendingCall, Message), UsageError> {
     let name = request.name();
     let mut handle = 0;
     let mut buffer_length = 0;
@@ -75,11 +75,11 @@ pub(crate) fn ask(
     let mut payload = Bytes::new();
     let (segment_type, call) = match request {
         Request::Connect(_) => {
-            return Err(OwnerError::CallNotPossible("that the connection makes itself: MQCONN"));
+            return Err(UsageError::CallNotPossible("that the connection makes itself: MQCONN"));
         }
         Request::Open { od, options } => {
             // FOPA was introduced in FAP 9.
-            let fopa = (agreed.fap_level >= 9).then(|| Fopa {
+            let fopa = (negotiated.fap_level >= 9).then(|| Fopa {
                 def_read_ahead: 0,
                 property_control: 0,
                 ..Fopa::short()
@@ -94,23 +94,23 @@ pub(crate) fn ask(
         Request::Put { handle: object, md, pmo, data } => {
             handle = object;
             payload = data;
-            let put = put_body(md, pmo, &payload, agreed, answer)?;
+            let put = put_body(md, pmo, &payload, negotiated, reply_mode)?;
             (SegmentType::MQPUT, Call::Put(Box::new(put)))
         }
         Request::Put1 { od, md, pmo, data } => {
             handle = -1;
             payload = data;
-            let put = put_body(md, pmo, &payload, agreed, answer)?;
+            let put = put_body(md, pmo, &payload, negotiated, reply_mode)?;
             let od = without_records(*od);
             (SegmentType::MQPUT1, Call::Put1(Box::new(Put1Body { od, od_records: Bytes::new(), put })))
         }
-        Request::Get { handle: object, md, gmo, buffer_length: room } => {
+        Request::Get { handle: object, md, gmo, buffer_length: limit } => {
             handle = object;
             // No message can exceed the channel limit, so the queue manager need not allocate a larger
             // buffer.
-            buffer_length = room.min(agreed.max_msg_length);
+            buffer_length = limit.min(negotiated.max_msg_length);
             wait = gmo.options.contains(GetOptions::WAIT).then_some(gmo.wait_interval);
-            let gmo = with_status(gmo, |status| characters::encode_byte(status, out.ccsid));
+            let gmo = translate_status(gmo, |status| characters::encode_byte(status, out.ccsid));
             (SegmentType::MQGET, Call::Get(Box::new(GetBody { md, gmo, buffer_length })))
         }
         Request::Inquire { handle: object, selectors, int_count, char_length } => {
@@ -131,9 +131,9 @@ pub(crate) fn ask(
         Request::Reserve => {
             let header =
                 SpiHeader { verb: SpiVerb::RESERVE, version: 1, max_reply_size: RESERVE_REPLY_BYTES };
-            let wanted =
+            let reserve =
                 SpiReserve::Request { id_length: <MsgId as Field>::LENGTH as u32, wanted: RESERVE_IDS };
-            let body = SpiBody { header, call: SpiCall::Reserve(wanted) };
+            let body = SpiBody { header, call: SpiCall::Reserve(reserve) };
             (SegmentType::SPI, Call::Spi(Box::new(body)))
         }
         Request::Stat { kind } => {
@@ -141,27 +141,27 @@ pub(crate) fn ask(
             (SegmentType::MQSTAT, Call::Stat(Box::new(body)))
         }
     };
-    let form = Form { segment_type, name, buffer_length, wait, attributes };
+    let pending = PendingCall { segment_type, name, buffer_length, wait, attributes };
     let length = payload.len();
     // The reply to MQINQ is the request plus the values. IBM's client announces one extra byte.
-    let reply_room = match segment_type {
+    let extra_reply_bytes = match segment_type {
         SegmentType::MQINQ => attributes.0.saturating_mul(4).saturating_add(attributes.1).saturating_add(1),
         _ => buffer_length,
     };
-    let (message, bytes) = message(segment_type, handle, &call, payload, reply_room, out);
+    let (message, bytes) = encode_call(segment_type, handle, &call, payload, extra_reply_bytes, out);
     // The limit applies only if the queue manager cannot reassemble segments. Only message data can be long
     // enough to exceed it.
-    let over = bytes.saturating_sub(room as usize);
-    if over > 0 {
-        let max = u32::try_from(length.saturating_sub(over)).unwrap_or_default();
-        return Err(OwnerError::MessageLength { length, max });
+    let excess = bytes.saturating_sub(limit as usize);
+    if excess > 0 {
+        let max = u32::try_from(length.saturating_sub(excess)).unwrap_or_default();
+        return Err(UsageError::MessageLength { length, max });
     }
-    Ok((form, message))
+    Ok((pending, message))
 }
 
 /// Encodes MQCONN for the negotiated FAP level.
-pub(crate) fn connect(config: &ClientConfig, agreed: Agreed, out: Coding) -> Message {
-    let fcno = match agreed.fap_level {
+pub(crate) fn encode_connect(config: &ClientConfig, negotiated: Negotiated, out: Coding) -> Message {
+    let fcno = match negotiated.fap_level {
         ..=6 => None,
         7..=11 => Some((1, 0)),
         _ => Some((2, Fcno::REST_LENGTHS[0])),
@@ -172,7 +172,7 @@ pub(crate) fn connect(config: &ClientConfig, agreed: Agreed, out: Coding) -> Mes
         appl_type: config.appl_type,
         options: Some(ConnectOptionsPart {
             // These options select MQCONNX. The value is 7 in FAP 12 and later.
-            options: if agreed.fap_level >= 12 { 7 } else { 3 },
+            options: if negotiated.fap_level >= 12 { 7 } else { 3 },
             fcno: fcno.map(|(version, rest)| Fcno {
                 version,
                 flags: 0,
@@ -184,10 +184,10 @@ pub(crate) fn connect(config: &ClientConfig, agreed: Agreed, out: Coding) -> Mes
         }),
         ..ConnectBody::default()
     };
-    message(SegmentType::MQCONN, 0, &Call::Connect(Box::new(body)), Bytes::new(), 0, out).0
+    encode_call(SegmentType::MQCONN, 0, &Call::Connect(Box::new(body)), Bytes::new(), 0, out).0
 }
 
-impl Form {
+impl PendingCall {
     /// Returns the call's name.
     pub(crate) fn name(&self) -> &'static str {
         self.name
@@ -203,7 +203,7 @@ impl Form {
     }
 
     /// Returns the time limit for the reply, or `None` for an MQGET with an unlimited wait.
-    pub(crate) fn patience(&self, reply_timeout: Duration) -> Option<Duration> {
+    pub(crate) fn timeout(&self, reply_timeout: Duration) -> Option<Duration> {
         match self.wait {
             None => Some(reply_timeout),
             Some(milliseconds) => {
@@ -214,17 +214,17 @@ impl Form {
     }
 
     /// Returns the segment type of the expected reply.
-    pub(crate) fn answer_type(&self) -> SegmentType {
+    pub(crate) fn reply_type(&self) -> SegmentType {
         self.segment_type.reply().unwrap_or(self.segment_type)
     }
 
     /// Returns `true` if `segment_type` is the type of the expected reply.
-    pub(crate) fn is_answered_by(&self, segment_type: SegmentType) -> bool {
+    pub(crate) fn expects_reply_type(&self, segment_type: SegmentType) -> bool {
         self.segment_type.reply() == Some(segment_type)
     }
 
     /// Extracts the reserved message ids from an SPI reply.
-    pub(crate) fn reserved(&self, spi: &SpiBody) -> Result<ReservedIds, PeerError> {
+    pub(crate) fn reserved_ids(&self, spi: &SpiBody) -> Result<ReservedIds, PeerError> {
         let SpiCall::Reserve(SpiReserve::Reply { granted, counter_offset, base }) = spi.call else {
             return Err(PeerError::Answer(SegmentType::SPI_REPLY));
         };
@@ -238,7 +238,7 @@ impl Form {
 
     /// Validates and converts a received reply. For a failure, only the completion code and reason are used,
     /// because it is unknown how much of the body queue managers omit.
-    pub(crate) fn reply(self, arrived: &Arrived, api: ApiHeader, body: Call) -> Result<Reply, PeerError> {
+    pub(crate) fn decode_reply(self, frame: &Frame, api: ApiHeader, body: Call) -> Result<Reply, PeerError> {
         let (cc, reason) = (api.comp_code, api.reason);
         if cc == CompCode::FAILED {
             return Ok(Reply::Plain { cc, reason });
@@ -248,7 +248,7 @@ impl Form {
                 cc,
                 reason,
                 handle: api.object_handle,
-                defaults: body.fopa.as_ref().map(defaults).unwrap_or_default(),
+                defaults: body.fopa.as_ref().map(open_defaults).unwrap_or_default(),
                 od: Box::new(body.od),
             },
             (SegmentType::MQPUT, Call::PutReply(body)) => {
@@ -258,18 +258,19 @@ impl Form {
                 Reply::Put1 { cc, reason, od: Box::new(body.od), md: body.put.md, pmo: body.put.pmo }
             }
             (SegmentType::MQGET, Call::GetReply(body)) => {
-                let room = self.buffer_length as usize;
-                let cut = matches!(reason, Reason::TRUNCATED_MSG_ACCEPTED | Reason::TRUNCATED_MSG_FAILED);
+                let limit = self.buffer_length as usize;
+                let truncated =
+                    matches!(reason, Reason::TRUNCATED_MSG_ACCEPTED | Reason::TRUNCATED_MSG_FAILED);
                 let mut data = body.data;
-                if data.len() > room {
-                    if !cut {
+                if data.len() > limit {
+                    if !truncated {
                         return Err(PeerError::Answer(SegmentType::MQGET_REPLY));
                     }
-                    data.truncate(room);
+                    data.truncate(limit);
                 }
-                let data = arrived.keep(data);
-                let coding = arrived.header.coding();
-                let gmo = with_status(body.gmo, |status| characters::decode_byte(status, coding.ccsid));
+                let data = frame.detach(data);
+                let coding = frame.header.coding();
+                let gmo = translate_status(body.gmo, |status| characters::decode_byte(status, coding.ccsid));
                 Reply::Get { cc, reason, md: body.md, gmo, total_length: body.data_length, data }
             }
             (SegmentType::MQINQ, Call::Attributes(body)) => {
@@ -279,7 +280,7 @@ impl Form {
                     return Err(PeerError::Unexpected { segment: SegmentType::MQINQ_REPLY, state });
                 }
                 let chars =
-                    characters::decode(&body.char_attrs, &body.selectors, arrived.header.coding().ccsid);
+                    characters::decode(&body.char_attrs, &body.selectors, frame.header.coding().ccsid);
                 Reply::Inquire { cc, reason, ints: body.int_attrs, chars }
             }
             (SegmentType::MQSTAT, Call::Stat(body)) => Reply::Stat {
@@ -308,7 +309,7 @@ impl Form {
                 | SegmentType::MQDISC,
                 _,
             ) => Reply::Plain { cc, reason },
-            _ => return Err(PeerError::Answer(arrived.header.segment_type)),
+            _ => return Err(PeerError::Answer(frame.header.segment_type)),
         })
     }
 }
@@ -317,18 +318,18 @@ fn put_body(
     md: Mqmd,
     pmo: Mqpmo,
     data: &Bytes,
-    agreed: Agreed,
-    answer: PutAnswer,
-) -> Result<PutBody, OwnerError> {
-    if data.len() > agreed.max_msg_length as usize {
-        return Err(OwnerError::MessageLength { length: data.len(), max: agreed.max_msg_length });
+    negotiated: Negotiated,
+    reply_mode: PutReplyMode,
+) -> Result<PutBody, UsageError> {
+    if data.len() > negotiated.max_msg_length as usize {
+        return Err(UsageError::MessageLength { length: data.len(), max: negotiated.max_msg_length });
     }
-    let pmo = Mqpmo { recs_present: 0, options: answer.say(agreed, pmo.options), ..pmo };
+    let pmo = Mqpmo { recs_present: 0, options: reply_mode.apply(negotiated, pmo.options), ..pmo };
     Ok(PutBody { md, pmo, records: Bytes::new(), data: data.clone() })
 }
 
 /// Applies `translate` to the MQGMO status characters, which mq-wire keeps in the wire's code page.
-fn with_status(gmo: Mqgmo, translate: impl Fn(u8) -> u8) -> Mqgmo {
+fn translate_status(gmo: Mqgmo, translate: impl Fn(u8) -> u8) -> Mqgmo {
     // Version 1 has no status fields.
     if gmo.version < 2 {
         return gmo;
@@ -346,7 +347,7 @@ fn without_records(od: Mqod) -> Mqod {
     Mqod { recs_present: 0, ..od }
 }
 
-fn defaults(fopa: &Fopa) -> OpenDefaults {
+fn open_defaults(fopa: &Fopa) -> OpenDefaults {
     OpenDefaults {
         persistence: Persistence(fopa.def_persistence),
         put_response: fopa.def_put_response,
@@ -356,12 +357,12 @@ fn defaults(fopa: &Fopa) -> OpenDefaults {
 }
 
 /// Encodes a call. Also returns its size as a single segment.
-fn message(
+fn encode_call(
     segment_type: SegmentType,
     object_handle: i32,
     call: &Call,
     data: Bytes,
-    reply_room: u32,
+    extra_reply_bytes: u32,
     out: Coding,
 ) -> (Message, usize) {
     let mut body = BytesMut::new();
@@ -387,5 +388,5 @@ fn message(
     }
     let api = ApiHeader { object_handle, ..ApiHeader::default() };
     let bytes = SegmentKind::Tsh.header_length() + ApiHeader::LENGTH + body.len() + data.len();
-    (Message::new(segment_type, api, &body, data, reply_room, out), bytes)
+    (Message::new(segment_type, api, &body, data, extra_reply_bytes, out), bytes)
 }

@@ -8,13 +8,13 @@ use mq_wire::{
     InitialData, SegmentHeader, SegmentType, UserIdData, Writer,
 };
 
-use super::codec::{self, Form};
+use super::codec::{self, PendingCall};
 use super::{ClientConfig, ClientEvent, END_FLAGS, Shared};
 use crate::characters::{encode_credential, password_ccsid};
 use crate::error::{ConnectionError, PeerError};
 use crate::event::CallId;
-use crate::link::{Address, Arrived, Outbound};
-use crate::negotiate::{self, Agreed};
+use crate::link::{Address, Frame, Outbound};
+use crate::negotiate::{self, Negotiated};
 
 /// The maximum number of negotiation rounds. Queue managers have been observed to need two.
 const ROUNDS_MAX: u32 = 4;
@@ -32,25 +32,25 @@ pub(crate) enum State {
     /// The user id and password were sent.
     Authenticating {
         /// The negotiated parameters.
-        agreed: Agreed,
+        negotiated: Negotiated,
     },
     /// MQCONN was sent.
     Connecting {
         /// The negotiated parameters.
-        agreed: Agreed,
+        negotiated: Negotiated,
     },
     /// No call is in progress.
     Connected {
         /// The negotiated parameters.
-        agreed: Agreed,
+        negotiated: Negotiated,
     },
     /// A call is in progress.
     Calling {
         /// The negotiated parameters.
-        agreed: Agreed,
+        negotiated: Negotiated,
         call: CallId,
         /// The details needed to decode the reply.
-        form: Form,
+        pending: PendingCall,
     },
     /// The connection is closed, and further input is ignored.
     Closed,
@@ -80,82 +80,89 @@ impl State {
     pub(crate) fn propose(proposal: &InitialData, out: &mut Outbound) {
         let body = with_ascii_id(negotiate::encode(proposal, out.coding()).into(), InitialData::ID);
         let flags = ControlFlags1::FIRST | ControlFlags1::LAST | ControlFlags1::CONFIRM_REQUEST;
-        out.control(Address::PLAIN, SegmentType::INITIAL_DATA, flags, &body);
+        out.send_control(Address::UNSHARED, SegmentType::INITIAL_DATA, flags, &body);
     }
 
     /// Processes a control segment or a reassembled reply, and returns the next state.
-    pub(crate) fn handle(self, arrived: &Arrived, shared: &mut Shared) -> Result<Self, ConnectionError> {
-        let header = &arrived.header;
+    pub(crate) fn handle(self, frame: &Frame, shared: &mut Shared) -> Result<Self, ConnectionError> {
+        let header = &frame.header;
         let segment = header.segment_type;
         match (self, segment) {
-            (Self::Authenticating { agreed }, SegmentType::STATUS) if is_consent(header, &arrived.body) => {
-                Self::connect(agreed, shared)
+            (Self::Authenticating { negotiated }, SegmentType::STATUS)
+                if is_acceptance(header, &frame.body) =>
+            {
+                Self::send_connect(negotiated, shared)
             }
-            (state, SegmentType::STATUS) => match decode(arrived)? {
+            (state, SegmentType::STATUS) => match decode(frame)? {
                 Body::Status(Some(status)) => Err(ConnectionError::Refused(status.code)),
                 _ => Err(ConnectionError::Closed(state.name())),
             },
             (state, SegmentType::HEARTBEAT) => {
                 if header.control_flags_1.contains(ControlFlags1::CONFIRM_REQUEST) {
-                    let whole = ControlFlags1::FIRST | ControlFlags1::LAST;
-                    shared.outbound.control(Address::PLAIN, SegmentType::HEARTBEAT, whole, &[]);
+                    let single_segment = ControlFlags1::FIRST | ControlFlags1::LAST;
+                    shared.outbound.send_control(
+                        Address::UNSHARED,
+                        SegmentType::HEARTBEAT,
+                        single_segment,
+                        &[],
+                    );
                 }
                 Ok(state)
             }
             (Self::Proposing { proposal, rounds }, SegmentType::INITIAL_DATA) => {
-                let Body::InitialData(answer) = decode(arrived)? else {
+                let Body::InitialData(response) = decode(frame)? else {
                     return Err(unexpected(segment, "while the channel starts"));
                 };
-                Self::answered(&proposal, rounds, &answer, header, shared)
+                Self::handle_initial_data(&proposal, rounds, &response, header, shared)
             }
-            (Self::Connecting { agreed }, SegmentType::MQCONN_REPLY) => {
-                Self::connected(agreed, arrived, shared)
+            (Self::Connecting { negotiated }, SegmentType::MQCONN_REPLY) => {
+                Self::handle_connect_reply(negotiated, frame, shared)
             }
-            (Self::Calling { agreed, call, form }, _) if form.is_answered_by(segment) => {
-                let Body::Call(api, body) = decode(arrived)? else {
-                    return Err(unexpected(segment, form.name()));
+            (Self::Calling { negotiated, call, pending }, _) if pending.expects_reply_type(segment) => {
+                let Body::Call(api, body) = decode(frame)? else {
+                    return Err(unexpected(segment, pending.name()));
                 };
                 shared.deadline = None;
                 if let (CompCode::OK | CompCode::WARNING, Call::Spi(spi)) = (api.comp_code, &body) {
-                    let ids = form.reserved(spi)?;
+                    let ids = pending.reserved_ids(spi)?;
                     shared.events.push_back(ClientEvent::Reserved { call, ids });
-                    return Ok(Self::Connected { agreed });
+                    return Ok(Self::Connected { negotiated });
                 }
-                let is_disconnect = form.is_disconnect() && api.comp_code != CompCode::FAILED;
-                let reply = form.reply(arrived, api, body)?;
+                let is_disconnect = pending.is_disconnect() && api.comp_code != CompCode::FAILED;
+                let reply = pending.decode_reply(frame, api, body)?;
                 shared.events.push_back(ClientEvent::Reply { call, reply });
                 if is_disconnect {
-                    shared.outbound.control(Address::PLAIN, SegmentType::STATUS, END_FLAGS, &[]);
+                    shared.outbound.send_control(Address::UNSHARED, SegmentType::STATUS, END_FLAGS, &[]);
                     return Ok(Self::Closed);
                 }
-                let Some((call, form)) = shared.pipelined.pop_front() else {
-                    return Ok(Self::Connected { agreed });
+                let Some((call, pending)) = shared.pipelined.pop_front() else {
+                    return Ok(Self::Connected { negotiated });
                 };
-                shared.deadline = Some(shared.heard + shared.config.reply_timeout);
+                shared.deadline = Some(shared.last_activity + shared.config.reply_timeout);
                 shared.partial_bytes = 0;
-                Ok(Self::Calling { agreed, call, form })
+                Ok(Self::Calling { negotiated, call, pending })
             }
             (state, _) => Err(unexpected(segment, state.name())),
         }
     }
 
     /// Handles the queue manager's initial data, and adopts its byte order, character set and values.
-    fn answered(
+    fn handle_initial_data(
         proposal: &InitialData,
         rounds: u32,
-        answer: &InitialData,
+        response: &InitialData,
         header: &SegmentHeader,
         shared: &mut Shared,
     ) -> Result<Self, ConnectionError> {
-        let theirs = header.coding();
+        let peer_coding = header.coding();
         let mut coding = shared.outbound.coding();
-        coding.order = theirs.order;
+        coding.order = peer_coding.order;
         // Like IBM's client, write EBCDIC to a queue manager that uses EBCDIC.
-        if theirs.ccsid != Ccsid::Q_MGR {
-            coding.ccsid = theirs.ccsid;
+        if peer_coding.ccsid != Ccsid::Q_MGR {
+            coding.ccsid = peer_coding.ccsid;
         }
         shared.outbound.set_coding(coding);
-        let id = negotiate::adopt(proposal, answer)?;
+        let id = negotiate::adopt(proposal, response)?;
         if header.control_flags_1.contains(ControlFlags1::ERROR) {
             if rounds == ROUNDS_MAX {
                 return Err(ConnectionError::Negotiation {
@@ -167,61 +174,65 @@ impl State {
             Self::propose(&id, &mut shared.outbound);
             return Ok(Self::Proposing { proposal: Box::new(id), rounds: rounds + 1 });
         }
-        let agreed = Agreed::from(&id);
-        shared.heartbeat_s = agreed.heartbeat_s;
+        let negotiated = Negotiated::from(&id);
+        shared.heartbeat_s = negotiated.heartbeat_s;
         shared.splits_messages = id.cap_flags_1.contains(CapFlags1::SPLIT_MESSAGE);
-        shared.outbound.agree(agreed.segment_bytes_max);
-        shared.inbound.agree(agreed.segment_bytes_max, agreed.call_bytes_max());
+        shared.outbound.set_segment_limit(negotiated.segment_bytes_max);
+        shared.inbound.set_limits(negotiated.segment_bytes_max, negotiated.call_bytes_max());
         let user = shared.config.user.clone();
         let uid = UserIdData {
-            user_id: mq_wire::Chars::cut(&user.to_uppercase()),
-            long_user_id: mq_wire::Chars::cut(&user),
-            length: if agreed.fap_level < 5 { UserIdData::LEAST } else { UserIdData::WHOLE },
+            user_id: mq_wire::Chars::truncated(&user.to_uppercase()),
+            long_user_id: mq_wire::Chars::truncated(&user),
+            length: if negotiated.fap_level < 5 { UserIdData::LEAST } else { UserIdData::WHOLE },
             ..UserIdData::default()
         };
-        let whole = ControlFlags1::FIRST | ControlFlags1::LAST;
+        let single_segment = ControlFlags1::FIRST | ControlFlags1::LAST;
         let mut body = BytesMut::new();
         uid.encode(&mut Writer::new(&mut body, coding));
-        shared.outbound.control(
-            Address::PLAIN,
+        shared.outbound.send_control(
+            Address::UNSHARED,
             SegmentType::USERID,
-            whole,
+            single_segment,
             &with_ascii_id(body, UserIdData::ID),
         );
         let Some(password) = &shared.config.password else {
-            return Self::connect(agreed, shared);
+            return Self::send_connect(negotiated, shared);
         };
         let encode = |text: &[u8], ccsid| {
             let bytes = encode_credential(text, ccsid).map(|bytes| Bytes::copy_from_slice(&bytes));
             bytes.ok_or(ConnectionError::Credentials(ccsid))
         };
         let password = encode(password.as_bytes(), password_ccsid(coding.ccsid))?;
-        let caut = ConnAuth::new(encode(user.as_bytes(), coding.ccsid)?, password, agreed.fap_level);
+        let caut = ConnAuth::new(encode(user.as_bytes(), coding.ccsid)?, password, negotiated.fap_level);
         let mut body = BytesMut::new();
         caut.encode(&mut Writer::new(&mut body, coding));
-        shared.outbound.control(
-            Address::PLAIN,
+        shared.outbound.send_control(
+            Address::UNSHARED,
             SegmentType::CONAUTH_INFO,
-            whole,
+            single_segment,
             &with_ascii_id(body, ConnAuth::ID),
         );
-        Ok(Self::Authenticating { agreed })
+        Ok(Self::Authenticating { negotiated })
     }
 
-    fn connect(agreed: Agreed, shared: &mut Shared) -> Result<Self, ConnectionError> {
-        let message = codec::connect(&shared.config, agreed, shared.outbound.coding());
-        shared.outbound.call(Address::PLAIN, &message);
-        Ok(Self::Connecting { agreed })
+    fn send_connect(negotiated: Negotiated, shared: &mut Shared) -> Result<Self, ConnectionError> {
+        let message = codec::encode_connect(&shared.config, negotiated, shared.outbound.coding());
+        shared.outbound.send_call(Address::UNSHARED, &message);
+        Ok(Self::Connecting { negotiated })
     }
 
-    fn connected(agreed: Agreed, arrived: &Arrived, shared: &mut Shared) -> Result<Self, ConnectionError> {
-        let header = connect_header(arrived);
-        let Body::Call(api, call) = decode_as(&header, arrived)? else {
+    fn handle_connect_reply(
+        negotiated: Negotiated,
+        frame: &Frame,
+        shared: &mut Shared,
+    ) -> Result<Self, ConnectionError> {
+        let header = corrected_connect_header(frame);
+        let Body::Call(api, call) = decode_as(&header, frame)? else {
             return Err(unexpected(SegmentType::MQCONN_REPLY, "in response to MQCONN"));
         };
         shared.deadline = None;
         if api.comp_code == CompCode::FAILED {
-            shared.outbound.control(Address::PLAIN, SegmentType::STATUS, END_FLAGS, &[]);
+            shared.outbound.send_control(Address::UNSHARED, SegmentType::STATUS, END_FLAGS, &[]);
             shared.events.push_back(ClientEvent::Refused(api.reason));
             return Ok(Self::Closed);
         }
@@ -235,9 +246,9 @@ impl State {
         shared.events.push_back(ClientEvent::Connected {
             qmgr_name: body.q_mgr_name,
             connection_id,
-            max_msg_length: agreed.max_msg_length,
+            max_msg_length: negotiated.max_msg_length,
         });
-        Ok(Self::Connected { agreed })
+        Ok(Self::Connected { negotiated })
     }
 }
 
@@ -249,7 +260,7 @@ fn with_ascii_id(mut structure: BytesMut, id: [u8; 4]) -> BytesMut {
 }
 
 /// Returns `true` for a header-only segment without the ERROR and CLOSE_CHANNEL flags.
-fn is_consent(header: &SegmentHeader, body: &Bytes) -> bool {
+fn is_acceptance(header: &SegmentHeader, body: &Bytes) -> bool {
     let refusing = ControlFlags1::ERROR | ControlFlags1::CLOSE_CHANNEL;
     body.is_empty() && !header.control_flags_1.intersects(refusing)
 }
@@ -257,29 +268,29 @@ fn is_consent(header: &SegmentHeader, body: &Bytes) -> bool {
 /// Returns the header of an MQCONN reply with its coding corrected. Queue managers on z/OS reply in
 /// big-endian EBCDIC, regardless of what the header declares. A name that starts with a byte of 0x80 or above
 /// is EBCDIC. A failure may have no name, in which case only the completion code reveals the byte order.
-fn connect_header(arrived: &Arrived) -> SegmentHeader {
+fn corrected_connect_header(frame: &Frame) -> SegmentHeader {
     const COMP_CODE: Range<usize> = 4..8;
-    let mut header = arrived.header;
-    let name_in_ebcdic = arrived.body.get(ApiHeader::LENGTH).is_some_and(|first| *first >= 0x80);
-    let code_in_big = matches!(arrived.body.get(COMP_CODE), Some([0, 0, 0, 1 | 2]));
+    let mut header = frame.header;
+    let name_in_ebcdic = frame.body.get(ApiHeader::LENGTH).is_some_and(|first| *first >= 0x80);
+    let code_is_big_endian = matches!(frame.body.get(COMP_CODE), Some([0, 0, 0, 1 | 2]));
     if name_in_ebcdic && !header.coding().ccsid.is_ebcdic() {
         header.ebcdic = true;
         header.order = ByteOrder::Big;
     }
-    if code_in_big {
+    if code_is_big_endian {
         header.order = ByteOrder::Big;
     }
     header
 }
 
-fn decode(arrived: &Arrived) -> Result<Body, ConnectionError> {
-    decode_as(&arrived.header, arrived)
+fn decode(frame: &Frame) -> Result<Body, ConnectionError> {
+    decode_as(&frame.header, frame)
 }
 
-fn decode_as(header: &SegmentHeader, arrived: &Arrived) -> Result<Body, ConnectionError> {
+fn decode_as(header: &SegmentHeader, frame: &Frame) -> Result<Body, ConnectionError> {
     let segment = header.segment_type;
     // The FAP level affects only CONAUTH_INFO, which queue managers do not send.
-    Body::decode(header, &arrived.body, 0).map_err(|error| PeerError::Decode { segment, error }.into())
+    Body::decode(header, &frame.body, 0).map_err(|error| PeerError::Decode { segment, error }.into())
 }
 
 fn unexpected(segment: SegmentType, state: &'static str) -> ConnectionError {

@@ -7,14 +7,14 @@ use bytes::Bytes;
 use mq_wire::{Body, ControlFlags1, InitialData, QMgrName, SegmentType, StatusCode};
 
 use super::error::{MessageError, unexpected};
-use super::terms::{Partner, adopt, agreed, consents, propose};
-use super::wire::{self, Said, Wire};
-use super::{AgreedTerms, MessageTerms, Opened};
+use super::terms::{Partner, adopt, is_accepted, negotiated_terms, propose};
+use super::wire::{self, PeerStatus, Wire};
+use super::{AgreedTerms, MessageTerms, OpenChannel};
 
 /// The maximum number of proposals before negotiation fails.
 const ROUNDS_MAX: u32 = 4;
 
-const FLAGS: ControlFlags1 = ControlFlags1::CONFIRM_REQUEST;
+const HANDSHAKE_FLAGS: ControlFlags1 = ControlFlags1::CONFIRM_REQUEST;
 
 /// The calling end's state machine, from the first segment until negotiation completes.
 ///
@@ -39,8 +39,8 @@ pub struct Caller {
 
 #[derive(Debug)]
 enum State {
-    Proposed { proposal: Box<InitialData>, rounds: u32, by: Instant },
-    Securing { terms: Box<AgreedTerms>, turn: Option<SecurityTurn>, by: Instant },
+    Proposed { proposal: Box<InitialData>, rounds: u32, deadline: Instant },
+    Securing { terms: Box<AgreedTerms>, input: Option<SecurityExitInput>, deadline: Instant },
     Agreed(Box<AgreedTerms>),
     CallsBack,
     Failed,
@@ -48,7 +48,7 @@ enum State {
 
 /// The reason for invoking the calling end's security exit.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SecurityTurn {
+pub enum SecurityExitInput {
     /// Negotiation with this queue manager is complete, and the security exchange begins.
     Begin(QMgrName),
     /// The peer's security exit sent this data.
@@ -57,23 +57,23 @@ pub enum SecurityTurn {
 
 /// The outcome of the calling end's handshake so far.
 #[derive(Debug)]
-pub enum Call {
+pub enum HandshakeOutcome {
     /// The handshake is still in progress.
     Goes(Caller),
     /// The channel is open.
-    Opened(Opened),
+    Opened(OpenChannel),
     /// The peer will call the requester back on a new connection.
     CallsBack,
 }
 
 impl Caller {
     /// Starts the handshake with `terms` from the channel's definition. Negotiation must complete within
-    /// `patience`.
-    pub fn new(terms: MessageTerms, sends: bool, now: Instant, patience: Duration) -> Self {
+    /// `timeout`.
+    pub fn new(terms: MessageTerms, sends: bool, now: Instant, timeout: Duration) -> Self {
         let mut wire = Wire::new(now);
         let proposal = propose(&terms, sends);
-        wire.initial_data(now, FLAGS, proposal.clone());
-        let state = State::Proposed { proposal: Box::new(proposal), rounds: 1, by: now + patience };
+        wire.queue_initial_data(now, HANDSHAKE_FLAGS, proposal.clone());
+        let state = State::Proposed { proposal: Box::new(proposal), rounds: 1, deadline: now + timeout };
         Self { wire, terms, sends, state }
     }
 
@@ -82,18 +82,20 @@ impl Caller {
         self.wire.push(now, bytes);
         // Bytes that follow the handshake stay buffered for the sending or receiving end.
         while let State::Proposed { .. } | State::Securing { .. } = self.state {
-            let arrived = match self.wire.next(now) {
-                Ok(Some(arrived)) => arrived,
+            let frame = match self.wire.next(now) {
+                Ok(Some(frame)) => frame,
                 Ok(None) => break,
                 Err(error) => return Err(self.fail(now, error.into())),
             };
             let next = match std::mem::replace(&mut self.state, State::Failed) {
-                State::Proposed { proposal, rounds, by } => {
-                    self.answered(now, &arrived, (proposal, rounds, by))
+                State::Proposed { proposal, rounds, deadline } => {
+                    self.handle_response(now, &frame, (proposal, rounds, deadline))
                 }
-                State::Securing { terms, turn: None, by } => securing(&arrived, terms, by),
+                State::Securing { terms, input: None, deadline } => {
+                    handle_security_frame(&frame, terms, deadline)
+                }
                 _ => Err(unexpected(
-                    arrived.header.segment_type,
+                    frame.header.segment_type,
                     "before the security exit had sent its message",
                 )),
             };
@@ -105,39 +107,40 @@ impl Caller {
         Ok(())
     }
 
-    fn answered(
+    fn handle_response(
         &mut self,
         now: Instant,
-        arrived: &crate::link::Arrived,
-        (proposal, rounds, by): (Box<InitialData>, u32, Instant),
+        frame: &crate::link::Frame,
+        (proposal, rounds, deadline): (Box<InitialData>, u32, Instant),
     ) -> Result<State, MessageError> {
-        match arrived.header.segment_type {
+        match frame.header.segment_type {
             SegmentType::INITIAL_DATA => {
-                let Body::InitialData(answer) = wire::decode(arrived)? else {
+                let Body::InitialData(response) = wire::decode(frame)? else {
                     return Err(unexpected(SegmentType::INITIAL_DATA, "of an unknown form"));
                 };
-                let adopted = adopt(&proposal, &answer, &self.terms)?;
-                let refused = arrived.header.control_flags_1.contains(ControlFlags1::ERROR);
-                if !refused && consents(&answer) {
-                    let terms = agreed(&adopted, Partner::of(&answer, arrived.header.order));
-                    self.wire.agree(terms.segment_bytes_max);
+                let adopted = adopt(&proposal, &response, &self.terms)?;
+                let refused = frame.header.control_flags_1.contains(ControlFlags1::ERROR);
+                if !refused && is_accepted(&response) {
+                    let terms =
+                        negotiated_terms(&adopted, Partner::from_initial_data(&response, frame.header.order));
+                    self.wire.set_segment_limit(terms.segment_bytes_max);
                     if self.terms.secures {
-                        let turn = Some(SecurityTurn::Begin(terms.partner.qmgr_name));
-                        return Ok(State::Securing { terms: Box::new(terms), turn, by });
+                        let input = Some(SecurityExitInput::Begin(terms.partner.qmgr_name));
+                        return Ok(State::Securing { terms: Box::new(terms), input, deadline });
                     }
                     return Ok(State::Agreed(Box::new(terms)));
                 }
                 if rounds == ROUNDS_MAX {
-                    let (ours, theirs) = (i64::from(rounds), i64::from(answer.err_flags_1.bits()));
+                    let (ours, theirs) = (i64::from(rounds), i64::from(response.err_flags_1.bits()));
                     return Err(MessageError::Negotiation { what: "the initial data", ours, theirs });
                 }
-                self.wire.initial_data(now, FLAGS, adopted.clone());
-                Ok(State::Proposed { proposal: Box::new(adopted), rounds: rounds + 1, by })
+                self.wire.queue_initial_data(now, HANDSHAKE_FLAGS, adopted.clone());
+                Ok(State::Proposed { proposal: Box::new(adopted), rounds: rounds + 1, deadline })
             }
-            SegmentType::STATUS => match wire::status(arrived)? {
-                Said::Error { code, value } => Err(MessageError::Refused { code, value }),
-                Said::Fine if !self.sends => Ok(State::CallsBack),
-                Said::Fine => Err(MessageError::Closed("before the channel was open")),
+            SegmentType::STATUS => match wire::decode_status(frame)? {
+                PeerStatus::Error { code, value } => Err(MessageError::Refused { code, value }),
+                PeerStatus::Ok if !self.sends => Ok(State::CallsBack),
+                PeerStatus::Ok => Err(MessageError::Closed("before the channel was open")),
             },
             other => Err(unexpected(other, "before the channel was open")),
         }
@@ -145,14 +148,14 @@ impl Caller {
 
     /// Returns the input for the security exit, if it must be invoked. Respond with [`Self::security_reply`]
     /// or [`Self::refuse`].
-    pub fn poll_security(&mut self) -> Option<SecurityTurn> {
-        let State::Securing { turn, .. } = &mut self.state else { return None };
-        turn.take()
+    pub fn poll_security(&mut self) -> Option<SecurityExitInput> {
+        let State::Securing { input, .. } = &mut self.state else { return None };
+        input.take()
     }
 
     /// Sends the security exit's output, which may be empty.
     pub fn security_reply(&mut self, now: Instant, data: &[u8]) {
-        self.wire.security(now, FLAGS, data);
+        self.wire.queue_security(now, HANDSHAKE_FLAGS, data);
     }
 
     /// Aborts the handshake, and sends `code` to the peer.
@@ -177,14 +180,14 @@ impl Caller {
     /// Returns the time at which [`Self::handle_timeout`] must be called.
     pub fn poll_timeout(&self) -> Option<Instant> {
         match self.state {
-            State::Proposed { by, .. } | State::Securing { by, .. } => Some(by),
+            State::Proposed { deadline, .. } | State::Securing { deadline, .. } => Some(deadline),
             _ => None,
         }
     }
 
     /// Handles the expiry of the deadline returned by [`Self::poll_timeout`].
     pub fn handle_timeout(&mut self, now: Instant) -> Result<(), MessageError> {
-        if self.poll_timeout().is_some_and(|by| by <= now) {
+        if self.poll_timeout().is_some_and(|deadline| deadline <= now) {
             return Err(self.fail(now, MessageError::Silent("before the channel was open")));
         }
         Ok(())
@@ -196,13 +199,13 @@ impl Caller {
     }
 
     /// Returns the outcome of the handshake so far. Send all pending output first.
-    pub fn outcome(self) -> Call {
+    pub fn outcome(self) -> HandshakeOutcome {
         match self.state {
             State::Agreed(terms) => {
-                Call::Opened(Opened { wire: self.wire, terms: *terms, sends: self.sends })
+                HandshakeOutcome::Opened(OpenChannel { wire: self.wire, terms: *terms, sends: self.sends })
             }
-            State::CallsBack => Call::CallsBack,
-            state => Call::Goes(Self { state, ..self }),
+            State::CallsBack => HandshakeOutcome::CallsBack,
+            state => HandshakeOutcome::Goes(Self { state, ..self }),
         }
     }
 
@@ -212,20 +215,22 @@ impl Caller {
     }
 }
 
-fn securing(
-    arrived: &crate::link::Arrived,
+fn handle_security_frame(
+    frame: &crate::link::Frame,
     terms: Box<AgreedTerms>,
-    by: Instant,
+    deadline: Instant,
 ) -> Result<State, MessageError> {
-    match arrived.header.segment_type {
+    match frame.header.segment_type {
         SegmentType::SECURITY => {
-            let turn = Some(SecurityTurn::Message(crate::security::decode(arrived)?));
-            Ok(State::Securing { terms, turn, by })
+            let input = Some(SecurityExitInput::Message(crate::security::decode(frame)?));
+            Ok(State::Securing { terms, input, deadline })
         }
-        SegmentType::STATUS => match wire::status(arrived)? {
-            Said::Error { code, value } => Err(MessageError::Refused { code, value }),
-            Said::Fine if wire::closes(arrived) => Err(MessageError::Closed("in the security exchange")),
-            Said::Fine => Ok(State::Agreed(terms)),
+        SegmentType::STATUS => match wire::decode_status(frame)? {
+            PeerStatus::Error { code, value } => Err(MessageError::Refused { code, value }),
+            PeerStatus::Ok if wire::is_normal_close(frame) => {
+                Err(MessageError::Closed("in the security exchange"))
+            }
+            PeerStatus::Ok => Ok(State::Agreed(terms)),
         },
         other => Err(unexpected(other, "in the security exchange")),
     }

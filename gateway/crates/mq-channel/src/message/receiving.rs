@@ -9,15 +9,15 @@ use mq_wire::{
 };
 
 use super::error::{ChannelEnd, MessageError, unexpected};
-use super::wire::{self, Said, Wire};
-use super::{AgreedTerms, LastBatch, Opened, next_sequence, silence_max};
+use super::wire::{self, PeerStatus, Wire};
+use super::{AgreedTerms, LastBatch, OpenChannel, next_sequence, silence_max};
 use crate::error::PeerError;
-use crate::reassembly::Joined;
-use crate::link::Arrived;
+use crate::link::Frame;
+use crate::reassembly::ReassemblyBuffer;
 
 /// The size of the headers that do not count towards MAXMSGL: the MQXQH, plus a 72-byte MQMDE for a message
 /// in a group.
-const HEADERS: u32 = (Mqxqh::LENGTH + 72) as u32;
+const HEADER_BYTES: u32 = (Mqxqh::LENGTH + 72) as u32;
 
 /// The state machine for the receiving end of an open channel.
 ///
@@ -53,17 +53,17 @@ pub struct ReceivingEnd {
 #[derive(Debug)]
 enum State {
     Idle,
-    Joining(Joining),
+    PartialMessage(PartialMessage),
     Committing(LastBatch),
     Closed,
 }
 
 /// A message whose last segment has not arrived yet.
 #[derive(Debug)]
-struct Joining {
+struct PartialMessage {
     msh: Msh,
     coding: Coding,
-    whole: Joined,
+    buffer: ReassemblyBuffer,
     /// The number of segments received.
     segments: u32,
 }
@@ -73,7 +73,7 @@ struct Joining {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReceivingEvent {
     /// A complete message has arrived.
-    Message(Received),
+    Message(ReceivedMessage),
     /// The batch is complete. Commit it durably, then call [`ReceivingEnd::committed`] or
     /// [`ReceivingEnd::refused`].
     Confirm(LastBatch),
@@ -88,7 +88,7 @@ pub enum ReceivingEvent {
 
 /// A received message.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Received {
+pub struct ReceivedMessage {
     /// Whether the message is part of the batch. If not, it must be put immediately.
     pub in_batch: bool,
     /// The transmission header, with the message's destination and descriptor.
@@ -100,8 +100,8 @@ pub struct Received {
 impl ReceivingEnd {
     /// Creates the receiving end of a channel, or returns `None` if this end sends. `last` is the last
     /// committed batch. `expected` is the next sequence number, if an operator has reset it.
-    pub fn new(opened: Opened, last: LastBatch, expected: Option<u32>) -> Option<Self> {
-        let Opened { wire, terms, sends } = opened;
+    pub fn new(opened: OpenChannel, last: LastBatch, expected: Option<u32>) -> Option<Self> {
+        let OpenChannel { wire, terms, sends } = opened;
         let expected = expected.unwrap_or_else(|| next_sequence(last.sequence, terms.wrap));
         let (state, events) = (State::Idle, VecDeque::new());
         (!sends).then_some(Self {
@@ -134,8 +134,8 @@ impl ReceivingEnd {
     #[doc(hidden)]
     pub fn partial_input(&self) -> (usize, usize) {
         match &self.state {
-            State::Joining(joining) => {
-                (self.wire.buffered() + joining.whole.len(), joining.msh.msg_length as usize)
+            State::PartialMessage(partial) => {
+                (self.wire.buffered() + partial.buffer.len(), partial.msh.msg_length as usize)
             }
             _ => (self.wire.buffered(), 0),
         }
@@ -149,9 +149,9 @@ impl ReceivingEnd {
     /// Processes bytes read from the socket.
     pub fn handle_bytes(&mut self, now: Instant, bytes: &[u8]) -> Result<(), MessageError> {
         self.wire.push(now, bytes);
-        while matches!(self.state, State::Idle | State::Joining(_)) {
+        while matches!(self.state, State::Idle | State::PartialMessage(_)) {
             let outcome = match self.wire.next(now) {
-                Ok(Some(arrived)) => self.arrived(now, arrived),
+                Ok(Some(frame)) => self.handle_frame(now, frame),
                 Ok(None) => break,
                 Err(error) => Err(error.into()),
             };
@@ -160,32 +160,32 @@ impl ReceivingEnd {
         Ok(())
     }
 
-    fn arrived(&mut self, now: Instant, arrived: Arrived) -> Result<(), MessageError> {
-        let flags = arrived.header.control_flags_1;
-        match (arrived.header.segment_type, &self.state) {
-            (SegmentType::MESSAGE, _) => return self.message(arrived),
+    fn handle_frame(&mut self, now: Instant, frame: Frame) -> Result<(), MessageError> {
+        let flags = frame.header.control_flags_1;
+        match (frame.header.segment_type, &self.state) {
+            (SegmentType::MESSAGE, _) => return self.handle_message(frame),
             (SegmentType::HEARTBEAT, _) => {
                 if flags.contains(ControlFlags1::CONFIRM_REQUEST) {
-                    self.wire.heartbeat(now, self.wish());
+                    self.wire.queue_heartbeat(now, self.stop_flags());
                 }
             }
-            (SegmentType::STATUS, _) => return self.status(now, &arrived),
+            (SegmentType::STATUS, _) => return self.handle_status(now, &frame),
             (SegmentType::PING, State::Idle) => {
-                let body = Body::Opaque(arrived.body);
-                self.wire.segment(now, SegmentType::PING, ControlFlags1::empty(), Luwid::NONE, &body);
+                let body = Body::Opaque(frame.body);
+                self.wire.queue_segment(now, SegmentType::PING, ControlFlags1::empty(), Luwid::NONE, &body);
             }
             (SegmentType::RESYNC, State::Idle) => {
                 // Respond in the format of the request. The LUWID is in either the header or the body.
                 let LastBatch { luwid, sequence } = self.last;
-                let answer = match wire::decode(&arrived)? {
+                let response = match wire::decode(&frame)? {
                     Body::Resync(Resync::Whole(..)) => Resync::Whole(luwid, sequence),
                     Body::Resync(Resync::Bare) => Resync::Bare,
                     _ => Resync::Numbered(sequence),
                 };
-                self.wire.resync(now, ControlFlags1::empty(), luwid, answer);
+                self.wire.queue_resync(now, ControlFlags1::empty(), luwid, response);
             }
             (SegmentType::RESET, State::Idle) => {
-                let Body::Reset(reset) = wire::decode(&arrived)? else {
+                let Body::Reset(reset) = wire::decode(&frame)? else {
                     return Err(unexpected(SegmentType::RESET, "of an unknown form"));
                 };
                 (self.expected, self.expected_with_fast) = (reset.sequence, reset.sequence);
@@ -199,17 +199,17 @@ impl ReceivingEnd {
         Ok(())
     }
 
-    fn status(&mut self, now: Instant, arrived: &Arrived) -> Result<(), MessageError> {
-        let closes = wire::closes(arrived);
-        if let (Said::Error { code, value }, false) = (wire::status(arrived)?, closes) {
+    fn handle_status(&mut self, now: Instant, frame: &Frame) -> Result<(), MessageError> {
+        let closes = wire::is_normal_close(frame);
+        if let (PeerStatus::Error { code, value }, false) = (wire::decode_status(frame)?, closes) {
             return Err(MessageError::Refused { code, value });
         }
         // A sender with a batch interval requests confirmation after it has sent its last message.
-        if arrived.header.control_flags_1.contains(ControlFlags1::CONFIRM_REQUEST) {
+        if frame.header.control_flags_1.contains(ControlFlags1::CONFIRM_REQUEST) {
             match (&self.state, self.unit) {
                 (State::Idle, Some(unit)) => {
-                    let named = Luwid(arrived.header.luwid);
-                    self.confirm(if named == Luwid::NONE { unit } else { named });
+                    let header_luwid = Luwid(frame.header.luwid);
+                    self.end_batch(if header_luwid == Luwid::NONE { unit } else { header_luwid });
                     return Ok(());
                 }
                 (State::Idle, None) => self.acknowledge(now),
@@ -226,56 +226,60 @@ impl ReceivingEnd {
     /// Responds to a request that commits nothing. The response names the last committed batch, never an
     /// uncommitted one.
     fn acknowledge(&mut self, now: Instant) {
-        self.wire.consent(now, ControlFlags1::REQUEST_ACCEPTED | self.wish(), self.last.luwid);
+        self.wire.acknowledge(now, ControlFlags1::REQUEST_ACCEPTED | self.stop_flags(), self.last.luwid);
     }
 
     /// Ends the batch, and asks the caller to commit it.
-    fn confirm(&mut self, luwid: Luwid) {
+    fn end_batch(&mut self, luwid: Luwid) {
         let batch = LastBatch { luwid, sequence: self.latest };
         self.unit = None;
         self.events.push_back(ReceivingEvent::Confirm(batch));
         self.state = State::Committing(batch);
     }
 
-    fn message(&mut self, arrived: Arrived) -> Result<(), MessageError> {
-        let flags = arrived.header.control_flags_1;
+    fn handle_message(&mut self, frame: Frame) -> Result<(), MessageError> {
+        let flags = frame.header.control_flags_1;
         let first = flags.contains(ControlFlags1::FIRST);
-        let joining = match std::mem::replace(&mut self.state, State::Closed) {
-            State::Joining(joining) if !first => joining.join(&arrived)?,
+        let partial = match std::mem::replace(&mut self.state, State::Closed) {
+            State::PartialMessage(partial) if !first => partial.append_segment(&frame)?,
             State::Idle if first => {
-                let Body::Message(msh, part) = wire::decode(&arrived)? else {
+                let Body::Message(msh, part) = wire::decode(&frame)? else {
                     return Err(unexpected(SegmentType::MESSAGE, "of an unknown form"));
                 };
                 let max = self.terms.max_msg_length;
-                if msh.msg_length.saturating_sub(HEADERS) > max {
+                if msh.msg_length.saturating_sub(HEADER_BYTES) > max {
                     return Err(MessageError::MessageLength { length: msh.msg_length, max });
                 }
                 if flags.contains(ControlFlags1::LAST) {
-                    return self.whole(msh, arrived.header.coding(), part, flags, &arrived);
+                    return self.finish_message(msh, frame.header.coding(), part, flags, &frame);
                 }
                 // Copy the segment, so that the incomplete message does not keep the read buffer alive.
-                let joining =
-                    Joining { msh, coding: arrived.header.coding(), whole: Joined::default(), segments: 0 };
-                joining.add(&part)?
+                let partial = PartialMessage {
+                    msh,
+                    coding: frame.header.coding(),
+                    buffer: ReassemblyBuffer::default(),
+                    segments: 0,
+                };
+                partial.append_data(&part)?
             }
             _ => return Err(PeerError::Continuation(SegmentType::MESSAGE).into()),
         };
         if !flags.contains(ControlFlags1::LAST) {
-            self.state = State::Joining(joining);
+            self.state = State::PartialMessage(partial);
             return Ok(());
         }
-        let Joining { msh, coding, whole, .. } = joining;
-        self.whole(msh, coding, whole.into_bytes(), flags, &arrived)
+        let PartialMessage { msh, coding, buffer, .. } = partial;
+        self.finish_message(msh, coding, buffer.into_bytes(), flags, &frame)
     }
 
     /// Validates a fully reassembled message and emits it. `last` is its final segment.
-    fn whole(
+    fn finish_message(
         &mut self,
         msh: Msh,
         coding: Coding,
         data: Bytes,
         flags: ControlFlags1,
-        last: &Arrived,
+        last: &Frame,
     ) -> Result<(), MessageError> {
         if msh.msg_length as usize != data.len() {
             return Err(MessageError::Segments { sequence: msh.seq_number });
@@ -304,11 +308,11 @@ impl ReceivingEnd {
             self.expected_with_fast = next_sequence(self.expected_with_fast, self.terms.wrap);
         }
         let data = data.slice(Mqxqh::LENGTH..);
-        self.events.push_back(ReceivingEvent::Message(Received { in_batch, header, data }));
+        self.events.push_back(ReceivingEvent::Message(ReceivedMessage { in_batch, header, data }));
         self.state = State::Idle;
         let luwid = Luwid(last.header.luwid);
         if flags.contains(ControlFlags1::CONFIRM_REQUEST) {
-            self.confirm(luwid);
+            self.end_batch(luwid);
         } else if in_batch || self.unit.is_none() {
             self.unit = Some(luwid);
         }
@@ -316,19 +320,19 @@ impl ReceivingEnd {
     }
 
     /// Keeps the channel alive while the caller stops reading to retry a message. Sends a heartbeat every
-    /// HBINT, or every `beat_max` if that is shorter. Otherwise the peer would time out, and the retries
+    /// HBINT, or every `interval_max` if that is shorter. Otherwise the peer would time out, and the retries
     /// would start over. Returns the time at which to call this again.
-    pub fn pause(&mut self, now: Instant, beat_max: Duration) -> Instant {
-        let every = match self.terms.heartbeat_s {
-            0 => beat_max,
-            seconds => beat_max.min(Duration::from_secs(seconds.into())),
+    pub fn pause(&mut self, now: Instant, interval_max: Duration) -> Instant {
+        let interval = match self.terms.heartbeat_s {
+            0 => interval_max,
+            seconds => interval_max.min(Duration::from_secs(seconds.into())),
         };
-        if self.wire.spoke + every <= now {
-            self.wire.heartbeat(now, ControlFlags1::empty());
+        if self.wire.last_sent + interval <= now {
+            self.wire.queue_heartbeat(now, ControlFlags1::empty());
         }
         // Do not time out the peer while reads are paused.
-        self.wire.heard = now;
-        self.wire.spoke + every
+        self.wire.last_received = now;
+        self.wire.last_sent + interval
     }
 
     /// Confirms to the peer that the batch is durable, so that the peer can delete it.
@@ -336,9 +340,9 @@ impl ReceivingEnd {
         let State::Committing(batch) = self.state else { return Ok(()) };
         (self.last, self.messages) = (batch, 0);
         self.state = State::Idle;
-        let mut flags = ControlFlags1::REQUEST_ACCEPTED | self.wish();
+        let mut flags = ControlFlags1::REQUEST_ACCEPTED | self.stop_flags();
         flags.set(ControlFlags1::DLQ_USED, dead_letters);
-        self.wire.consent(now, flags, batch.luwid);
+        self.wire.acknowledge(now, flags, batch.luwid);
         self.handle_bytes(now, &[])
     }
 
@@ -361,10 +365,10 @@ impl ReceivingEnd {
 
     /// Returns the time at which [`Self::handle_timeout`] must be called.
     pub fn poll_timeout(&self) -> Option<Instant> {
-        if !matches!(self.state, State::Idle | State::Joining(_)) {
+        if !matches!(self.state, State::Idle | State::PartialMessage(_)) {
             return None;
         }
-        silence_max(self.terms.heartbeat_s).map(|silence| self.wire.heard + silence)
+        silence_max(self.terms.heartbeat_s).map(|silence| self.wire.last_received + silence)
     }
 
     /// Handles the expiry of the deadline returned by [`Self::poll_timeout`].
@@ -387,7 +391,7 @@ impl ReceivingEnd {
     }
 
     /// Returns the flags to add to a response: REQUEST_CLOSE if a stop was requested.
-    fn wish(&self) -> ControlFlags1 {
+    fn stop_flags(&self) -> ControlFlags1 {
         if self.stopping { ControlFlags1::REQUEST_CLOSE } else { ControlFlags1::empty() }
     }
 
@@ -397,26 +401,26 @@ impl ReceivingEnd {
     }
 }
 
-impl Joining {
+impl PartialMessage {
     /// Appends a continuation segment, which may or may not have its own MSH.
-    fn join(self, arrived: &Arrived) -> Result<Self, MessageError> {
-        let reader = &mut Reader::new(&arrived.body, arrived.header.coding());
+    fn append_segment(self, frame: &Frame) -> Result<Self, MessageError> {
+        let reader = &mut Reader::new(&frame.body, frame.header.coding());
         let header = Msh::decode(reader, Msh::WHOLE)
             .ok()
             .filter(|msh| (msh.seq_number, msh.msg_length) == (self.msh.seq_number, self.msh.msg_length));
-        let Some(header) = header else { return self.add(&arrived.body) };
-        let (number, offset) = (header.segment_number, self.whole.len() as u32);
+        let Some(header) = header else { return self.append_data(&frame.body) };
+        let (number, offset) = (header.segment_number, self.buffer.len() as u32);
         if number != self.segments && number != self.segments + 1 && number != offset {
             return Err(MessageError::Segments { sequence: self.msh.seq_number });
         }
-        self.add(&arrived.body.slice(Msh::WHOLE..))
+        self.append_data(&frame.body.slice(Msh::WHOLE..))
     }
 
-    fn add(mut self, part: &[u8]) -> Result<Self, MessageError> {
-        if self.whole.len() + part.len() > self.msh.msg_length as usize {
+    fn append_data(mut self, part: &[u8]) -> Result<Self, MessageError> {
+        if self.buffer.len() + part.len() > self.msh.msg_length as usize {
             return Err(MessageError::Segments { sequence: self.msh.seq_number });
         }
-        self.whole.append(part, self.msh.msg_length as usize);
+        self.buffer.append(part, self.msh.msg_length as usize);
         self.segments += 1;
         Ok(self)
     }
@@ -427,7 +431,7 @@ impl State {
     fn name(&self) -> &'static str {
         match self {
             Self::Idle => "between messages",
-            Self::Joining(_) => "in a message",
+            Self::PartialMessage(_) => "in a message",
             Self::Committing(_) => "when a batch was being committed",
             Self::Closed => "after the end",
         }

@@ -8,9 +8,9 @@ use mq_wire::{
 };
 
 use super::error::{MessageError, unexpected};
-use super::terms::{Partner, agreed, answer, consents};
-use super::wire::{self, Said, Wire};
-use super::{AgreedTerms, MessageTerms, Opened};
+use super::terms::{Partner, build_response, is_accepted, negotiated_terms};
+use super::wire::{self, PeerStatus, Wire};
+use super::{AgreedTerms, MessageTerms, OpenChannel};
 use crate::error::PeerError;
 
 /// The responder's state machine, from an accepted connection until negotiation completes.
@@ -23,11 +23,11 @@ use crate::error::PeerError;
 /// ```
 ///
 /// If the peer has a security exit, the `Securing` state precedes `Agreed` and lasts until
-/// [`Called::secured`] is called.
+/// [`ChannelResponder::secured`] is called.
 #[derive(Debug)]
-pub struct Called {
+pub struct ChannelResponder {
     wire: Wire,
-    by: Instant,
+    deadline: Instant,
     state: State,
 }
 
@@ -36,7 +36,7 @@ enum State {
     Waiting,
     Deciding { proposal: Box<InitialData>, partner: Partner },
     Agreeing { terms: Box<MessageTerms>, first: Box<InitialData> },
-    Securing { terms: Box<AgreedTerms>, sends: bool, heard: Option<Bytes> },
+    Securing { terms: Box<AgreedTerms>, sends: bool, security_data: Option<Bytes> },
     Agreed { terms: Box<AgreedTerms>, sends: bool },
     Closed,
 }
@@ -56,24 +56,24 @@ pub struct ChannelCall {
     pub secures: bool,
 }
 
-impl Called {
+impl ChannelResponder {
     /// Creates the state machine for a newly accepted connection. Negotiation must complete within
-    /// `patience`.
-    pub fn new(now: Instant, patience: Duration) -> Self {
-        Self { wire: Wire::new(now), by: now + patience, state: State::Waiting }
+    /// `timeout`.
+    pub fn new(now: Instant, timeout: Duration) -> Self {
+        Self { wire: Wire::new(now), deadline: now + timeout, state: State::Waiting }
     }
 
     /// Processes bytes read from the socket.
     pub fn handle_bytes(&mut self, now: Instant, bytes: &[u8]) -> Result<(), MessageError> {
         self.wire.push(now, bytes);
-        while self.waits_for_partner() {
-            let arrived = match self.wire.next(now) {
-                Ok(Some(arrived)) => arrived,
+        while self.is_waiting_for_peer() {
+            let frame = match self.wire.next(now) {
+                Ok(Some(frame)) => frame,
                 Ok(None) => break,
                 Err(error) => return Err(self.fail(now, error.into())),
             };
             let state = std::mem::replace(&mut self.state, State::Closed);
-            match self.arrived(now, state, &arrived) {
+            match self.handle_frame(now, state, &frame) {
                 Ok(state) => self.state = state,
                 Err(error) => return Err(self.fail(now, error)),
             }
@@ -81,27 +81,31 @@ impl Called {
         Ok(())
     }
 
-    fn arrived(
+    fn handle_frame(
         &mut self,
         now: Instant,
         state: State,
-        arrived: &crate::link::Arrived,
+        frame: &crate::link::Frame,
     ) -> Result<State, MessageError> {
-        let segment = arrived.header.segment_type;
+        let segment = frame.header.segment_type;
         if segment == SegmentType::STATUS
-            && let Said::Error { code, value } = wire::status(arrived)?
+            && let PeerStatus::Error { code, value } = wire::decode_status(frame)?
         {
             return Err(MessageError::Refused { code, value });
         }
         if segment == SegmentType::SECURITY
-            && let State::Securing { terms, sends, heard: None } = state
+            && let State::Securing { terms, sends, security_data: None } = state
         {
-            return Ok(State::Securing { terms, sends, heard: Some(crate::security::decode(arrived)?) });
+            return Ok(State::Securing {
+                terms,
+                sends,
+                security_data: Some(crate::security::decode(frame)?),
+            });
         }
-        let Body::InitialData(proposal) = wire::decode(arrived)? else {
+        let Body::InitialData(proposal) = wire::decode(frame)? else {
             return Err(unexpected(segment, "before the channel was open"));
         };
-        let partner = Partner::of(&proposal, arrived.header.order);
+        let partner = Partner::from_initial_data(&proposal, frame.header.order);
         match state {
             State::Waiting => Ok(State::Deciding { proposal, partner }),
             State::Agreeing { first, .. } if first.channel_name != proposal.channel_name => {
@@ -109,10 +113,10 @@ impl Called {
             }
             // The channel was accepted based on the first proposal, so the peer must not change its name or
             // role.
-            State::Agreeing { first, .. } if who(&first) != who(&proposal) => {
+            State::Agreeing { first, .. } if peer_identity(&first) != peer_identity(&proposal) => {
                 Err(unexpected(segment, "from a different caller than before"))
             }
-            State::Agreeing { terms, .. } => self.answer(now, &proposal, partner, *terms),
+            State::Agreeing { terms, .. } => self.respond(now, &proposal, partner, *terms),
             State::Deciding { .. } | State::Securing { .. } | State::Agreed { .. } | State::Closed => {
                 Err(unexpected(segment, "after negotiation"))
             }
@@ -136,7 +140,7 @@ impl Called {
         let State::Deciding { proposal, partner } = std::mem::replace(&mut self.state, State::Closed) else {
             return Ok(());
         };
-        match self.answer(now, &proposal, partner, terms) {
+        match self.respond(now, &proposal, partner, terms) {
             Ok(state) => {
                 self.state = state;
                 // The peer's next proposal may already be buffered.
@@ -149,19 +153,19 @@ impl Called {
     /// Returns data from the peer's security exit. Respond with [`Self::security_reply`], [`Self::secured`]
     /// or [`Self::refuse`].
     pub fn poll_security(&mut self) -> Option<Bytes> {
-        let State::Securing { heard, .. } = &mut self.state else { return None };
-        heard.take()
+        let State::Securing { security_data, .. } = &mut self.state else { return None };
+        security_data.take()
     }
 
     /// Sends data to the peer's security exit.
     pub fn security_reply(&mut self, now: Instant, data: &[u8]) {
-        self.wire.security(now, ControlFlags1::empty(), data);
+        self.wire.queue_security(now, ControlFlags1::empty(), data);
     }
 
     /// Completes the security exchange and admits the peer.
     pub fn secured(&mut self, now: Instant) {
         if let State::Securing { terms, sends, .. } = std::mem::replace(&mut self.state, State::Closed) {
-            self.wire.consent(now, ControlFlags1::empty(), Luwid::NONE);
+            self.wire.acknowledge(now, ControlFlags1::empty(), Luwid::NONE);
             self.state = State::Agreed { terms, sends };
         }
     }
@@ -175,28 +179,28 @@ impl Called {
     /// Acknowledges a requester and closes the connection, because the local sender channel will call back.
     pub fn call_back(&mut self, now: Instant) {
         self.state = State::Closed;
-        self.wire.consent(now, ControlFlags1::CLOSE_CHANNEL, Luwid::NONE);
+        self.wire.acknowledge(now, ControlFlags1::CLOSE_CHANNEL, Luwid::NONE);
     }
 
-    fn answer(
+    fn respond(
         &mut self,
         now: Instant,
         proposal: &InitialData,
         partner: Partner,
         terms: MessageTerms,
     ) -> Result<State, MessageError> {
-        let answer = answer(proposal, &terms)?;
+        let response = build_response(proposal, &terms)?;
         let sends = proposal.cap_flags_1.contains(CapFlags1::REQUEST_INITIATION);
-        let consents = consents(&answer);
-        let flags = if consents { ControlFlags1::empty() } else { ControlFlags1::ERROR };
-        self.wire.initial_data(now, flags, answer.clone());
-        if !consents {
+        let accepted = is_accepted(&response);
+        let flags = if accepted { ControlFlags1::empty() } else { ControlFlags1::ERROR };
+        self.wire.queue_initial_data(now, flags, response.clone());
+        if !accepted {
             return Ok(State::Agreeing { terms: Box::new(terms), first: Box::new(proposal.clone()) });
         }
-        let terms = agreed(&answer, partner);
-        self.wire.agree(terms.segment_bytes_max);
+        let terms = negotiated_terms(&response, partner);
+        self.wire.set_segment_limit(terms.segment_bytes_max);
         if proposal.cap_flags_1.contains(CapFlags1::REQUEST_SECURITY) {
-            return Ok(State::Securing { terms: Box::new(terms), sends, heard: None });
+            return Ok(State::Securing { terms: Box::new(terms), sends, security_data: None });
         }
         Ok(State::Agreed { terms: Box::new(terms), sends })
     }
@@ -211,12 +215,12 @@ impl Called {
 
     /// Returns the time at which [`Self::handle_timeout`] must be called.
     pub fn poll_timeout(&self) -> Option<Instant> {
-        self.waits_for_partner().then_some(self.by)
+        self.is_waiting_for_peer().then_some(self.deadline)
     }
 
     /// Handles the expiry of the deadline returned by [`Self::poll_timeout`].
     pub fn handle_timeout(&mut self, now: Instant) -> Result<(), MessageError> {
-        if self.poll_timeout().is_some_and(|by| by <= now) {
+        if self.poll_timeout().is_some_and(|deadline| deadline <= now) {
             return Err(self.fail(now, MessageError::Silent("before the channel was open")));
         }
         Ok(())
@@ -238,12 +242,12 @@ impl Called {
     }
 
     /// Returns the open channel if negotiation is complete. Send all pending output first.
-    pub fn opened(self) -> Option<Opened> {
+    pub fn opened(self) -> Option<OpenChannel> {
         let State::Agreed { terms, sends } = self.state else { return None };
-        Some(Opened { wire: self.wire, terms: *terms, sends })
+        Some(OpenChannel { wire: self.wire, terms: *terms, sends })
     }
 
-    fn waits_for_partner(&self) -> bool {
+    fn is_waiting_for_peer(&self) -> bool {
         matches!(self.state, State::Waiting | State::Agreeing { .. } | State::Securing { .. })
     }
 
@@ -253,7 +257,7 @@ impl Called {
     }
 }
 
-fn who(proposal: &InitialData) -> (QMgrName, CapFlags1) {
+fn peer_identity(proposal: &InitialData) -> (QMgrName, CapFlags1) {
     (
         proposal.q_mgr_name,
         proposal.cap_flags_1 & (CapFlags1::REQUEST_INITIATION | CapFlags1::REQUEST_SECURITY),

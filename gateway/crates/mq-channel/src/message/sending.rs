@@ -7,13 +7,13 @@ use bytes::Bytes;
 use mq_wire::{Body, ControlFlags1, Luwid, Ping, Resync, SegmentType, StatusCode};
 
 use super::error::{MessageError, unexpected};
-use super::wire::{self, OutMessage, Said, Wire};
-use super::{AgreedTerms, LastBatch, Opened, silence_max};
-use crate::link::Arrived;
+use super::wire::{self, OutMessage, PeerStatus, Wire};
+use super::{AgreedTerms, LastBatch, OpenChannel, silence_max};
+use crate::link::Frame;
 
 /// The error text for a response that does not identify the batch in doubt. Deleting the batch after such a
 /// response could lose it, and resending it could duplicate it.
-const UNNAMED: &str = "that does not name the batch in doubt";
+const BATCH_NOT_IDENTIFIED: &str = "that does not name the batch in doubt";
 
 /// The state machine for the sending end of an open channel.
 ///
@@ -38,10 +38,10 @@ pub struct SendingEnd {
     state: State,
     events: VecDeque<SendingEvent>,
     /// The deadline for the response to a heartbeat.
-    beat: Option<Instant>,
-    doubt: bool,
+    probe: Option<Instant>,
+    in_doubt: bool,
     /// Whether a RESET was sent and may still get a response. Some peers respond with a STATUS.
-    reset_unanswered: bool,
+    reset_pending: bool,
 }
 
 #[derive(Debug)]
@@ -49,9 +49,9 @@ enum State {
     Idle,
     Batch { last: OutMessage },
     Checking { last: OutMessage },
-    Confirming { asked: Luwid, by: Option<Instant> },
-    Resolving { asked: LastBatch, by: Option<Instant> },
-    Pinging { by: Option<Instant> },
+    Confirming { requested: Luwid, deadline: Option<Instant> },
+    Resolving { requested: LastBatch, deadline: Option<Instant> },
+    Pinging { deadline: Option<Instant> },
     Closed,
 }
 
@@ -81,17 +81,17 @@ pub enum SendingEvent {
 
 impl SendingEnd {
     /// Creates the sending end of a channel, or returns `None` if this end receives.
-    pub fn new(opened: Opened) -> Option<Self> {
-        let Opened { wire, terms, sends } = opened;
+    pub fn new(opened: OpenChannel) -> Option<Self> {
+        let OpenChannel { wire, terms, sends } = opened;
         let (state, events) = (State::Idle, VecDeque::new());
         sends.then_some(Self {
             wire,
             terms,
             state,
             events,
-            beat: None,
-            doubt: false,
-            reset_unanswered: false,
+            probe: None,
+            in_doubt: false,
+            reset_pending: false,
         })
     }
 
@@ -103,7 +103,7 @@ impl SendingEnd {
     /// Returns `true` if the peer may have committed a batch that the caller has not been notified of. This
     /// includes a confirmation that has not been polled, because it can arrive in the same read as an error.
     pub fn is_in_doubt(&self) -> bool {
-        self.doubt || self.events.iter().any(|event| matches!(event, SendingEvent::Committed { .. }))
+        self.in_doubt || self.events.iter().any(|event| matches!(event, SendingEvent::Committed { .. }))
     }
 
     /// Returns `true` if no batch or request is in progress.
@@ -114,15 +114,15 @@ impl SendingEnd {
     /// Queries the outcome of a batch that an earlier connection left in doubt.
     pub fn resolve(&mut self, now: Instant, batch: LastBatch) {
         let LastBatch { luwid, sequence } = batch;
-        self.doubt = true;
-        self.wire.resync(now, ControlFlags1::CONFIRM_REQUEST, luwid, Resync::Numbered(sequence));
-        self.state = State::Resolving { asked: batch, by: self.patience(now) };
+        self.in_doubt = true;
+        self.wire.queue_resync(now, ControlFlags1::CONFIRM_REQUEST, luwid, Resync::Numbered(sequence));
+        self.state = State::Resolving { requested: batch, deadline: self.response_deadline(now) };
     }
 
     /// Sends a RESET with the next sequence number.
     pub fn reset(&mut self, now: Instant, sequence: u32) {
-        self.reset_unanswered = true;
-        self.wire.reset(now, sequence);
+        self.reset_pending = true;
+        self.wire.queue_reset(now, sequence);
     }
 
     /// Sends a message as part of a batch. `data` holds the transmission header and the message data.
@@ -130,7 +130,7 @@ impl SendingEnd {
         let next = OutMessage::new(luwid, sequence, data);
         match std::mem::replace(&mut self.state, State::Closed) {
             State::Idle => {}
-            State::Batch { last } => self.wire.message(now, last),
+            State::Batch { last } => self.wire.queue_message(now, last),
             // Ignore the message. The caller must not send while a response is pending or after the channel
             // has closed.
             other => {
@@ -142,9 +142,9 @@ impl SendingEnd {
     }
 
     /// Sends a message outside any batch. Its delivery is not confirmed.
-    pub fn send_outside(&mut self, now: Instant, data: Bytes) {
+    pub fn send_unbatched(&mut self, now: Instant, data: Bytes) {
         if !matches!(self.state, State::Closed) {
-            self.wire.message(now, OutMessage::new(Luwid::NONE, 0, data));
+            self.wire.queue_message(now, OutMessage::new(Luwid::NONE, 0, data));
         }
     }
 
@@ -152,20 +152,22 @@ impl SendingEnd {
     /// respond to a heartbeat first (BATCHHB), so that a dead peer does not leave the batch in doubt.
     pub fn confirm(&mut self, now: Instant, check_after: Option<Duration>) {
         match std::mem::replace(&mut self.state, State::Closed) {
-            State::Batch { last } if check_after.is_some_and(|after| self.wire.heard + after <= now) => {
-                self.beat(now);
+            State::Batch { last }
+                if check_after.is_some_and(|after| self.wire.last_received + after <= now) =>
+            {
+                self.probe(now);
                 self.state = State::Checking { last };
             }
-            State::Batch { last } => self.ask(now, last),
+            State::Batch { last } => self.request_confirmation(now, last),
             other => self.state = other,
         }
     }
 
-    fn ask(&mut self, now: Instant, mut last: OutMessage) {
+    fn request_confirmation(&mut self, now: Instant, mut last: OutMessage) {
         last.confirm = true;
-        self.doubt = true;
-        self.state = State::Confirming { asked: last.luwid, by: self.patience(now) };
-        self.wire.message(now, last);
+        self.in_doubt = true;
+        self.state = State::Confirming { requested: last.luwid, deadline: self.response_deadline(now) };
+        self.wire.queue_message(now, last);
     }
 
     /// Sends `data`, truncated to one segment, for the peer to echo. Close the channel afterwards.
@@ -173,21 +175,21 @@ impl SendingEnd {
         // A 4-byte length precedes the data.
         data.truncate(self.wire.body_bytes_max() - 4);
         let body = Body::Ping(Ping::new(data));
-        self.wire.segment(now, SegmentType::PING, ControlFlags1::CONFIRM_REQUEST, Luwid::NONE, &body);
-        self.state = State::Pinging { by: self.patience(now) };
+        self.wire.queue_segment(now, SegmentType::PING, ControlFlags1::CONFIRM_REQUEST, Luwid::NONE, &body);
+        self.state = State::Pinging { deadline: self.response_deadline(now) };
     }
 
     /// Notifies the peer that the channel is closing normally.
     pub fn close(&mut self, now: Instant) {
         if !matches!(self.state, State::Closed) {
-            self.wire.consent(now, ControlFlags1::CLOSE_CHANNEL, Luwid::NONE);
+            self.wire.acknowledge(now, ControlFlags1::CLOSE_CHANNEL, Luwid::NONE);
             self.state = State::Closed;
         }
     }
 
     /// Discards all pending output, and ends the channel by sending `code` to the peer.
     pub fn refuse(&mut self, now: Instant, code: StatusCode) {
-        self.wire.forget_output();
+        self.wire.discard_output();
         self.state = State::Closed;
         self.wire.refuse(now, code, None);
     }
@@ -197,7 +199,7 @@ impl SendingEnd {
         self.wire.push(now, bytes);
         while !matches!(self.state, State::Closed) {
             let outcome = match self.wire.next(now) {
-                Ok(Some(arrived)) => self.arrived(now, &arrived),
+                Ok(Some(frame)) => self.handle_frame(now, &frame),
                 Ok(None) => break,
                 Err(error) => Err(error.into()),
             };
@@ -206,25 +208,25 @@ impl SendingEnd {
         Ok(())
     }
 
-    fn arrived(&mut self, now: Instant, arrived: &Arrived) -> Result<(), MessageError> {
-        let flags = arrived.header.control_flags_1;
-        let segment = arrived.header.segment_type;
+    fn handle_frame(&mut self, now: Instant, frame: &Frame) -> Result<(), MessageError> {
+        let flags = frame.header.control_flags_1;
+        let segment = frame.header.segment_type;
         let state = std::mem::replace(&mut self.state, State::Closed);
         self.state = match (segment, state) {
-            (SegmentType::HEARTBEAT, state) => self.heartbeat(now, flags, state),
-            (SegmentType::STATUS, state) => self.status(arrived, state)?,
-            (SegmentType::RESYNC, State::Resolving { asked, .. }) => {
-                let in_header = Luwid(arrived.header.luwid);
-                let (luwid, sequence) = match wire::decode(arrived)? {
+            (SegmentType::HEARTBEAT, state) => self.handle_heartbeat(now, flags, state),
+            (SegmentType::STATUS, state) => self.handle_status(frame, state)?,
+            (SegmentType::RESYNC, State::Resolving { requested, .. }) => {
+                let in_header = Luwid(frame.header.luwid);
+                let (luwid, sequence) = match wire::decode(frame)? {
                     Body::Resync(Resync::Whole(luwid, sequence)) => (luwid, sequence),
                     Body::Resync(Resync::Numbered(sequence)) => (in_header, sequence),
-                    _ => (in_header, asked.sequence),
+                    _ => (in_header, requested.sequence),
                 };
-                let is_answer = !flags.intersects(ControlFlags1::ERROR | ControlFlags1::CONFIRM_REQUEST);
-                if !is_answer || (luwid == asked.luwid && sequence != asked.sequence) {
-                    return Err(unexpected(segment, UNNAMED));
+                let is_response = !flags.intersects(ControlFlags1::ERROR | ControlFlags1::CONFIRM_REQUEST);
+                if !is_response || (luwid == requested.luwid && sequence != requested.sequence) {
+                    return Err(unexpected(segment, BATCH_NOT_IDENTIFIED));
                 }
-                self.resolved(luwid == asked.luwid)
+                self.finish_resync(luwid == requested.luwid)
             }
             (SegmentType::PING, State::Pinging { .. }) => {
                 self.events.push_back(SendingEvent::Pinged);
@@ -240,68 +242,74 @@ impl SendingEnd {
         Ok(())
     }
 
-    fn heartbeat(&mut self, now: Instant, flags: ControlFlags1, state: State) -> State {
+    fn handle_heartbeat(&mut self, now: Instant, flags: ControlFlags1, state: State) -> State {
         if flags.contains(ControlFlags1::CONFIRM_REQUEST) {
-            self.wire.heartbeat(now, ControlFlags1::empty());
+            self.wire.queue_heartbeat(now, ControlFlags1::empty());
             return state;
         }
-        self.beat = None;
+        self.probe = None;
         match state {
             State::Checking { last } => {
-                self.ask(now, last);
+                self.request_confirmation(now, last);
                 std::mem::replace(&mut self.state, State::Closed)
             }
             // Extend the deadline, because the peer is waiting to retry a message.
-            State::Confirming { asked, .. } => State::Confirming { asked, by: self.patience(now) },
+            State::Confirming { requested, .. } => {
+                State::Confirming { requested, deadline: self.response_deadline(now) }
+            }
             other => other,
         }
     }
 
-    fn status(&mut self, arrived: &Arrived, state: State) -> Result<State, MessageError> {
-        let said = wire::status(arrived)?;
-        let flags = arrived.header.control_flags_1;
+    fn handle_status(&mut self, frame: &Frame, state: State) -> Result<State, MessageError> {
+        let peer_status = wire::decode_status(frame)?;
+        let flags = frame.header.control_flags_1;
         let only_closes =
             flags.contains(ControlFlags1::CLOSE_CHANNEL) && !flags.contains(ControlFlags1::REQUEST_ACCEPTED);
-        let named = Luwid(arrived.header.luwid);
-        let may_answer_reset = std::mem::take(&mut self.reset_unanswered);
-        match (said, state) {
-            (_, state @ (State::Idle | State::Batch { .. })) if wire::closes(arrived) => Ok(state),
+        let header_luwid = Luwid(frame.header.luwid);
+        let may_be_reset_response = std::mem::take(&mut self.reset_pending);
+        match (peer_status, state) {
+            (_, state @ (State::Idle | State::Batch { .. })) if wire::is_normal_close(frame) => Ok(state),
             // A normal close may have crossed the request in transit. Treating it as a confirmation could
             // lose the batch, whereas leaving the batch in doubt costs only one RESYNC.
-            (Said::Fine, state @ (State::Confirming { .. } | State::Resolving { .. })) if only_closes => {
+            (PeerStatus::Ok, state @ (State::Confirming { .. } | State::Resolving { .. })) if only_closes => {
                 Err(MessageError::Closed(state.name()))
             }
-            (Said::Fine, State::Confirming { asked, .. }) if named == asked => {
-                self.doubt = false;
-                let dead_letters = arrived.header.control_flags_1.contains(ControlFlags1::DLQ_USED);
+            (PeerStatus::Ok, State::Confirming { requested, .. }) if header_luwid == requested => {
+                self.in_doubt = false;
+                let dead_letters = frame.header.control_flags_1.contains(ControlFlags1::DLQ_USED);
                 self.events.push_back(SendingEvent::Committed { dead_letters });
                 Ok(State::Idle)
             }
-            (Said::Fine, State::Resolving { asked, .. }) if named == asked.luwid => Ok(self.resolved(true)),
-            (Said::Fine, State::Confirming { .. } | State::Resolving { .. }) if !may_answer_reset => {
-                Err(unexpected(SegmentType::STATUS, UNNAMED))
+            (PeerStatus::Ok, State::Resolving { requested, .. }) if header_luwid == requested.luwid => {
+                Ok(self.finish_resync(true))
             }
-            (Said::Error { code, .. }, State::Resolving { asked, .. })
-                if named == asked.luwid && says_nothing_there(code) =>
+            (PeerStatus::Ok, State::Confirming { .. } | State::Resolving { .. })
+                if !may_be_reset_response =>
             {
-                Ok(self.resolved(false))
+                Err(unexpected(SegmentType::STATUS, BATCH_NOT_IDENTIFIED))
             }
-            (Said::Error { code, value: None }, State::Confirming { .. }) if says_backed_out(code) => {
-                self.doubt = false;
+            (PeerStatus::Error { code, .. }, State::Resolving { requested, .. })
+                if header_luwid == requested.luwid && means_not_committed(code) =>
+            {
+                Ok(self.finish_resync(false))
+            }
+            (PeerStatus::Error { code, value: None }, State::Confirming { .. }) if means_backed_out(code) => {
+                self.in_doubt = false;
                 self.events.push_back(SendingEvent::BackedOut { code });
                 Ok(State::Idle)
             }
-            (Said::Error { code, value }, state) => {
+            (PeerStatus::Error { code, value }, state) => {
                 // A peer that rejects a message has backed out the whole batch.
-                self.doubt &= !(matches!(state, State::Confirming { .. }) && says_backed_out(code));
+                self.in_doubt &= !(matches!(state, State::Confirming { .. }) && means_backed_out(code));
                 Err(MessageError::Refused { code, value })
             }
-            (Said::Fine, state) => Ok(state),
+            (PeerStatus::Ok, state) => Ok(state),
         }
     }
 
-    fn resolved(&mut self, committed: bool) -> State {
-        self.doubt = false;
+    fn finish_resync(&mut self, committed: bool) -> State {
+        self.in_doubt = false;
         self.events.push_back(SendingEvent::Resolved { committed });
         State::Idle
     }
@@ -317,9 +325,11 @@ impl SendingEnd {
     /// Returns the time at which [`Self::handle_timeout`] must be called.
     pub fn poll_timeout(&self) -> Option<Instant> {
         match &self.state {
-            State::Confirming { by, .. } | State::Resolving { by, .. } | State::Pinging { by } => *by,
-            State::Checking { .. } => self.beat,
-            State::Idle | State::Batch { .. } => self.beat.or_else(|| self.quiet_until()),
+            State::Confirming { deadline, .. }
+            | State::Resolving { deadline, .. }
+            | State::Pinging { deadline } => *deadline,
+            State::Checking { .. } => self.probe,
+            State::Idle | State::Batch { .. } => self.probe.or_else(|| self.next_heartbeat_at()),
             State::Closed => None,
         }
     }
@@ -329,8 +339,8 @@ impl SendingEnd {
         if self.poll_timeout().is_none_or(|at| at > now) {
             return Ok(());
         }
-        if matches!(self.state, State::Idle | State::Batch { .. }) && self.beat.is_none() {
-            self.beat(now);
+        if matches!(self.state, State::Idle | State::Batch { .. }) && self.probe.is_none() {
+            self.probe(now);
             return Ok(());
         }
         let name = self.state.name();
@@ -347,20 +357,20 @@ impl SendingEnd {
         self.wire.poll_output()
     }
 
-    fn beat(&mut self, now: Instant) {
-        self.wire.heartbeat(now, ControlFlags1::CONFIRM_REQUEST);
+    fn probe(&mut self, now: Instant) {
+        self.wire.queue_heartbeat(now, ControlFlags1::CONFIRM_REQUEST);
         // If heartbeats are disabled, no response time was negotiated, so allow one minute.
-        self.beat = Some(self.patience(now).unwrap_or(now + Duration::from_secs(60)));
+        self.probe = Some(self.response_deadline(now).unwrap_or(now + Duration::from_secs(60)));
     }
 
     /// Returns the time at which a heartbeat is due if there is no traffic in either direction.
-    fn quiet_until(&self) -> Option<Instant> {
+    fn next_heartbeat_at(&self) -> Option<Instant> {
         let heartbeat_s = Some(self.terms.heartbeat_s).filter(|seconds| *seconds != 0)?;
-        Some(self.wire.heard.max(self.wire.spoke) + Duration::from_secs(heartbeat_s.into()))
+        Some(self.wire.last_received.max(self.wire.last_sent) + Duration::from_secs(heartbeat_s.into()))
     }
 
-    fn patience(&self, now: Instant) -> Option<Instant> {
-        silence_max(self.terms.heartbeat_s).map(|patience| now + patience)
+    fn response_deadline(&self, now: Instant) -> Option<Instant> {
+        silence_max(self.terms.heartbeat_s).map(|timeout| now + timeout)
     }
 
     fn fail(&mut self, now: Instant, error: MessageError) -> MessageError {
@@ -386,7 +396,7 @@ impl State {
 
 /// Returns `true` if `code`, in response to a confirmation request, means that the peer backed out the batch.
 /// Any other code leaves the batch in doubt, because the peer may have committed it before failing.
-fn says_backed_out(code: StatusCode) -> bool {
+fn means_backed_out(code: StatusCode) -> bool {
     matches!(
         code,
         StatusCode::MSG_SEQUENCE_ERROR
@@ -399,6 +409,6 @@ fn says_backed_out(code: StatusCode) -> bool {
 }
 
 /// Returns `true` if `code`, in response to a RESYNC, means that the peer did not commit the batch.
-fn says_nothing_there(code: StatusCode) -> bool {
+fn means_not_committed(code: StatusCode) -> bool {
     matches!(code, StatusCode::MSG_SEQUENCE_ERROR | StatusCode::BATCH_FAILURE)
 }

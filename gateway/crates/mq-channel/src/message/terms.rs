@@ -7,7 +7,7 @@ use mq_wire::{
 
 use super::error::{MessageError, WRAP};
 use crate::link::SEGMENT_BYTES_MIN;
-use crate::negotiate::{compression, refuse_compression};
+use crate::negotiate::{refuse_compression, selected_compression};
 
 /// The highest supported FAP level, which the sender in a public packet capture uses.
 const FAP_LEVEL: u8 = 13;
@@ -16,12 +16,12 @@ const FAP_LEVEL_MIN: u8 = 4;
 /// The maximum segment size that both ends announce.
 const MAX_TRANSMISSION_SIZE: u32 = 32_748;
 /// The size of the headers in a MESSAGE segment.
-const OVERHEAD: u32 = (SegmentKind::Tsh.header_length() + Msh::WHOLE + Mqxqh::LENGTH) as u32;
+const SEGMENT_OVERHEAD_BYTES: u32 = (SegmentKind::Tsh.header_length() + Msh::WHOLE + Mqxqh::LENGTH) as u32;
 
 /// The capabilities that a sending end announces.
-const SENDER: CapFlags1 =
+const SENDER_CAPS: CapFlags1 =
     CapFlags1::MSG_SEQ.union(CapFlags1::CONVERSION_CAPABLE).union(CapFlags1::SPLIT_MESSAGE);
-const CAP_1: CapFlags1 = SENDER.union(CapFlags1::REQUEST_INITIATION).union(CapFlags1::REQUEST_SECURITY);
+const CAP_1: CapFlags1 = SENDER_CAPS.union(CapFlags1::REQUEST_INITIATION).union(CapFlags1::REQUEST_SECURITY);
 /// The supported CapFlags2. Headers are sent in the local storage format, and the receiving end converts
 /// them.
 const CAP_2: CapFlags2 = CapFlags2::FAST_MESSAGES_REQUIRED.union(CapFlags2::RESPONDER_CONVERSION);
@@ -95,7 +95,7 @@ pub struct Partner {
 }
 
 impl Partner {
-    pub(crate) fn of(id: &InitialData, order: ByteOrder) -> Self {
+    pub(crate) fn from_initial_data(id: &InitialData, order: ByteOrder) -> Self {
         Self {
             qmgr_name: id.q_mgr_name,
             qmgr_id: id.q_mgr_id,
@@ -107,7 +107,7 @@ impl Partner {
 }
 
 impl AgreedTerms {
-    fn of(id: &InitialData, partner: Partner) -> Self {
+    fn from_initial_data(id: &InitialData, partner: Partner) -> Self {
         Self {
             fap_level: id.fap_level,
             batch_messages: id.max_msgs_per_batch,
@@ -125,8 +125,8 @@ impl AgreedTerms {
 pub(crate) fn propose(terms: &MessageTerms, sends: bool) -> InitialData {
     let mut id = InitialData {
         fap_level: FAP_LEVEL,
-        cap_flags_1: if sends { SENDER } else { CapFlags1::REQUEST_INITIATION },
-        cap_flags_2: own_flags(terms),
+        cap_flags_1: if sends { SENDER_CAPS } else { CapFlags1::REQUEST_INITIATION },
+        cap_flags_2: local_cap_flags_2(terms),
         max_msgs_per_batch: terms.batch_messages,
         max_transmission_size: MAX_TRANSMISSION_SIZE,
         max_msg_size: terms.max_msg_length,
@@ -136,7 +136,7 @@ pub(crate) fn propose(terms: &MessageTerms, sends: bool) -> InitialData {
         ..InitialData::default()
     };
     id.cap_flags_1.set(CapFlags1::REQUEST_SECURITY, terms.secures);
-    sign(&mut id, terms);
+    set_identity(&mut id, terms);
     id
 }
 
@@ -145,18 +145,21 @@ const EFL_LENGTH: u16 = (InitialData::WHOLE - 102) as u16;
 
 /// Builds the responder's reply, which has the proposal's length and the values that this end accepts. If any
 /// value differs, the peer must resend its proposal with the new values.
-pub(crate) fn answer(proposal: &InitialData, terms: &MessageTerms) -> Result<InitialData, MessageError> {
-    check(proposal, terms)?;
-    let mut cap_2 = own_flags(terms);
+pub(crate) fn build_response(
+    proposal: &InitialData,
+    terms: &MessageTerms,
+) -> Result<InitialData, MessageError> {
+    check_compatible(proposal, terms)?;
+    let mut cap_2 = local_cap_flags_2(terms);
     if proposal.cap_flags_1.contains(CapFlags1::REQUEST_INITIATION) && !is_gateway(proposal, terms) {
         cap_2 -= CapFlags2::FAST_MESSAGES_REQUIRED;
     }
-    let mut answer = InitialData {
+    let mut response = InitialData {
         fap_level: proposal.fap_level.min(FAP_LEVEL),
-        max_msgs_per_batch: batch(proposal.max_msgs_per_batch, terms.batch_messages),
+        max_msgs_per_batch: negotiate_batch_size(proposal.max_msgs_per_batch, terms.batch_messages),
         max_transmission_size: proposal.max_transmission_size.min(MAX_TRANSMISSION_SIZE),
-        max_msg_size: unsplit(proposal, proposal.max_msg_size.min(terms.max_msg_length)),
-        heartbeat_interval: heartbeat(proposal.heartbeat_interval, terms.heartbeat_s),
+        max_msg_size: effective_max_msg_size(proposal, proposal.max_msg_size.min(terms.max_msg_length)),
+        heartbeat_interval: negotiate_heartbeat(proposal.heartbeat_interval, terms.heartbeat_s),
         cap_flags_1: proposal.cap_flags_1 & CAP_1,
         ecap_flags_1: proposal.cap_flags_1 - CAP_1,
         cap_flags_2: proposal.cap_flags_2 & cap_2,
@@ -168,102 +171,103 @@ pub(crate) fn answer(proposal: &InitialData, terms: &MessageTerms) -> Result<Ini
         ..proposal.clone()
     };
     let mut changed = ErrFlags1::empty();
-    changed.set(ErrFlags1::FAP_LEVEL, answer.fap_level != proposal.fap_level);
-    changed.set(ErrFlags1::MAX_MSG_PER_BATCH, answer.max_msgs_per_batch != proposal.max_msgs_per_batch);
+    changed.set(ErrFlags1::FAP_LEVEL, response.fap_level != proposal.fap_level);
+    changed.set(ErrFlags1::MAX_MSG_PER_BATCH, response.max_msgs_per_batch != proposal.max_msgs_per_batch);
     changed.set(
         ErrFlags1::MAX_TRANSMISSION_SIZE,
-        answer.max_transmission_size != proposal.max_transmission_size,
+        response.max_transmission_size != proposal.max_transmission_size,
     );
-    changed.set(ErrFlags1::MAX_MSG_SIZE, answer.max_msg_size != proposal.max_msg_size);
-    changed.set(ErrFlags1::HEARTBEAT_INTERVAL, answer.heartbeat_interval != proposal.heartbeat_interval);
-    answer.err_flags_1 = changed;
-    answer.err_flags_2 = refuse_compression(&mut answer);
-    sign(&mut answer, terms);
-    Ok(answer)
+    changed.set(ErrFlags1::MAX_MSG_SIZE, response.max_msg_size != proposal.max_msg_size);
+    changed.set(ErrFlags1::HEARTBEAT_INTERVAL, response.heartbeat_interval != proposal.heartbeat_interval);
+    response.err_flags_1 = changed;
+    response.err_flags_2 = refuse_compression(&mut response);
+    set_identity(&mut response, terms);
+    Ok(response)
 }
 
 /// Returns `true` if the response accepts the proposal unchanged.
-pub(crate) fn consents(answer: &InitialData) -> bool {
-    answer.err_flags_1.is_empty()
-        && answer.err_flags_2.is_empty()
-        && answer.ecap_flags_1.is_empty()
-        && answer.ecap_flags_2.is_empty()
-        && answer.ecap_flags_3.is_empty()
+pub(crate) fn is_accepted(response: &InitialData) -> bool {
+    response.err_flags_1.is_empty()
+        && response.err_flags_2.is_empty()
+        && response.ecap_flags_1.is_empty()
+        && response.ecap_flags_2.is_empty()
+        && response.ecap_flags_3.is_empty()
 }
 
 /// Merges the acceptable values of a response into the calling end's proposal.
 pub(crate) fn adopt(
     proposed: &InitialData,
-    answer: &InitialData,
+    response: &InitialData,
     terms: &MessageTerms,
 ) -> Result<InitialData, MessageError> {
-    check(answer, terms)?;
-    if let Some(theirs) = compression(answer) {
-        return Err(MessageError::Negotiation { what: "compression", ours: 0, theirs: theirs.into() });
+    check_compatible(response, terms)?;
+    if let Some(remote) = selected_compression(response) {
+        return Err(MessageError::Negotiation { what: "compression", ours: 0, theirs: remote.into() });
     }
-    let mut cap_flags_2 = proposed.cap_flags_2 & answer.cap_flags_2;
-    if !proposed.cap_flags_1.contains(CapFlags1::REQUEST_INITIATION) && !is_gateway(answer, terms) {
+    let mut cap_flags_2 = proposed.cap_flags_2 & response.cap_flags_2;
+    if !proposed.cap_flags_1.contains(CapFlags1::REQUEST_INITIATION) && !is_gateway(response, terms) {
         cap_flags_2 -= CapFlags2::FAST_MESSAGES_REQUIRED;
     }
     let optional = CapFlags1::CONVERSION_CAPABLE | CapFlags1::SPLIT_MESSAGE;
     Ok(InitialData {
-        fap_level: proposed.fap_level.min(answer.fap_level),
-        max_msgs_per_batch: batch(proposed.max_msgs_per_batch, answer.max_msgs_per_batch),
-        max_transmission_size: proposed.max_transmission_size.min(answer.max_transmission_size),
-        max_msg_size: unsplit(answer, proposed.max_msg_size.min(answer.max_msg_size)),
-        heartbeat_interval: heartbeat(proposed.heartbeat_interval, answer.heartbeat_interval),
+        fap_level: proposed.fap_level.min(response.fap_level),
+        max_msgs_per_batch: negotiate_batch_size(proposed.max_msgs_per_batch, response.max_msgs_per_batch),
+        max_transmission_size: proposed.max_transmission_size.min(response.max_transmission_size),
+        max_msg_size: effective_max_msg_size(response, proposed.max_msg_size.min(response.max_msg_size)),
+        heartbeat_interval: negotiate_heartbeat(proposed.heartbeat_interval, response.heartbeat_interval),
         // The peer does not echo a requester's flags, so remove only those that it explicitly rejected.
-        cap_flags_1: proposed.cap_flags_1 - (answer.ecap_flags_1 & optional),
+        cap_flags_1: proposed.cap_flags_1 - (response.ecap_flags_1 & optional),
         cap_flags_2,
         ..proposed.clone()
     })
 }
 
 /// Returns the parameters in the initial data that both ends have accepted.
-pub(crate) fn agreed(id: &InitialData, partner: Partner) -> AgreedTerms {
-    AgreedTerms::of(id, partner)
+pub(crate) fn negotiated_terms(id: &InitialData, partner: Partner) -> AgreedTerms {
+    AgreedTerms::from_initial_data(id, partner)
 }
 
 /// Returns `true` if the peer is this product, which sends no process id. Fast messages are sent only to such
 /// peers. It is unknown how IBM MQ numbers them, and an incorrect number would stop the channel at the next
 /// persistent message.
-fn is_gateway(theirs: &InitialData, terms: &MessageTerms) -> bool {
-    theirs.product_id == terms.product_id && theirs.process_id == 0
+fn is_gateway(remote: &InitialData, terms: &MessageTerms) -> bool {
+    remote.product_id == terms.product_id && remote.process_id == 0
 }
 
 /// Checks the values that cannot be negotiated by taking the lower one.
-fn check(theirs: &InitialData, terms: &MessageTerms) -> Result<(), MessageError> {
-    let refuse = |what, ours: u32, theirs: u32| {
-        Err(MessageError::Negotiation { what, ours: ours.into(), theirs: theirs.into() })
+fn check_compatible(remote: &InitialData, terms: &MessageTerms) -> Result<(), MessageError> {
+    let refuse = |what, local: u32, remote: u32| {
+        Err(MessageError::Negotiation { what, ours: local.into(), theirs: remote.into() })
     };
-    if theirs.fap_level < FAP_LEVEL_MIN {
-        return refuse("the FAP level", FAP_LEVEL_MIN.into(), theirs.fap_level.into());
+    if remote.fap_level < FAP_LEVEL_MIN {
+        return refuse("the FAP level", FAP_LEVEL_MIN.into(), remote.fap_level.into());
     }
-    if theirs.max_transmission_size < SEGMENT_BYTES_MIN {
-        return refuse("the maximum segment size", SEGMENT_BYTES_MIN, theirs.max_transmission_size);
+    if remote.max_transmission_size < SEGMENT_BYTES_MIN {
+        return refuse("the maximum segment size", SEGMENT_BYTES_MIN, remote.max_transmission_size);
     }
-    if theirs.seq_wrap_value != terms.wrap {
-        return refuse(WRAP, terms.wrap, theirs.seq_wrap_value);
+    if remote.seq_wrap_value != terms.wrap {
+        return refuse(WRAP, terms.wrap, remote.seq_wrap_value);
     }
     // A requester sets only REQUEST_INITIATION, so MSG_SEQ is not required of it.
-    let requester = theirs.cap_flags_1.contains(CapFlags1::REQUEST_INITIATION);
-    if !requester && !theirs.cap_flags_1.contains(CapFlags1::MSG_SEQ) {
+    let requester = remote.cap_flags_1.contains(CapFlags1::REQUEST_INITIATION);
+    if !requester && !remote.cap_flags_1.contains(CapFlags1::MSG_SEQ) {
         return refuse("sequence numbers", 1, 0);
     }
     Ok(())
 }
 
 /// Limits the message size to one segment if the peer cannot split messages.
-fn unsplit(theirs: &InitialData, max_msg_size: u32) -> u32 {
-    let splits = theirs.cap_flags_1.intersects(CapFlags1::SPLIT_MESSAGE | CapFlags1::REQUEST_INITIATION);
+fn effective_max_msg_size(remote: &InitialData, max_msg_size: u32) -> u32 {
+    let splits = remote.cap_flags_1.intersects(CapFlags1::SPLIT_MESSAGE | CapFlags1::REQUEST_INITIATION);
     if splits {
         return max_msg_size;
     }
-    max_msg_size.min(theirs.max_transmission_size.min(MAX_TRANSMISSION_SIZE).saturating_sub(OVERHEAD))
+    max_msg_size
+        .min(remote.max_transmission_size.min(MAX_TRANSMISSION_SIZE).saturating_sub(SEGMENT_OVERHEAD_BYTES))
 }
 
 /// Returns the lower batch size. A value of 0 means unspecified.
-fn batch(one: u16, other: u16) -> u16 {
+fn negotiate_batch_size(one: u16, other: u16) -> u16 {
     match (one, other) {
         (0, messages) | (messages, 0) => messages.max(1),
         _ => one.min(other),
@@ -271,16 +275,16 @@ fn batch(one: u16, other: u16) -> u16 {
 }
 
 /// Returns the larger interval, or 0 if either end has disabled heartbeats.
-fn heartbeat(one: u32, other: u32) -> u32 {
+fn negotiate_heartbeat(one: u32, other: u32) -> u32 {
     if one == 0 || other == 0 { 0 } else { one.max(other) }
 }
 
-fn own_flags(terms: &MessageTerms) -> CapFlags2 {
+fn local_cap_flags_2(terms: &MessageTerms) -> CapFlags2 {
     if terms.fast { CAP_2 } else { CAP_2 - CapFlags2::FAST_MESSAGES_REQUIRED }
 }
 
 /// Fills in the fields that identify this end.
-fn sign(id: &mut InitialData, terms: &MessageTerms) {
+fn set_identity(id: &mut InitialData, terms: &MessageTerms) {
     id.channel_name = terms.channel;
     id.ccsid = u16::try_from(terms.ccsid.0).unwrap_or_default();
     id.q_mgr_name = terms.qmgr_name;
@@ -300,8 +304,8 @@ mod tests {
         MessageTerms {
             channel: ChannelName::new("QM1.TO.QM2").unwrap(),
             qmgr_name: QMgrName::new("QM1").unwrap(),
-            qmgr_id: Chars::cut("QM1_2026"),
-            product_id: Chars::cut("MQMM09040100"),
+            qmgr_id: Chars::truncated("QM1_2026"),
+            product_id: Chars::truncated("MQMM09040100"),
             ccsid: Ccsid::LATIN_1,
             batch_messages: 50,
             max_msg_length: 4_194_304,
@@ -313,16 +317,19 @@ mod tests {
     }
 
     #[test]
-    fn the_lower_value_counts_and_the_slower_heartbeat() {
-        let check = |ours: MessageTerms, theirs: MessageTerms, expected: (u16, u32, u32, bool)| {
-            let mut proposal = propose(&ours, true);
+    fn negotiates_lower_limits_and_slower_heartbeat() {
+        let check = |local: MessageTerms, remote: MessageTerms, expected: (u16, u32, u32, bool)| {
+            let mut proposal = propose(&local, true);
             let mut rounds = 0;
             let agreed = loop {
                 rounds += 1;
-                let answer = answer(&proposal, &theirs).unwrap();
-                let adopted = adopt(&proposal, &answer, &ours).unwrap();
-                if consents(&answer) {
-                    break agreed(&adopted, Partner::of(&answer, ByteOrder::Little));
+                let response = build_response(&proposal, &remote).unwrap();
+                let adopted = adopt(&proposal, &response, &local).unwrap();
+                if is_accepted(&response) {
+                    break negotiated_terms(
+                        &adopted,
+                        Partner::from_initial_data(&response, ByteOrder::Little),
+                    );
                 }
                 proposal = adopted;
             };
@@ -344,37 +351,43 @@ mod tests {
     }
 
     #[test]
-    fn compression_is_never_agreed() {
+    fn compression_is_never_negotiated() {
         let proposal = InitialData { msg_comp_list: [2; 16], ..propose(&terms(), true) };
-        let answer = answer(&proposal, &terms()).unwrap();
-        assert_eq!((consents(&answer), answer.err_flags_2.bits(), compression(&answer)), (false, 2, None));
+        let response = build_response(&proposal, &terms()).unwrap();
+        assert_eq!(
+            (is_accepted(&response), response.err_flags_2.bits(), selected_compression(&response)),
+            (false, 2, None)
+        );
         assert!(adopt(&propose(&terms(), true), &proposal, &terms()).is_err());
     }
 
     #[test]
-    fn fast_messages_are_sent_only_to_another_gateway() {
+    fn sends_fast_messages_only_to_gateways() {
         let is_fast = |id: InitialData| id.cap_flags_2.contains(CapFlags2::FAST_MESSAGES_REQUIRED);
         for (process_id, fast) in [(0, true), (4321, false)] {
             let partner = |sends| InitialData { process_id, ..propose(&terms(), sends) };
             assert_eq!(is_fast(adopt(&propose(&terms(), true), &partner(true), &terms()).unwrap()), fast);
-            assert_eq!(is_fast(answer(&partner(false), &terms()).unwrap()), fast);
-            assert!(is_fast(answer(&partner(true), &terms()).unwrap()), "they are received from anybody");
+            assert_eq!(is_fast(build_response(&partner(false), &terms()).unwrap()), fast);
+            assert!(
+                is_fast(build_response(&partner(true), &terms()).unwrap()),
+                "they are received from anybody"
+            );
         }
     }
 
     #[test]
-    fn another_wrap_is_refused_by_either_end() {
+    fn both_ends_reject_seqwrap_mismatch() {
         let other = MessageTerms { wrap: 1_000, ..terms() };
         let refused = MessageError::Negotiation { what: WRAP, ours: 1_000, theirs: 999_999_999 };
         let proposal = propose(&terms(), true);
-        assert_eq!(answer(&proposal, &other), Err(refused.clone()));
+        assert_eq!(build_response(&proposal, &other), Err(refused.clone()));
         assert_eq!(adopt(&propose(&other, true), &proposal, &other), Err(refused));
     }
 
     #[test]
-    fn who_cannot_split_takes_what_fits_a_segment() {
+    fn non_splitting_peer_is_limited_to_one_segment() {
         let mut proposal = propose(&terms(), true);
         proposal.cap_flags_1 = CapFlags1::MSG_SEQ;
-        assert_eq!(answer(&proposal, &terms()).unwrap().max_msg_size, 32_748 - 476);
+        assert_eq!(build_response(&proposal, &terms()).unwrap().max_msg_size, 32_748 - 476);
     }
 }

@@ -3,8 +3,8 @@
 
 use mq_wire::{CompCode, Reason};
 
-use super::codec::Form;
-use crate::error::OwnerError;
+use super::codec::ReplyFormat;
+use crate::error::UsageError;
 use crate::event::CallId;
 
 /// The maximum total size, in bytes, of a conversation's asynchronous puts in progress. A larger put is
@@ -15,29 +15,29 @@ type Outcome = (CompCode, Reason);
 
 /// A batch of asynchronous puts in progress.
 #[derive(Debug, Default)]
-pub(super) struct Unanswered {
+pub(super) struct AsyncPutBatch {
     /// The puts in call order, each with its outcome once it is known.
-    puts: Vec<(CallId, Form, Option<Outcome>)>,
+    puts: Vec<(CallId, ReplyFormat, Option<Outcome>)>,
     bytes: usize,
     replies: usize,
 }
 
-impl Unanswered {
-    pub(super) fn has_room_for(&self, bytes: usize) -> bool {
+impl AsyncPutBatch {
+    pub(super) fn has_capacity_for(&self, bytes: usize) -> bool {
         self.bytes + bytes <= UNANSWERED_BYTES_MAX
     }
 
-    pub(super) fn add(&mut self, call: CallId, form: Form, bytes: usize) {
+    pub(super) fn add(&mut self, call: CallId, form: ReplyFormat, bytes: usize) {
         self.puts.push((call, form, None));
         self.bytes += bytes;
     }
 
     /// Records the outcome of a put, and returns `true` if the batch is complete. Replies may arrive in any
     /// order.
-    pub(super) fn reply(&mut self, call: CallId, outcome: Outcome) -> Result<bool, OwnerError> {
+    pub(super) fn reply(&mut self, call: CallId, outcome: Outcome) -> Result<bool, UsageError> {
         let found = self.puts.binary_search_by_key(&call.number, |(open, ..)| open.number);
         let Ok((.., slot @ None)) = found.map(|at| &mut self.puts[at]) else {
-            return Err(OwnerError::NoSuchCall);
+            return Err(UsageError::NoSuchCall);
         };
         *slot = Some(outcome);
         self.replies += 1;
@@ -45,7 +45,7 @@ impl Unanswered {
     }
 
     /// Returns the outcomes in call order, because MQSTAT reports the first failure.
-    pub(super) fn outcomes(&self) -> impl Iterator<Item = (&Form, Outcome)> {
+    pub(super) fn outcomes(&self) -> impl Iterator<Item = (&ReplyFormat, Outcome)> {
         self.puts.iter().filter_map(|(_, form, outcome)| Some((form, (*outcome)?)))
     }
 }

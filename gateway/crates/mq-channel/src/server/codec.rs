@@ -2,10 +2,10 @@
 //! structure versions, and the lengths of LPOO and FOPA. Submodules decode calls, encode replies, and choose
 //! reason codes for malformed calls.
 
-mod encode;
 mod decode;
-mod options;
+mod encode;
 mod malformed;
+mod options;
 
 use mq_wire::{
     ConnectBody, InquireBody, Mqgmo, Mqmd, Mqod, OpenBody, OpenOptions, PutOptions, Reason, SegmentType,
@@ -14,55 +14,55 @@ use mq_wire::{
 
 use crate::event::CallDetails;
 use crate::link::Message;
-use crate::negotiate::Agreed;
+use crate::negotiate::Negotiated;
 use crate::request::Request;
 
-pub(crate) use encode::refused;
-pub(crate) use decode::ask;
-pub(crate) use malformed::{cut, reason_of, refused_open};
+pub(crate) use decode::decode_call;
+pub(crate) use encode::failure_reply;
+pub(crate) use malformed::{malformed_open_reply, reason_for_decode_error, reject_truncated};
 
 /// The result of decoding a call.
 #[expect(clippy::large_enum_variant, reason = "moved once or twice; a box would be one allocation a call")]
 #[derive(Debug)]
-pub(crate) enum Asked {
+pub(crate) enum DecodedCall {
     /// A request to pass to the caller. For MQCONN, the credentials are not filled in yet.
-    Owner(Request, Form),
+    Dispatch(Request, ReplyFormat),
     /// A call that fails with this reason without reaching the caller.
-    Refused(Form, Reason),
+    Refused(ReplyFormat, Reason),
     /// A call that the connection handles itself, with its reply.
-    Answered(Message),
+    Handled(Message),
     /// SPI NOTIFY, with the id of the connection whose waiting get is interrupted, and the reply.
     Interrupt([u8; 24], Message),
 }
 
 /// The details of a call that determine the format of its reply.
 #[derive(Debug)]
-pub(crate) struct Form {
+pub(crate) struct ReplyFormat {
     segment_type: SegmentType,
     handle: i32,
     name: &'static str,
-    body: FormBody,
+    body: ReplyFormatKind,
     /// Set if the call is an asynchronous put.
-    silent: Option<Silent>,
+    async_put: Option<AsyncPut>,
     details: CallDetails,
 }
 
 /// A put whose reply the client does not wait for.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Silent {
+pub(crate) struct AsyncPut {
     /// Whether the put is part of the unit of work.
     pub(crate) in_unit: bool,
 }
 
 #[derive(Debug)]
-enum FormBody {
+enum ReplyFormatKind {
     Connect(Box<ConnectBody>),
     Open(Box<OpenBody>),
     SpiOpen(SpiHeader, Box<SpiOpen>),
     SpiQuery(SpiHeader, SpiQuery),
     SpiReserve {
         header: SpiHeader,
-        wanted: u32,
+        requested: u32,
     },
     SpiPut {
         header: SpiHeader,
@@ -95,18 +95,18 @@ enum FormBody {
     Plain,
 }
 
-impl Form {
+impl ReplyFormat {
     /// Takes the parameters of the call that its request has no field for.
     pub(crate) fn take_details(&mut self) -> CallDetails {
         std::mem::take(&mut self.details)
     }
 
     pub(crate) fn is_connect(&self) -> bool {
-        matches!(self.body, FormBody::Connect(_))
+        matches!(self.body, ReplyFormatKind::Connect(_))
     }
 
     pub(crate) fn is_disconnect(&self) -> bool {
-        matches!(self.body, FormBody::Disconnect)
+        matches!(self.body, ReplyFormatKind::Disconnect)
     }
 
     pub(crate) fn is_commit(&self) -> bool {
@@ -118,45 +118,45 @@ impl Form {
     }
 
     pub(crate) fn is_get(&self) -> bool {
-        matches!(self.body, FormBody::Get { .. })
+        matches!(self.body, ReplyFormatKind::Get { .. })
     }
 
     pub(crate) fn is_stat(&self) -> bool {
-        matches!(self.body, FormBody::Stat(_))
+        matches!(self.body, ReplyFormatKind::Stat(_))
     }
 
     /// Returns `Some` if the call is an asynchronous put.
-    pub(crate) fn silent(&self) -> Option<Silent> {
-        self.silent
+    pub(crate) fn async_put(&self) -> Option<AsyncPut> {
+        self.async_put
     }
 
     /// Returns the target of a put: `Ok` with the descriptor for MQPUT1, or `Err` with the handle for MQPUT.
-    pub(crate) fn put_object(&self) -> Result<&Mqod, i32> {
+    pub(crate) fn put_target(&self) -> Result<&Mqod, i32> {
         match &self.body {
-            FormBody::Put1 { od, .. } => Ok(od),
+            ReplyFormatKind::Put1 { od, .. } => Ok(od),
             _ => Err(self.handle),
         }
     }
 
     /// For MQCLOSE, returns the handle that is being closed.
-    pub(crate) fn closes(&self) -> Option<i32> {
-        matches!(self.body, FormBody::Close).then_some(self.handle)
+    pub(crate) fn closed_handle(&self) -> Option<i32> {
+        matches!(self.body, ReplyFormatKind::Close).then_some(self.handle)
     }
 
     /// For an open for output, returns the object descriptor.
-    pub(crate) fn opens_for_output(&self) -> Option<&Mqod> {
+    pub(crate) fn output_object(&self) -> Option<&Mqod> {
         let (od, options) = match &self.body {
-            FormBody::Open(body) => (&body.od, body.options),
-            FormBody::SpiOpen(_, open) => (&open.od, open.lpoo.open_options),
+            ReplyFormatKind::Open(body) => (&body.od, body.options),
+            ReplyFormatKind::SpiOpen(_, open) => (&open.od, open.lpoo.open_options),
             _ => return None,
         };
         options.contains(OpenOptions::OUTPUT).then_some(od)
     }
 }
 
-impl Silent {
-    fn of(agreed: &Agreed, options: PutOptions) -> Option<Self> {
-        let silent = agreed.spi && options.contains(PutOptions::ASYNC_RESPONSE);
-        silent.then_some(Self { in_unit: options.contains(PutOptions::SYNCPOINT) })
+impl AsyncPut {
+    fn from_options(negotiated: &Negotiated, options: PutOptions) -> Option<Self> {
+        let is_async = negotiated.spi && options.contains(PutOptions::ASYNC_RESPONSE);
+        is_async.then_some(Self { in_unit: options.contains(PutOptions::SYNCPOINT) })
     }
 }

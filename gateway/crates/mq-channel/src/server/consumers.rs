@@ -22,7 +22,7 @@ use mq_wire::{
 };
 
 use super::Shared;
-use super::conversation::Around;
+use super::conversation::ConnectionContext;
 use crate::event::{CallDetails, CallId, ServerEvent};
 use crate::link::Address;
 use crate::reply::Reply;
@@ -33,7 +33,7 @@ const CREDIT_BYTES_MAX: u32 = 1 << 20;
 /// The RequestId of ASYNC_MESSAGE segments. Clients accept no other value.
 const ASYNC_REQUEST_ID: u32 = 1;
 /// The retry delay after a listener's get has failed, because clients repeat the request immediately.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 const BROWSE: GetOptions =
     GetOptions::BROWSE_FIRST.union(GetOptions::BROWSE_NEXT).union(GetOptions::BROWSE_MSG_UNDER_CURSOR);
 
@@ -69,7 +69,7 @@ struct Listeners {
 struct Consumer {
     selection: MessageSelection,
     demand: Option<Demand>,
-    get: Option<OpenGet>,
+    get: Option<PendingGet>,
     /// The time at which a listener may retry after a failed get.
     retry_at: Option<Instant>,
     index: u32,
@@ -87,13 +87,13 @@ struct Demand {
     is_listener: bool,
     /// Whether further messages are read ahead into the client's buffer, because the application already has
     /// one.
-    is_ahead: bool,
+    is_read_ahead: bool,
     /// The address to which CHECK_MSG is sent when the request is complete.
     confirm: Option<Address>,
 }
 
 #[derive(Debug)]
-struct OpenGet {
+struct PendingGet {
     call: CallId,
     demand: Demand,
     selection_index: u16,
@@ -122,20 +122,20 @@ impl Consumers {
         self.by_handle.values().filter_map(|consumer| consumer.retry_at).min()
     }
 
-    pub(super) fn handle_timeout(&mut self, around: &mut Around<'_>) {
+    pub(super) fn handle_timeout(&mut self, cx: &mut ConnectionContext<'_>) {
         for consumer in self.by_handle.values_mut() {
-            consumer.retry_at.take_if(|at| *at <= around.now);
+            consumer.retry_at.take_if(|at| *at <= cx.now);
         }
-        self.advance(around);
+        self.advance(cx);
     }
 
     /// Removes the consumer of a closed handle.
-    pub(super) fn close(&mut self, handle: i32, around: &mut Around<'_>) {
+    pub(super) fn close(&mut self, handle: i32, cx: &mut ConnectionContext<'_>) {
         let Some(mut consumer) = self.by_handle.remove(&handle) else { return };
-        consumer.end_demand(handle, around.shared);
+        consumer.end_demand(handle, cx.shared);
         self.abandoned.extend(consumer.get.map(|get| get.call));
         self.listeners.busy.take_if(|busy| *busy == handle);
-        self.advance(around);
+        self.advance(cx);
     }
 
     /// Removes all consumers.
@@ -163,15 +163,15 @@ impl Consumers {
             ..AsyncMessage::default()
         };
         self.send(head, &[], shared);
-        complete(request.handle, confirm, shared);
+        notify_complete(request.handle, confirm, shared);
     }
 
     /// Handles a REQUEST_MSGS for an open handle.
-    pub(super) fn request(
+    pub(super) fn handle_request(
         &mut self,
         request: RequestMessages,
         confirm: Option<Address>,
-        around: &mut Around<'_>,
+        cx: &mut ConnectionContext<'_>,
     ) {
         let RequestMessages { handle, requested_bytes, mut options, flags, global_index, .. } = request;
         let is_listener = !flags.contains(RequestFlags::GET);
@@ -181,7 +181,7 @@ impl Consumers {
             options.remove(if is_listener { GetOptions::BROWSE_FIRST } else { GetOptions::BROWSE_NEXT });
         }
         let consumer = self.by_handle.entry(handle).or_default();
-        consumer.withdraw(handle, around.shared);
+        consumer.withdraw(handle, cx.shared);
         if let Some(selection) = request.selection {
             consumer.selection = selection;
         }
@@ -194,59 +194,65 @@ impl Consumers {
         consumer.demand = Some(Demand {
             options,
             wait_interval: request.wait_interval,
-            buffer_length: request.max_msg_length.min(around.agreed.max_msg_length),
+            buffer_length: request.max_msg_length.min(cx.negotiated.max_msg_length),
             credit: requested_bytes.min(CREDIT_BYTES_MAX).saturating_sub(in_flight),
             is_listener,
-            is_ahead: requested_bytes > 1 && !is_waiting && !options.intersects(BROWSE),
+            is_read_ahead: requested_bytes > 1 && !is_waiting && !options.intersects(BROWSE),
             confirm,
         });
         self.listeners.busy.take_if(|busy| *busy == handle && in_flight == 0);
-        self.advance(around);
+        self.advance(cx);
     }
 
     /// Handles a NOTIFICATION.
-    pub(super) fn notified(&mut self, note: Notification, confirm: Option<Address>, around: &mut Around<'_>) {
+    pub(super) fn handle_notification(
+        &mut self,
+        notification: Notification,
+        confirm: Option<Address>,
+        cx: &mut ConnectionContext<'_>,
+    ) {
         let listening = self.by_handle.iter_mut().filter(|(_, consumer)| consumer.is_listener());
-        let code = match note.code {
+        let code = match notification.code {
             NotificationCode::CONN_STATE => {
-                self.listeners.started = note.value == Notification::STARTED;
+                self.listeners.started = notification.value == Notification::STARTED;
                 if !self.listeners.started {
                     // Keep the requests, because the client does not repeat an outstanding request when it
                     // restarts the connection.
-                    listening.for_each(|(_, consumer)| consumer.cancel_get(around.shared));
+                    listening.for_each(|(_, consumer)| consumer.cancel_get(cx.shared));
                 }
                 NotificationCode::CONN_STATE_REPLY
             }
             NotificationCode::Q_STATE => {
-                for (handle, consumer) in listening.filter(|(handle, _)| **handle == note.handle) {
-                    consumer.withdraw(*handle, around.shared);
+                for (handle, consumer) in listening.filter(|(handle, _)| **handle == notification.handle) {
+                    consumer.withdraw(*handle, cx.shared);
                 }
                 NotificationCode::Q_STATE_REPLY
             }
-            NotificationCode::TXN_ALLOWED if note.value == self.global_index => {
+            NotificationCode::TXN_ALLOWED if notification.value == self.global_index => {
                 self.listeners.busy = None;
-                note.code
+                notification.code
             }
             // Other notifications, such as the end of a reconnection, are informational.
             other => other,
         };
         if let Some(to) = confirm
-            && let Some((to, earlier)) = self.listeners.confirm.replace((to, Notification { code, ..note }))
+            && let Some((to, earlier)) =
+                self.listeners.confirm.replace((to, Notification { code, ..notification }))
         {
-            notify(to, earlier, around.shared);
+            notify(to, earlier, cx.shared);
         }
-        self.advance(around);
+        self.advance(cx);
     }
 
     /// Handles the caller's reply to a get.
-    pub(super) fn reply(&mut self, call: CallId, reply: Reply, around: &mut Around<'_>) {
+    pub(super) fn handle_reply(&mut self, call: CallId, reply: Reply, cx: &mut ConnectionContext<'_>) {
         self.abandoned.remove(&call);
         let found = self.by_handle.iter_mut().find_map(|(handle, consumer)| {
             Some((*handle, consumer.get.take_if(|get| get.call == call)?, consumer))
         });
         let Some((handle, get, consumer)) = found else { return };
-        let (mut head, data) = answer(reply, &get);
-        let Demand { is_listener, is_ahead, options, .. } = get.demand;
+        let (mut head, data) = to_async_message(reply, &get);
+        let Demand { is_listener, is_read_ahead, options, .. } = get.demand;
         let is_message = data.is_some();
         let is_whole = is_message && head.reason != Reason::TRUNCATED_MSG_FAILED;
         let lost_turn = is_listener && head.reason == Reason::XWAIT_CANCELED && !get.is_cancelled;
@@ -254,20 +260,20 @@ impl Consumers {
         let has_failed =
             !is_message && ![Reason::NO_MSG_AVAILABLE, Reason::XWAIT_CANCELED].contains(&head.reason);
         if is_listener && has_failed {
-            consumer.retry_at = Some(around.now + RETRY_PAUSE);
+            consumer.retry_at = Some(cx.now + RETRY_DELAY);
         }
-        let is_wanted = match head.reason {
+        let should_send = match head.reason {
             _ if is_whole => true,
             Reason::NO_MSG_AVAILABLE => false,
             // Keep the request. A client that receives this reason never retries, and does not notify the
             // application.
-            Reason::GET_INHIBITED if is_listener => return self.advance(around),
+            Reason::GET_INHIBITED if is_listener => return self.advance(cx),
             // A client that receives this reason keeps retrying, which would delay the shutdown. Let it
             // detect the closed socket instead.
             Reason::Q_MGR_QUIESCING if is_listener => false,
-            _ => !get.is_cancelled && !is_ahead && !lost_turn,
+            _ => !get.is_cancelled && !is_read_ahead && !lost_turn,
         };
-        if is_wanted {
+        if should_send {
             let data = data.unwrap_or_default();
             let in_unit = is_whole
                 && (options.contains(GetOptions::SYNCPOINT)
@@ -278,26 +284,26 @@ impl Consumers {
                 self.listeners.busy = in_unit.then_some(handle).or(self.listeners.busy);
             }
             let cost = (data.len() + Mqmd::length(head.md.version)) as u32;
-            consumer.sent(self.global_index.wrapping_add(1), cost, is_whole && !in_unit);
+            consumer.record_sent(self.global_index.wrapping_add(1), cost, is_whole && !in_unit);
             (head.handle, head.index) = (handle, consumer.index);
-            self.send(head, &data, around.shared);
+            self.send(head, &data, cx.shared);
         } else if !get.is_cancelled && !lost_turn {
-            consumer.end_demand(handle, around.shared);
+            consumer.end_demand(handle, cx.shared);
         }
-        self.advance(around);
+        self.advance(cx);
     }
 
-    fn gets(&self) -> impl Iterator<Item = &OpenGet> {
+    fn gets(&self) -> impl Iterator<Item = &PendingGet> {
         self.by_handle.values().filter_map(|consumer| consumer.get.as_ref())
     }
 
     /// Completes exhausted requests, and starts every get that is allowed to run.
-    fn advance(&mut self, around: &mut Around<'_>) {
+    fn advance(&mut self, cx: &mut ConnectionContext<'_>) {
         let is_listening = self.gets().any(|get| get.demand.is_listener);
         let is_cancelling = self.gets().any(|get| get.is_cancelled && get.demand.is_listener);
         let listeners = &mut self.listeners;
-        if let Some((to, note)) = listeners.confirm.take_if(|_| !is_cancelling) {
-            notify(to, note, around.shared);
+        if let Some((to, notification)) = listeners.confirm.take_if(|_| !is_cancelling) {
+            notify(to, notification, cx.shared);
         }
         if listeners.round_is_ending && !is_listening {
             (listeners.round, listeners.round_is_ending) = (listeners.round + 1, false);
@@ -309,26 +315,26 @@ impl Consumers {
         waiting.rotate_left(served);
         for (handle, consumer) in waiting {
             let Some(demand) = consumer.demand else { continue };
-            let is_used_up =
-                demand.credit == 0 || (demand.is_ahead && demand.options.contains(GetOptions::SYNCPOINT));
-            if is_used_up {
-                consumer.end_demand(*handle, around.shared);
+            let is_exhausted = demand.credit == 0
+                || (demand.is_read_ahead && demand.options.contains(GetOptions::SYNCPOINT));
+            if is_exhausted {
+                consumer.end_demand(*handle, cx.shared);
             } else if !demand.is_listener || (may_listen && consumer.retry_at.is_none()) {
                 let details = CallDetails {
                     listener_round: demand.is_listener.then_some(listeners.round),
-                    read_ahead: demand.is_ahead,
+                    read_ahead: demand.is_read_ahead,
                     ..CallDetails::default()
                 };
-                let request = demand.get(*handle, &consumer.selection);
-                let call = around.shared.call(self.conversation, request, details);
+                let request = demand.to_get_request(*handle, &consumer.selection);
+                let call = cx.shared.emit_call(self.conversation, request, details);
                 let (selection_index, md_version) = (consumer.selection.index, consumer.selection.md.version);
                 consumer.get =
-                    Some(OpenGet { call, demand, selection_index, md_version, is_cancelled: false });
+                    Some(PendingGet { call, demand, selection_index, md_version, is_cancelled: false });
             } else {
-                complete(
+                notify_complete(
                     *handle,
                     consumer.demand.as_mut().and_then(|kept| kept.confirm.take()),
-                    around.shared,
+                    cx.shared,
                 );
             }
         }
@@ -339,18 +345,18 @@ impl Consumers {
         self.global_index = self.global_index.wrapping_add(1);
         head.global_index = self.global_index;
         let to = Address::conversation(self.conversation, ASYNC_REQUEST_ID);
-        let room = (shared.outbound.body_bytes_max(to) - AsyncMessage::HEAD_BYTES_MAX) & !3;
+        let capacity = (shared.outbound.body_bytes_max(to) - AsyncMessage::HEAD_BYTES_MAX) & !3;
         let mut flags = ControlFlags1::FIRST;
         for number in 0_usize.. {
             let part;
-            (part, data) = data.split_at(data.len().min(room));
+            (part, data) = data.split_at(data.len().min(capacity));
             flags.set(ControlFlags1::LAST, data.is_empty());
             let mut bytes = BytesMut::with_capacity(AsyncMessage::HEAD_BYTES_MAX);
             // Saturate instead of wrapping, because index 0 marks the first segment.
             let index = u16::try_from(number).unwrap_or(u16::MAX);
             head.encode(index, part.len() as u32, &mut Writer::new(&mut bytes, shared.outbound.coding()));
             let padding = &[0; 3][..part.len().next_multiple_of(4) - part.len()];
-            shared.outbound.segment(to, SegmentType::ASYNC_MESSAGE, flags, &[&bytes, part, padding]);
+            shared.outbound.send_segment(to, SegmentType::ASYNC_MESSAGE, flags, &[&bytes, part, padding]);
             if data.is_empty() {
                 break;
             }
@@ -378,17 +384,17 @@ impl Consumer {
     }
 
     fn end_demand(&mut self, handle: i32, shared: &mut Shared) {
-        complete(handle, self.demand.take().and_then(|demand| demand.confirm), shared);
+        notify_complete(handle, self.demand.take().and_then(|demand| demand.confirm), shared);
     }
 
     /// Charges a message to the current request, which may be newer than its get.
-    fn sent(&mut self, global_index: u32, cost: u32, more_may_follow: bool) {
+    fn record_sent(&mut self, global_index: u32, cost: u32, more_may_follow: bool) {
         self.index = self.index.wrapping_add(1);
         let cost = if more_may_follow { cost } else { u32::MAX };
         self.unseen.push_back((global_index, cost));
         if let Some(demand) = &mut self.demand {
             demand.credit = demand.credit.saturating_sub(cost);
-            demand.is_ahead = !demand.options.intersects(BROWSE);
+            demand.is_read_ahead = !demand.options.intersects(BROWSE);
             if demand.options.contains(GetOptions::BROWSE_FIRST)
                 && !demand.options.contains(GetOptions::UNMARKED_BROWSE_MSG)
             {
@@ -399,7 +405,7 @@ impl Consumer {
 }
 
 impl Demand {
-    fn get(&self, handle: i32, selection: &MessageSelection) -> Request {
+    fn to_get_request(&self, handle: i32, selection: &MessageSelection) -> Request {
         let mut gmo = Mqgmo {
             version: 3,
             options: self.options,
@@ -408,7 +414,7 @@ impl Demand {
             msg_token: selection.token,
             ..Mqgmo::default()
         };
-        if self.confirm.is_some() || self.is_ahead {
+        if self.confirm.is_some() || self.is_read_ahead {
             gmo.options.remove(GetOptions::WAIT);
         } else if self.is_listener && !selection.match_options.contains(MatchOptions::MSG_TOKEN) {
             (gmo.options, gmo.wait_interval) = (gmo.options | GetOptions::WAIT, -1);
@@ -418,7 +424,7 @@ impl Demand {
 }
 
 /// Converts a get's reply to an ASYNC_MESSAGE header and data. The data is `None` if the get failed.
-fn answer(reply: Reply, get: &OpenGet) -> (AsyncMessage, Option<Bytes>) {
+fn to_async_message(reply: Reply, get: &PendingGet) -> (AsyncMessage, Option<Bytes>) {
     let mut head = AsyncMessage {
         selection_index: get.selection_index,
         reason: reply.outcome().1,
@@ -435,14 +441,14 @@ fn answer(reply: Reply, get: &OpenGet) -> (AsyncMessage, Option<Bytes>) {
 }
 
 /// Notifies the client that its request is complete, if it asked for confirmation.
-fn complete(handle: i32, confirm: Option<Address>, shared: &mut Shared) {
+fn notify_complete(handle: i32, confirm: Option<Address>, shared: &mut Shared) {
     if let Some(to) = confirm {
         notify(to, Notification { handle, code: NotificationCode::CHECK_MSG, value: 0 }, shared);
     }
 }
 
-fn notify(to: Address, note: Notification, shared: &mut Shared) {
+fn notify(to: Address, notification: Notification, shared: &mut Shared) {
     let mut body = BytesMut::new();
-    note.encode(&mut Writer::new(&mut body, shared.outbound.coding()));
-    shared.outbound.control(to, SegmentType::NOTIFICATION, ControlFlags1::FIRST, &body);
+    notification.encode(&mut Writer::new(&mut body, shared.outbound.coding()));
+    shared.outbound.send_control(to, SegmentType::NOTIFICATION, ControlFlags1::FIRST, &body);
 }

@@ -21,22 +21,22 @@ use mq_wire::{
     SegmentType,
 };
 
+use super::async_puts::AsyncPutBatch;
+use super::codec::{self, DecodedCall, ReplyFormat};
 use super::consumers::Consumers;
-use super::codec::{self, Asked, Form};
 use super::heartbeat::Heartbeat;
 use super::identity::{Identity, is_identity};
-use super::async_puts::Unanswered;
 use super::{Shared, xa};
-use crate::error::{ConnectionError, OwnerError, PeerError};
+use crate::error::{ConnectionError, PeerError, UsageError};
 use crate::event::{CallDetails, CallId, ServerEvent};
-use crate::link::{Address, Arrived, CALL_OVERHEAD_BYTES, Message};
-use crate::negotiate::Agreed;
+use crate::link::{Address, CALL_OVERHEAD_BYTES, Frame, Message};
+use crate::negotiate::Negotiated;
 use crate::reply::{AsyncPuts, PutObject, Reply};
 use crate::request::Request;
 
 /// The connection state that a conversation has access to.
-pub(crate) struct Around<'a> {
-    pub(crate) agreed: &'a Agreed,
+pub(crate) struct ConnectionContext<'a> {
+    pub(crate) negotiated: &'a Negotiated,
     pub(crate) now: Instant,
     pub(crate) shared: &'a mut Shared,
 }
@@ -47,7 +47,7 @@ pub(crate) struct Conversation {
     id: u32,
     state: State,
     /// The calls that were received during asynchronous puts or a pipelined get, in order.
-    held: VecDeque<Arrived>,
+    queued: VecDeque<Frame>,
     /// The outcomes of asynchronous puts, for MQSTAT.
     puts: AsyncPuts,
     /// Whether an asynchronous put failed in the current unit of work, which therefore cannot be committed.
@@ -69,7 +69,7 @@ enum State {
     /// A call is in progress.
     Calling(Box<Calling>),
     /// Asynchronous puts are in progress.
-    Putting(Unanswered),
+    Putting(AsyncPutBatch),
     /// The client is connected, and no call is in progress.
     Connected {
         /// The time of the last activity.
@@ -78,7 +78,7 @@ enum State {
     /// MQDISC has completed or MQCONN has failed, and the client is expected to end the conversation.
     Disconnected,
     /// The server has abandoned the conversation. Every call fails with this reason.
-    Dead(Reason),
+    Abandoned(Reason),
 }
 
 #[derive(Debug)]
@@ -86,7 +86,7 @@ struct Calling {
     call: CallId,
     /// The address to which the reply is sent.
     to: Address,
-    form: Form,
+    format: ReplyFormat,
     /// The heartbeat state, for a waiting MQGET on an unshared connection.
     heartbeat: Option<Heartbeat>,
     /// The progress of a forced backout, if this call would commit a failed unit of work.
@@ -113,7 +113,7 @@ impl Conversation {
         Self {
             id,
             state: State::Identifying(identity),
-            held: VecDeque::new(),
+            queued: VecDeque::new(),
             puts: AsyncPuts::default(),
             unit_failed: false,
             objects: BTreeMap::new(),
@@ -130,21 +130,21 @@ impl Conversation {
             State::Calling(_) | State::Putting(_) => "while a call is in progress",
             State::Connected { .. } => "between two calls",
             State::Disconnected => "after MQDISC",
-            State::Dead(_) => "after it was abandoned",
+            State::Abandoned(_) => "after it was abandoned",
         }
     }
 
     /// Returns the maximum size of a call. The limit is small unless the client is connected.
-    pub(crate) fn call_bytes_max(&self, agreed: &Agreed) -> usize {
+    pub(crate) fn call_bytes_max(&self, negotiated: &Negotiated) -> usize {
         match self.state {
-            State::Identifying(_) | State::Disconnected | State::Dead(_) => CALL_OVERHEAD_BYTES,
-            State::Calling(_) | State::Putting(_) | State::Connected { .. } => agreed.call_bytes_max(),
+            State::Identifying(_) | State::Disconnected | State::Abandoned(_) => CALL_OVERHEAD_BYTES,
+            State::Calling(_) | State::Putting(_) | State::Connected { .. } => negotiated.call_bytes_max(),
         }
     }
 
     /// Returns the total size of the queued calls, in bytes.
-    pub(crate) fn held_bytes(&self) -> usize {
-        self.held.iter().map(|arrived| arrived.body.len()).sum()
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.queued.iter().map(|frame| frame.body.len()).sum()
     }
 
     /// Returns `true` if MQDISC has completed or MQCONN has failed.
@@ -154,64 +154,69 @@ impl Conversation {
 
     /// Returns `true` unless the conversation is disconnected or abandoned.
     pub(crate) fn is_alive(&self) -> bool {
-        !matches!(self.state, State::Disconnected | State::Dead(_))
+        !matches!(self.state, State::Disconnected | State::Abandoned(_))
     }
 
     /// Processes a control segment or a reassembled call.
     pub(crate) fn handle(
         &mut self,
-        arrived: Arrived,
-        uid: &mut Identity,
-        around: &mut Around<'_>,
+        frame: Frame,
+        socket_identity: &mut Identity,
+        cx: &mut ConnectionContext<'_>,
     ) -> Result<(), ConnectionError> {
-        let segment_type = arrived.header.segment_type;
+        let segment_type = frame.header.segment_type;
         let is_call = segment_type.is_call() && !segment_type.is_reply();
-        let consumes = around.shared.jms
-            && around.agreed.is_shared()
+        let is_for_consumers = cx.shared.jms
+            && cx.negotiated.is_shared()
             && matches!(segment_type, SegmentType::REQUEST_MSGS | SegmentType::NOTIFICATION);
         match &mut self.state {
             State::Identifying(identity) if !is_call => {
-                if identity.handle(&arrived, around)? {
-                    *uid = identity.clone();
+                if identity.handle(&frame, cx)? {
+                    *socket_identity = identity.clone();
                 }
                 Ok(())
             }
-            State::Identifying(_) | State::Connected { .. } if is_call => self.called(&arrived, around),
-            State::Putting(_) if is_call || consumes => {
-                self.held.push_back(arrived);
-                if self.held.len() == 1 {
-                    self.open_further_puts(around);
+            State::Identifying(_) | State::Connected { .. } if is_call => self.start_call(&frame, cx),
+            State::Putting(_) if is_call || is_for_consumers => {
+                self.queued.push_back(frame);
+                if self.queued.len() == 1 {
+                    self.start_queued_puts(cx);
                 }
                 Ok(())
             }
             State::Calling(calling) if calling.may_pipeline && segment_type == SegmentType::MQGET => {
-                self.held.push_back(arrived);
+                self.queued.push_back(frame);
                 Ok(())
             }
-            _ if consumes => self.consume(&arrived, around),
+            _ if is_for_consumers => self.handle_consumer_frame(&frame, cx),
             // The get to interrupt may be this conversation's current call.
-            State::Calling(_) if segment_type == SegmentType::SPI => match self.read(&arrived, around)? {
-                Asked::Interrupt(target, reply) => {
-                    self.interrupt(target, &reply, &arrived, around);
+            State::Calling(_) if segment_type == SegmentType::SPI => match self.decode_call(&frame, cx)? {
+                DecodedCall::Interrupt(target, reply) => {
+                    self.interrupt(target, &reply, &frame, cx);
                     Ok(())
                 }
                 _ => Err(unexpected(segment_type, self.name())),
             },
-            State::Dead(reason) if is_call => {
-                let message = codec::refused(segment_type, 0, *reason, around.shared.outbound.coding());
-                around.shared.outbound.call(Address::of(&arrived.header), &message);
+            State::Abandoned(reason) if is_call => {
+                let message = codec::failure_reply(segment_type, 0, *reason, cx.shared.outbound.coding());
+                cx.shared.outbound.send_call(Address::from_header(&frame.header), &message);
                 Ok(())
             }
             // Ignore late credentials for an abandoned conversation, so that the shared socket stays open.
-            State::Dead(_) if is_identity(segment_type) => {
-                Identity::default().handle(&arrived, around)?;
+            State::Abandoned(_) if is_identity(segment_type) => {
+                Identity::default().handle(&frame, cx)?;
                 Ok(())
             }
             State::Connected { .. } if xa::is_call(segment_type) => {
-                let body = xa::refused(&arrived, around.shared.outbound.coding());
-                let whole = ControlFlags1::FIRST | ControlFlags1::LAST;
+                let body = xa::error_reply(&frame, cx.shared.outbound.coding());
+                let single_segment = ControlFlags1::FIRST | ControlFlags1::LAST;
                 let reply = segment_type.reply().unwrap_or(segment_type);
-                around.shared.outbound.control(Address::of(&arrived.header), reply, whole, &body);
+                cx.shared.outbound.send_control(
+                    Address::from_header(&frame.header),
+                    reply,
+                    single_segment,
+                    &body,
+                );
                 Ok(())
             }
             _ => Err(unexpected(segment_type, self.name())),
@@ -223,46 +228,46 @@ impl Conversation {
         &mut self,
         call: CallId,
         reply: Reply,
-        uid: &mut Identity,
-        around: &mut Around<'_>,
+        socket_identity: &mut Identity,
+        cx: &mut ConnectionContext<'_>,
     ) -> Result<(), ConnectionError> {
         if self.consumers.owns(call) {
-            self.consumers.reply(call, reply, around);
-            self.touch(around.now);
+            self.consumers.handle_reply(call, reply, cx);
+            self.touch(cx.now);
             return Ok(());
         }
         match std::mem::replace(&mut self.state, State::Disconnected) {
-            State::Calling(calling) if calling.call == call => self.replied(*calling, reply, around)?,
+            State::Calling(calling) if calling.call == call => self.finish_call(*calling, reply, cx)?,
             State::Putting(mut puts) => {
                 if !puts.reply(call, reply.outcome())? {
                     self.state = State::Putting(puts);
                     return Ok(());
                 }
-                for (form, (cc, reason)) in puts.outcomes() {
-                    self.count(form, cc, reason);
+                for (format, (cc, reason)) in puts.outcomes() {
+                    self.record_async_put(format, cc, reason);
                 }
-                self.state = State::Connected { since: around.now };
+                self.state = State::Connected { since: cx.now };
             }
             // The conversation was abandoned while the call was in progress.
-            dead @ State::Dead(_) => {
-                self.state = dead;
+            abandoned @ State::Abandoned(_) => {
+                self.state = abandoned;
                 return Ok(());
             }
             other => {
                 self.state = other;
-                return Err(OwnerError::NoSuchCall.into());
+                return Err(UsageError::NoSuchCall.into());
             }
         }
         while matches!(self.state, State::Connected { .. })
-            && let Some(next) = self.held.pop_front()
+            && let Some(next) = self.queued.pop_front()
         {
-            self.handle(next, uid, around)?;
+            self.handle(next, socket_identity, cx)?;
         }
         Ok(())
     }
 
     /// Returns `true` if the client is waiting for the reply to `call`.
-    pub(crate) fn is_awaited(&self, call: CallId) -> bool {
+    pub(crate) fn is_reply_awaited(&self, call: CallId) -> bool {
         !matches!(self.state, State::Putting(_)) || self.consumers.owns(call)
     }
 
@@ -270,23 +275,24 @@ impl Conversation {
     /// for.
     pub(crate) fn fail(&mut self, violation: &SegmentHeader, shared: &mut Shared) {
         let (reason, out) = (Reason::CONNECTION_BROKEN, shared.outbound.coding());
-        if let State::Calling(calling) = std::mem::replace(&mut self.state, State::Dead(reason)) {
-            shared.outbound.call(calling.to, &calling.form.failed(reason, out));
+        if let State::Calling(calling) = std::mem::replace(&mut self.state, State::Abandoned(reason)) {
+            shared.outbound.send_call(calling.to, &calling.format.encode_failure(reason, out));
         }
         if violation.segment_type.is_call() && !violation.segment_type.is_reply() {
-            shared
-                .outbound
-                .call(Address::of(violation), &codec::refused(violation.segment_type, 0, reason, out));
+            shared.outbound.send_call(
+                Address::from_header(violation),
+                &codec::failure_reply(violation.segment_type, 0, reason, out),
+            );
         }
-        self.give_up(reason);
+        self.abandon(reason);
     }
 
     /// Abandons the conversation after a handshake timeout, an idle timeout or a protocol violation. All
     /// later calls fail with `reason`.
-    pub(crate) fn give_up(&mut self, reason: Reason) {
-        self.state = State::Dead(reason);
-        self.held.clear();
-        self.forget_handles();
+    pub(crate) fn abandon(&mut self, reason: Reason) {
+        self.state = State::Abandoned(reason);
+        self.queued.clear();
+        self.clear_handles();
         self.deadline = None;
     }
 
@@ -294,11 +300,11 @@ impl Conversation {
     /// pending calls get no reply, because they may have taken effect.
     pub(crate) fn stop(&mut self, shared: &mut Shared) -> bool {
         if let State::Calling(calling) = std::mem::replace(&mut self.state, State::Disconnected)
-            && calling.form.is_get()
+            && calling.format.is_get()
         {
-            let Calling { to, form, .. } = *calling;
-            let message = form.failed(Reason::Q_MGR_STOPPING, shared.outbound.coding());
-            shared.outbound.call(to, &message);
+            let Calling { to, format, .. } = *calling;
+            let message = format.encode_failure(Reason::Q_MGR_STOPPING, shared.outbound.coding());
+            shared.outbound.send_call(to, &message);
             return true;
         }
         false
@@ -310,7 +316,7 @@ impl Conversation {
     }
 
     /// Returns the time at which the conversation will have been idle for `idle`.
-    pub(crate) fn idle_at(&self, idle: Option<Duration>) -> Option<Instant> {
+    pub(crate) fn idle_deadline(&self, idle: Option<Duration>) -> Option<Instant> {
         match self.state {
             State::Connected { since } if self.consumers.is_idle() => idle.map(|idle| since + idle),
             _ => None,
@@ -326,33 +332,39 @@ impl Conversation {
     }
 
     /// Returns the time at which the heartbeat timer of a waiting MQGET expires.
-    pub(crate) fn heartbeat_at(&self, heard: Instant) -> Option<Instant> {
+    pub(crate) fn heartbeat_deadline(&self, last_received: Instant) -> Option<Instant> {
         match &self.state {
             State::Calling(calling) => {
-                calling.heartbeat.as_ref().map(|heartbeat| heartbeat.poll_timeout(heard))
+                calling.heartbeat.as_ref().map(|heartbeat| heartbeat.poll_timeout(last_received))
             }
             _ => None,
         }
     }
 
     /// Handles a REQUEST_MSGS or NOTIFICATION.
-    fn consume(&mut self, arrived: &Arrived, around: &mut Around<'_>) -> Result<(), ConnectionError> {
-        let Arrived { header, body, .. } = arrived;
+    fn handle_consumer_frame(
+        &mut self,
+        frame: &Frame,
+        cx: &mut ConnectionContext<'_>,
+    ) -> Result<(), ConnectionError> {
+        let Frame { header, body, .. } = frame;
         let reader = &mut Reader::new(body, header.coding());
         let malformed = |error| PeerError::Decode { segment: header.segment_type, error };
-        let confirm =
-            header.control_flags_1.contains(ControlFlags1::CONFIRM_REQUEST).then(|| Address::of(header));
-        self.touch(around.now);
+        let confirm = header
+            .control_flags_1
+            .contains(ControlFlags1::CONFIRM_REQUEST)
+            .then(|| Address::from_header(header));
+        self.touch(cx.now);
         if header.segment_type == SegmentType::NOTIFICATION {
-            self.consumers.notified(Notification::decode(reader).map_err(malformed)?, confirm, around);
+            self.consumers.handle_notification(Notification::decode(reader).map_err(malformed)?, confirm, cx);
             return Ok(());
         }
         let request = RequestMessages::decode(reader).map_err(malformed)?;
         if self.handles.contains(&request.handle) {
-            self.consumers.request(request, confirm, around);
+            self.consumers.handle_request(request, confirm, cx);
         } else {
-            let reason = if let State::Dead(reason) = self.state { reason } else { Reason::HOBJ_ERROR };
-            self.consumers.refuse(&request, confirm, reason, around.shared);
+            let reason = if let State::Abandoned(reason) = self.state { reason } else { Reason::HOBJ_ERROR };
+            self.consumers.refuse(&request, confirm, reason, cx.shared);
         }
         Ok(())
     }
@@ -361,11 +373,11 @@ impl Conversation {
         &self,
         connection_id: [u8; 24],
         reply: &Message,
-        arrived: &Arrived,
-        around: &mut Around<'_>,
+        frame: &Frame,
+        cx: &mut ConnectionContext<'_>,
     ) {
-        around.shared.events.push_back(ServerEvent::Interrupt { conversation: self.id, connection_id });
-        around.shared.outbound.call(Address::of(&arrived.header), reply);
+        cx.shared.events.push_back(ServerEvent::Interrupt { conversation: self.id, connection_id });
+        cx.shared.outbound.send_call(Address::from_header(&frame.header), reply);
     }
 
     /// Restarts the disconnect interval.
@@ -375,15 +387,15 @@ impl Conversation {
         }
     }
 
-    fn forget_handles(&mut self) {
+    fn clear_handles(&mut self) {
         self.objects.clear();
         self.handles.clear();
         self.consumers.close_all();
     }
 
     /// Starts a call. No other call may be in progress.
-    fn called(&mut self, arrived: &Arrived, around: &mut Around<'_>) -> Result<(), ConnectionError> {
-        let segment_type = arrived.header.segment_type;
+    fn start_call(&mut self, frame: &Frame, cx: &mut ConnectionContext<'_>) -> Result<(), ConnectionError> {
+        let segment_type = frame.header.segment_type;
         // MQCONN must be the first call, and cannot be repeated.
         let identity = match &mut self.state {
             State::Identifying(identity) => Some(std::mem::take(identity)),
@@ -393,30 +405,30 @@ impl Conversation {
             let state = if identity.is_some() { "before MQCONN" } else { "after MQCONN" };
             return Err(unexpected(segment_type, state));
         }
-        let (mut request, mut form) = match self.read(arrived, around)? {
-            Asked::Owner(request, form) => (request, form),
-            Asked::Refused(form, reason) => {
-                self.refused(form, reason, Address::of(&arrived.header), around);
+        let (mut request, mut format) = match self.decode_call(frame, cx)? {
+            DecodedCall::Dispatch(request, format) => (request, format),
+            DecodedCall::Refused(format, reason) => {
+                self.reject_call(format, reason, Address::from_header(&frame.header), cx);
                 return Ok(());
             }
-            Asked::Interrupt(target, reply) => {
-                self.interrupt(target, &reply, arrived, around);
+            DecodedCall::Interrupt(target, reply) => {
+                self.interrupt(target, &reply, frame, cx);
                 return Ok(());
             }
-            Asked::Answered(message) => {
-                around.shared.outbound.call(Address::of(&arrived.header), &message);
+            DecodedCall::Handled(message) => {
+                cx.shared.outbound.send_call(Address::from_header(&frame.header), &message);
                 if identity.is_some() {
-                    self.disconnected(around);
+                    self.set_disconnected(cx);
                 }
                 return Ok(());
             }
         };
-        let details = form.take_details();
-        if form.silent().is_some() {
-            let mut puts = Unanswered::default();
-            puts.add(around.shared.call(self.id, request, details), form, arrived.body.len());
+        let details = format.take_details();
+        if format.async_put().is_some() {
+            let mut puts = AsyncPutBatch::default();
+            puts.add(cx.shared.emit_call(self.id, request, details), format, frame.body.len());
             self.state = State::Putting(puts);
-            self.open_further_puts(around);
+            self.start_queued_puts(cx);
             return Ok(());
         }
         let mut backing_out = None;
@@ -424,8 +436,8 @@ impl Conversation {
             connect.user = identity.user;
             connect.password = identity.password;
             self.deadline = None;
-        } else if self.unit_failed && (form.is_commit() || form.is_disconnect()) {
-            backing_out = Some(match form.is_commit() {
+        } else if self.unit_failed && (format.is_commit() || format.is_disconnect()) {
+            backing_out = Some(match format.is_commit() {
                 true => BackingOut::Commit,
                 false => BackingOut::BeforeDisconnect,
             });
@@ -433,159 +445,170 @@ impl Conversation {
         }
         let heartbeat = match &request {
             Request::Get { gmo, .. }
-                if gmo.options.contains(GetOptions::WAIT) && !around.agreed.is_shared() =>
+                if gmo.options.contains(GetOptions::WAIT) && !cx.negotiated.is_shared() =>
             {
-                Heartbeat::new(around.agreed.heartbeat_s, around.now)
+                Heartbeat::new(cx.negotiated.heartbeat_s, cx.now)
             }
             _ => None,
         };
-        let may_pipeline = !around.agreed.is_shared()
+        let may_pipeline = !cx.negotiated.is_shared()
             && matches!(&request, Request::Get { gmo, .. } if !gmo.options.contains(GetOptions::WAIT));
-        let call = around.shared.call(self.id, request, details);
-        let to = Address::of(&arrived.header);
+        let call = cx.shared.emit_call(self.id, request, details);
+        let to = Address::from_header(&frame.header);
         self.state =
-            State::Calling(Box::new(Calling { call, to, form, heartbeat, backing_out, may_pipeline }));
+            State::Calling(Box::new(Calling { call, to, format, heartbeat, backing_out, may_pipeline }));
         Ok(())
     }
 
     /// Moves asynchronous puts from the front of the queue into the current batch. Any other call, valid or
     /// not, stays queued and is decoded again later.
-    fn open_further_puts(&mut self, around: &mut Around<'_>) {
-        while let Some(next) = self.held.front()
+    fn start_queued_puts(&mut self, cx: &mut ConnectionContext<'_>) {
+        while let Some(next) = self.queued.front()
             && matches!(next.header.segment_type, SegmentType::MQPUT | SegmentType::MQPUT1)
-            && matches!(&self.state, State::Putting(puts) if puts.has_room_for(next.body.len()))
-            && let Ok(Asked::Owner(request, form)) = self.read(next, around)
-            && form.silent().is_some()
+            && matches!(&self.state, State::Putting(puts) if puts.has_capacity_for(next.body.len()))
+            && let Ok(DecodedCall::Dispatch(request, format)) = self.decode_call(next, cx)
+            && format.async_put().is_some()
         {
-            let call = around.shared.call(self.id, request, CallDetails::default());
+            let call = cx.shared.emit_call(self.id, request, CallDetails::default());
             if let State::Putting(puts) = &mut self.state {
-                puts.add(call, form, next.body.len());
+                puts.add(call, format, next.body.len());
             }
-            self.held.pop_front();
+            self.queued.pop_front();
         }
     }
 
-    fn read(&self, arrived: &Arrived, around: &mut Around<'_>) -> Result<Asked, ConnectionError> {
-        let segment_type = arrived.header.segment_type;
-        let out = around.shared.outbound.coding();
-        if let Some(reason) = arrived.cut {
-            let max = self.call_bytes_max(around.agreed);
+    fn decode_call(
+        &self,
+        frame: &Frame,
+        cx: &mut ConnectionContext<'_>,
+    ) -> Result<DecodedCall, ConnectionError> {
+        let segment_type = frame.header.segment_type;
+        let out = cx.shared.outbound.coding();
+        if let Some(reason) = frame.truncated {
+            let max = self.call_bytes_max(cx.negotiated);
             let too_long = PeerError::CallLength { segment: segment_type, max };
-            return codec::cut(arrived, reason, around.agreed, out).ok_or(too_long.into());
+            return codec::reject_truncated(frame, reason, cx.negotiated, out).ok_or(too_long.into());
         }
-        match Body::decode(&arrived.header, &arrived.body, around.agreed.fap_level) {
-            Ok(Body::Call(api, body)) => Ok(codec::ask(arrived, api, body, around.agreed, around.shared)?),
+        match Body::decode(&frame.header, &frame.body, cx.negotiated.fap_level) {
+            Ok(Body::Call(api, body)) => Ok(codec::decode_call(frame, api, body, cx.negotiated, cx.shared)?),
             Ok(_) => Err(unexpected(segment_type, self.name())),
-            Err(error) => match codec::reason_of(&error) {
+            Err(error) => match codec::reason_for_decode_error(&error) {
                 Some(reason) if segment_type == SegmentType::MQOPEN => {
-                    Ok(Asked::Answered(codec::refused_open(arrived, reason, out)))
+                    Ok(DecodedCall::Handled(codec::malformed_open_reply(frame, reason, out)))
                 }
-                Some(reason) => Ok(Asked::Answered(codec::refused(segment_type, 0, reason, out))),
+                Some(reason) => Ok(DecodedCall::Handled(codec::failure_reply(segment_type, 0, reason, out))),
                 None => Err(PeerError::Decode { segment: segment_type, error }.into()),
             },
         }
     }
 
     /// Fails a call without passing it to the caller.
-    fn refused(&mut self, form: Form, reason: Reason, to: Address, around: &mut Around<'_>) {
-        match form.silent() {
-            Some(_) => self.count(&form, CompCode::FAILED, reason),
+    fn reject_call(
+        &mut self,
+        format: ReplyFormat,
+        reason: Reason,
+        to: Address,
+        cx: &mut ConnectionContext<'_>,
+    ) {
+        match format.async_put() {
+            Some(_) => self.record_async_put(&format, CompCode::FAILED, reason),
             None => {
-                let message = form.failed(reason, around.shared.outbound.coding());
-                around.shared.outbound.call(to, &message);
+                let message = format.encode_failure(reason, cx.shared.outbound.coding());
+                cx.shared.outbound.send_call(to, &message);
             }
         }
     }
 
-    fn replied(
+    fn finish_call(
         &mut self,
         calling: Calling,
         reply: Reply,
-        around: &mut Around<'_>,
+        cx: &mut ConnectionContext<'_>,
     ) -> Result<(), ConnectionError> {
-        let Calling { to, form, backing_out, .. } = calling;
-        let done = reply.outcome().0 != CompCode::FAILED;
-        if backing_out == Some(BackingOut::BeforeDisconnect) && done {
-            let call = around.shared.call(self.id, Request::Disconnect, CallDetails::default());
+        let Calling { to, format, backing_out, .. } = calling;
+        let succeeded = reply.outcome().0 != CompCode::FAILED;
+        if backing_out == Some(BackingOut::BeforeDisconnect) && succeeded {
+            let call = cx.shared.emit_call(self.id, Request::Disconnect, CallDetails::default());
             let backing_out = Some(BackingOut::Disconnect);
             self.state = State::Calling(Box::new(Calling {
                 call,
                 to,
-                form,
+                format,
                 heartbeat: None,
                 backing_out,
                 may_pipeline: false,
             }));
             return Ok(());
         }
-        let is_over = (form.is_disconnect() && done) || (form.is_connect() && !done);
-        if form.is_commit() || form.is_back() || form.is_disconnect() {
-            self.unit_failed &= !done;
+        let ends_conversation = (format.is_disconnect() && succeeded) || (format.is_connect() && !succeeded);
+        if format.is_commit() || format.is_back() || format.is_disconnect() {
+            self.unit_failed &= !succeeded;
         }
-        self.remember(&form, &reply, around);
-        let message = self.message(form, backing_out.is_some(), reply, around)?;
-        around.shared.outbound.call(to, &message);
-        if is_over {
-            self.disconnected(around);
+        self.track_handles(&format, &reply, cx);
+        let message = self.encode_reply(format, backing_out.is_some(), reply, cx)?;
+        cx.shared.outbound.send_call(to, &message);
+        if ends_conversation {
+            self.set_disconnected(cx);
         } else {
-            self.state = State::Connected { since: around.now };
+            self.state = State::Connected { since: cx.now };
         }
         Ok(())
     }
 
-    fn message(
+    fn encode_reply(
         &mut self,
-        form: Form,
+        format: ReplyFormat,
         backed_out: bool,
         reply: Reply,
-        around: &Around<'_>,
-    ) -> Result<Message, OwnerError> {
-        let out = around.shared.outbound.coding();
-        let done = matches!(reply, Reply::Plain { cc: CompCode::OK, .. });
-        if form.is_stat() && done {
-            return Ok(form.counted(&std::mem::take(&mut self.puts), out));
+        cx: &ConnectionContext<'_>,
+    ) -> Result<Message, UsageError> {
+        let out = cx.shared.outbound.coding();
+        let succeeded = matches!(reply, Reply::Plain { cc: CompCode::OK, .. });
+        if format.is_stat() && succeeded {
+            return Ok(format.encode_stat(&std::mem::take(&mut self.puts), out));
         }
-        if backed_out && done {
+        if backed_out && succeeded {
             // Report that the whole unit of work was backed out instead of committed (MQRC 2003).
             let reply = Reply::Plain { cc: CompCode::WARNING, reason: Reason::BACKED_OUT };
-            return form.answer(reply, out);
+            return format.encode_reply(reply, out);
         }
-        form.answer(reply, out)
+        format.encode_reply(reply, out)
     }
 
     /// Tracks the open handles, and their objects' names for MQSTAT.
-    fn remember(&mut self, form: &Form, reply: &Reply, around: &mut Around<'_>) {
+    fn track_handles(&mut self, format: &ReplyFormat, reply: &Reply, cx: &mut ConnectionContext<'_>) {
         if let Reply::Open { cc, handle, od, .. } = reply
             && *cc != CompCode::FAILED
         {
             self.handles.insert(*handle);
-            self.objects
-                .extend(form.opens_for_output().map(|asked| (*handle, PutObject::new(asked, Some(od)))));
+            self.objects.extend(
+                format.output_object().map(|requested| (*handle, PutObject::new(requested, Some(od)))),
+            );
         }
         // A close that completes with a warning (2241, 2242) also releases the handle.
-        if let Some(handle) = form.closes()
+        if let Some(handle) = format.closed_handle()
             && reply.outcome().0 != CompCode::FAILED
         {
             self.objects.remove(&handle);
             self.handles.remove(&handle);
-            self.consumers.close(handle, around);
+            self.consumers.close(handle, cx);
         }
     }
 
-    fn count(&mut self, form: &Form, cc: CompCode, reason: Reason) {
+    fn record_async_put(&mut self, format: &ReplyFormat, cc: CompCode, reason: Reason) {
         let objects = &self.objects;
-        self.puts.count(cc, reason, || match form.put_object() {
+        self.puts.record(cc, reason, || match format.put_target() {
             Ok(od) => PutObject::new(od, None),
             Err(handle) => objects.get(&handle).cloned().unwrap_or_default(),
         });
-        let in_unit = form.silent().is_some_and(|silent| silent.in_unit);
+        let in_unit = format.async_put().is_some_and(|async_put| async_put.in_unit);
         self.unit_failed |= in_unit && cc == CompCode::FAILED;
     }
 
-    fn disconnected(&mut self, around: &Around<'_>) {
+    fn set_disconnected(&mut self, cx: &ConnectionContext<'_>) {
         self.state = State::Disconnected;
-        self.forget_handles();
-        self.deadline = Some(around.now + around.shared.config.handshake_timeout);
+        self.clear_handles();
+        self.deadline = Some(cx.now + cx.shared.config.handshake_timeout);
     }
 }
 

@@ -20,19 +20,19 @@ pub(crate) struct Heartbeat {
     interval: Duration,
     next: Instant,
     /// The time at which the oldest unanswered heartbeat was sent.
-    unanswered: Option<Instant>,
+    unanswered_since: Option<Instant>,
 }
 
 impl Heartbeat {
     /// Starts the heartbeat timer for a call. Returns `None` if the interval is 0.
     pub(crate) fn new(interval_s: u32, now: Instant) -> Option<Self> {
         let interval = Duration::from_secs(interval_s.into());
-        (interval_s != 0).then(|| Self { interval, next: now + interval, unanswered: None })
+        (interval_s != 0).then(|| Self { interval, next: now + interval, unanswered_since: None })
     }
 
     /// Returns the next deadline. Any data received after a heartbeat counts as its response.
-    pub(crate) fn poll_timeout(&self, heard: Instant) -> Instant {
-        match self.answer_due(heard) {
+    pub(crate) fn poll_timeout(&self, last_received: Instant) -> Instant {
+        match self.response_deadline(last_received) {
             Some(due) => due.min(self.next),
             None => self.next,
         }
@@ -42,28 +42,28 @@ impl Heartbeat {
     pub(crate) fn handle_timeout(
         &mut self,
         now: Instant,
-        heard: Instant,
+        last_received: Instant,
         out: &mut Outbound,
     ) -> Result<(), ConnectionError> {
-        match self.answer_due(heard) {
+        match self.response_deadline(last_received) {
             Some(due) if due <= now => {
                 return Err(ConnectionError::Silent("for a heartbeat in a waiting MQGET"));
             }
             Some(_) => {}
-            None => self.unanswered = None,
+            None => self.unanswered_since = None,
         }
         if self.next <= now {
             // IBM's client was observed to respond during a waiting MQGET if CONFIRM_REQUEST is the only
             // flag.
-            out.control(Address::PLAIN, SegmentType::HEARTBEAT, ControlFlags1::CONFIRM_REQUEST, &[]);
-            self.unanswered.get_or_insert(now);
+            out.send_control(Address::UNSHARED, SegmentType::HEARTBEAT, ControlFlags1::CONFIRM_REQUEST, &[]);
+            self.unanswered_since.get_or_insert(now);
             self.next = now + self.interval;
         }
         Ok(())
     }
 
-    fn answer_due(&self, heard: Instant) -> Option<Instant> {
-        let sent = self.unanswered.filter(|sent| heard <= *sent)?;
+    fn response_deadline(&self, last_received: Instant) -> Option<Instant> {
+        let sent = self.unanswered_since.filter(|sent| last_received <= *sent)?;
         Some(sent + self.interval.clamp(GRACE_MIN, GRACE_MAX))
     }
 }
@@ -76,20 +76,20 @@ const SERVER_DELAY: Duration = Duration::from_secs(5);
 pub(crate) struct SocketHeartbeat {
     interval: Duration,
     /// The time at which the last heartbeat was sent.
-    asked: Option<Instant>,
+    sent_at: Option<Instant>,
 }
 
 impl SocketHeartbeat {
     /// Creates the heartbeat timer for a socket. Returns `None` if the interval is 0.
     pub(crate) fn new(interval_s: u32) -> Option<Self> {
-        (interval_s != 0).then(|| Self { interval: Duration::from_secs(interval_s.into()), asked: None })
+        (interval_s != 0).then(|| Self { interval: Duration::from_secs(interval_s.into()), sent_at: None })
     }
 
     /// Returns the next deadline. Any data received after a heartbeat counts as its response.
-    pub(crate) fn poll_timeout(&self, heard: Instant) -> Instant {
-        match self.unanswered(heard) {
-            Some(asked) => asked + self.interval.clamp(GRACE_MIN, GRACE_MAX),
-            None => heard + self.interval + SERVER_DELAY,
+    pub(crate) fn poll_timeout(&self, last_received: Instant) -> Instant {
+        match self.unanswered_since(last_received) {
+            Some(sent_at) => sent_at + self.interval.clamp(GRACE_MIN, GRACE_MAX),
+            None => last_received + self.interval + SERVER_DELAY,
         }
     }
 
@@ -97,21 +97,21 @@ impl SocketHeartbeat {
     pub(crate) fn handle_timeout(
         &mut self,
         now: Instant,
-        heard: Instant,
+        last_received: Instant,
         out: &mut Outbound,
     ) -> Result<(), ConnectionError> {
-        if self.poll_timeout(heard) > now {
+        if self.poll_timeout(last_received) > now {
             return Ok(());
         }
-        if self.unanswered(heard).is_some() {
+        if self.unanswered_since(last_received).is_some() {
             return Err(ConnectionError::Silent("for a heartbeat on a shared socket"));
         }
-        out.control(Address::SOCKET, SegmentType::HEARTBEAT, ControlFlags1::CONFIRM_REQUEST, &[]);
-        self.asked = Some(now);
+        out.send_control(Address::SOCKET, SegmentType::HEARTBEAT, ControlFlags1::CONFIRM_REQUEST, &[]);
+        self.sent_at = Some(now);
         Ok(())
     }
 
-    fn unanswered(&self, heard: Instant) -> Option<Instant> {
-        self.asked.filter(|asked| heard <= *asked)
+    fn unanswered_since(&self, last_received: Instant) -> Option<Instant> {
+        self.sent_at.filter(|sent_at| last_received <= *sent_at)
     }
 }

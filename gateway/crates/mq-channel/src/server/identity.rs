@@ -2,11 +2,11 @@
 
 use mq_wire::{Body, Coding, ConnAuth, ControlFlags1, SegmentType, UserIdData, field_text};
 
-use super::conversation::{Around, unexpected};
+use super::conversation::{ConnectionContext, unexpected};
 use crate::characters::{decode_credential, password_ccsid};
 use crate::error::{ConnectionError, PeerError};
 use crate::event::Event;
-use crate::link::{Address, Arrived};
+use crate::link::{Address, Frame};
 use crate::request::Password;
 
 /// The credentials that a client sends before MQCONN.
@@ -15,7 +15,7 @@ pub(crate) struct Identity {
     pub(super) user: String,
     pub(super) password: Option<Password>,
     /// Whether CONAUTH_INFO was received. It takes precedence over USERID.
-    authenticated: bool,
+    has_conn_auth: bool,
 }
 
 impl Identity {
@@ -23,34 +23,34 @@ impl Identity {
     /// conversations on the socket.
     pub(super) fn handle(
         &mut self,
-        arrived: &Arrived,
-        around: &mut Around<'_>,
+        frame: &Frame,
+        cx: &mut ConnectionContext<'_>,
     ) -> Result<bool, ConnectionError> {
-        let segment = arrived.header.segment_type;
-        let body = Body::decode(&arrived.header, &arrived.body, around.agreed.fap_level)
+        let segment = frame.header.segment_type;
+        let body = Body::decode(&frame.header, &frame.body, cx.negotiated.fap_level)
             .map_err(|error| PeerError::Decode { segment, error })?;
         match body {
             // USERID gets no response.
             Body::UserId(uid) => {
-                self.user_id(&uid);
+                self.apply_user_id(&uid);
                 Ok(true)
             }
             Body::ConnAuth(caut) => {
-                self.conn_auth(&caut, arrived.header.coding());
+                self.apply_conn_auth(&caut, frame.header.coding());
                 // Acknowledge with a header-only STATUS. The result of the password check is reported in the
                 // reply to MQCONN.
-                let to = Address::of(&arrived.header);
-                around.shared.outbound.control(to, SegmentType::STATUS, ControlFlags1::empty(), &[]);
+                let to = Address::from_header(&frame.header);
+                cx.shared.outbound.send_control(to, SegmentType::STATUS, ControlFlags1::empty(), &[]);
                 Ok(false)
             }
             _ if segment == SegmentType::SECURITY => {
-                let data = crate::security::decode(arrived)?;
-                if around.shared.has_exits {
-                    around.shared.events.push_back(Event::Security(data).into());
+                let data = crate::security::decode(frame)?;
+                if cx.shared.has_exits {
+                    cx.shared.events.push_back(Event::Security(data).into());
                 } else {
                     // The channel has no security exit, so end the exchange immediately.
-                    let to = Address::of(&arrived.header);
-                    around.shared.outbound.control(to, SegmentType::STATUS, ControlFlags1::empty(), &[]);
+                    let to = Address::from_header(&frame.header);
+                    cx.shared.outbound.send_control(to, SegmentType::STATUS, ControlFlags1::empty(), &[]);
                 }
                 Ok(false)
             }
@@ -58,8 +58,8 @@ impl Identity {
         }
     }
 
-    fn user_id(&mut self, uid: &UserIdData) {
-        if self.authenticated {
+    fn apply_user_id(&mut self, uid: &UserIdData) {
+        if self.has_conn_auth {
             return;
         }
         let user =
@@ -73,8 +73,8 @@ impl Identity {
         }
     }
 
-    fn conn_auth(&mut self, caut: &ConnAuth, coding: Coding) {
-        self.authenticated = true;
+    fn apply_conn_auth(&mut self, caut: &ConnAuth, coding: Coding) {
+        self.has_conn_auth = true;
         self.user = decode_credential(&caut.user_id, coding.ccsid).into_owned();
         let password = decode_credential(caut.password_in_clear(), password_ccsid(coding.ccsid));
         self.password = (!password.is_empty()).then(|| Password::new(password.as_bytes()));

@@ -13,19 +13,19 @@ use mq_wire::{
 };
 
 use super::Shared;
-use super::conversation::{Around, Conversation, unexpected};
+use super::conversation::{ConnectionContext, Conversation, unexpected};
 use super::heartbeat::SocketHeartbeat;
 use super::identity::Identity;
 use crate::error::{ConnectionError, PeerError};
 use crate::event::{CallId, ChannelTerms, Event, ServerEvent};
-use crate::link::{Address, Arrived};
-use crate::negotiate::Agreed;
+use crate::link::{Address, Frame};
+use crate::negotiate::Negotiated;
 use crate::reply::Reply;
 
 /// Whether the channel stays open after an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Goes {
-    On,
+pub(crate) enum Flow {
+    Continue,
     /// The client has disconnected normally.
     Ended,
 }
@@ -33,11 +33,11 @@ pub(crate) enum Goes {
 /// The state of an open channel.
 #[derive(Debug)]
 pub(crate) struct Open {
-    agreed: Agreed,
+    negotiated: Negotiated,
     /// The disconnect interval (DISCINT).
-    idle: Option<Duration>,
+    idle_timeout: Option<Duration>,
     /// The default credentials for conversations that do not send their own.
-    uid: Identity,
+    socket_identity: Identity,
     conversations: BTreeMap<u32, Conversation>,
     heartbeat: Option<SocketHeartbeat>,
     /// The deadline that applies while the socket has no conversations.
@@ -46,13 +46,14 @@ pub(crate) struct Open {
 
 impl Open {
     /// Creates the channel with its first conversation.
-    pub(crate) fn new(agreed: Agreed, terms: &ChannelTerms, first: u32, deadline: Instant) -> Self {
+    pub(crate) fn new(negotiated: Negotiated, terms: &ChannelTerms, first: u32, deadline: Instant) -> Self {
         let conversation = Conversation::new(first, Identity::default(), deadline);
-        let heartbeat = if agreed.is_shared() { SocketHeartbeat::new(agreed.heartbeat_s) } else { None };
+        let heartbeat =
+            if negotiated.is_shared() { SocketHeartbeat::new(negotiated.heartbeat_s) } else { None };
         Self {
-            agreed,
-            idle: (terms.idle_s != 0).then(|| Duration::from_secs(terms.idle_s.into())),
-            uid: Identity::default(),
+            negotiated,
+            idle_timeout: (terms.idle_s != 0).then(|| Duration::from_secs(terms.idle_s.into())),
+            socket_identity: Identity::default(),
             conversations: BTreeMap::from([(first, conversation)]),
             heartbeat,
             deadline: None,
@@ -71,50 +72,45 @@ impl Open {
 
     /// Returns the maximum size of a call on `conversation`, or `None` if it does not exist.
     pub(crate) fn call_bytes_max(&self, conversation: u32) -> Option<usize> {
-        self.conversations.get(&conversation).map(|found| found.call_bytes_max(&self.agreed))
+        self.conversations.get(&conversation).map(|found| found.call_bytes_max(&self.negotiated))
     }
 
     /// Returns the total size of the queued calls, in bytes.
-    pub(crate) fn held_bytes(&self) -> usize {
-        self.conversations.values().map(Conversation::held_bytes).sum()
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.conversations.values().map(Conversation::queued_bytes).sum()
     }
 
     /// Returns `true` if every conversation has disconnected, so that the end of the stream is not an error.
-    pub(crate) fn is_over(&self) -> bool {
+    pub(crate) fn all_disconnected(&self) -> bool {
         self.conversations.values().all(Conversation::is_disconnected)
     }
 
     /// Processes a control segment or a reassembled call.
     pub(crate) fn handle(
         &mut self,
-        arrived: Arrived,
+        frame: Frame,
         now: Instant,
         shared: &mut Shared,
-    ) -> Result<Goes, ConnectionError> {
-        let (kind, segment_type) = (arrived.header.kind, arrived.header.segment_type);
-        if (kind == SegmentKind::Tsh) == self.agreed.is_shared() {
+    ) -> Result<Flow, ConnectionError> {
+        let (kind, segment_type) = (frame.header.kind, frame.header.segment_type);
+        if (kind == SegmentKind::Tsh) == self.negotiated.is_shared() {
             return Err(PeerError::HeaderKind.into());
         }
         match segment_type {
-            SegmentType::HEARTBEAT => self.heartbeat(&arrived, shared),
-            SegmentType::SOCKET_ACTION if self.agreed.is_shared() => {
-                return self.action(&arrived, now, shared);
+            SegmentType::HEARTBEAT => self.heartbeat(&frame, shared),
+            SegmentType::SOCKET_ACTION if self.negotiated.is_shared() => {
+                return self.handle_socket_action(&frame, now, shared);
             }
-            SegmentType::STATUS => return self.status(&arrived),
-            _ => self.converse(arrived, now, shared),
+            SegmentType::STATUS => return self.handle_status(&frame),
+            _ => self.dispatch(frame, now, shared),
         }
-        .map(|()| Goes::On)
+        .map(|()| Flow::Continue)
     }
 
     /// Passes a segment to its conversation. With JMS, a protocol violation ends only that conversation if
     /// others share the socket.
-    fn converse(
-        &mut self,
-        arrived: Arrived,
-        now: Instant,
-        shared: &mut Shared,
-    ) -> Result<(), ConnectionError> {
-        let header = arrived.header;
+    fn dispatch(&mut self, frame: Frame, now: Instant, shared: &mut Shared) -> Result<(), ConnectionError> {
+        let header = frame.header;
         let id = header.conversation_id;
         let isolates = shared.jms
             && header.kind == SegmentKind::Tshm
@@ -124,8 +120,8 @@ impl Open {
             // A listener's thread may still send after its conversation has ended.
             return if isolates { Ok(()) } else { Err(PeerError::Conversation(id).into()) };
         };
-        let mut around = Around { agreed: &self.agreed, now, shared };
-        match conversation.handle(arrived, &mut self.uid, &mut around) {
+        let mut cx = ConnectionContext { negotiated: &self.negotiated, now, shared };
+        match conversation.handle(frame, &mut self.socket_identity, &mut cx) {
             Err(error @ ConnectionError::Peer(_)) if isolates => {
                 if conversation.is_alive() {
                     shared.events.push_back(ServerEvent::ConversationFailed { conversation: id, error });
@@ -147,34 +143,37 @@ impl Open {
     ) -> Result<(), ConnectionError> {
         // The conversation may have ended before the caller replied.
         let Some(conversation) = self.conversations.get_mut(&call.conversation) else { return Ok(()) };
-        let mut around = Around { agreed: &self.agreed, now, shared };
-        conversation.reply(call, reply, &mut self.uid, &mut around)
+        let mut cx = ConnectionContext { negotiated: &self.negotiated, now, shared };
+        conversation.reply(call, reply, &mut self.socket_identity, &mut cx)
     }
 
     /// Returns `true` if the client is waiting for the reply to `call`.
-    pub(crate) fn is_awaited(&self, call: CallId) -> bool {
-        self.conversations.get(&call.conversation).is_none_or(|found| found.is_awaited(call))
+    pub(crate) fn is_reply_awaited(&self, call: CallId) -> bool {
+        self.conversations.get(&call.conversation).is_none_or(|found| found.is_reply_awaited(call))
     }
 
     /// Handles a queue manager shutdown. Returns whether a STATUS should follow. It must not on an unshared
     /// socket whose get was just failed, because the client would mistake it for the reply.
     pub(crate) fn stop(&mut self, shared: &mut Shared) -> bool {
-        let mut answered = false;
+        let mut get_failed = false;
         for conversation in self.conversations.values_mut() {
-            answered |= conversation.stop(shared);
+            get_failed |= conversation.stop(shared);
         }
-        self.agreed.is_shared() || !answered
+        self.negotiated.is_shared() || !get_failed
     }
 
     /// Returns the time at which [`Self::handle_timeout`] must be called.
-    pub(crate) fn poll_timeout(&self, heard: Instant) -> Option<Instant> {
+    pub(crate) fn poll_timeout(&self, last_received: Instant) -> Option<Instant> {
         let conversations = self.conversations.values().flat_map(|conversation| {
-            let (idle_at, beat) = (conversation.idle_at(self.idle), conversation.heartbeat_at(heard));
-            [conversation.deadline(), idle_at, beat, conversation.consumers.poll_timeout()]
+            let (idle_at, heartbeat_at) = (
+                conversation.idle_deadline(self.idle_timeout),
+                conversation.heartbeat_deadline(last_received),
+            );
+            [conversation.deadline(), idle_at, heartbeat_at, conversation.consumers.poll_timeout()]
                 .into_iter()
                 .flatten()
         });
-        let socket = self.heartbeat.as_ref().map(|heartbeat| heartbeat.poll_timeout(heard));
+        let socket = self.heartbeat.as_ref().map(|heartbeat| heartbeat.poll_timeout(last_received));
         conversations.chain(socket).chain(self.deadline).min()
     }
 
@@ -183,79 +182,83 @@ impl Open {
         &mut self,
         now: Instant,
         shared: &mut Shared,
-    ) -> Result<Goes, ConnectionError> {
-        let late = |at: Option<Instant>| at.is_some_and(|at| at <= now);
-        let heard = shared.heard;
-        let mut over = late(self.deadline);
-        let (mut ended, mut given_up) = (Vec::new(), Vec::new());
-        let in_time = |found: &Conversation| found.is_alive() && !late(found.deadline());
-        let is_used = self.conversations.values().any(in_time);
+    ) -> Result<Flow, ConnectionError> {
+        let expired = |at: Option<Instant>| at.is_some_and(|at| at <= now);
+        let last_received = shared.last_received;
+        let mut finished = expired(self.deadline);
+        let (mut ended, mut abandoned) = (Vec::new(), Vec::new());
+        let is_active = |found: &Conversation| found.is_alive() && !expired(found.deadline());
+        let is_used = self.conversations.values().any(is_active);
         for (id, conversation) in &mut self.conversations {
-            if late(conversation.deadline()) {
+            if expired(conversation.deadline()) {
                 if conversation.is_disconnected() {
                     // The conversation's work is complete, so it is harmless that the client did not end it.
                     ended.push(*id);
                 } else if is_used {
                     // Keep the socket open for the other conversations. The server has no segment for ending
                     // a single conversation, so the client finds out from its next call, which is MQCONN.
-                    conversation.give_up(Reason::CONNECTION_BROKEN);
-                    given_up.push(*id);
+                    conversation.abandon(Reason::CONNECTION_BROKEN);
+                    abandoned.push(*id);
                 } else {
                     return Err(ConnectionError::Silent(conversation.name()));
                 }
             }
-            if late(conversation.idle_at(self.idle)) {
-                conversation.give_up(Reason::CONNECTION_BROKEN);
-                given_up.push(*id);
+            if expired(conversation.idle_deadline(self.idle_timeout)) {
+                conversation.abandon(Reason::CONNECTION_BROKEN);
+                abandoned.push(*id);
             }
-            conversation.consumers.handle_timeout(&mut Around { agreed: &self.agreed, now, shared });
+            conversation.consumers.handle_timeout(&mut ConnectionContext {
+                negotiated: &self.negotiated,
+                now,
+                shared,
+            });
             if let Some(heartbeat) = conversation.heartbeat() {
-                heartbeat.handle_timeout(now, heard, &mut shared.outbound)?;
+                heartbeat.handle_timeout(now, last_received, &mut shared.outbound)?;
             }
         }
         for id in &ended {
             self.conversations.remove(id);
         }
-        over |= self.conversations.is_empty() && !ended.is_empty();
-        if over {
-            return Ok(Goes::Ended);
+        finished |= self.conversations.is_empty() && !ended.is_empty();
+        if finished {
+            return Ok(Flow::Ended);
         }
-        let events = ended.into_iter().chain(given_up);
+        let events = ended.into_iter().chain(abandoned);
         shared.events.extend(events.map(|conversation| Event::ConversationEnded { conversation }.into()));
-        if !self.conversations.values().any(Conversation::is_alive) && !self.is_over() {
+        if !self.conversations.values().any(Conversation::is_alive) && !self.all_disconnected() {
             return Err(ConnectionError::Idle);
         }
         if let Some(heartbeat) = &mut self.heartbeat {
-            heartbeat.handle_timeout(now, heard, &mut shared.outbound)?;
+            heartbeat.handle_timeout(now, last_received, &mut shared.outbound)?;
         }
-        Ok(Goes::On)
+        Ok(Flow::Continue)
     }
 
-    fn heartbeat(&mut self, arrived: &Arrived, shared: &mut Shared) -> Result<(), ConnectionError> {
+    fn heartbeat(&mut self, frame: &Frame, shared: &mut Shared) -> Result<(), ConnectionError> {
         // On an unshared socket, heartbeats belong to an MQGET. On a shared socket, the client may send them
         // at any time.
         let starting = self.conversations.values().all(|conversation| conversation.deadline().is_some());
-        if starting && !self.agreed.is_shared() {
-            return Err(unexpected(arrived.header.segment_type, self.name()));
+        if starting && !self.negotiated.is_shared() {
+            return Err(unexpected(frame.header.segment_type, self.name()));
         }
         // A heartbeat without CONFIRM_REQUEST is the response to ours.
-        if arrived.header.control_flags_1.contains(ControlFlags1::CONFIRM_REQUEST) {
-            let to = if self.agreed.is_shared() { Address::SOCKET } else { Address::PLAIN };
-            let whole = ControlFlags1::FIRST | ControlFlags1::LAST;
-            shared.outbound.control(to, SegmentType::HEARTBEAT, whole, &[]);
+        if frame.header.control_flags_1.contains(ControlFlags1::CONFIRM_REQUEST) {
+            let to = if self.negotiated.is_shared() { Address::SOCKET } else { Address::UNSHARED };
+            let single_segment = ControlFlags1::FIRST | ControlFlags1::LAST;
+            shared.outbound.send_control(to, SegmentType::HEARTBEAT, single_segment, &[]);
         }
         Ok(())
     }
 
     /// Handles a SOCKET_ACTION, which starts or ends a conversation.
-    fn action(
+    fn handle_socket_action(
         &mut self,
-        arrived: &Arrived,
+        frame: &Frame,
         now: Instant,
         shared: &mut Shared,
-    ) -> Result<Goes, ConnectionError> {
-        let segment = arrived.header.segment_type;
-        let action = match Body::decode(&arrived.header, &arrived.body, self.agreed.fap_level) {
+    ) -> Result<Flow, ConnectionError> {
+        let segment = frame.header.segment_type;
+        let action = match Body::decode(&frame.header, &frame.body, self.negotiated.fap_level) {
             Ok(Body::SocketAction(action)) => action,
             Ok(_) => return Err(unexpected(segment, self.name())),
             Err(error) => return Err(PeerError::Decode { segment, error }.into()),
@@ -263,47 +266,47 @@ impl Open {
         let id = action.conversation_id;
         match action.action {
             SocketActionType::START => {
-                let is_full = self.conversations.len() >= self.agreed.conversations as usize;
+                let is_full = self.conversations.len() >= self.negotiated.conversations as usize;
                 if is_full || self.conversations.contains_key(&id) {
                     return Err(PeerError::Conversation(id).into());
                 }
                 let deadline = now + shared.config.handshake_timeout;
-                self.conversations.insert(id, Conversation::new(id, self.uid.clone(), deadline));
+                self.conversations.insert(id, Conversation::new(id, self.socket_identity.clone(), deadline));
                 self.deadline = None;
                 // Echo the request's ids. The fields after them are only for tracing.
-                let answer = SocketAction { action: SocketActionType::STARTED, ..action };
+                let response = SocketAction { action: SocketActionType::STARTED, ..action };
                 let mut body = BytesMut::new();
-                answer.encode(&mut Writer::new(&mut body, shared.outbound.coding()));
+                response.encode(&mut Writer::new(&mut body, shared.outbound.coding()));
                 let to = Address::conversation(id, action.request_id);
-                shared.outbound.control(to, segment, ControlFlags1::empty(), &body);
-                Ok(Goes::On)
+                shared.outbound.send_control(to, segment, ControlFlags1::empty(), &body);
+                Ok(Flow::Continue)
             }
             SocketActionType::END => {
                 if self.conversations.remove(&id).is_none() {
                     return Err(PeerError::Conversation(id).into());
                 }
-                shared.inbound.forget(id);
+                shared.inbound.discard_partial_call(id);
                 shared.events.push_back(Event::ConversationEnded { conversation: id }.into());
                 if !self.conversations.is_empty() {
-                    return Ok(Goes::On);
+                    return Ok(Flow::Continue);
                 }
                 // When it ends the last conversation, the client may announce that it is closing the socket.
-                if arrived.header.control_flags_1.contains(ControlFlags1::CLOSE_CHANNEL) {
-                    return Ok(Goes::Ended);
+                if frame.header.control_flags_1.contains(ControlFlags1::CLOSE_CHANNEL) {
+                    return Ok(Flow::Ended);
                 }
                 self.deadline = Some(now + shared.config.handshake_timeout);
-                Ok(Goes::On)
+                Ok(Flow::Continue)
             }
             other => Err(PeerError::SocketAction(other).into()),
         }
     }
 
-    fn status(&self, arrived: &Arrived) -> Result<Goes, ConnectionError> {
-        if self.is_over() {
-            return Ok(Goes::Ended);
+    fn handle_status(&self, frame: &Frame) -> Result<Flow, ConnectionError> {
+        if self.all_disconnected() {
+            return Ok(Flow::Ended);
         }
-        let segment = arrived.header.segment_type;
-        match Body::decode(&arrived.header, &arrived.body, self.agreed.fap_level) {
+        let segment = frame.header.segment_type;
+        match Body::decode(&frame.header, &frame.body, self.negotiated.fap_level) {
             Ok(Body::Status(Some(status))) => Err(ConnectionError::Refused(status.code)),
             Ok(_) => Err(ConnectionError::Closed(self.name())),
             Err(error) => Err(PeerError::Decode { segment, error }.into()),

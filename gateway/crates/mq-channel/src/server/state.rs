@@ -9,11 +9,11 @@ use mq_wire::{
 
 use super::Shared;
 use super::conversation::unexpected;
-use super::open::{Goes, Open};
+use super::open::{Flow, Open};
 use crate::error::{ConnectionError, PeerError};
 use crate::event::{ChannelRequest, ChannelTerms, Event};
-use crate::link::{Address, Arrived, CALL_OVERHEAD_BYTES};
-use crate::negotiate::{self, Agreed};
+use crate::link::{Address, CALL_OVERHEAD_BYTES, Frame};
+use crate::negotiate::{self, Negotiated};
 
 /// The state of a server connection.
 #[derive(Debug)]
@@ -61,20 +61,20 @@ impl State {
     /// Processes a control segment or a reassembled call, and returns the next state.
     pub(crate) fn handle(
         self,
-        arrived: Arrived,
+        frame: Frame,
         now: Instant,
         shared: &mut Shared,
     ) -> Result<Self, ConnectionError> {
-        match (self, arrived.header.segment_type) {
-            (Self::Start, SegmentType::INITIAL_DATA) => Self::proposed(&arrived, shared),
+        match (self, frame.header.segment_type) {
+            (Self::Start, SegmentType::INITIAL_DATA) => Self::handle_first_proposal(&frame, shared),
             (Self::Agreeing { offer, terms }, SegmentType::INITIAL_DATA) => {
-                Self::agreed(&offer, &terms, &arrived, now, shared)
+                Self::handle_second_proposal(&offer, &terms, &frame, now, shared)
             }
-            (Self::Open(mut open), _) => Ok(match open.handle(arrived, now, shared)? {
-                Goes::On => Self::Open(open),
-                Goes::Ended => Self::ended(shared),
+            (Self::Open(mut open), _) => Ok(match open.handle(frame, now, shared)? {
+                Flow::Continue => Self::Open(open),
+                Flow::Ended => Self::finish(shared),
             }),
-            (state, SegmentType::STATUS) if !matches!(state, Self::Start) => match decode(&arrived, 0)? {
+            (state, SegmentType::STATUS) if !matches!(state, Self::Start) => match decode(&frame, 0)? {
                 Body::Status(Some(status)) => Err(ConnectionError::Refused(status.code)),
                 _ => Err(ConnectionError::Closed(state.name())),
             },
@@ -83,28 +83,33 @@ impl State {
     }
 
     /// Closes the connection after the client has disconnected normally.
-    pub(crate) fn ended(shared: &mut Shared) -> Self {
+    pub(crate) fn finish(shared: &mut Shared) -> Self {
         shared.deadline = None;
         shared.events.push_back(Event::Ended.into());
         Self::Closed
     }
 
     /// Sends the first negotiation response after the caller has accepted the channel.
-    pub(crate) fn accepted(proposal: &InitialData, terms: ChannelTerms, shared: &mut Shared) -> Self {
+    pub(crate) fn accept(proposal: &InitialData, terms: ChannelTerms, shared: &mut Shared) -> Self {
         if let Some(ccsid) = terms.ccsid {
             let coding = Coding { ccsid, ..shared.outbound.coding() };
             shared.outbound.set_coding(coding);
         }
-        let offer = negotiate::first_answer(proposal, &shared.config, &terms, shared.jms);
+        let offer = negotiate::first_response(proposal, &shared.config, &terms, shared.jms);
         // The client switches to shared segments with its second initial data.
-        shared.inbound.share(offer.conv_per_socket != 0);
+        shared.inbound.set_shared(offer.conv_per_socket != 0);
         let body = negotiate::encode(&offer, shared.outbound.coding());
-        shared.outbound.control(Address::PLAIN, SegmentType::INITIAL_DATA, ControlFlags1::ERROR, &body);
+        shared.outbound.send_control(
+            Address::UNSHARED,
+            SegmentType::INITIAL_DATA,
+            ControlFlags1::ERROR,
+            &body,
+        );
         Self::Agreeing { offer: Box::new(offer), terms }
     }
 
-    fn proposed(arrived: &Arrived, shared: &mut Shared) -> Result<Self, ConnectionError> {
-        let proposal = initial_data(arrived)?;
+    fn handle_first_proposal(frame: &Frame, shared: &mut Shared) -> Result<Self, ConnectionError> {
+        let proposal = initial_data(frame)?;
         negotiate::check_initiator(&proposal)?;
         shared.events.push_back(
             Event::ChannelRequested(ChannelRequest {
@@ -118,33 +123,35 @@ impl State {
         Ok(Self::Deciding { proposal })
     }
 
-    fn agreed(
+    fn handle_second_proposal(
         offer: &InitialData,
         terms: &ChannelTerms,
-        arrived: &Arrived,
+        frame: &Frame,
         now: Instant,
         shared: &mut Shared,
     ) -> Result<Self, ConnectionError> {
-        let again = initial_data(arrived)?;
-        let answer = negotiate::second_answer(offer, &again, &shared.config)?;
-        let agreed = Agreed::from(&answer);
-        let kind = if agreed.is_shared() { SegmentKind::Tshm } else { SegmentKind::Tsh };
-        if arrived.header.kind != kind {
+        let second_proposal = initial_data(frame)?;
+        let response = negotiate::second_response(offer, &second_proposal, &shared.config)?;
+        let negotiated = Negotiated::from(&response);
+        let kind = if negotiated.is_shared() { SegmentKind::Tshm } else { SegmentKind::Tsh };
+        if frame.header.kind != kind {
             return Err(PeerError::HeaderKind.into());
         }
-        shared.inbound.share(agreed.is_shared());
-        let body = negotiate::encode(&answer, shared.outbound.coding());
-        let to = Address::of(&arrived.header);
-        shared.outbound.control(to, SegmentType::INITIAL_DATA, ControlFlags1::empty(), &body);
+        shared.inbound.set_shared(negotiated.is_shared());
+        let body = negotiate::encode(&response, shared.outbound.coding());
+        let to = Address::from_header(&frame.header);
+        shared.outbound.send_control(to, SegmentType::INITIAL_DATA, ControlFlags1::empty(), &body);
         shared.has_exits = terms.exit_space.is_some();
-        shared.segment_bytes_max = agreed.segment_bytes_max;
-        shared.outbound.agree(agreed.segment_bytes_max - terms.exit_space.unwrap_or_default());
-        shared.inbound.agree(agreed.segment_bytes_max, CALL_OVERHEAD_BYTES);
+        shared.segment_bytes_max = negotiated.segment_bytes_max;
+        shared
+            .outbound
+            .set_segment_limit(negotiated.segment_bytes_max - terms.exit_space.unwrap_or_default());
+        shared.inbound.set_limits(negotiated.segment_bytes_max, CALL_OVERHEAD_BYTES);
         // The first conversation takes over the handshake deadline.
         let deadline = shared.deadline.take().unwrap_or(now + shared.config.handshake_timeout);
-        shared.shared = agreed.is_shared();
-        let first = arrived.header.conversation_id;
-        Ok(Self::Open(Box::new(Open::new(agreed, terms, first, deadline))))
+        shared.is_shared = negotiated.is_shared();
+        let first = frame.header.conversation_id;
+        Ok(Self::Open(Box::new(Open::new(negotiated, terms, first, deadline))))
     }
 }
 
@@ -155,20 +162,20 @@ impl Shared {
         let mut body = BytesMut::new();
         Status::new(code).encode(&mut Writer::new(&mut body, self.outbound.coding()));
         let flags = ControlFlags1::ERROR | ControlFlags1::CLOSE_CHANNEL;
-        let to = if self.shared { Address::SOCKET } else { Address::PLAIN };
-        self.outbound.control(to, SegmentType::STATUS, flags, &body);
+        let to = if self.is_shared { Address::SOCKET } else { Address::UNSHARED };
+        self.outbound.send_control(to, SegmentType::STATUS, flags, &body);
     }
 }
 
-fn decode(arrived: &Arrived, fap_level: u8) -> Result<Body, ConnectionError> {
-    let segment = arrived.header.segment_type;
-    Body::decode(&arrived.header, &arrived.body, fap_level)
+fn decode(frame: &Frame, fap_level: u8) -> Result<Body, ConnectionError> {
+    let segment = frame.header.segment_type;
+    Body::decode(&frame.header, &frame.body, fap_level)
         .map_err(|error| PeerError::Decode { segment, error }.into())
 }
 
-fn initial_data(arrived: &Arrived) -> Result<Box<InitialData>, ConnectionError> {
-    match decode(arrived, 0)? {
+fn initial_data(frame: &Frame) -> Result<Box<InitialData>, ConnectionError> {
+    match decode(frame, 0)? {
         Body::InitialData(id) => Ok(id),
-        _ => Err(unexpected(arrived.header.segment_type, "instead of initial data")),
+        _ => Err(unexpected(frame.header.segment_type, "instead of initial data")),
     }
 }

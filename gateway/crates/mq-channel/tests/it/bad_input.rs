@@ -15,7 +15,7 @@ use proptest::prelude::*;
 use crate::pair::{Pair, client_config, connect_reply, segment, server_config};
 
 /// Returns a server in each state, with the state's name.
-fn servers() -> Vec<(&'static str, Pair)> {
+fn servers_in_every_state() -> Vec<(&'static str, Pair)> {
     let deciding = {
         let mut pair = Pair::new();
         pair.drive();
@@ -31,8 +31,8 @@ fn servers() -> Vec<(&'static str, Pair)> {
         ids(&mut pair);
         pair.server.poll_event();
         pair.server.channel_accepted(ChannelTerms::default()).unwrap();
-        let answer = pair.server.poll_output().unwrap();
-        pair.client.handle_bytes(pair.time, &answer).unwrap();
+        let response = pair.server.poll_output().unwrap();
+        pair.client.handle_bytes(pair.time, &response).unwrap();
         ids(&mut pair);
         pair
     };
@@ -46,7 +46,7 @@ fn servers() -> Vec<(&'static str, Pair)> {
         let mut pair = Pair::connected();
         pair.client.call(pair.time, Request::Disconnect).unwrap();
         pair.drive();
-        let (call, _) = pair.called();
+        let (call, _) = pair.expect_call();
         pair.reply(call, Reply::DONE);
         pair
     };
@@ -61,7 +61,7 @@ fn servers() -> Vec<(&'static str, Pair)> {
 }
 
 #[test]
-fn a_segment_at_the_wrong_time_ends_the_connection() {
+fn unexpected_segment_closes_connection() {
     let allowed = |state: &str, segment_type: SegmentType| match state {
         "start" => segment_type == SegmentType::INITIAL_DATA,
         "identifying" => {
@@ -83,7 +83,7 @@ fn a_segment_at_the_wrong_time_ends_the_connection() {
         } else {
             Body::Status(None)
         };
-        for (state, mut pair) in servers() {
+        for (state, mut pair) in servers_in_every_state() {
             if allowed(state, segment_type) {
                 continue;
             }
@@ -101,18 +101,18 @@ fn a_segment_at_the_wrong_time_ends_the_connection() {
 }
 
 #[test]
-fn an_unknown_type_is_answered_by_status_0a_and_the_end() {
+fn unknown_segment_type_closes_with_status() {
     let mut pair = Pair::connected();
     let bytes = segment(SegmentType(0x70), 0x30, &Body::Status(None));
     let error = pair.server.handle_bytes(pair.time, &bytes).unwrap_err();
     assert_eq!(error, ConnectionError::Peer(PeerError::Unknown(SegmentType(0x70))));
-    let told = pair.try_drive().unwrap_err();
-    assert_eq!(told, ConnectionError::Refused(StatusCode::PROTOCOL_SEGMENT_TYPE));
-    assert_eq!(pair.down.last().unwrap().0.control_flags_1.bits(), 0x0A);
+    let client_error = pair.try_drive().unwrap_err();
+    assert_eq!(client_error, ConnectionError::Refused(StatusCode::PROTOCOL_SEGMENT_TYPE));
+    assert_eq!(pair.to_client.last().unwrap().0.control_flags_1.bits(), 0x0A);
 }
 
 #[test]
-fn calls_that_nobody_serves_get_a_reason() {
+fn unsupported_calls_fail_with_reason_2298() {
     for segment_type in [SegmentType::MQSUB, SegmentType::MQSUBRQ] {
         let mut pair = Pair::connected();
         let call = Body::Call(ApiHeader::default(), Call::Empty);
@@ -125,7 +125,7 @@ fn calls_that_nobody_serves_get_a_reason() {
 }
 
 #[test]
-fn segments_of_a_call_that_are_out_of_order() {
+fn rejects_out_of_order_call_segments() {
     let call =
         |segment_type, flags| segment(segment_type, flags, &Body::Call(ApiHeader::default(), Call::Empty));
     let check = |sequence: &[(SegmentType, u8)]| {
@@ -146,7 +146,7 @@ fn segments_of_a_call_that_are_out_of_order() {
 }
 
 #[test]
-fn shared_conversations_and_compression_were_not_agreed() {
+fn rejects_unnegotiated_sharing_and_compression() {
     let mut pair = Pair::connected();
     let mut bytes = segment(SegmentType::MQCMIT, 0x30, &Body::Call(ApiHeader::default(), Call::Empty));
     bytes[11] = 0x02;
@@ -159,7 +159,7 @@ fn shared_conversations_and_compression_were_not_agreed() {
 }
 
 #[test]
-fn a_long_segment_is_refused_by_its_header() {
+fn rejects_oversized_segment_from_header_alone() {
     let mut pair = Pair::connected();
     let mut bytes = segment(SegmentType::MQCMIT, 0x30, &Body::Call(ApiHeader::default(), Call::Empty));
     bytes[4..8].copy_from_slice(&1_000_000_u32.to_be_bytes());
@@ -167,7 +167,7 @@ fn a_long_segment_is_refused_by_its_header() {
 }
 
 #[test]
-fn a_call_that_is_cut_off_has_the_reason_of_what_is_missing() {
+fn truncated_call_reports_missing_structure() {
     let mut pair = Pair::connected();
     let request = Request::Get { handle: 1, md: Mqmd::default(), gmo: Mqgmo::default(), buffer_length: 10 };
     pair.client.call(pair.time, request).unwrap();
@@ -190,20 +190,20 @@ fn a_call_that_is_cut_off_has_the_reason_of_what_is_missing() {
             _ => Reason::BUFFER_LENGTH_ERROR,
         };
         outcome.unwrap();
-        let answer = pair.server.poll_output().unwrap();
-        assert_eq!(answer[36..40], reason.0.to_le_bytes(), "{length}");
+        let response = pair.server.poll_output().unwrap();
+        assert_eq!(response[36..40], reason.0.to_le_bytes(), "{length}");
         assert_eq!(pair.server.poll_event(), None);
     }
 }
 
 #[test]
-fn structures_that_are_none_have_their_reasons() {
-    let check = |place: usize, reason: Reason| {
+fn invalid_structure_fails_with_specific_reason() {
+    let check = |offset: usize, reason: Reason| {
         let mut pair = Pair::connected();
         let (md, gmo) = (Mqmd::default(), Mqgmo::default());
         pair.client.call(pair.time, Request::Get { handle: 1, md, gmo, buffer_length: 10 }).unwrap();
         let mut bytes = pair.client.poll_output().unwrap().to_vec();
-        bytes[place] = 9;
+        bytes[offset] = 9;
         pair.server.handle_bytes(pair.time, &bytes).unwrap();
         pair.drive();
         match pair.client.poll_event() {
@@ -237,7 +237,7 @@ fn feed(server: &mut ServerConnection, now: Instant, bytes: &[u8]) -> Result<(),
 }
 
 /// Returns the segments that the client sends in a complete conversation.
-fn conversation() -> Vec<Vec<u8>> {
+fn client_segments() -> Vec<Vec<u8>> {
     let mut pair = Pair::new();
     let mut sent = Vec::new();
     let requests = [
@@ -279,14 +279,14 @@ fn feed_pair(pair: &mut Pair, bytes: &[u8]) {
 
 proptest! {
     #[test]
-    fn garbage_to_a_server(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+    fn server_survives_random_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
         let now = Instant::now();
         let mut server = ServerConnection::new(Arc::new(server_config()), now);
         let _ = feed(&mut server, now, &bytes);
     }
 
     #[test]
-    fn garbage_to_a_client(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+    fn client_survives_random_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
         let now = Instant::now();
         let mut client = ClientConnection::new(Arc::new(client_config()), now);
         let _ = client.handle_bytes(now, &bytes);
@@ -294,20 +294,20 @@ proptest! {
 
     /// Corrupts one to four bytes of a valid conversation, and delivers it in chunks of arbitrary size.
     #[test]
-    fn a_conversation_with_wrong_bytes(
+    fn server_survives_corrupted_conversation(
         changes in proptest::collection::vec((any::<proptest::sample::Index>(), any::<u8>()), 1..5),
         piece in 1_usize..5000,
     ) {
-        let mut segments = conversation();
+        let mut segments = client_segments();
         // Target the structures, not the message data that makes up most of the bytes.
-        let places: Vec<(usize, usize)> = segments
+        let offsets: Vec<(usize, usize)> = segments
             .iter()
             .enumerate()
-            .flat_map(|(index, bytes)| (0..bytes.len().min(600)).map(move |place| (index, place)))
+            .flat_map(|(index, bytes)| (0..bytes.len().min(600)).map(move |offset| (index, offset)))
             .collect();
         for (index, value) in changes {
-            let (segment, place) = *index.get(&places);
-            segments[segment][place] = value;
+            let (segment, offset) = *index.get(&offsets);
+            segments[segment][offset] = value;
         }
         let now = Instant::now();
         let mut server = ServerConnection::new(Arc::new(server_config()), now);
@@ -320,7 +320,7 @@ proptest! {
 
     /// Corrupts one to four bytes of a queue manager's reply.
     #[test]
-    fn answers_with_wrong_bytes(
+    fn client_survives_corrupted_reply(
         changes in proptest::collection::vec((any::<proptest::sample::Index>(), any::<u8>()), 1..5),
     ) {
         let mut pair = Pair::connected();
@@ -332,7 +332,7 @@ proptest! {
         };
         pair.client.call(pair.time, request).unwrap();
         pair.drive();
-        let (call, _) = pair.called();
+        let (call, _) = pair.expect_call();
         pair.reply(call, Reply::Get {
             cc: CompCode::OK,
             reason: Reason::NONE,
@@ -343,16 +343,16 @@ proptest! {
         });
         let mut bytes = pair.server.poll_output().unwrap().to_vec();
         for (index, value) in changes {
-            let place = index.index(bytes.len());
-            bytes[place] = value;
+            let offset = index.index(bytes.len());
+            bytes[offset] = value;
         }
         let _ = pair.client.handle_bytes(pair.time, &bytes);
     }
 }
 
 #[test]
-fn a_good_conversation_cut_at_every_place_is_a_broken_connection() {
-    let segments = conversation();
+fn truncated_conversation_is_broken_connection() {
+    let segments = client_segments();
     let now = Instant::now();
     // Exclude the final STATUS, because the conversation ends normally once MQDISC is complete.
     let end = segments.iter().map(Vec::len).sum::<usize>() - 28;
@@ -360,9 +360,9 @@ fn a_good_conversation_cut_at_every_place_is_a_broken_connection() {
         let mut server = ServerConnection::new(Arc::new(server_config()), now);
         let mut left = cut;
         for segment in &segments {
-            let here = left.min(segment.len());
-            feed(&mut server, now, &segment[..here]).unwrap();
-            left -= here;
+            let count = left.min(segment.len());
+            feed(&mut server, now, &segment[..count]).unwrap();
+            left -= count;
         }
         assert!(matches!(server.handle_end_of_stream(), Err(ConnectionError::Closed(_))), "cut at {cut}");
     }

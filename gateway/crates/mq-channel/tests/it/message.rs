@@ -2,10 +2,10 @@
 //! peer, and random sequences with disconnects.
 
 mod both_ends;
-mod randomized;
+mod golden;
 mod pair;
 mod partner;
-mod golden;
+mod randomized;
 mod security;
 mod violations;
 

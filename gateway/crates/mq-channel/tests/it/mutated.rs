@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use mq_channel::{ChannelTerms, Event, Request, ServerConfig, ServerConnection};
 
-use crate::recorded::{is_whole, lines, recorded_config, say};
+use crate::recorded::{describe_and_reply, is_whole, lines, recorded_config};
 
 const FILES: [&str; 6] = [
     "base-fap12-tsh.jsonl",
@@ -18,7 +18,7 @@ const FILES: [&str; 6] = [
 ];
 
 /// Returns the segments that the client sent in a recording.
-fn sent(file: &str) -> Vec<Vec<u8>> {
+fn client_segments(file: &str) -> Vec<Vec<u8>> {
     let lines = lines(file);
     lines
         .into_iter()
@@ -38,16 +38,16 @@ fn feed<'a>(config: &Arc<ServerConfig>, segments: impl IntoIterator<Item = &'a [
     for bytes in segments {
         let outcome = server.handle_bytes(now, bytes);
         while let Some(event) = server.poll_event() {
-            let answered = match event {
+            let result = match event {
                 Event::Security(_) => panic!("the channel has no exits"),
                 Event::ChannelRequested(_) => server.channel_accepted(ChannelTerms::default()),
                 Event::Call { call, request, .. } => match request {
                     Request::Set { .. } => server.reply(now, call, mq_channel::Reply::DONE),
-                    request => server.reply(now, call, say(&request).1),
+                    request => server.reply(now, call, describe_and_reply(&request).1),
                 },
                 Event::ConversationEnded { .. } | Event::Ended => Ok(()),
             };
-            answered.unwrap();
+            result.unwrap();
         }
         while server.poll_output().is_some() {}
         if outcome.is_err() {
@@ -62,20 +62,20 @@ fn feed<'a>(config: &Arc<ServerConfig>, segments: impl IntoIterator<Item = &'a [
 }
 
 #[test]
-fn every_byte_of_every_segment_wrong() {
+fn server_survives_corrupted_bytes() {
     for file in FILES {
-        let (config, segments) = (config(file), sent(file));
+        let (config, segments) = (config(file), client_segments(file));
         for index in 0..segments.len() {
             // Corrupt only the headers and structures, not the message data after them.
-            let places = segments[index].len().min(260);
-            for place in (0..places).step_by(if places > 120 { 5 } else { 2 }) {
-                for value in [0x00, 0xFF, segments[index][place] ^ 0x01] {
-                    let mut wrong = segments[index].clone();
-                    wrong[place] = value;
+            let length_limit = segments[index].len().min(260);
+            for offset in (0..length_limit).step_by(if length_limit > 120 { 5 } else { 2 }) {
+                for value in [0x00, 0xFF, segments[index][offset] ^ 0x01] {
+                    let mut corrupted = segments[index].clone();
+                    corrupted[offset] = value;
                     let (before, after) = (&segments[..index], segments.get(index + 1));
                     // Send the handshake, the preceding segment, the corrupted segment and the next one.
                     let start = before.iter().take(5).chain(before.iter().skip(5).rev().take(1));
-                    feed(&config, start.map(|b| &b[..]).chain([&wrong[..]]).chain(after.map(|b| &b[..])));
+                    feed(&config, start.map(|b| &b[..]).chain([&corrupted[..]]).chain(after.map(|b| &b[..])));
                 }
             }
         }
@@ -83,9 +83,9 @@ fn every_byte_of_every_segment_wrong() {
 }
 
 #[test]
-fn every_segment_cut_and_its_length_told() {
+fn server_survives_truncated_segments() {
     for file in FILES {
-        let (config, segments) = (config(file), sent(file));
+        let (config, segments) = (config(file), client_segments(file));
         for index in 0..segments.len() {
             let start = segments[..index].iter().take(5);
             for length in (8..segments[index].len()).step_by(5) {
@@ -98,9 +98,9 @@ fn every_segment_cut_and_its_length_told() {
 }
 
 #[test]
-fn every_segment_left_out_doubled_or_exchanged() {
+fn server_survives_omitted_duplicated_or_swapped_segments() {
     for file in FILES {
-        let (config, segments) = (config(file), sent(file));
+        let (config, segments) = (config(file), client_segments(file));
         for index in 0..segments.len() {
             let all = || segments.iter().map(|bytes| &bytes[..]);
             feed(&config, all().take(index).chain(all().skip(index + 1)));
@@ -113,10 +113,10 @@ fn every_segment_left_out_doubled_or_exchanged() {
 }
 
 #[test]
-fn a_recording_of_one_shape_played_to_the_other() {
+fn server_survives_mixed_sharing_modes() {
     for file in FILES {
         for other in FILES {
-            let (config, first, rest) = (config(file), sent(file), sent(other));
+            let (config, first, rest) = (config(file), client_segments(file), client_segments(other));
             feed(&config, first.iter().take(3).chain(rest.iter().skip(2)).map(|bytes| &bytes[..]));
         }
     }

@@ -14,46 +14,46 @@ use mq_wire::{
 };
 
 pub(crate) fn server_config() -> ServerConfig {
-    ServerConfig::new("QM1".parse().unwrap(), Chars::cut("QM1_2026-11-30_10.00.00"))
+    ServerConfig::new("QM1".parse().unwrap(), Chars::truncated("QM1_2026-11-30_10.00.00"))
 }
 
 pub(crate) fn client_config() -> ClientConfig {
     ClientConfig {
-        appl_name: Chars::cut("demo.Main"),
+        appl_name: Chars::truncated("demo.Main"),
         user: "app".to_owned(),
         ..ClientConfig::new("DEV.APP.SVRCONN".parse().unwrap())
     }
 }
 
 /// The header and length of a transferred segment.
-pub(crate) type Seen = (SegmentHeader, usize);
+pub(crate) type SegmentInfo = (SegmentHeader, usize);
 
 pub(crate) struct Pair {
     pub(crate) time: Instant,
     pub(crate) client: ClientConnection,
     pub(crate) server: ServerConnection,
     /// The number of bytes delivered at a time, or 0 for no limit.
-    pub(crate) chop: usize,
+    pub(crate) chunk_size: usize,
     /// The segments sent to the server.
-    pub(crate) up: Vec<Seen>,
+    pub(crate) to_server: Vec<SegmentInfo>,
     /// The segments sent to the client.
-    pub(crate) down: Vec<Seen>,
+    pub(crate) to_client: Vec<SegmentInfo>,
 }
 
 impl Pair {
     pub(crate) fn new() -> Self {
-        Self::with(server_config(), client_config())
+        Self::with_configs(server_config(), client_config())
     }
 
-    pub(crate) fn with(server: ServerConfig, client: ClientConfig) -> Self {
+    pub(crate) fn with_configs(server: ServerConfig, client: ClientConfig) -> Self {
         let time = Instant::now();
         Self {
             time,
             client: ClientConnection::new(Arc::new(client), time),
             server: ServerConnection::new(Arc::new(server), time),
-            chop: 0,
-            up: Vec::new(),
-            down: Vec::new(),
+            chunk_size: 0,
+            to_server: Vec::new(),
+            to_client: Vec::new(),
         }
     }
 
@@ -70,7 +70,7 @@ impl Pair {
         };
         self.server.channel_accepted(terms).unwrap();
         self.drive();
-        let (call, request) = self.called();
+        let (call, request) = self.expect_call();
         assert!(matches!(request, Request::Connect(_)), "{request:?}");
         self.reply(call, connect_reply());
         self.drive();
@@ -86,23 +86,23 @@ impl Pair {
     pub(crate) fn try_drive(&mut self) -> Result<(), ConnectionError> {
         loop {
             let up: Vec<u8> = std::iter::from_fn(|| self.client.poll_output()).flatten().collect();
-            self.up.extend(segments(&up));
+            self.to_server.extend(segments(&up));
             let down: Vec<u8> = std::iter::from_fn(|| self.server.poll_output()).flatten().collect();
-            self.down.extend(segments(&down));
+            self.to_client.extend(segments(&down));
             if up.is_empty() && down.is_empty() {
                 return Ok(());
             }
-            for piece in up.chunks(if self.chop == 0 { usize::MAX } else { self.chop }) {
+            for piece in up.chunks(if self.chunk_size == 0 { usize::MAX } else { self.chunk_size }) {
                 self.server.handle_bytes(self.time, piece)?;
             }
-            for piece in down.chunks(if self.chop == 0 { usize::MAX } else { self.chop }) {
+            for piece in down.chunks(if self.chunk_size == 0 { usize::MAX } else { self.chunk_size }) {
                 self.client.handle_bytes(self.time, piece)?;
             }
         }
     }
 
     /// Returns the server's next event, which must be a call.
-    pub(crate) fn called(&mut self) -> (CallId, Request) {
+    pub(crate) fn expect_call(&mut self) -> (CallId, Request) {
         match self.server.poll_event() {
             Some(Event::Call { conversation: 0, call, request }) => (call, request),
             other => panic!("{other:?} instead of a call"),
@@ -115,10 +115,10 @@ impl Pair {
 
     /// Makes a call and replies to it. Returns the request that the server received and the reply that the
     /// client received.
-    pub(crate) fn round(&mut self, request: Request, reply: Reply) -> (Request, Reply) {
+    pub(crate) fn round_trip(&mut self, request: Request, reply: Reply) -> (Request, Reply) {
         let sent = self.client.call(self.time, request).unwrap();
         self.drive();
-        let (call, request) = self.called();
+        let (call, request) = self.expect_call();
         self.reply(call, reply);
         self.drive();
         match self.client.poll_event() {
@@ -130,7 +130,7 @@ impl Pair {
         }
     }
 
-    pub(crate) fn pass(&mut self, seconds: u64) {
+    pub(crate) fn advance_time(&mut self, seconds: u64) {
         self.time += Duration::from_secs(seconds);
     }
 }
@@ -145,7 +145,7 @@ pub(crate) fn connect_reply() -> Reply {
 }
 
 /// Parses a byte stream that consists of complete segments.
-pub(crate) fn segments(mut bytes: &[u8]) -> Vec<Seen> {
+pub(crate) fn segments(mut bytes: &[u8]) -> Vec<SegmentInfo> {
     let mut seen = Vec::new();
     while !bytes.is_empty() {
         let (header, length) = SegmentHeader::peek(bytes, 1 << 20).unwrap().expect("a whole header");

@@ -44,7 +44,7 @@ pub(crate) fn is_whole(bytes: &[u8]) -> bool {
 }
 
 /// Returns a short description of a request, and a reply to it.
-pub(crate) fn say(request: &Request) -> (String, Reply) {
+pub(crate) fn describe_and_reply(request: &Request) -> (String, Reply) {
     let (cc, reason) = (CompCode::OK, Reason::NONE);
     match request {
         Request::Connect(connect) => {
@@ -56,32 +56,32 @@ pub(crate) fn say(request: &Request) -> (String, Reply) {
             )
         }
         Request::Open { od, options } => {
-            let word = format!("open {} {:x}", od.object_name, options.bits());
+            let description = format!("open {} {:x}", od.object_name, options.bits());
             if od.object_name.to_string() == "SYSTEM.PROTECTION.POLICY.QUEUE"
                 || od.object_name.to_string() == "NO.SUCH"
             {
-                return (word, Reply::failed(Reason::UNKNOWN_OBJECT_NAME));
+                return (description, Reply::failed(Reason::UNKNOWN_OBJECT_NAME));
             }
             let defaults = OpenDefaults::default();
-            (word, Reply::Open { cc, reason, handle: 2, od: od.clone(), defaults })
+            (description, Reply::Open { cc, reason, handle: 2, od: od.clone(), defaults })
         }
         Request::Close { .. } => ("close".to_owned(), Reply::DONE),
         Request::Put { md, pmo, data, .. } => {
-            let word = format!("put {} {:?}", pmo.options.bits(), String::from_utf8_lossy(data));
-            (word, Reply::Put { cc, reason, md: md.clone(), pmo: pmo.clone() })
+            let description = format!("put {} {:?}", pmo.options.bits(), String::from_utf8_lossy(data));
+            (description, Reply::Put { cc, reason, md: md.clone(), pmo: pmo.clone() })
         }
         Request::Put1 { od, md, pmo, data } => {
-            let word = format!("put1 {} {:?}", od.object_name, String::from_utf8_lossy(data));
-            (word, Reply::Put1 { cc, reason, od: od.clone(), md: md.clone(), pmo: pmo.clone() })
+            let description = format!("put1 {} {:?}", od.object_name, String::from_utf8_lossy(data));
+            (description, Reply::Put1 { cc, reason, od: od.clone(), md: md.clone(), pmo: pmo.clone() })
         }
         Request::Get { gmo, buffer_length, .. } => {
-            let word = format!("get {:x} {} {buffer_length}", gmo.options.bits(), gmo.wait_interval);
-            (word, Reply::failed(Reason::NO_MSG_AVAILABLE))
+            let description = format!("get {:x} {} {buffer_length}", gmo.options.bits(), gmo.wait_interval);
+            (description, Reply::failed(Reason::NO_MSG_AVAILABLE))
         }
         Request::Inquire { selectors, int_count, char_length, .. } => {
             let selectors: Vec<i32> = selectors.iter().map(|selector| selector.0).collect();
-            let word = format!("inquire {selectors:?} {int_count} {char_length}");
-            (word, Reply::Inquire { cc, reason, ints: vec![], chars: vec![] })
+            let description = format!("inquire {selectors:?} {int_count} {char_length}");
+            (description, Reply::Inquire { cc, reason, ints: vec![], chars: vec![] })
         }
         Request::Set { selectors, ints, .. } => {
             assert_eq!(selectors, &[Selector::IA_INHIBIT_PUT]);
@@ -98,10 +98,10 @@ pub(crate) fn say(request: &Request) -> (String, Reply) {
 /// Returns a configuration with the FAP level and coding of the queue manager in a recording.
 pub(crate) fn recorded_config(file: &str) -> ServerConfig {
     let lines = lines(file);
-    let answer = lines.iter().find(|line| !line.from_client).unwrap();
-    let (header, _) = SegmentHeader::peek(&answer.bytes, 40_000).unwrap().unwrap();
+    let response = lines.iter().find(|line| !line.from_client).unwrap();
+    let (header, _) = SegmentHeader::peek(&response.bytes, 40_000).unwrap().unwrap();
     let coding = Coding { order: header.order, ccsid: Ccsid(header.ccsid.into()) };
-    ServerConfig { fap_level_max: answer.bytes[32], coding, ..server_config() }
+    ServerConfig { fap_level_max: response.bytes[32], coding, ..server_config() }
 }
 
 /// Replays the client's side of a recording. Returns descriptions of the events, and the server's replies by
@@ -109,7 +109,7 @@ pub(crate) fn recorded_config(file: &str) -> ServerConfig {
 fn replay(file: &str) -> (Vec<String>, Vec<(u64, Vec<u8>)>) {
     let now = Instant::now();
     let mut server = ServerConnection::new(Arc::new(recorded_config(file)), now);
-    let (mut words, mut answers) = (Vec::new(), Vec::new());
+    let (mut events, mut replies) = (Vec::new(), Vec::new());
     for line in lines(file).iter().filter(|line| line.from_client && is_whole(&line.bytes)) {
         // Deliver the segment in chunks, as a socket might.
         for piece in line.bytes.chunks(100) {
@@ -119,31 +119,31 @@ fn replay(file: &str) -> (Vec<String>, Vec<(u64, Vec<u8>)>) {
             match event {
                 Event::Security(_) => panic!("the channel has no exits"),
                 Event::ChannelRequested(request) => {
-                    words.push(format!("channel {} {}", request.channel, request.product_id));
+                    events.push(format!("channel {} {}", request.channel, request.product_id));
                     let max_msg_length = 104_857_600;
                     let terms = ChannelTerms { max_msg_length, heartbeat_s: 300, ..ChannelTerms::default() };
                     server.channel_accepted(terms).unwrap();
                 }
                 Event::Call { call, request, .. } => {
-                    let (word, reply) = say(&request);
-                    words.push(word);
+                    let (description, reply) = describe_and_reply(&request);
+                    events.push(description);
                     server.reply(now, call, reply).unwrap();
                 }
-                Event::ConversationEnded { conversation } => words.push(format!("{conversation} ended")),
-                Event::Ended => words.push("ended".to_owned()),
+                Event::ConversationEnded { conversation } => events.push(format!("{conversation} ended")),
+                Event::Ended => events.push("ended".to_owned()),
             }
         }
         while let Some(bytes) = server.poll_output() {
-            answers.push((line.n, bytes.to_vec()));
+            replies.push((line.n, bytes.to_vec()));
         }
     }
     assert!(server.is_finished());
-    (words, answers)
+    (events, replies)
 }
 
 #[test]
-fn the_events_are_what_the_client_meant() {
-    let (words, _) = replay("base-fap12-tsh.jsonl");
+fn recorded_calls_produce_expected_events() {
+    let (events, _) = replay("base-fap12-tsh.jsonl");
     let policy = "open SYSTEM.PROTECTION.POLICY.QUEUE 8";
     let expected = [
         "channel DEV.APP.SVRCONN MQJB09040100",
@@ -162,67 +162,67 @@ fn the_events_are_what_the_client_meant() {
         "open DEV.QUEUE.1 2079",
         policy,
     ];
-    assert_eq!(words[..expected.len()], expected);
+    assert_eq!(events[..expected.len()], expected);
     let end = ["open NO.SUCH 10", "close", "close", "commit", "back", "disconnect", "ended"];
-    assert_eq!(words[words.len() - end.len()..], end);
+    assert_eq!(events[events.len() - end.len()..], end);
 }
 
 #[test]
-fn on_a_shared_socket_the_client_means_the_same() {
+fn shared_socket_produces_same_events() {
     let (plain, _) = replay("base-fap12-tsh.jsonl");
     for file in ["base-fap17-tshm-syncget.jsonl", "base-fap13-tshm-bigendian.jsonl"] {
-        let (words, _) = replay(file);
-        assert_eq!(words[..2], ["channel DEV.APP.SVRCONN MQJB09040100", "connect QM1 base.Ping app "]);
+        let (events, _) = replay(file);
+        assert_eq!(events[..2], ["channel DEV.APP.SVRCONN MQJB09040100", "connect QM1 base.Ping app "]);
         let end = ["commit", "back", "disconnect", "1 ended", "ended"];
-        assert_eq!(words[words.len() - end.len()..], end, "{file}");
+        assert_eq!(events[events.len() - end.len()..], end, "{file}");
         // The recordings are of the same program, so its calls are the same too.
-        let calls = |words: &[String], verb: &str| {
-            words.iter().filter(|word| word.starts_with(verb)).cloned().collect::<Vec<_>>()
+        let calls = |events: &[String], verb: &str| {
+            events.iter().filter(|description| description.starts_with(verb)).cloned().collect::<Vec<_>>()
         };
         for verb in ["open", "inquire", "set", "get", "close"] {
-            assert_eq!(calls(&words, verb), calls(&plain, verb), "{file}: {verb}");
+            assert_eq!(calls(&events, verb), calls(&plain, verb), "{file}: {verb}");
         }
     }
 }
 
 #[test]
-fn answers_have_the_form_of_those_that_were_accepted() {
+fn replies_match_recorded_format() {
     for file in ["base-fap12-tsh.jsonl", "base-fap17-tshm-syncget.jsonl", "base-fap13-tshm-bigendian.jsonl"] {
-        compare_answers(file);
+        compare_replies(file);
     }
 }
 
-fn compare_answers(file: &str) {
+fn compare_replies(file: &str) {
     let recorded = lines(file);
-    let (_, answers) = replay(file);
+    let (_, replies) = replay(file);
     let mut compared = 0;
-    for (n, answer) in answers {
+    for (n, response) in replies {
         // The reply that the client accepted is on the line after the request.
         let Some(accepted) = recorded.iter().find(|line| line.n == n + 1 && !line.from_client) else {
             continue;
         };
-        let (ours, our_length) = SegmentHeader::peek(&answer, 40_000).unwrap().unwrap();
-        let (theirs, length) = SegmentHeader::peek(&accepted.bytes, 40_000).unwrap().unwrap();
-        assert_eq!(ours.segment_type, theirs.segment_type, "{file} line {n}");
+        let (actual_header, our_length) = SegmentHeader::peek(&response, 40_000).unwrap().unwrap();
+        let (recorded_header, length) = SegmentHeader::peek(&accepted.bytes, 40_000).unwrap().unwrap();
+        assert_eq!(actual_header.segment_type, recorded_header.segment_type, "{file} line {n}");
         if !is_whole(&accepted.bytes) {
             continue;
         }
-        let place = |header: &SegmentHeader| {
+        let addressing = |header: &SegmentHeader| {
             (header.kind, header.conversation_id, header.request_id, header.order, header.ccsid)
         };
-        assert_eq!(place(&ours), place(&theirs), "{file} line {n}");
-        assert_eq!(ours.control_flags_1, theirs.control_flags_1, "{file} line {n}");
+        assert_eq!(addressing(&actual_header), addressing(&recorded_header), "{file} line {n}");
+        assert_eq!(actual_header.control_flags_1, recorded_header.control_flags_1, "{file} line {n}");
         // MQGET replies differ in length. Here they are header-only failures, but the recorded server
         // returned messages or full bodies.
-        if theirs.segment_type != SegmentType::MQGET_REPLY {
-            assert_eq!(our_length, length, "{file} line {n}: {}", theirs.segment_type);
+        if recorded_header.segment_type != SegmentType::MQGET_REPLY {
+            assert_eq!(our_length, length, "{file} line {n}: {}", recorded_header.segment_type);
         }
-        let body = ours.length();
-        if theirs.segment_type == SegmentType::SPI_REPLY && length == body + 296 {
-            assert_eq!(answer[body..], accepted.bytes[body..], "{file}: the table of SPI QUERY");
+        let body = actual_header.length();
+        if recorded_header.segment_type == SegmentType::SPI_REPLY && length == body + 296 {
+            assert_eq!(response[body..], accepted.bytes[body..], "{file}: the table of SPI QUERY");
         }
-        if theirs.segment_type == SegmentType::MQSET_REPLY {
-            assert_eq!(answer[body..], accepted.bytes[body..]);
+        if recorded_header.segment_type == SegmentType::MQSET_REPLY {
+            assert_eq!(response[body..], accepted.bytes[body..]);
         }
         compared += 1;
     }
@@ -230,25 +230,26 @@ fn compare_answers(file: &str) {
 }
 
 #[test]
-fn the_client_of_command_level_600_opens_by_mqopen() {
-    let (words, _) = replay("base-fap12-tsh-level600.jsonl");
-    assert!(words.iter().any(|word| word.starts_with("open DEV.QUEUE.1 ")), "{words:?}");
-    assert_eq!(words.last().unwrap(), "ended");
+fn command_level_600_client_uses_mqopen() {
+    let (events, _) = replay("base-fap12-tsh-level600.jsonl");
+    assert!(events.iter().any(|description| description.starts_with("open DEV.QUEUE.1 ")), "{events:?}");
+    assert_eq!(events.last().unwrap(), "ended");
 }
 
 #[test]
-fn options_are_the_ones_in_the_notes() {
-    let (words, _) = replay("base-fap12-tsh.jsonl");
-    let put =
-        |options: PutOptions| words.iter().any(|word| word.starts_with(&format!("put {} ", options.bits())));
+fn decodes_recorded_call_options() {
+    let (events, _) = replay("base-fap12-tsh.jsonl");
+    let put = |options: PutOptions| {
+        events.iter().any(|description| description.starts_with(&format!("put {} ", options.bits())))
+    };
     assert!(put(PutOptions::NO_SYNCPOINT) && put(PutOptions::SYNCPOINT));
     let get = |options: GetOptions| {
         let options = options | GetOptions::PROPERTIES_FORCE_MQRFH2;
-        words.iter().any(|word| word.starts_with(&format!("get {:x} ", options.bits())))
+        events.iter().any(|description| description.starts_with(&format!("get {:x} ", options.bits())))
     };
     assert!(get(GetOptions::NO_SYNCPOINT | GetOptions::BROWSE_FIRST));
     assert!(get(GetOptions::NO_SYNCPOINT | GetOptions::BROWSE_NEXT));
     assert!(get(GetOptions::NO_SYNCPOINT | GetOptions::WAIT));
     let open = OpenOptions::INQUIRE;
-    assert!(words.contains(&format!("open  {:x}", open.bits())));
+    assert!(events.contains(&format!("open  {:x}", open.bits())));
 }

@@ -27,18 +27,18 @@ struct Socket {
 }
 
 /// The header and body of a segment from the server.
-type Sent = (SegmentHeader, Body);
+type SentSegment = (SegmentHeader, Body);
 
 impl Socket {
     /// Creates a socket on which conversation 1 is connected.
     fn connected(terms: ChannelTerms) -> Self {
-        let mut socket = Self::identifying(terms);
+        let mut socket = Self::negotiated(terms);
         socket.connect(1);
         socket
     }
 
     /// Creates a socket that has completed negotiation, but not MQCONN.
-    fn identifying(terms: ChannelTerms) -> Self {
+    fn negotiated(terms: ChannelTerms) -> Self {
         let time = Instant::now();
         let mut socket = Self { time, server: ServerConnection::new(Arc::new(server_config()), time) };
         let first = InitialData {
@@ -57,10 +57,10 @@ impl Socket {
         socket.send(&segment_with(header, 0x31, &Body::InitialData(Box::new(first)))).unwrap();
         assert!(matches!(socket.server.poll_event(), Some(Event::ChannelRequested(_))));
         socket.server.channel_accepted(terms).unwrap();
-        let (header, Body::InitialData(answer)) = socket.sent() else { panic!() };
+        let (header, Body::InitialData(response)) = socket.next_segment() else { panic!() };
         assert_eq!((header.kind, header.control_flags_1.bits()), (SegmentKind::Tsh, 0x02));
-        socket.control(1, SegmentType::INITIAL_DATA, &Body::InitialData(answer)).unwrap();
-        let (header, _) = socket.sent();
+        socket.send_segment(1, SegmentType::INITIAL_DATA, &Body::InitialData(response)).unwrap();
+        let (header, _) = socket.next_segment();
         assert_eq!((header.kind, header.control_flags_1.bits()), (SegmentKind::Tshm, 0x00));
         socket
     }
@@ -69,7 +69,7 @@ impl Socket {
         self.server.handle_bytes(self.time, bytes)
     }
 
-    fn control(
+    fn send_segment(
         &mut self,
         conversation: u32,
         segment_type: SegmentType,
@@ -88,7 +88,7 @@ impl Socket {
         segment_type: SegmentType,
         call: Call,
     ) -> Result<(), ConnectionError> {
-        self.control(conversation, segment_type, &Body::Call(ApiHeader::default(), call))
+        self.send_segment(conversation, segment_type, &Body::Call(ApiHeader::default(), call))
     }
 
     fn call(&mut self, conversation: u32, segment_type: SegmentType, call: Call) {
@@ -96,7 +96,7 @@ impl Socket {
     }
 
     /// Returns the server's next event, which must be a call, with its conversation.
-    fn asked(&mut self) -> (u32, CallId, Request) {
+    fn expect_call(&mut self) -> (u32, CallId, Request) {
         match self.server.poll_event() {
             Some(Event::Call { conversation, call, request }) => (conversation, call, request),
             other => panic!("{other:?} instead of a call"),
@@ -108,7 +108,7 @@ impl Socket {
     }
 
     /// Returns the next segment that the server sent.
-    fn sent(&mut self) -> Sent {
+    fn next_segment(&mut self) -> SentSegment {
         let bytes = self.server.poll_output().expect("nothing was sent");
         let (header, length) = SegmentHeader::peek(&bytes, 1 << 20).unwrap().unwrap();
         assert_eq!(length, bytes.len());
@@ -116,8 +116,8 @@ impl Socket {
     }
 
     /// Returns the next segment, which must be a reply on `conversation`.
-    fn answer(&mut self, conversation: u32) -> (SegmentType, CompCode, Reason, Call) {
-        let (header, body) = self.sent();
+    fn expect_reply(&mut self, conversation: u32) -> (SegmentType, CompCode, Reason, Call) {
+        let (header, body) = self.next_segment();
         assert_eq!((header.kind, header.conversation_id), (SegmentKind::Tshm, conversation));
         let Body::Call(api, call) = body else { panic!("{body:?}") };
         (header.segment_type, api.comp_code, api.reason, call)
@@ -127,11 +127,11 @@ impl Socket {
         self.server.poll_output().is_none()
     }
 
-    fn action(&mut self, conversation: u32, action: SocketActionType) -> Result<(), ConnectionError> {
-        self.action_with(0x30, conversation, action)
+    fn send_action(&mut self, conversation: u32, action: SocketActionType) -> Result<(), ConnectionError> {
+        self.send_action_with_flags(0x30, conversation, action)
     }
 
-    fn action_with(
+    fn send_action_with_flags(
         &mut self,
         flags: u8,
         conversation: u32,
@@ -146,28 +146,28 @@ impl Socket {
     /// Sends MQCONN and replies to it.
     fn connect(&mut self, conversation: u32) {
         self.call(conversation, SegmentType::MQCONN, Call::Connect(Box::<ConnectBody>::default()));
-        let (asked, call, request) = self.asked();
-        assert!(asked == conversation && matches!(request, Request::Connect(_)), "{request:?}");
+        let (received, call, request) = self.expect_call();
+        assert!(received == conversation && matches!(request, Request::Connect(_)), "{request:?}");
         self.reply(call, connect_reply());
-        assert_eq!(self.answer(conversation).0, SegmentType::MQCONN_REPLY);
+        assert_eq!(self.expect_reply(conversation).0, SegmentType::MQCONN_REPLY);
     }
 
     fn start(&mut self, conversation: u32) {
-        self.action(conversation, SocketActionType::START).unwrap();
-        let (header, body) = self.sent();
+        self.send_action(conversation, SocketActionType::START).unwrap();
+        let (header, body) = self.next_segment();
         assert_eq!((header.kind, header.control_flags_1.bits()), (SegmentKind::Tshm, 0));
         assert_eq!((header.conversation_id, header.request_id), (conversation, 0));
-        let Body::SocketAction(answer) = body else { panic!("{body:?}") };
-        assert_eq!((answer.conversation_id, answer.action), (conversation, SocketActionType::STARTED));
+        let Body::SocketAction(response) = body else { panic!("{body:?}") };
+        assert_eq!((response.conversation_id, response.action), (conversation, SocketActionType::STARTED));
     }
 
     /// Sends MQCMIT and replies to it.
     fn commit(&mut self, conversation: u32) {
         self.call(conversation, SegmentType::MQCMIT, Call::Empty);
-        let (asked, call, request) = self.asked();
-        assert_eq!((asked, request), (conversation, Request::Commit));
+        let (received, call, request) = self.expect_call();
+        assert_eq!((received, request), (conversation, Request::Commit));
         self.reply(call, Reply::DONE);
-        assert_eq!(self.answer(conversation).0, SegmentType::MQCMIT_REPLY);
+        assert_eq!(self.expect_reply(conversation).0, SegmentType::MQCMIT_REPLY);
     }
 
     /// Starts a waiting get and leaves it pending.
@@ -175,12 +175,12 @@ impl Socket {
         let gmo = Mqgmo { options: GetOptions::WAIT, wait_interval: -1, ..Mqgmo::default() };
         let body = GetBody { md: Mqmd::default(), gmo, buffer_length: 100 };
         self.call(conversation, SegmentType::MQGET, Call::Get(Box::new(body)));
-        let (asked, call, request) = self.asked();
-        assert!(asked == conversation && matches!(request, Request::Get { .. }), "{request:?}");
+        let (received, call, request) = self.expect_call();
+        assert!(received == conversation && matches!(request, Request::Get { .. }), "{request:?}");
         call
     }
 
-    fn pass(&mut self, seconds: u64) {
+    fn advance_time(&mut self, seconds: u64) {
         self.time += Duration::from_secs(seconds);
     }
 }
@@ -191,7 +191,7 @@ fn async_put(options: PutOptions, length: usize) -> Call {
     Call::Put(Box::new(PutBody { md: Mqmd::default(), pmo, records: Bytes::new(), data }))
 }
 
-fn put_done() -> Reply {
+fn put_ok() -> Reply {
     let (md, pmo) = (Mqmd::default(), Mqpmo::default());
     Reply::Put { cc: CompCode::OK, reason: Reason::NONE, md, pmo }
 }
@@ -201,20 +201,20 @@ fn stat(kind: u32) -> Call {
 }
 
 #[test]
-fn a_get_that_waits_holds_up_its_own_conversation_only() {
+fn waiting_get_blocks_only_its_conversation() {
     let mut socket = Socket::connected(ChannelTerms::default());
-    let waits = socket.waiting_get(1);
+    let pending_get = socket.waiting_get(1);
     for conversation in [3, 5] {
         socket.start(conversation);
         socket.connect(conversation);
         socket.commit(conversation);
     }
-    let waits_too = socket.waiting_get(5);
+    let second_get = socket.waiting_get(5);
     socket.commit(3);
-    socket.reply(waits_too, Reply::failed(Reason::NO_MSG_AVAILABLE));
-    assert_eq!(socket.answer(5).2, Reason::NO_MSG_AVAILABLE);
-    socket.reply(waits, Reply::failed(Reason::GET_INHIBITED));
-    assert_eq!(socket.answer(1).2, Reason::GET_INHIBITED);
+    socket.reply(second_get, Reply::failed(Reason::NO_MSG_AVAILABLE));
+    assert_eq!(socket.expect_reply(5).2, Reason::NO_MSG_AVAILABLE);
+    socket.reply(pending_get, Reply::failed(Reason::GET_INHIBITED));
+    assert_eq!(socket.expect_reply(1).2, Reason::GET_INHIBITED);
     // A conversation still allows only one call at a time.
     socket.waiting_get(1);
     let error = socket.try_call(1, SegmentType::MQCMIT, Call::Empty).unwrap_err();
@@ -223,7 +223,7 @@ fn a_get_that_waits_holds_up_its_own_conversation_only() {
 }
 
 #[test]
-fn calls_of_several_segments_may_be_mixed() {
+fn split_calls_may_be_interleaved() {
     let mut socket = Socket::connected(ChannelTerms::default());
     socket.start(3);
     socket.connect(3);
@@ -253,54 +253,57 @@ fn calls_of_several_segments_may_be_mixed() {
         }
     }
     for conversation in [1, 3] {
-        let (asked, call, request) = socket.asked();
+        let (received, call, request) = socket.expect_call();
         let Request::Put { data, .. } = request else { panic!("{request:?}") };
-        assert_eq!((asked, data), (conversation, Bytes::from(vec![conversation as u8; 5000])));
-        socket.reply(call, put_done());
-        let (header, _) = socket.sent();
+        assert_eq!((received, data), (conversation, Bytes::from(vec![conversation as u8; 5000])));
+        socket.reply(call, put_ok());
+        let (header, _) = socket.next_segment();
         assert_eq!((header.conversation_id, header.request_id), (conversation, 9), "as it was asked");
     }
 }
 
 #[test]
-fn conversations_end_one_by_one() {
+fn conversations_end_independently() {
     let mut socket = Socket::connected(ChannelTerms::default());
     socket.start(3);
     socket.connect(3);
-    let waits = socket.waiting_get(3);
-    socket.action(3, SocketActionType::END).unwrap();
+    let pending_get = socket.waiting_get(3);
+    socket.send_action(3, SocketActionType::END).unwrap();
     assert_eq!(socket.server.poll_event(), Some(Event::ConversationEnded { conversation: 3 }));
     assert!(socket.is_silent(), "there is no answer");
-    socket.reply(waits, Reply::failed(Reason::NO_MSG_AVAILABLE));
+    socket.reply(pending_get, Reply::failed(Reason::NO_MSG_AVAILABLE));
     assert!(socket.is_silent(), "nobody waits for it any more");
     // The conversation id can be reused.
     socket.start(3);
     socket.connect(3);
-    assert!(socket.server.reply(socket.time, waits, Reply::DONE).is_err(), "that call is not of this one");
+    assert!(
+        socket.server.reply(socket.time, pending_get, Reply::DONE).is_err(),
+        "that call is not of this one"
+    );
 }
 
 #[test]
-fn the_last_one_says_that_it_closes_the_socket() {
+fn socket_closes_after_last_conversation() {
     let mut socket = Socket::connected(ChannelTerms::default());
     socket.call(1, SegmentType::MQDISC, Call::Empty);
-    let (_, call, request) = socket.asked();
+    let (_, call, request) = socket.expect_call();
     assert_eq!(request, Request::Disconnect);
     socket.reply(call, Reply::DONE);
-    assert_eq!(socket.answer(1).0, SegmentType::MQDISC_REPLY);
+    assert_eq!(socket.expect_reply(1).0, SegmentType::MQDISC_REPLY);
     assert!(socket.server.is_ended());
-    socket.action_with(0x38, 1, SocketActionType::END).unwrap();
+    socket.send_action_with_flags(0x38, 1, SocketActionType::END).unwrap();
     assert_eq!(socket.server.poll_event(), Some(Event::ConversationEnded { conversation: 1 }));
     assert_eq!(socket.server.poll_event(), Some(Event::Ended));
     assert!(socket.server.is_finished());
 
     // A client that does not announce the close has some time to start another conversation.
     let mut socket = Socket::connected(ChannelTerms::default());
-    socket.action(1, SocketActionType::END).unwrap();
+    socket.send_action(1, SocketActionType::END).unwrap();
     assert_eq!(socket.server.poll_event(), Some(Event::ConversationEnded { conversation: 1 }));
     assert_eq!(socket.server.poll_timeout(), Some(socket.time + server_config().handshake_timeout));
     socket.start(3);
     socket.connect(3);
-    socket.action(3, SocketActionType::END).unwrap();
+    socket.send_action(3, SocketActionType::END).unwrap();
     while socket.server.poll_event().is_some() {}
     socket.time = socket.server.poll_timeout().unwrap();
     socket.server.handle_timeout(socket.time).unwrap();
@@ -308,24 +311,24 @@ fn the_last_one_says_that_it_closes_the_socket() {
 }
 
 #[test]
-fn what_does_not_belong_to_a_conversation_ends_the_connection() {
-    let check = |wrong: fn(&mut Socket) -> Result<(), ConnectionError>, expected: PeerError| {
+fn invalid_conversation_use_closes_connection() {
+    let check = |violate: fn(&mut Socket) -> Result<(), ConnectionError>, expected: PeerError| {
         let mut socket = Socket::connected(ChannelTerms { conversations: 2, ..ChannelTerms::default() });
-        let error = wrong(&mut socket).unwrap_err();
+        let error = violate(&mut socket).unwrap_err();
         assert_eq!(error, ConnectionError::Peer(expected));
-        let (status, _) = socket.sent();
+        let (status, _) = socket.next_segment();
         assert_eq!((status.kind, status.segment_type), (SegmentKind::Tshc, SegmentType::STATUS));
         assert_eq!(status.control_flags_1.bits(), 0x0A);
         assert!(socket.server.is_finished());
     };
     check(|socket| socket.try_call(3, SegmentType::MQCMIT, Call::Empty), PeerError::Conversation(3));
-    check(|socket| socket.action(1, SocketActionType::START), PeerError::Conversation(1));
-    check(|socket| socket.action(3, SocketActionType::END), PeerError::Conversation(3));
+    check(|socket| socket.send_action(1, SocketActionType::START), PeerError::Conversation(1));
+    check(|socket| socket.send_action(3, SocketActionType::END), PeerError::Conversation(3));
     let other = SocketActionType(7);
-    check(|socket| socket.action(3, SocketActionType(7)), PeerError::SocketAction(other));
+    check(|socket| socket.send_action(3, SocketActionType(7)), PeerError::SocketAction(other));
     let too_many = |socket: &mut Socket| {
         socket.start(3);
-        socket.action(5, SocketActionType::START)
+        socket.send_action(5, SocketActionType::START)
     };
     check(too_many, PeerError::Conversation(5));
     let plain = |socket: &mut Socket| {
@@ -346,75 +349,75 @@ fn what_does_not_belong_to_a_conversation_ends_the_connection() {
 }
 
 #[test]
-fn heartbeats_concern_the_socket_as_a_whole() {
+fn heartbeats_apply_to_whole_socket() {
     let mut socket = Socket::connected(ChannelTerms { heartbeat_s: 20, ..ChannelTerms::default() });
     let header = SegmentHeader::new(SegmentKind::Tshc, SegmentType::HEARTBEAT);
     socket.send(&segment_with(header, 0x31, &Body::Status(None))).unwrap();
-    let (answer, _) = socket.sent();
-    assert_eq!((answer.kind, answer.segment_type), (SegmentKind::Tshc, SegmentType::HEARTBEAT));
-    assert_eq!(answer.control_flags_1.bits(), 0x30);
+    let (response, _) = socket.next_segment();
+    assert_eq!((response.kind, response.segment_type), (SegmentKind::Tshc, SegmentType::HEARTBEAT));
+    assert_eq!(response.control_flags_1.bits(), 0x30);
     // A socket without conversations also gets heartbeat responses.
     let mut alone = Socket::connected(ChannelTerms { heartbeat_s: 20, ..ChannelTerms::default() });
-    alone.action(1, SocketActionType::END).unwrap();
+    alone.send_action(1, SocketActionType::END).unwrap();
     alone.send(&segment_with(header, 0x31, &Body::Status(None))).unwrap();
-    assert_eq!(alone.sent().0.segment_type, SegmentType::HEARTBEAT);
+    assert_eq!(alone.next_segment().0.segment_type, SegmentType::HEARTBEAT);
     // The client's heartbeat is due after 20 seconds of silence, and the server's 5 seconds later.
     assert_eq!(socket.server.poll_timeout(), Some(socket.time + Duration::from_secs(25)));
-    socket.pass(25);
+    socket.advance_time(25);
     socket.server.handle_timeout(socket.time).unwrap();
-    let (asked, _) = socket.sent();
-    assert_eq!((asked.kind, asked.control_flags_1.bits()), (SegmentKind::Tshc, 0x01));
+    let (received, _) = socket.next_segment();
+    assert_eq!((received.kind, received.control_flags_1.bits()), (SegmentKind::Tshc, 0x01));
     // A response resets the timer.
-    socket.pass(1);
+    socket.advance_time(1);
     socket.send(&segment_with(header, 0x30, &Body::Status(None))).unwrap();
     assert!(socket.is_silent(), "an answer is not answered");
     assert_eq!(socket.server.poll_timeout(), Some(socket.time + Duration::from_secs(25)));
     // Without a response, the connection times out.
-    socket.pass(25);
+    socket.advance_time(25);
     socket.server.handle_timeout(socket.time).unwrap();
     assert_eq!(socket.server.poll_timeout(), Some(socket.time + Duration::from_secs(20)));
-    socket.pass(20);
+    socket.advance_time(20);
     assert!(matches!(socket.server.handle_timeout(socket.time), Err(ConnectionError::Silent(_))));
 }
 
 #[test]
-fn no_heartbeats_without_an_interval() {
+fn zero_interval_disables_heartbeats() {
     let socket = Socket::connected(ChannelTerms { heartbeat_s: 0, ..ChannelTerms::default() });
     assert_eq!(socket.server.poll_timeout(), None);
 }
 
 #[test]
-fn idle_conversations_are_ended_by_the_disconnect_interval() {
+fn disconnect_interval_ends_idle_conversations() {
     let terms = ChannelTerms { heartbeat_s: 0, idle_s: 10, ..ChannelTerms::default() };
     let mut socket = Socket::connected(terms);
     socket.start(3);
     socket.connect(3);
     // A conversation with a waiting get is not idle.
-    let waits = socket.waiting_get(3);
-    socket.pass(10);
+    let pending_get = socket.waiting_get(3);
+    socket.advance_time(10);
     socket.server.handle_timeout(socket.time).unwrap();
     assert_eq!(socket.server.poll_event(), Some(Event::ConversationEnded { conversation: 1 }));
     socket.call(1, SegmentType::MQCMIT, Call::Empty);
-    assert_eq!(socket.answer(1).2, Reason::CONNECTION_BROKEN);
+    assert_eq!(socket.expect_reply(1).2, Reason::CONNECTION_BROKEN);
     assert_eq!(socket.server.poll_timeout(), None);
-    socket.reply(waits, Reply::failed(Reason::NO_MSG_AVAILABLE));
+    socket.reply(pending_get, Reply::failed(Reason::NO_MSG_AVAILABLE));
     assert_eq!(socket.server.poll_timeout(), Some(socket.time + Duration::from_secs(10)));
-    socket.pass(10);
+    socket.advance_time(10);
     assert_eq!(socket.server.handle_timeout(socket.time), Err(ConnectionError::Idle));
-    assert!(socket.answer(3).0 == SegmentType::MQGET_REPLY && socket.is_silent(), "just closed");
+    assert!(socket.expect_reply(3).0 == SegmentType::MQGET_REPLY && socket.is_silent(), "just closed");
 }
 
 #[test]
-fn each_conversation_says_its_user_or_has_that_of_the_socket() {
-    let mut socket = Socket::identifying(ChannelTerms::default());
-    let uid = UserIdData { user_id: mq_wire::Chars::cut("APP"), ..UserIdData::default() };
-    socket.control(1, SegmentType::USERID, &Body::UserId(Box::new(uid))).unwrap();
+fn conversation_user_defaults_to_socket_user() {
+    let mut socket = Socket::negotiated(ChannelTerms::default());
+    let uid = UserIdData { user_id: mq_wire::Chars::truncated("APP"), ..UserIdData::default() };
+    socket.send_segment(1, SegmentType::USERID, &Body::UserId(Box::new(uid))).unwrap();
     let user = |socket: &mut Socket, conversation| {
         socket.call(conversation, SegmentType::MQCONN, Call::Connect(Box::default()));
-        let (_, call, request) = socket.asked();
+        let (_, call, request) = socket.expect_call();
         let Request::Connect(connect) = request else { panic!("{request:?}") };
         socket.reply(call, connect_reply());
-        socket.answer(conversation);
+        socket.expect_reply(conversation);
         connect.user
     };
     assert_eq!(user(&mut socket, 1), "APP");
@@ -422,25 +425,28 @@ fn each_conversation_says_its_user_or_has_that_of_the_socket() {
     assert_eq!(user(&mut socket, 3), "APP");
     socket.start(5);
     let caut = ConnAuth::new(Bytes::from_static(b"other"), Bytes::from_static(b"secret"), 14);
-    socket.control(5, SegmentType::CONAUTH_INFO, &Body::ConnAuth(caut)).unwrap();
-    let (consent, body) = socket.sent();
-    assert_eq!((consent.kind, consent.conversation_id, body), (SegmentKind::Tshm, 5, Body::Status(None)));
+    socket.send_segment(5, SegmentType::CONAUTH_INFO, &Body::ConnAuth(caut)).unwrap();
+    let (acknowledgement, body) = socket.next_segment();
+    assert_eq!(
+        (acknowledgement.kind, acknowledgement.conversation_id, body),
+        (SegmentKind::Tshm, 5, Body::Status(None))
+    );
     assert_eq!(user(&mut socket, 5), "other");
     socket.start(7);
     assert_eq!(user(&mut socket, 7), "APP");
 }
 
 #[test]
-fn puts_without_answers_are_counted() {
+fn mqstat_counts_async_puts() {
     let mut socket = Socket::connected(ChannelTerms::default());
     let od = Mqod { object_name: "DEV.QUEUE.1".parse().unwrap(), ..Mqod::default() };
     let open = OpenBody { od: od.clone(), options: OpenOptions::OUTPUT, ..OpenBody::default() };
     socket.call(1, SegmentType::MQOPEN, Call::Open(Box::new(open)));
-    let (_, call, _) = socket.asked();
+    let (_, call, _) = socket.expect_call();
     let (cc, reason, defaults) = (CompCode::OK, Reason::NONE, OpenDefaults::default());
     let resolved = Mqod { version: 4, resolved_q_name: od.object_name, ..od.clone() };
     socket.reply(call, Reply::Open { cc, reason, handle: 2, od: Box::new(resolved), defaults });
-    socket.answer(1);
+    socket.expect_reply(1);
 
     let put = |socket: &mut Socket, reply: Reply| {
         let header =
@@ -448,12 +454,12 @@ fn puts_without_answers_are_counted() {
         let api = ApiHeader { object_handle: 2, ..ApiHeader::default() };
         let body = Body::Call(api, async_put(PutOptions::NO_SYNCPOINT, 3));
         socket.send(&segment_with(header, 0x30, &body)).unwrap();
-        let (_, call, request) = socket.asked();
+        let (_, call, request) = socket.expect_call();
         assert!(matches!(request, Request::Put { handle: 2, .. }), "{request:?}");
         socket.reply(call, reply);
         assert!(socket.is_silent());
     };
-    put(&mut socket, put_done());
+    put(&mut socket, put_ok());
     let (cc, reason) = (CompCode::WARNING, Reason::PRIORITY_EXCEEDS_MAXIMUM);
     put(&mut socket, Reply::Put { cc, reason, md: Mqmd::default(), pmo: Mqpmo::default() });
     put(&mut socket, Reply::failed(Reason::Q_FULL));
@@ -462,7 +468,7 @@ fn puts_without_answers_are_counted() {
     let pmo = Mqpmo { options: PutOptions::ASYNC_RESPONSE, ..Mqpmo::default() };
     let put1 = Put1Body { put: PutBody { pmo, ..put1.put }, ..put1 };
     socket.call(1, SegmentType::MQPUT1, Call::Put1(Box::new(put1)));
-    let (_, call, _) = socket.asked();
+    let (_, call, _) = socket.expect_call();
     socket.reply(call, Reply::failed(Reason::UNKNOWN_OBJECT_NAME));
     assert!(socket.is_silent());
 
@@ -471,10 +477,10 @@ fn puts_without_answers_are_counted() {
         [(CompCode::FAILED, Reason::Q_FULL, (1, 1, 3)), (CompCode::OK, Reason::NONE, (0, 0, 0))]
     {
         socket.call(1, SegmentType::MQSTAT, stat(0));
-        let (_, call, request) = socket.asked();
+        let (_, call, request) = socket.expect_call();
         assert_eq!(request, Request::Stat { kind: 0 });
         socket.reply(call, Reply::DONE);
-        let (_, done, _, Call::Stat(body)) = socket.answer(1) else { panic!() };
+        let (_, done, _, Call::Stat(body)) = socket.expect_reply(1) else { panic!() };
         let sts = body.sts;
         assert_eq!((done, sts.comp_code, sts.reason), (CompCode::OK, cc, reason));
         assert_eq!((sts.put_success_count, sts.put_warning_count, sts.put_failure_count), counts);
@@ -485,123 +491,123 @@ fn puts_without_answers_are_counted() {
         );
     }
     socket.call(1, SegmentType::MQSTAT, stat(1));
-    assert_eq!(socket.answer(1).2, Reason(2430));
+    assert_eq!(socket.expect_reply(1).2, Reason(2430));
 }
 
 #[test]
-fn what_comes_behind_a_put_without_answer_waits_for_its_turn() {
+fn calls_after_async_puts_are_queued() {
     let mut socket = Socket::connected(ChannelTerms::default());
     let length = 30_000;
-    let together = UNANSWERED_BYTES_MAX / length;
+    let batch_size = UNANSWERED_BYTES_MAX / length;
     let rounds = 2 + HELD_BYTES_MAX / UNANSWERED_BYTES_MAX;
-    for _ in 0..rounds * together {
+    for _ in 0..rounds * batch_size {
         socket.call(1, SegmentType::MQPUT, async_put(PutOptions::NO_SYNCPOINT, length));
     }
     socket.call(1, SegmentType::MQCMIT, Call::Empty);
     assert!(!socket.server.wants_input(), "enough is held");
     for _ in 0..rounds {
-        let open: Vec<_> = (0..together).map(|_| socket.asked()).collect();
+        let open: Vec<_> = (0..batch_size).map(|_| socket.expect_call()).collect();
         for (_, call, request) in open {
             assert!(matches!(request, Request::Put { .. }), "{request:?}");
             assert_eq!(socket.server.poll_event(), None, "before all that are open are done");
-            socket.reply(call, put_done());
+            socket.reply(call, put_ok());
         }
     }
     assert!(socket.server.wants_input());
-    let (_, call, request) = socket.asked();
+    let (_, call, request) = socket.expect_call();
     assert_eq!(request, Request::Commit);
     assert!(socket.is_silent());
     socket.reply(call, Reply::DONE);
-    assert_eq!(socket.answer(1).0, SegmentType::MQCMIT_REPLY);
+    assert_eq!(socket.expect_reply(1).0, SegmentType::MQCMIT_REPLY);
 }
 
 #[test]
-fn the_first_failure_is_told_in_whatever_order_puts_are_done() {
+fn mqstat_reports_first_failure_in_call_order() {
     let mut socket = Socket::connected(ChannelTerms::default());
     for _ in 0..2 {
         socket.call(1, SegmentType::MQPUT, async_put(PutOptions::NO_SYNCPOINT, 3));
     }
     socket.call(1, SegmentType::MQSTAT, stat(0));
-    let [first, second] = [socket.asked().1, socket.asked().1];
+    let [first, second] = [socket.expect_call().1, socket.expect_call().1];
     socket.reply(second, Reply::failed(Reason::PUT_INHIBITED));
     socket.reply(first, Reply::failed(Reason::Q_FULL));
-    let (_, call, _) = socket.asked();
+    let (_, call, _) = socket.expect_call();
     socket.reply(call, Reply::DONE);
-    let (.., Call::Stat(body)) = socket.answer(1) else { panic!() };
+    let (.., Call::Stat(body)) = socket.expect_reply(1) else { panic!() };
     assert_eq!((body.sts.reason, body.sts.put_failure_count), (Reason::Q_FULL, 2));
 }
 
 #[test]
-fn a_unit_of_work_with_a_put_that_failed_cannot_be_committed() {
+fn failed_async_put_prevents_commit() {
     let failing_put = |socket: &mut Socket| {
         socket.call(1, SegmentType::MQPUT, async_put(PutOptions::SYNCPOINT, 3));
-        let (_, call, _) = socket.asked();
+        let (_, call, _) = socket.expect_call();
         socket.reply(call, Reply::failed(Reason::Q_FULL));
     };
     let mut socket = Socket::connected(ChannelTerms::default());
     failing_put(&mut socket);
     socket.call(1, SegmentType::MQCMIT, Call::Empty);
-    let (_, call, request) = socket.asked();
+    let (_, call, request) = socket.expect_call();
     assert_eq!(request, Request::Back);
     socket.reply(call, Reply::DONE);
-    let (answered, cc, reason, _) = socket.answer(1);
-    assert_eq!((answered, cc, reason), (SegmentType::MQCMIT_REPLY, CompCode::WARNING, Reason::BACKED_OUT));
+    let (reply_type, cc, reason, _) = socket.expect_reply(1);
+    assert_eq!((reply_type, cc, reason), (SegmentType::MQCMIT_REPLY, CompCode::WARNING, Reason::BACKED_OUT));
     socket.commit(1);
 
     // An explicit backout succeeds and clears the failure.
     failing_put(&mut socket);
     socket.call(1, SegmentType::MQBACK, Call::Empty);
-    let (_, call, request) = socket.asked();
+    let (_, call, request) = socket.expect_call();
     assert_eq!(request, Request::Back);
     socket.reply(call, Reply::DONE);
-    assert_eq!(socket.answer(1).2, Reason::NONE);
+    assert_eq!(socket.expect_reply(1).2, Reason::NONE);
     socket.commit(1);
 
     // MQDISC would commit, so a backout precedes it.
     failing_put(&mut socket);
     socket.call(1, SegmentType::MQDISC, Call::Empty);
     for expected in [Request::Back, Request::Disconnect] {
-        let (_, call, request) = socket.asked();
+        let (_, call, request) = socket.expect_call();
         assert_eq!(request, expected);
         assert!(socket.is_silent());
         socket.reply(call, Reply::DONE);
     }
-    let (answered, cc, reason, _) = socket.answer(1);
-    assert_eq!((answered, cc, reason), (SegmentType::MQDISC_REPLY, CompCode::WARNING, Reason::BACKED_OUT));
+    let (reply_type, cc, reason, _) = socket.expect_reply(1);
+    assert_eq!((reply_type, cc, reason), (SegmentType::MQDISC_REPLY, CompCode::WARNING, Reason::BACKED_OUT));
     assert!(socket.server.is_ended());
 
     // A failure outside a unit of work is reported only by MQSTAT.
     let mut socket = Socket::connected(ChannelTerms::default());
     socket.call(1, SegmentType::MQPUT, async_put(PutOptions::NO_SYNCPOINT, 3));
-    let (_, call, _) = socket.asked();
+    let (_, call, _) = socket.expect_call();
     socket.reply(call, Reply::failed(Reason::Q_FULL));
     socket.commit(1);
 }
 
 #[test]
-fn a_put_too_long_for_the_channel_is_counted_too() {
+fn oversized_async_put_counts_as_failure() {
     let mut socket = Socket::connected(ChannelTerms { max_msg_length: 100, ..ChannelTerms::default() });
     socket.call(1, SegmentType::MQPUT, async_put(PutOptions::NO_SYNCPOINT, 101));
     assert!(socket.is_silent());
     socket.call(1, SegmentType::MQSTAT, stat(0));
-    let (_, call, _) = socket.asked();
+    let (_, call, _) = socket.expect_call();
     socket.reply(call, Reply::DONE);
-    let (_, _, _, Call::Stat(body)) = socket.answer(1) else { panic!() };
+    let (_, _, _, Call::Stat(body)) = socket.expect_reply(1) else { panic!() };
     assert_eq!((body.sts.put_failure_count, body.sts.reason), (1, Reason::MSG_TOO_BIG_FOR_CHANNEL));
 }
 
 #[test]
-fn ids_are_reserved_with_room_for_the_client_to_count() {
+fn reserved_id_count_fits_client_counter() {
     let mut socket = Socket::connected(ChannelTerms::default());
-    for (wanted, expected) in [(0xFF_FFFF, 0x7FFF), (5, 5), (0, 1)] {
+    for (requested, expected) in [(0xFF_FFFF, 0x7FFF), (5, 5), (0, 1)] {
         let header = SpiHeader { verb: SpiVerb::RESERVE, version: 1, max_reply_size: 44 };
-        let call = SpiCall::Reserve(SpiReserve::Request { id_length: 24, wanted });
+        let call = SpiCall::Reserve(SpiReserve::Request { id_length: 24, wanted: requested });
         socket.call(1, SegmentType::SPI, Call::Spi(Box::new(SpiBody { header, call })));
-        let (_, call, request) = socket.asked();
+        let (_, call, request) = socket.expect_call();
         assert_eq!(request, Request::Reserve);
         let base = MsgId(*b"AMQ QM1         123456\0\0");
         socket.reply(call, Reply::Reserved { base });
-        let (_, _, reason, Call::Spi(body)) = socket.answer(1) else { panic!() };
+        let (_, _, reason, Call::Spi(body)) = socket.expect_reply(1) else { panic!() };
         assert_eq!(reason, Reason::NONE);
         let reserved = SpiReserve::Reply { granted: expected, counter_offset: 23, base };
         assert_eq!(body.call, SpiCall::Reserve(reserved));
@@ -609,43 +615,43 @@ fn ids_are_reserved_with_room_for_the_client_to_count() {
 }
 
 #[test]
-fn xa_is_answered_and_refused() {
+fn xa_calls_get_error_replies() {
     let mut socket = Socket::connected(ChannelTerms::default());
     for code in 0xA1..=0xAA_u8 {
         let fields: [u8; 20] = [0, 0, 0, 48, 0, 0, 0, 0, 0, 0, 0, 4, 7, 0, 0, 0, 3, b'Q', b'M', b'1'];
         let body = Body::Opaque(Bytes::copy_from_slice(&fields));
-        socket.control(1, SegmentType(code), &body).unwrap();
-        let (header, Body::Opaque(answer)) = socket.sent() else { panic!() };
+        socket.send_segment(1, SegmentType(code), &body).unwrap();
+        let (header, Body::Opaque(response)) = socket.next_segment() else { panic!() };
         assert_eq!(header.segment_type, SegmentType(code + 0x10));
-        let value = i32::from_le_bytes(answer[4..8].try_into().unwrap());
+        let value = i32::from_le_bytes(response[4..8].try_into().unwrap());
         assert_eq!(value, if code == 0xA3 { -3 } else { -6 }, "{code:x}");
-        assert_eq!(answer[8..16], fields[8..16], "flags and resource manager");
-        assert_eq!(answer.len(), if code == 0xA9 { 20 } else { 16 });
-        assert_eq!(answer[..4], (28 + answer.len() as u32).to_be_bytes());
+        assert_eq!(response[8..16], fields[8..16], "flags and resource manager");
+        assert_eq!(response.len(), if code == 0xA9 { 20 } else { 16 });
+        assert_eq!(response[..4], (28 + response.len() as u32).to_be_bytes());
     }
     socket.commit(1);
 }
 
 #[test]
-fn calls_that_nobody_serves_are_answered() {
+fn unsupported_calls_get_error_replies() {
     let mut socket = Socket::connected(ChannelTerms::default());
     for segment_type in [SegmentType::MQSUB, SegmentType::MQSUBRQ] {
         socket.call(1, segment_type, Call::Opaque(Bytes::from_static(&[0; 400])));
-        let (answered, cc, reason, _) = socket.answer(1);
-        assert_eq!(Some(answered), segment_type.reply());
+        let (reply_type, cc, reason, _) = socket.expect_reply(1);
+        assert_eq!(Some(reply_type), segment_type.reply());
         assert_eq!((cc, reason), (CompCode::FAILED, Reason::FUNCTION_NOT_SUPPORTED));
     }
     for verb in [SpiVerb::PUT, SpiVerb::GET, SpiVerb::SUBSCRIBE, SpiVerb::NOTIFY, SpiVerb(99)] {
         let header = SpiHeader { verb, version: 1, max_reply_size: 0 };
         let call = SpiCall::Opaque(Bytes::new());
         socket.call(1, SegmentType::SPI, Call::Spi(Box::new(SpiBody { header, call })));
-        assert_eq!(socket.answer(1).2, Reason::FUNCTION_NOT_SUPPORTED, "{verb}");
+        assert_eq!(socket.expect_reply(1).2, Reason::FUNCTION_NOT_SUPPORTED, "{verb}");
     }
     socket.commit(1);
 }
 
 #[test]
-fn padding_is_no_data() {
+fn padding_is_excluded_from_message_data() {
     let mut socket = Socket::connected(ChannelTerms::default());
     let header =
         SegmentHeader { conversation_id: 1, ..SegmentHeader::new(SegmentKind::Tshm, SegmentType::MQPUT) };
@@ -655,28 +661,28 @@ fn padding_is_no_data() {
     let length = (segment.len() as u32).to_be_bytes();
     segment[4..8].copy_from_slice(&length);
     socket.send(&segment).unwrap();
-    let (_, _, Request::Put { data, .. }) = socket.asked() else { panic!() };
+    let (_, _, Request::Put { data, .. }) = socket.expect_call() else { panic!() };
     assert_eq!(&data[..], b"abc");
 }
 
 #[test]
-fn a_queue_manager_that_stops_tells_the_gets_that_wait() {
+fn shutdown_fails_waiting_gets() {
     let mut socket = Socket::connected(ChannelTerms::default());
     socket.waiting_get(1);
     socket.start(3);
     socket.connect(3);
     socket.call(3, SegmentType::MQCMIT, Call::Empty);
     socket.server.terminate();
-    assert_eq!(socket.answer(1).2, Reason::Q_MGR_STOPPING);
+    assert_eq!(socket.expect_reply(1).2, Reason::Q_MGR_STOPPING);
     // The commit's outcome is unknown, so it gets no reply and the client sees a broken connection.
-    let (status, body) = socket.sent();
+    let (status, body) = socket.next_segment();
     assert_eq!((status.kind, status.segment_type), (SegmentKind::Tshc, SegmentType::STATUS));
     assert!(matches!(body, Body::Status(Some(_))));
     assert!(socket.server.is_finished());
 }
 
 #[test]
-fn a_socket_that_is_lost_ends_all_of_it() {
+fn lost_socket_ends_all_conversations() {
     let mut socket = Socket::connected(ChannelTerms::default());
     socket.start(3);
     socket.connect(3);

@@ -1,10 +1,10 @@
 //! Tests of calls and replies that are longer than a segment.
 
 use bytes::Bytes;
-use mq_channel::{ChannelTerms, ClientEvent, ConnectionError, OwnerError, PeerError, Reply, Request};
+use mq_channel::{ChannelTerms, ClientEvent, ConnectionError, PeerError, Reply, Request, UsageError};
 use mq_wire::{CompCode, ControlFlags1, Mqgmo, Mqmd, Mqpmo, Reason, SegmentType};
 
-use crate::pair::{Pair, Seen, client_config, server_config};
+use crate::pair::{Pair, SegmentInfo, client_config, server_config};
 
 fn data(length: usize) -> Bytes {
     (0..length).map(|i| (i % 251) as u8).collect()
@@ -20,7 +20,7 @@ fn put_reply() -> Reply {
 
 /// Asserts that FIRST and LAST mark the first and last segments, and that every segment except the last has
 /// exactly the negotiated size.
-fn assert_split(seen: &[Seen], segment_type: SegmentType, segment_bytes: usize) {
+fn assert_split(seen: &[SegmentInfo], segment_type: SegmentType, segment_bytes: usize) {
     let call: Vec<_> = seen.iter().filter(|(header, _)| header.segment_type == segment_type).collect();
     for (index, (header, length)) in call.iter().enumerate() {
         let (is_first, is_last) = (index == 0, index == call.len() - 1);
@@ -33,57 +33,65 @@ fn assert_split(seen: &[Seen], segment_type: SegmentType, segment_bytes: usize) 
 }
 
 #[test]
-fn messages_of_every_length_around_the_segment() {
+fn splits_messages_at_segment_boundaries() {
     // The structures before the data take 16 + 324 + 128 + 4 bytes in a put, and 16 + 324 + 72 + 4 in a get
     // reply.
     for segment_bytes in [2048_u32, 4096, 32_748] {
-        let room = segment_bytes as usize - 28;
-        for length in
-            [0, 1, room - 473, room - 472, room - 471, room - 416, 2 * room - 472, 2 * room - 471, 100_000]
-        {
+        let body_size = segment_bytes as usize - 28;
+        for length in [
+            0,
+            1,
+            body_size - 473,
+            body_size - 472,
+            body_size - 471,
+            body_size - 416,
+            2 * body_size - 472,
+            2 * body_size - 471,
+            100_000,
+        ] {
             let mut server = server_config();
             server.max_transmission = segment_bytes;
-            let mut pair = Pair::with(server, client_config()).connect(ChannelTerms::default());
-            let (seen, told) = pair.round(put(data(length)), put_reply());
-            assert_eq!((seen, told), (put(data(length)), put_reply()), "{length} in {segment_bytes}");
-            assert_split(&pair.up, SegmentType::MQPUT, segment_bytes as usize);
-            round_get(&mut pair, length);
-            assert_split(&pair.down, SegmentType::MQGET_REPLY, segment_bytes as usize);
+            let mut pair = Pair::with_configs(server, client_config()).connect(ChannelTerms::default());
+            let (seen, reply) = pair.round_trip(put(data(length)), put_reply());
+            assert_eq!((seen, reply), (put(data(length)), put_reply()), "{length} in {segment_bytes}");
+            assert_split(&pair.to_server, SegmentType::MQPUT, segment_bytes as usize);
+            get_round_trip(&mut pair, length);
+            assert_split(&pair.to_client, SegmentType::MQGET_REPLY, segment_bytes as usize);
         }
     }
 }
 
 #[test]
-fn four_mebibytes_in_pieces_of_any_size() {
-    for chop in [0, 1000, 65_536] {
-        let mut pair = Pair { chop, ..Pair::new() }.connect(ChannelTerms::default());
+fn large_message_survives_any_read_size() {
+    for chunk_size in [0, 1000, 65_536] {
+        let mut pair = Pair { chunk_size, ..Pair::new() }.connect(ChannelTerms::default());
         let length = 4 * 1024 * 1024;
-        let (seen, _) = pair.round(put(data(length)), put_reply());
+        let (seen, _) = pair.round_trip(put(data(length)), put_reply());
         assert_eq!(seen, put(data(length)));
-        round_get(&mut pair, length);
+        get_round_trip(&mut pair, length);
     }
 }
 
-fn round_get(pair: &mut Pair, length: usize) {
+fn get_round_trip(pair: &mut Pair, length: usize) {
     let (md, gmo) = (Mqmd::default(), Mqgmo::default());
     let request =
         Request::Get { handle: 2, md: md.clone(), gmo: gmo.clone(), buffer_length: 4 * 1024 * 1024 };
     let (cc, reason) = (CompCode::OK, Reason::NONE);
     let reply = Reply::Get { cc, reason, md, gmo, total_length: length as u32, data: data(length) };
-    assert_eq!(pair.round(request.clone(), reply.clone()), (request, reply));
+    assert_eq!(pair.round_trip(request.clone(), reply.clone()), (request, reply));
 }
 
 #[test]
-fn a_message_longer_than_the_channel_is_refused_by_the_client_itself() {
+fn client_rejects_oversized_message() {
     let terms = ChannelTerms { max_msg_length: 1000, heartbeat_s: 0, ..ChannelTerms::default() };
     let mut pair = Pair::new().connect(terms);
     let error = pair.client.call(pair.time, put(data(1001))).unwrap_err();
-    assert_eq!(error, OwnerError::MessageLength { length: 1001, max: 1000 });
-    pair.round(put(data(1000)), put_reply());
+    assert_eq!(error, UsageError::MessageLength { length: 1001, max: 1000 });
+    pair.round_trip(put(data(1000)), put_reply());
 }
 
 #[test]
-fn a_partly_received_put_announces_its_length_and_can_be_refused() {
+fn partial_put_can_be_measured_and_refused() {
     let (md, pmo) = (Mqmd::default(), Mqpmo::default());
     for request in [put(data(500_000)), Request::Put1 { od: Box::default(), md, pmo, data: data(500_000) }] {
         let mut pair = Pair::connected();
@@ -98,12 +106,12 @@ fn a_partly_received_put_announces_its_length_and_can_be_refused() {
         pair.client.handle_bytes(pair.time, &pair.server.poll_output().unwrap()).unwrap();
         let Some(ClientEvent::Reply { reply, .. }) = pair.client.poll_event() else { panic!("no reply") };
         assert_eq!(reply, Reply::failed(Reason::STORAGE_NOT_AVAILABLE));
-        pair.round(put(data(1000)), put_reply());
+        pair.round_trip(put(data(1000)), put_reply());
     }
 }
 
 #[test]
-fn a_message_longer_than_the_channel_is_refused_by_the_server_too() {
+fn server_rejects_oversized_message() {
     for length in [1001, 9000, 1_000_000] {
         let mut pair = Pair::connected();
         // Send from a client that has not negotiated the 1000-byte limit to a server that has.
@@ -133,7 +141,7 @@ fn a_message_longer_than_the_channel_is_refused_by_the_server_too() {
 }
 
 #[test]
-fn what_is_no_put_and_too_long_ends_the_connection() {
+fn oversized_non_put_call_closes_connection() {
     let mut pair = Pair::connected();
     let terms = ChannelTerms { max_msg_length: 1000, heartbeat_s: 0, ..ChannelTerms::default() };
     let mut small = Pair::new().connect(terms);

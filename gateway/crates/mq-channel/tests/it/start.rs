@@ -15,7 +15,7 @@ use mq_wire::{
 use crate::pair::{Pair, client_config, connect_reply, segment, segment_with, server_config};
 
 #[test]
-fn a_channel_starts_in_two_rounds() {
+fn negotiation_takes_two_rounds() {
     let mut pair = Pair::new();
     pair.drive();
     let Some(Event::ChannelRequested(request)) = pair.server.poll_event() else { panic!() };
@@ -25,13 +25,16 @@ fn a_channel_starts_in_two_rounds() {
         .channel_accepted(ChannelTerms { max_msg_length: 1000, heartbeat_s: 300, ..ChannelTerms::default() })
         .unwrap();
     pair.drive();
-    let flags: Vec<_> =
-        pair.down.iter().map(|(header, _)| (header.segment_type, header.control_flags_1.bits())).collect();
+    let flags: Vec<_> = pair
+        .to_client
+        .iter()
+        .map(|(header, _)| (header.segment_type, header.control_flags_1.bits()))
+        .collect();
     assert_eq!(flags, [(SegmentType::INITIAL_DATA, 0x02), (SegmentType::INITIAL_DATA, 0x00)]);
-    let types: Vec<_> = pair.up.iter().map(|(header, _)| header.segment_type).collect();
+    let types: Vec<_> = pair.to_server.iter().map(|(header, _)| header.segment_type).collect();
     let (id, uid, conn) = (SegmentType::INITIAL_DATA, SegmentType::USERID, SegmentType::MQCONN);
     assert_eq!(types, [id, id, uid, conn], "no answer is awaited after USERID");
-    let (call, request) = pair.called();
+    let (call, request) = pair.expect_call();
     let Request::Connect(connect) = request else { panic!() };
     assert_eq!((connect.user.as_str(), &connect.password), ("app", &None));
     assert_eq!(connect.appl_name.to_string(), "demo.Main");
@@ -47,16 +50,16 @@ fn a_channel_starts_in_two_rounds() {
 }
 
 #[test]
-fn a_password_is_answered_by_a_bare_status_and_judged_in_reply_to_mqconn() {
+fn mqconn_reply_reports_password_failure() {
     let client = ClientConfig { password: Some(Password::new("passw0rd")), ..client_config() };
-    let mut pair = Pair::with(server_config(), client);
+    let mut pair = Pair::with_configs(server_config(), client);
     pair.drive();
     pair.server.poll_event();
     pair.server.channel_accepted(ChannelTerms::default()).unwrap();
     pair.drive();
-    let (status, length) = pair.down.last().unwrap();
+    let (status, length) = pair.to_client.last().unwrap();
     assert_eq!((status.segment_type, status.control_flags_1.bits(), *length), (SegmentType::STATUS, 0, 28));
-    let (call, request) = pair.called();
+    let (call, request) = pair.expect_call();
     let Request::Connect(connect) = request else { panic!() };
     assert_eq!(connect.user, "app");
     assert_eq!(connect.password.as_ref().unwrap().as_bytes(), b"passw0rd");
@@ -70,7 +73,7 @@ fn a_password_is_answered_by_a_bare_status_and_judged_in_reply_to_mqconn() {
 }
 
 #[test]
-fn an_unknown_channel_is_refused_with_its_status() {
+fn channel_refusal_maps_status_to_reason() {
     let check = |code: StatusCode, reason: Reason| {
         let mut pair = Pair::new();
         pair.drive();
@@ -78,7 +81,7 @@ fn an_unknown_channel_is_refused_with_its_status() {
         pair.server.channel_refused(code).unwrap();
         let error = pair.try_drive().unwrap_err();
         assert_eq!((error.reason(), error), (reason, ConnectionError::Refused(code)));
-        let (status, length) = pair.down.last().unwrap();
+        let (status, length) = pair.to_client.last().unwrap();
         assert_eq!((status.control_flags_1.bits(), *length), (0x0A, 36));
         assert!(pair.server.is_finished());
     };
@@ -90,45 +93,45 @@ fn an_unknown_channel_is_refused_with_its_status() {
 }
 
 #[test]
-fn an_unknown_queue_manager_is_a_reason() {
+fn unknown_queue_manager_fails_mqconn() {
     let mut pair = Pair::new();
     pair.drive();
     pair.server.poll_event();
     pair.server.channel_accepted(ChannelTerms::default()).unwrap();
     pair.drive();
-    let (call, _) = pair.called();
+    let (call, _) = pair.expect_call();
     pair.reply(call, Reply::failed(Reason::Q_MGR_NAME_ERROR));
     pair.drive();
     assert_eq!(pair.client.poll_event(), Some(ClientEvent::Refused(Reason::Q_MGR_NAME_ERROR)));
 }
 
 #[test]
-fn both_ends_speak_the_byte_order_of_the_queue_manager() {
+fn both_ends_use_server_byte_order() {
     for (order, encoding) in [(ByteOrder::Big, Encoding::BIG), (ByteOrder::Little, Encoding::LITTLE)] {
         let coding = Coding { order, ccsid: Ccsid(437) };
-        let mut pair = Pair::with(ServerConfig { coding, ..server_config() }, client_config())
+        let mut pair = Pair::with_configs(ServerConfig { coding, ..server_config() }, client_config())
             .connect(ChannelTerms::default());
-        let (_, reply) = pair.round(Request::Commit, Reply::DONE);
+        let (_, reply) = pair.round_trip(Request::Commit, Reply::DONE);
         assert_eq!(reply, Reply::DONE);
-        for (header, _) in pair.down.iter().chain(&pair.up[1..]) {
+        for (header, _) in pair.to_client.iter().chain(&pair.to_server[1..]) {
             assert_eq!((header.order, header.encoding, header.ccsid), (order, encoding, 437));
         }
     }
 }
 
 #[test]
-fn every_cut_of_the_stream_gives_the_same_conversation() {
-    for chop in [1, 2, 3, 7, 28, 29, 100] {
-        let mut pair = Pair { chop, ..Pair::new() }.connect(ChannelTerms::default());
-        assert_eq!(pair.round(Request::Back, Reply::DONE), (Request::Back, Reply::DONE), "{chop}");
+fn read_size_does_not_affect_conversation() {
+    for chunk_size in [1, 2, 3, 7, 28, 29, 100] {
+        let mut pair = Pair { chunk_size, ..Pair::new() }.connect(ChannelTerms::default());
+        assert_eq!(pair.round_trip(Request::Back, Reply::DONE), (Request::Back, Reply::DONE), "{chunk_size}");
     }
 }
 
 #[test]
-fn mqdisc_and_a_status_end_it() {
+fn mqdisc_and_status_close_connection() {
     let mut pair = Pair::connected();
-    assert_eq!(pair.round(Request::Disconnect, Reply::DONE), (Request::Disconnect, Reply::DONE));
-    let (status, length) = pair.up.last().unwrap();
+    assert_eq!(pair.round_trip(Request::Disconnect, Reply::DONE), (Request::Disconnect, Reply::DONE));
+    let (status, length) = pair.to_server.last().unwrap();
     assert_eq!(
         (status.segment_type, status.control_flags_1.bits(), *length),
         (SegmentType::STATUS, 0x38, 28)
@@ -141,11 +144,11 @@ fn mqdisc_and_a_status_end_it() {
 }
 
 #[test]
-fn a_socket_closed_after_mqdisc_is_an_end_and_before_it_a_break() {
+fn eof_is_normal_only_after_mqdisc() {
     let mut pair = Pair::connected();
     let sent = pair.client.call(pair.time, Request::Disconnect).unwrap();
     pair.drive();
-    let (call, _) = pair.called();
+    let (call, _) = pair.expect_call();
     pair.reply(call, Reply::DONE);
     assert_eq!(pair.server.handle_end_of_stream(), Ok(()));
     assert_eq!(pair.server.poll_event(), Some(Event::Ended));
@@ -159,7 +162,7 @@ fn a_socket_closed_after_mqdisc_is_an_end_and_before_it_a_break() {
 }
 
 #[test]
-fn a_queue_manager_that_ends_breaks_the_connection() {
+fn shutdown_breaks_connection() {
     let mut pair = Pair::connected();
     pair.server.terminate();
     let error = pair.try_drive().unwrap_err();
@@ -168,7 +171,7 @@ fn a_queue_manager_that_ends_breaks_the_connection() {
 }
 
 #[test]
-fn a_get_that_waits_when_the_queue_manager_ends_is_told() {
+fn shutdown_fails_waiting_get() {
     let mut pair = Pair::connected();
     let gmo = Mqgmo { options: GetOptions::WAIT, wait_interval: -1, ..Mqgmo::default() };
     let request = Request::Get { handle: 2, md: Mqmd::default(), gmo, buffer_length: 10 };
@@ -183,16 +186,19 @@ fn a_get_that_waits_when_the_queue_manager_ends_is_told() {
 
 /// Sends hand-built proposals to a server on an unshared channel, and returns its responses.
 fn negotiate(proposals: &[InitialData]) -> Result<Vec<InitialData>, ConnectionError> {
-    negotiate_on(ChannelTerms { conversations: 0, ..ChannelTerms::default() }, proposals)
+    negotiate_with_terms(ChannelTerms { conversations: 0, ..ChannelTerms::default() }, proposals)
 }
 
-fn negotiate_on(terms: ChannelTerms, proposals: &[InitialData]) -> Result<Vec<InitialData>, ConnectionError> {
+fn negotiate_with_terms(
+    terms: ChannelTerms,
+    proposals: &[InitialData],
+) -> Result<Vec<InitialData>, ConnectionError> {
     let now = Instant::now();
     let mut server = ServerConnection::new(Arc::new(server_config()), now);
-    let mut answers: Vec<InitialData> = Vec::new();
+    let mut responses: Vec<InitialData> = Vec::new();
     for proposal in proposals {
         let body = Body::InitialData(Box::new(proposal.clone()));
-        let shared = answers.last().is_some_and(|answer| answer.conv_per_socket != 0);
+        let shared = responses.last().is_some_and(|response| response.conv_per_socket != 0);
         let kind = if shared && proposal.conv_per_socket != 0 { SegmentKind::Tshm } else { SegmentKind::Tsh };
         let header = SegmentHeader {
             conversation_id: if kind == SegmentKind::Tshm { 1 } else { 0 },
@@ -203,17 +209,20 @@ fn negotiate_on(terms: ChannelTerms, proposals: &[InitialData]) -> Result<Vec<In
             server.channel_accepted(terms).unwrap();
         }
         let bytes = server.poll_output().unwrap();
-        let (answered, _) = SegmentHeader::peek(&bytes, 40_000).unwrap().unwrap();
-        assert_eq!((answered.kind, answered.conversation_id), (header.kind, header.conversation_id));
-        let body = bytes.slice(answered.length()..);
-        let Body::InitialData(answer) = Body::decode(&answered, &body, 0).unwrap() else { panic!() };
-        answers.push(*answer);
+        let (response_header, _) = SegmentHeader::peek(&bytes, 40_000).unwrap().unwrap();
+        assert_eq!(
+            (response_header.kind, response_header.conversation_id),
+            (header.kind, header.conversation_id)
+        );
+        let body = bytes.slice(response_header.length()..);
+        let Body::InitialData(response) = Body::decode(&response_header, &body, 0).unwrap() else { panic!() };
+        responses.push(*response);
     }
-    Ok(answers)
+    Ok(responses)
 }
 
 /// Returns the first proposal of IBM's Java client.
-fn java() -> InitialData {
+fn java_proposal() -> InitialData {
     InitialData {
         fap_level: 17,
         cap_flags_1: CapFlags1::from_bits_retain(0x26),
@@ -229,8 +238,8 @@ fn java() -> InitialData {
 }
 
 #[test]
-fn what_differs_is_changed_and_flagged() {
-    let first = &negotiate(&[java()]).unwrap()[0];
+fn server_adjusts_and_flags_unacceptable_values() {
+    let first = &negotiate(&[java_proposal()]).unwrap()[0];
     assert_eq!((first.fap_level, first.max_msg_size, first.heartbeat_interval), (12, 4_194_304, 300));
     assert_eq!((first.conv_per_socket, first.length), (0, 240));
     assert_eq!(
@@ -247,11 +256,11 @@ fn what_differs_is_changed_and_flagged() {
 }
 
 #[test]
-fn sharing_is_agreed_with_all_that_belongs_to_it() {
+fn negotiates_sharing_and_related_options() {
     let algorithms = [1, 0, 0xFFFF, 0xFFFF, 0xFFFF, 0xFFFF, 0xFFFF, 0xFFFF, 0xFFFF, 0xFFFF];
-    let java = InitialData { password_algorithms: algorithms, random: [7; 12], ..java() };
+    let java = InitialData { password_algorithms: algorithms, random: [7; 12], ..java_proposal() };
     let terms = ChannelTerms { conversations: 3, ..ChannelTerms::default() };
-    let first = negotiate_on(terms, std::slice::from_ref(&java)).unwrap().remove(0);
+    let first = negotiate_with_terms(terms, std::slice::from_ref(&java)).unwrap().remove(0);
     assert_eq!((first.fap_level, first.conv_per_socket), (14, 3));
     assert_eq!((first.cap_flags_3.bits(), first.ecap_flags_3.bits()), (0x08, 0));
     assert_eq!(
@@ -261,29 +270,29 @@ fn sharing_is_agreed_with_all_that_belongs_to_it() {
     );
     // The response has the client's algorithms and the server's random bytes.
     assert_eq!((first.password_algorithms, first.random), (algorithms, [0; 12]));
-    let again = |change: fn(&mut InitialData)| {
+    let second_round = |change: fn(&mut InitialData)| {
         let mut second = first.clone();
         change(&mut second);
-        negotiate_on(terms, &[java.clone(), second]).map(|answers| answers[1].clone())
+        negotiate_with_terms(terms, &[java.clone(), second]).map(|responses| responses[1].clone())
     };
-    let answer = again(|_| {}).unwrap();
-    assert_eq!((answer.fap_level, answer.conv_per_socket, answer.err_flags_1.bits()), (14, 3, 0));
+    let response = second_round(|_| {}).unwrap();
+    assert_eq!((response.fap_level, response.conv_per_socket, response.err_flags_1.bits()), (14, 3, 0));
     // A client may still choose lower values, or no sharing at all.
-    let alone = again(|id| (id.conv_per_socket, id.fap_level) = (0, 12)).unwrap();
+    let alone = second_round(|id| (id.conv_per_socket, id.fap_level) = (0, 12)).unwrap();
     assert_eq!((alone.conv_per_socket, alone.cap_flags_3.bits()), (0, 0));
-    assert_eq!(again(|id| id.conv_per_socket = 1).unwrap().conv_per_socket, 1);
-    assert!(again(|id| id.conv_per_socket = 4).is_err());
-    assert!(again(|id| id.fap_level = 15).is_err());
+    assert_eq!(second_round(|id| id.conv_per_socket = 1).unwrap().conv_per_socket, 1);
+    assert!(second_round(|id| id.conv_per_socket = 4).is_err());
+    assert!(second_round(|id| id.fap_level = 15).is_err());
     // These values would make the client use REQUEST_MSGS.
-    assert!(again(|id| id.fap_level = 12).is_err());
-    assert!(again(|id| id.cap_flags_3 = CapFlags3::GEN_CONNTAG_CAP).is_err());
+    assert!(second_round(|id| id.fap_level = 12).is_err());
+    assert!(second_round(|id| id.cap_flags_3 = CapFlags3::GEN_CONNTAG_CAP).is_err());
 }
 
 #[test]
-fn the_shortest_initial_data_are_read_and_low_levels_refused() {
-    let short = InitialData { length: 44, fap_level: 4, ..java() };
+fn accepts_short_proposal_but_not_low_level() {
+    let short = InitialData { length: 44, fap_level: 4, ..java_proposal() };
     assert_eq!(negotiate(&[short]).unwrap()[0].length, 44);
-    let old = InitialData { length: 44, fap_level: 1, ..java() };
+    let old = InitialData { length: 44, fap_level: 1, ..java_proposal() };
     assert!(matches!(
         negotiate(&[old]),
         Err(ConnectionError::Negotiation { what: "FAP level", ours: 4, theirs: 1 })
@@ -291,45 +300,45 @@ fn the_shortest_initial_data_are_read_and_low_levels_refused() {
 }
 
 #[test]
-fn a_second_proposal_that_takes_nothing_over_is_refused() {
-    let again = |change: fn(&mut InitialData)| {
-        let mut second = negotiate(&[java()]).unwrap()[0].clone();
+fn rejects_second_proposal_exceeding_offer() {
+    let second_round = |change: fn(&mut InitialData)| {
+        let mut second = negotiate(&[java_proposal()]).unwrap()[0].clone();
         change(&mut second);
-        negotiate(&[java(), second]).map(|answers| answers[1].clone())
+        negotiate(&[java_proposal(), second]).map(|responses| responses[1].clone())
     };
-    let answer = again(|_| {}).unwrap();
+    let response = second_round(|_| {}).unwrap();
     assert_eq!(
-        (answer.err_flags_1.bits(), answer.ecap_flags_2.bits(), answer.ecap_flags_3.bits()),
+        (response.err_flags_1.bits(), response.ecap_flags_2.bits(), response.ecap_flags_3.bits()),
         (0, 0, 0)
     );
-    assert!(again(|id| id.fap_level = 13).is_err());
-    assert!(again(|id| id.max_msg_size += 1).is_err());
-    assert!(again(|id| id.max_transmission_size += 1).is_err());
-    assert!(again(|id| id.conv_per_socket = 1).is_err());
-    assert!(again(|id| id.channel_name = "B".parse().unwrap()).is_err());
-    let without = InitialData { cap_flags_2: CapFlags2::from_bits_retain(0x11), ..java() };
-    let with = InitialData { fap_level: 12, conv_per_socket: 0, ..java() };
+    assert!(second_round(|id| id.fap_level = 13).is_err());
+    assert!(second_round(|id| id.max_msg_size += 1).is_err());
+    assert!(second_round(|id| id.max_transmission_size += 1).is_err());
+    assert!(second_round(|id| id.conv_per_socket = 1).is_err());
+    assert!(second_round(|id| id.channel_name = "B".parse().unwrap()).is_err());
+    let without = InitialData { cap_flags_2: CapFlags2::from_bits_retain(0x11), ..java_proposal() };
+    let with = InitialData { fap_level: 12, conv_per_socket: 0, ..java_proposal() };
     assert!(negotiate(&[without, with]).is_err(), "SPIREQUEST comes too late");
-    assert_eq!(again(|id| id.max_transmission_size = 4096).unwrap().max_transmission_size, 4096);
+    assert_eq!(second_round(|id| id.max_transmission_size = 4096).unwrap().max_transmission_size, 4096);
 }
 
 #[test]
-fn a_sender_channel_is_told_that_the_type_is_wrong() {
-    let sender = InitialData { cap_flags_1: CapFlags1::from_bits_retain(0x07), ..java() };
+fn sender_channel_is_rejected_as_non_client() {
+    let sender = InitialData { cap_flags_1: CapFlags1::from_bits_retain(0x07), ..java_proposal() };
     assert_eq!(negotiate(&[sender]), Err(ConnectionError::Peer(PeerError::NotAClient)));
 }
 
 /// Simulates a queue manager's response to the proposal. Returns the type and length of each segment that the
 /// client sends next.
-fn old_queue_manager(change: fn(&mut InitialData), flags: u8) -> Vec<(SegmentType, usize)> {
+fn client_output_after_response(change: fn(&mut InitialData), flags: u8) -> Vec<(SegmentType, usize)> {
     let mut pair = Pair::new();
     let bytes = pair.client.poll_output().unwrap();
     let (header, _) = SegmentHeader::peek(&bytes, 40_000).unwrap().unwrap();
     let Body::InitialData(mut id) = Body::decode(&header, &bytes.slice(28..), 0).unwrap() else { panic!() };
     change(&mut id);
     for flags in [flags, 0x00] {
-        let answer = segment(SegmentType::INITIAL_DATA, flags, &Body::InitialData(id.clone()));
-        pair.client.handle_bytes(pair.time, &answer).unwrap();
+        let response = segment(SegmentType::INITIAL_DATA, flags, &Body::InitialData(id.clone()));
+        pair.client.handle_bytes(pair.time, &response).unwrap();
         if flags == 0x00 {
             break;
         }
@@ -340,46 +349,46 @@ fn old_queue_manager(change: fn(&mut InitialData), flags: u8) -> Vec<(SegmentTyp
 }
 
 #[test]
-fn the_client_goes_down_to_the_level_of_the_queue_manager() {
+fn client_adopts_lower_fap_level() {
     let (id, uid, conn) = (SegmentType::INITIAL_DATA, SegmentType::USERID, SegmentType::MQCONN);
     // The recorded lengths are 128, 160 and 208 for initial data, and 260 and 332 for MQCONN.
-    let sent = old_queue_manager(|id| id.fap_level = 8, 0x02);
+    let sent = client_output_after_response(|id| id.fap_level = 8, 0x02);
     assert_eq!(sent, [(id, 28 + 128), (uid, 28 + 132), (conn, 28 + 16 + 260)]);
-    let sent = old_queue_manager(|id| id.fap_level = 9, 0x02);
+    let sent = client_output_after_response(|id| id.fap_level = 9, 0x02);
     assert_eq!(sent, [(id, 28 + 160), (uid, 28 + 132), (conn, 28 + 16 + 260)]);
-    let sent = old_queue_manager(|id| id.max_msg_size = 4_194_304, 0x02);
+    let sent = client_output_after_response(|id| id.max_msg_size = 4_194_304, 0x02);
     assert_eq!(sent, [(id, 28 + 208), (uid, 28 + 132), (conn, 28 + 16 + 332)]);
     // If the first proposal is accepted, the client does not resend it.
-    let sent = old_queue_manager(|_| {}, 0x00);
+    let sent = client_output_after_response(|_| {}, 0x00);
     assert_eq!(sent, [(uid, 28 + 132), (conn, 28 + 16 + 332)]);
 }
 
 #[test]
-fn the_client_ends_a_start_that_comes_to_nothing() {
-    let answer = |change: fn(&mut InitialData)| {
+fn client_aborts_failed_negotiation() {
+    let response = |change: fn(&mut InitialData)| {
         let mut pair = Pair::new();
-        let mut id = java();
+        let mut id = java_proposal();
         change(&mut id);
-        let answer = segment(SegmentType::INITIAL_DATA, 0x02, &Body::InitialData(Box::new(id)));
-        (0..10).find_map(|_| pair.client.handle_bytes(pair.time, &answer).err())
+        let response = segment(SegmentType::INITIAL_DATA, 0x02, &Body::InitialData(Box::new(id)));
+        (0..10).find_map(|_| pair.client.handle_bytes(pair.time, &response).err())
     };
     let what = |error| match error {
         Some(ConnectionError::Negotiation { what, .. }) => what,
         other => panic!("{other:?}"),
     };
-    assert_eq!(what(answer(|_| {})), "ConvPerSocket");
-    assert_eq!(what(answer(|id| (id.conv_per_socket, id.fap_level) = (0, 3))), "FAP level");
+    assert_eq!(what(response(|_| {})), "ConvPerSocket");
+    assert_eq!(what(response(|id| (id.conv_per_socket, id.fap_level) = (0, 3))), "FAP level");
     assert_eq!(
-        what(answer(|id| (id.conv_per_socket, id.max_transmission_size) = (0, 100))),
+        what(response(|id| (id.conv_per_socket, id.max_transmission_size) = (0, 100))),
         "MaxTransmissionSize"
     );
-    assert_eq!(what(answer(|id| id.conv_per_socket = 0)), "the number of rounds");
+    assert_eq!(what(response(|id| id.conv_per_socket = 0)), "the number of rounds");
 }
 
 #[test]
-fn what_is_shown_of_the_machines_has_no_passwords() {
+fn debug_output_omits_passwords() {
     let client = ClientConfig { password: Some(Password::new("passw0rd")), ..client_config() };
-    let mut pair = Pair::with(server_config(), client);
+    let mut pair = Pair::with_configs(server_config(), client);
     let mut shown = String::new();
     for _ in 0..4 {
         while let Some(bytes) = pair.client.poll_output() {

@@ -12,7 +12,7 @@ fn waiting_get(wait_interval: i32) -> Request {
 }
 
 #[test]
-fn a_handshake_that_stops_anywhere_is_ended() {
+fn handshake_times_out_at_every_step() {
     let steps: [fn(&mut Pair); 3] = [
         |_| {},
         |pair| {
@@ -39,19 +39,19 @@ fn a_handshake_that_stops_anywhere_is_ended() {
 }
 
 #[test]
-fn a_trickle_of_bytes_does_not_prolong_the_handshake() {
+fn slow_input_does_not_extend_handshake_deadline() {
     let mut pair = Pair::new();
     let first = pair.client.poll_output().unwrap();
     let end = pair.time + server_config().handshake_timeout;
     for byte in &first[..50] {
-        pair.pass(1);
+        pair.advance_time(1);
         pair.server.handle_bytes(pair.time, &[*byte]).unwrap();
     }
     assert_eq!(pair.server.poll_timeout(), Some(end));
 }
 
 #[test]
-fn a_client_gives_up_a_handshake_too() {
+fn client_handshake_times_out() {
     let mut pair = Pair::new();
     let at = pair.client.poll_timeout().unwrap();
     assert_eq!(at, pair.time + client_config().handshake_timeout);
@@ -63,14 +63,14 @@ fn a_client_gives_up_a_handshake_too() {
 }
 
 #[test]
-fn idle_connections_live_for_ever_and_hear_no_heartbeats() {
+fn idle_connection_has_no_timers() {
     let pair = Pair::connected();
     assert_eq!(pair.server.poll_timeout(), None);
     assert_eq!(pair.client.poll_timeout(), None);
 }
 
 #[test]
-fn half_a_call_must_go_on() {
+fn stalled_call_times_out() {
     let mut pair = Pair::connected();
     let request = Request::Put {
         handle: 2,
@@ -87,31 +87,31 @@ fn half_a_call_must_go_on() {
 }
 
 #[test]
-fn heartbeats_flow_inside_a_waiting_get_and_nowhere_else() {
+fn heartbeats_are_sent_only_during_waiting_get() {
     let mut pair = Pair::new().connect(ChannelTerms { heartbeat_s: 100, ..ChannelTerms::default() });
     pair.client.call(pair.time, Request::Commit).unwrap();
     pair.drive();
     assert_eq!(pair.server.poll_timeout(), None, "no heartbeat in MQCMIT");
-    let (call, _) = pair.called();
+    let (call, _) = pair.expect_call();
     pair.reply(call, Reply::DONE);
     pair.drive();
     pair.client.poll_event();
 
     pair.client.call(pair.time, waiting_get(-1)).unwrap();
     pair.drive();
-    let (call, _) = pair.called();
+    let (call, _) = pair.expect_call();
     for _ in 0..3 {
         assert_eq!(pair.server.poll_timeout(), Some(pair.time + std::time::Duration::from_secs(100)));
-        pair.pass(100);
+        pair.advance_time(100);
         pair.server.handle_timeout(pair.time).unwrap();
-        let (beat, length) = {
+        let (heartbeat, length) = {
             pair.drive();
-            *pair.down.last().unwrap()
+            *pair.to_client.last().unwrap()
         };
-        let seen = (beat.segment_type, beat.control_flags_1.bits(), length);
+        let seen = (heartbeat.segment_type, heartbeat.control_flags_1.bits(), length);
         assert_eq!(seen, (SegmentType::HEARTBEAT, 0x01, 28));
-        let (answer, _) = pair.up.last().unwrap();
-        assert_eq!((answer.segment_type, answer.control_flags_1.bits()), (SegmentType::HEARTBEAT, 0x30));
+        let (response, _) = pair.to_server.last().unwrap();
+        assert_eq!((response.segment_type, response.control_flags_1.bits()), (SegmentType::HEARTBEAT, 0x30));
         assert_eq!(pair.server.poll_event(), None, "the answer is swallowed");
         // Data received at the same instant as the heartbeat does not count as a response, so advance the
         // time slightly.
@@ -124,11 +124,11 @@ fn heartbeats_flow_inside_a_waiting_get_and_nowhere_else() {
 }
 
 #[test]
-fn a_client_that_answers_no_heartbeat_is_dead() {
+fn unanswered_heartbeat_times_out_client() {
     let mut pair = Pair::new().connect(ChannelTerms { heartbeat_s: 100, ..ChannelTerms::default() });
     pair.client.call(pair.time, waiting_get(-1)).unwrap();
     pair.drive();
-    pair.pass(100);
+    pair.advance_time(100);
     pair.server.handle_timeout(pair.time).unwrap();
     let at = pair.server.poll_timeout().unwrap();
     assert_eq!(at, pair.time + std::time::Duration::from_secs(60));
@@ -136,7 +136,7 @@ fn a_client_that_answers_no_heartbeat_is_dead() {
 }
 
 #[test]
-fn a_client_waits_as_long_as_its_get_and_a_grace() {
+fn get_deadline_includes_wait_interval() {
     let mut pair = Pair::new().connect(ChannelTerms { heartbeat_s: 0, ..ChannelTerms::default() });
     pair.client.call(pair.time, waiting_get(5000)).unwrap();
     let at = pair.client.poll_timeout().unwrap();
@@ -149,7 +149,7 @@ fn a_client_waits_as_long_as_its_get_and_a_grace() {
 }
 
 #[test]
-fn a_silent_queue_manager_is_found_out_by_its_missing_heartbeats() {
+fn missing_heartbeats_time_out_queue_manager() {
     let mut pair = Pair::new().connect(ChannelTerms { heartbeat_s: 100, ..ChannelTerms::default() });
     pair.client.call(pair.time, waiting_get(-1)).unwrap();
     let at = pair.client.poll_timeout().unwrap();
@@ -158,11 +158,11 @@ fn a_silent_queue_manager_is_found_out_by_its_missing_heartbeats() {
 }
 
 #[test]
-fn a_client_that_does_not_hang_up_after_mqdisc_is_hung_up_on() {
+fn server_closes_lingering_connection_after_mqdisc() {
     let mut pair = Pair::connected();
     pair.client.call(pair.time, Request::Disconnect).unwrap();
     pair.drive();
-    let (call, _) = pair.called();
+    let (call, _) = pair.expect_call();
     pair.reply(call, Reply::Plain { cc: CompCode::OK, reason: Reason::NONE });
     while pair.server.poll_output().is_some() {}
     let at = pair.server.poll_timeout().unwrap();

@@ -14,7 +14,7 @@ use super::Connection;
 use super::pump::now;
 use crate::check;
 use crate::error::ClientError;
-use crate::results::{Got, Inquired, Opened, Put};
+use crate::results::{GetResult, InquireResult, OpenResult, PutResult};
 
 /// MQSTAT_TYPE_ASYNC_ERROR.
 const STAT_ASYNC_ERROR: u32 = 0;
@@ -24,17 +24,17 @@ const OUTCOME_PENDING: Reason = Reason(2124);
 
 /// The initial buffer size for a get of unknown length, as in IBM's client. Typical messages fit, and the
 /// queue manager need not allocate a buffer for the maximum length.
-const FIRST_BUFFER_BYTES: u32 = 4096;
+const INITIAL_BUFFER_BYTES: u32 = 4096;
 
 impl Connection {
     /// Opens an object (MQOPEN).
-    pub async fn open(&mut self, od: Mqod, options: OpenOptions) -> Result<Opened, ClientError> {
-        let od = self.checked("MQOPEN", check::od(od, self.terms.fap_level))?;
+    pub async fn open(&mut self, od: Mqod, options: OpenOptions) -> Result<OpenResult, ClientError> {
+        let od = self.map_check_error("MQOPEN", check::od(od, self.terms.fap_level))?;
         match self.call(Request::Open { od: Box::new(od), options }).await? {
             Reply::Open { reason, handle, od, defaults, .. } => {
-                Ok(Opened { handle, reason, od: *od, defaults })
+                Ok(OpenResult { handle, reason, od: *od, defaults })
             }
-            _ => Err(self.unexpected()),
+            _ => Err(self.unexpected_reply()),
         }
     }
 
@@ -47,16 +47,28 @@ impl Connection {
     /// Puts a message (MQPUT). The message is put even if there is a warning.
     ///
     /// With `PutOptions::ASYNC_RESPONSE`, if the queue manager has agreed to it, the call does not wait for a
-    /// response: see [`Put::answered`]. Without that option it always waits, regardless of the queue's
+    /// response: see [`PutResult::answered`]. Without that option it always waits, regardless of the queue's
     /// DEFPRESP.
-    pub async fn put(&mut self, handle: i32, md: Mqmd, pmo: Mqpmo, data: Bytes) -> Result<Put, ClientError> {
-        self.put_any(None, handle, md, pmo, data).await
+    pub async fn put(
+        &mut self,
+        handle: i32,
+        md: Mqmd,
+        pmo: Mqpmo,
+        data: Bytes,
+    ) -> Result<PutResult, ClientError> {
+        self.put_inner(None, handle, md, pmo, data).await
     }
 
     /// Opens a queue, puts a message and closes the queue (MQPUT1). Otherwise like [`put`](Self::put).
-    pub async fn put1(&mut self, od: Mqod, md: Mqmd, pmo: Mqpmo, data: Bytes) -> Result<Put, ClientError> {
-        let od = self.checked("MQPUT1", check::od(od, self.terms.fap_level))?;
-        self.put_any(Some(Box::new(od)), 0, md, pmo, data).await
+    pub async fn put1(
+        &mut self,
+        od: Mqod,
+        md: Mqmd,
+        pmo: Mqpmo,
+        data: Bytes,
+    ) -> Result<PutResult, ClientError> {
+        let od = self.map_check_error("MQPUT1", check::od(od, self.terms.fap_level))?;
+        self.put_inner(Some(Box::new(od)), 0, md, pmo, data).await
     }
 
     /// Gets a message (MQGET). Returns `None` if no matching message is available within the wait (2033).
@@ -71,11 +83,11 @@ impl Connection {
         md: Mqmd,
         gmo: Mqgmo,
         buffer_length: u32,
-    ) -> Result<Option<Got>, ClientError> {
-        let gmo = self.checked("MQGET", check::gmo(gmo, self.terms.fap_level))?;
-        let md = with_own_ccsid(md);
+    ) -> Result<Option<GetResult>, ClientError> {
+        let gmo = self.map_check_error("MQGET", check::gmo(gmo, self.terms.fap_level))?;
+        let md = with_client_ccsid(md);
         let reply = self.call(Request::Get { handle, md, gmo, buffer_length }).await;
-        self.got(reply)
+        self.to_get_result(reply)
     }
 
     /// Sends `count` identical gets in one write, then reads their results in order. `gmo` must not wait. A
@@ -91,18 +103,23 @@ impl Connection {
         gmo: Mqgmo,
         buffer_length: u32,
         count: usize,
-    ) -> Result<Vec<Result<Option<Got>, ClientError>>, ClientError> {
-        let gmo = self.checked("MQGET", check::gmo(gmo, self.terms.fap_level))?;
-        let request = Request::Get { handle, md: with_own_ccsid(md), gmo, buffer_length };
+    ) -> Result<Vec<Result<Option<GetResult>, ClientError>>, ClientError> {
+        let gmo = self.map_check_error("MQGET", check::gmo(gmo, self.terms.fap_level))?;
+        let request = Request::Get { handle, md: with_client_ccsid(md), gmo, buffer_length };
         let replies = self.pipeline(request, count).await?;
-        Ok(replies.into_iter().map(|reply| self.got(reply)).collect())
+        Ok(replies.into_iter().map(|reply| self.to_get_result(reply)).collect())
     }
 
     /// Gets a message of any length. Starts with a small buffer and retries with a larger one after 2080. The
     /// total wait does not exceed that of `gmo`. If another application takes the message between attempts,
     /// the next one is returned. A browse that fails with 2080 does not move the cursor.
-    pub async fn get_whole(&mut self, handle: i32, md: Mqmd, gmo: Mqgmo) -> Result<Option<Got>, ClientError> {
-        self.get_growing(handle, md, gmo, FIRST_BUFFER_BYTES).await
+    pub async fn get_whole(
+        &mut self,
+        handle: i32,
+        md: Mqmd,
+        gmo: Mqgmo,
+    ) -> Result<Option<GetResult>, ClientError> {
+        self.get_growing(handle, md, gmo, INITIAL_BUFFER_BYTES).await
     }
 
     /// Like [`get_whole`](Self::get_whole), but starts with `buffer_length`. A caller that knows the usual
@@ -113,10 +130,10 @@ impl Connection {
         md: Mqmd,
         mut gmo: Mqgmo,
         mut buffer_length: u32,
-    ) -> Result<Option<Got>, ClientError> {
+    ) -> Result<Option<GetResult>, ClientError> {
         let interval =
             u64::try_from(gmo.wait_interval).ok().filter(|_| gmo.options.contains(GetOptions::WAIT));
-        let until = interval.map(|milliseconds| now() + Duration::from_millis(milliseconds));
+        let deadline = interval.map(|milliseconds| now() + Duration::from_millis(milliseconds));
         loop {
             match self.get(handle, md.clone(), gmo.clone(), buffer_length).await {
                 Err(ClientError::TooLongForBuffer { total_length, .. }) if total_length > buffer_length => {
@@ -124,9 +141,9 @@ impl Connection {
                 }
                 other => return other,
             }
-            if let Some(until) = until {
-                let left = until.saturating_duration_since(now()).as_millis();
-                gmo.wait_interval = i32::try_from(left).unwrap_or(i32::MAX);
+            if let Some(deadline) = deadline {
+                let remaining = deadline.saturating_duration_since(now()).as_millis();
+                gmo.wait_interval = i32::try_from(remaining).unwrap_or(i32::MAX);
             }
         }
     }
@@ -137,13 +154,13 @@ impl Connection {
         handle: i32,
         selectors: Vec<Selector>,
         char_length: u32,
-    ) -> Result<Inquired, ClientError> {
+    ) -> Result<InquireResult, ClientError> {
         // Integer selectors (MQIA_*) are at most 2000, and character selectors (MQCA_*) are above that.
         let ints = selectors.iter().filter(|selector| selector.0 <= 2000).count();
         let int_count = u32::try_from(ints).unwrap_or(u32::MAX);
         match self.call(Request::Inquire { handle, selectors, int_count, char_length }).await? {
-            Reply::Inquire { reason, ints, chars, .. } => Ok(Inquired { reason, ints, chars }),
-            _ => Err(self.unexpected()),
+            Reply::Inquire { reason, ints, chars, .. } => Ok(InquireResult { reason, ints, chars }),
+            _ => Err(self.unexpected_reply()),
         }
     }
 
@@ -164,7 +181,7 @@ impl Connection {
     pub async fn stat(&mut self) -> Result<AsyncPuts, ClientError> {
         match self.call(Request::Stat { kind: STAT_ASYNC_ERROR }).await? {
             Reply::Stat { puts, .. } => Ok(puts),
-            _ => Err(self.unexpected()),
+            _ => Err(self.unexpected_reply()),
         }
     }
 
@@ -172,40 +189,40 @@ impl Connection {
     /// ([`ClientError::OutcomeUnknown`]). If the queue manager backs it out instead, the call fails
     /// with 2003.
     pub async fn commit(&mut self) -> Result<(), ClientError> {
-        self.decide(Request::Commit).await
+        self.end_unit_of_work(Request::Commit).await
     }
 
     /// Backs out the unit of work (MQBACK).
     pub async fn back(&mut self) -> Result<(), ClientError> {
-        self.decide(Request::Back).await
+        self.end_unit_of_work(Request::Back).await
     }
 
     /// Disconnects (MQDISC), which **commits** an open unit of work, and closes the socket. To back out, call
     /// [`back`](Self::back) first or drop the connection.
     pub async fn disconnect(mut self) -> Result<(), ClientError> {
-        let outcome = self.decide(Request::Disconnect).await;
+        let outcome = self.end_unit_of_work(Request::Disconnect).await;
         if matches!(outcome, Ok(()) | Err(ClientError::Call { .. })) {
-            self.flush_end().await;
+            self.flush_and_shutdown().await;
         }
         outcome
     }
 
     /// Interprets the reply to an MQGET.
-    fn got(&mut self, reply: Result<Reply, ClientError>) -> Result<Option<Got>, ClientError> {
+    fn to_get_result(&mut self, reply: Result<Reply, ClientError>) -> Result<Option<GetResult>, ClientError> {
         match reply {
             Ok(Reply::Get { reason, md, gmo, total_length, data, .. }) => {
                 if reason != Reason::TRUNCATED_MSG_FAILED {
-                    return Ok(Some(Got { reason, md, gmo, total_length, data }));
+                    return Ok(Some(GetResult { reason, md, gmo, total_length, data }));
                 }
                 // A larger buffer would not help, because buffer lengths are capped at the channel limit.
                 if total_length > self.terms.max_msg_length {
                     let (length, max) = (total_length as usize, self.terms.max_msg_length);
                     return Err(ClientError::TooLongForChannel { length, max });
                 }
-                let start = Box::new(Got { reason, md, gmo, total_length, data });
+                let start = Box::new(GetResult { reason, md, gmo, total_length, data });
                 Err(ClientError::TooLongForBuffer { total_length, start })
             }
-            Ok(_) => Err(self.unexpected()),
+            Ok(_) => Err(self.unexpected_reply()),
             Err(ClientError::Call { reason: Reason::NO_MSG_AVAILABLE, .. }) => Ok(None),
             Err(error) => Err(error),
         }
@@ -213,7 +230,7 @@ impl Connection {
 
     /// Makes a call that ends the unit of work. Two warnings become errors: the work was backed out (2003),
     /// or its outcome is pending (2124).
-    async fn decide(&mut self, request: Request) -> Result<(), ClientError> {
+    async fn end_unit_of_work(&mut self, request: Request) -> Result<(), ClientError> {
         let call = request.name();
         match self.call(request).await?.outcome() {
             (CompCode::WARNING, reason) if [Reason::BACKED_OUT, OUTCOME_PENDING].contains(&reason) => {
@@ -223,57 +240,61 @@ impl Connection {
         }
     }
 
-    async fn put_any(
+    async fn put_inner(
         &mut self,
         od: Option<Box<Mqod>>,
         handle: i32,
         md: Mqmd,
         pmo: Mqpmo,
         data: Bytes,
-    ) -> Result<Put, ClientError> {
-        let md = with_own_ccsid(md);
+    ) -> Result<PutResult, ClientError> {
+        let md = with_client_ccsid(md);
         let call = if od.is_some() { "MQPUT1" } else { "MQPUT" };
-        let pmo = self.checked(call, check::pmo(pmo, self.terms.fap_level))?;
-        if self.terms.unanswered_puts && check::may_be_unanswered(&md, &pmo) {
+        let pmo = self.map_check_error(call, check::pmo(pmo, self.terms.fap_level))?;
+        if self.terms.unanswered_puts && check::can_put_async(&md, &pmo) {
             // Without reserved ids, wait for the reply, because the caller could not learn the ids otherwise.
-            if let Some((md, pmo)) = self.with_ids(&md, &pmo).await? {
+            if let Some((md, pmo)) = self.assign_reserved_ids(&md, &pmo).await? {
                 let request = put_request(od.clone(), handle, md.clone(), pmo.clone(), data);
-                self.tell(call, request, pmo.options.contains(PutOptions::SYNCPOINT)).await?;
-                return Ok(Put { reason: Reason::NONE, answered: false, od, md, pmo });
+                self.send_async_put(call, request, pmo.options.contains(PutOptions::SYNCPOINT)).await?;
+                return Ok(PutResult { reason: Reason::NONE, answered: false, od, md, pmo });
             }
         }
-        self.put_awaited(od, handle, md, pmo, data).await
+        self.put_sync(od, handle, md, pmo, data).await
     }
 
-    async fn put_awaited(
+    async fn put_sync(
         &mut self,
         od: Option<Box<Mqod>>,
         handle: i32,
         md: Mqmd,
         pmo: Mqpmo,
         data: Bytes,
-    ) -> Result<Put, ClientError> {
+    ) -> Result<PutResult, ClientError> {
         match self.call(put_request(od, handle, md, pmo, data)).await? {
-            Reply::Put { reason, md, pmo, .. } => Ok(Put { reason, answered: true, od: None, md, pmo }),
+            Reply::Put { reason, md, pmo, .. } => Ok(PutResult { reason, answered: true, od: None, md, pmo }),
             Reply::Put1 { reason, od, md, pmo, .. } => {
-                Ok(Put { reason, answered: true, od: Some(od), md, pmo })
+                Ok(PutResult { reason, answered: true, od: Some(od), md, pmo })
             }
-            _ => Err(self.unexpected()),
+            _ => Err(self.unexpected_reply()),
         }
     }
 
     /// Fills in the ids that the queue manager would generate, using reserved ids. Returns `None` if the
     /// queue manager does not reserve any.
-    async fn with_ids(&mut self, md: &Mqmd, pmo: &Mqpmo) -> Result<Option<(Mqmd, Mqpmo)>, ClientError> {
+    async fn assign_reserved_ids(
+        &mut self,
+        md: &Mqmd,
+        pmo: &Mqpmo,
+    ) -> Result<Option<(Mqmd, Mqpmo)>, ClientError> {
         let new_msg_id = pmo.options.contains(PutOptions::NEW_MSG_ID) || md.msg_id.is_none();
         let new_correl_id = pmo.options.contains(PutOptions::NEW_CORREL_ID);
-        let wanted = u32::from(new_msg_id) + u32::from(new_correl_id);
-        if !self.ids.has(wanted) {
+        let needed = u32::from(new_msg_id) + u32::from(new_correl_id);
+        if !self.ids.has_at_least(needed) {
             match self.exchange("SPI RESERVE", Request::Reserve).await? {
                 ClientEvent::Reserved { ids, .. } => self.ids = ids.into(),
                 // The queue manager refused the reservation.
                 ClientEvent::Reply { .. } => return Ok(None),
-                _ => return Err(self.unexpected()),
+                _ => return Err(self.unexpected_reply()),
             }
         }
         let (mut md, mut pmo) = (md.clone(), pmo.clone());
@@ -289,14 +310,14 @@ impl Connection {
         Ok(Some((md, pmo)))
     }
 
-    fn checked<T>(&self, call: &'static str, checked: Result<T, Reason>) -> Result<T, ClientError> {
+    fn map_check_error<T>(&self, call: &'static str, checked: Result<T, Reason>) -> Result<T, ClientError> {
         checked.map_err(|reason| ClientError::Call { call, reason })
     }
 }
 
 /// Replaces CCSID 0 with the client's character set, which is what it means in a client's descriptor. The
 /// queue manager would substitute its own, which may be EBCDIC.
-fn with_own_ccsid(md: Mqmd) -> Mqmd {
+fn with_client_ccsid(md: Mqmd) -> Mqmd {
     if md.ccsid == Ccsid::Q_MGR { Mqmd { ccsid: Ccsid::LATIN_1, ..md } } else { md }
 }
 

@@ -4,7 +4,7 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use mq_channel::{ClientEvent, OwnerError, Reply, Request};
+use mq_channel::{ClientEvent, Reply, Request, UsageError};
 use mq_wire::CompCode;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time;
@@ -13,14 +13,14 @@ use super::Connection;
 use crate::error::{BreakCause, ClientError};
 
 /// The time limit for flushing the final output when the connection closes.
-const LAST_WORDS_TIMEOUT: Duration = Duration::from_secs(1);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Connection {
     /// Makes a call and returns its reply. A failed completion code becomes an error.
     pub(super) async fn call(&mut self, request: Request) -> Result<Reply, ClientError> {
         let name = request.name();
         let event = self.exchange(name, request).await?;
-        self.reply(name, event)
+        self.reply_to_result(name, event)
     }
 
     /// Sends a get `count` times in one write, then reads all replies.
@@ -30,37 +30,39 @@ impl Connection {
         count: usize,
     ) -> Result<Vec<Result<Reply, ClientError>>, ClientError> {
         let call = request.name();
-        self.begin(call).await?;
+        self.check_open(call).await?;
         for request in std::iter::repeat_n(request, count) {
-            self.machine.pipeline_get(now(), request).map_err(|error| not_made(call, error))?;
-            self.gather_output();
+            self.state_machine
+                .pipeline_get(now(), request)
+                .map_err(|error| rejected_call_error(call, error))?;
+            self.buffer_output();
         }
         self.usable = false;
         let mut events = Vec::with_capacity(count);
         while events.len() < count {
-            let event = match self.ended.take() {
+            let event = match self.close_cause.take() {
                 None => self.next_event().await,
                 Some(source) => Err(source),
             };
             events.push(event.map_err(|source| ClientError::Broken { call, source })?);
         }
         self.usable = true;
-        Ok(events.into_iter().map(|event| self.reply(call, event)).collect())
+        Ok(events.into_iter().map(|event| self.reply_to_result(call, event)).collect())
     }
 
-    fn gather_output(&mut self) {
-        while let Some(bytes) = self.machine.poll_output() {
-            self.gathered.extend_from_slice(&bytes);
+    fn buffer_output(&mut self) {
+        while let Some(bytes) = self.state_machine.poll_output() {
+            self.write_buffer.extend_from_slice(&bytes);
         }
     }
 
-    fn reply(&mut self, name: &'static str, event: ClientEvent) -> Result<Reply, ClientError> {
+    fn reply_to_result(&mut self, name: &'static str, event: ClientEvent) -> Result<Reply, ClientError> {
         match event {
             ClientEvent::Reply { reply, .. } => match reply.outcome() {
                 (CompCode::FAILED, reason) => Err(ClientError::Call { call: name, reason }),
                 _ => Ok(reply),
             },
-            _ => Err(self.unexpected()),
+            _ => Err(self.unexpected_reply()),
         }
     }
 
@@ -70,9 +72,9 @@ impl Connection {
         call: &'static str,
         request: Request,
     ) -> Result<ClientEvent, ClientError> {
-        self.begin(call).await?;
-        let decides = matches!(request, Request::Commit | Request::Disconnect);
-        self.machine.call(now(), request).map_err(|error| not_made(call, error))?;
+        self.check_open(call).await?;
+        let commits = matches!(request, Request::Commit | Request::Disconnect);
+        self.state_machine.call(now(), request).map_err(|error| rejected_call_error(call, error))?;
         // Mark the connection unusable until the reply arrives, in case this future is dropped.
         self.usable = false;
         match self.next_event().await {
@@ -82,7 +84,7 @@ impl Connection {
             }
             Err(source) => {
                 tracing::debug!(call, error = %source, "connection broken");
-                if decides {
+                if commits {
                     return Err(ClientError::OutcomeUnknown { call, source });
                 }
                 Err(ClientError::Broken { call, source })
@@ -91,23 +93,23 @@ impl Connection {
     }
 
     /// Sends an asynchronous put. Returns once the put has been written to the socket or buffered.
-    pub(super) async fn tell(
+    pub(super) async fn send_async_put(
         &mut self,
         call: &'static str,
         request: Request,
         in_unit: bool,
     ) -> Result<(), ClientError> {
-        if self.gathered.is_empty() || !self.is_usable() {
-            self.begin(call).await?;
+        if self.write_buffer.is_empty() || !self.is_usable() {
+            self.check_open(call).await?;
         }
-        self.machine.put(request).map_err(|error| not_made(call, error))?;
-        while in_unit && self.gathered.len() < self.gathered_bytes_max {
-            let Some(bytes) = self.machine.poll_output() else { return Ok(()) };
-            self.gathered.extend_from_slice(&bytes);
+        self.state_machine.put(request).map_err(|error| rejected_call_error(call, error))?;
+        while in_unit && self.write_buffer.len() < self.write_buffer_bytes_max {
+            let Some(bytes) = self.state_machine.poll_output() else { return Ok(()) };
+            self.write_buffer.extend_from_slice(&bytes);
         }
         self.usable = false;
-        let patience = Some(now() + self.reply_timeout);
-        self.send(patience).await.map_err(|source| ClientError::Broken { call, source })?;
+        let fallback_deadline = Some(now() + self.reply_timeout);
+        self.send(fallback_deadline).await.map_err(|source| ClientError::Broken { call, source })?;
         self.usable = true;
         Ok(())
     }
@@ -117,19 +119,19 @@ impl Connection {
         loop {
             // Check for events before writing, so that a refusal is reported even if the final write would
             // fail.
-            if let Some(event) = self.machine.poll_event() {
+            if let Some(event) = self.state_machine.poll_event() {
                 return Ok(event);
             }
             self.send(None).await?;
-            match within(self.machine.poll_timeout(), self.stream.read(&mut self.buffer)).await {
-                None => self.machine.handle_timeout(now())?,
+            match with_deadline(self.state_machine.poll_timeout(), self.stream.read(&mut self.buffer)).await {
+                None => self.state_machine.handle_timeout(now())?,
                 Some(read) => {
                     let length = read?;
-                    if let Err(source) = self.received(length) {
+                    if let Err(source) = self.handle_read(length) {
                         // The reply may have arrived in the same read as the close. Return the reply, and
                         // report the close to the next call without sending that call.
-                        let Some(event) = self.machine.poll_event() else { return Err(source) };
-                        self.ended = Some(source);
+                        let Some(event) = self.state_machine.poll_event() else { return Err(source) };
+                        self.close_cause = Some(source);
                         return Ok(event);
                     }
                 }
@@ -139,75 +141,76 @@ impl Connection {
 
     /// Flushes the remaining output and shuts down the stream, with a short timeout. Errors are only traced,
     /// because the result is already known.
-    pub(super) async fn flush_end(&mut self) {
+    pub(super) async fn flush_and_shutdown(&mut self) {
         self.usable = false;
         let end = async {
-            while let Some(bytes) = self.machine.poll_output() {
+            while let Some(bytes) = self.state_machine.poll_output() {
                 self.stream.write_all(&bytes).await?;
             }
             self.stream.shutdown().await
         };
-        if let Ok(Err(error)) = time::timeout(LAST_WORDS_TIMEOUT, end).await {
+        if let Ok(Err(error)) = time::timeout(SHUTDOWN_TIMEOUT, end).await {
             tracing::trace!(%error, "the socket closed before shutdown completed");
         }
     }
 
     /// Marks the connection unusable after a reply that does not match its request. This is a fallback,
     /// because the state machine already checks replies.
-    pub(super) fn unexpected(&mut self) -> ClientError {
+    pub(super) fn unexpected_reply(&mut self) -> ClientError {
         self.usable = false;
         ClientError::Unusable
     }
 
     /// Processes input that arrived since the last call. If the queue manager has closed the connection,
     /// fails without sending the call, so that the caller knows that it had no effect.
-    async fn begin(&mut self, call: &'static str) -> Result<(), ClientError> {
+    async fn check_open(&mut self, call: &'static str) -> Result<(), ClientError> {
         if !self.usable {
             return Err(ClientError::Unusable);
         }
-        if let Some(source) = self.ended.take() {
+        if let Some(source) = self.close_cause.take() {
             self.usable = false;
             return Err(ClientError::Ended { call, source });
         }
-        self.take_what_came().await.map_err(|source| {
+        self.drain_input().await.map_err(|source| {
             self.usable = false;
             ClientError::Ended { call, source }
         })
     }
 
     /// Reads and processes the available input without waiting.
-    async fn take_what_came(&mut self) -> Result<(), BreakCause> {
+    async fn drain_input(&mut self) -> Result<(), BreakCause> {
         loop {
-            let Some(length) = self.stream.read_now(&mut self.buffer).await? else { return Ok(()) };
-            self.received(length)?;
+            let Some(length) = self.stream.read_available(&mut self.buffer).await? else { return Ok(()) };
+            self.handle_read(length)?;
         }
     }
 
     /// Processes `length` bytes from the read buffer. A length of 0 means the end of the stream.
-    fn received(&mut self, length: usize) -> Result<(), BreakCause> {
+    fn handle_read(&mut self, length: usize) -> Result<(), BreakCause> {
         if length == 0 {
-            self.machine.handle_end_of_stream()?;
+            self.state_machine.handle_end_of_stream()?;
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
-        Ok(self.machine.handle_bytes(now(), &self.buffer[..length])?)
+        Ok(self.state_machine.handle_bytes(now(), &self.buffer[..length])?)
     }
 
-    /// Writes all pending output. Uses the state machine's deadline, or `patience` if it has none.
-    async fn send(&mut self, patience: Option<Instant>) -> Result<(), BreakCause> {
-        let mut gathered = (!self.gathered.is_empty()).then(|| std::mem::take(&mut self.gathered).into());
-        while let Some(bytes) = gathered.take().or_else(|| self.machine.poll_output()) {
-            let deadline = self.machine.poll_timeout().or(patience);
+    /// Writes all pending output. Uses the state machine's deadline, or `fallback_deadline` if it has none.
+    async fn send(&mut self, fallback_deadline: Option<Instant>) -> Result<(), BreakCause> {
+        let mut buffered =
+            (!self.write_buffer.is_empty()).then(|| std::mem::take(&mut self.write_buffer).into());
+        while let Some(bytes) = buffered.take().or_else(|| self.state_machine.poll_output()) {
+            let deadline = self.state_machine.poll_timeout().or(fallback_deadline);
             let write = async {
                 self.stream.write_all(&bytes).await?;
                 self.stream.flush().await
             };
-            match within(deadline, write).await {
+            match with_deadline(deadline, write).await {
                 None => return Err(io::Error::from(io::ErrorKind::TimedOut).into()),
                 Some(Ok(())) => {}
                 Some(Err(error)) => {
                     // If the queue manager ended the channel during the write, report the status that it
                     // sent.
-                    self.take_what_came().await?;
+                    self.drain_input().await?;
                     return Err(error.into());
                 }
             }
@@ -217,15 +220,15 @@ impl Connection {
 }
 
 /// Converts the error for a call that the state machine rejected, so nothing was sent.
-fn not_made(call: &'static str, error: OwnerError) -> ClientError {
+fn rejected_call_error(call: &'static str, error: UsageError) -> ClientError {
     match error {
-        OwnerError::MessageLength { length, max } => ClientError::TooLongForChannel { length, max },
+        UsageError::MessageLength { length, max } => ClientError::TooLongForChannel { length, max },
         error => ClientError::Broken { call, source: error.into() },
     }
 }
 
 /// Awaits `future`, or returns `None` if `deadline` passes first.
-async fn within<T>(deadline: Option<Instant>, future: impl Future<Output = T>) -> Option<T> {
+async fn with_deadline<T>(deadline: Option<Instant>, future: impl Future<Output = T>) -> Option<T> {
     match deadline {
         None => Some(future.await),
         Some(at) => time::timeout_at(at.into(), future).await.ok(),

@@ -26,7 +26,7 @@ impl Stream {
     /// Reads the available input without waiting. `Some(0)` means the end of the stream. Queries the socket
     /// directly, because the runtime's readiness can be stale, and a commit could then be sent on a
     /// connection that has already closed.
-    pub(super) async fn read_now(&mut self, buffer: &mut [u8]) -> io::Result<Option<usize>> {
+    pub(super) async fn read_available(&mut self, buffer: &mut [u8]) -> io::Result<Option<usize>> {
         let mut buffer = ReadBuf::new(buffer);
         loop {
             let socket = match &*self {

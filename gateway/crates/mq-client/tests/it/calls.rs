@@ -1,7 +1,7 @@
 //! Tests of successful calls.
 
 use bytes::Bytes;
-use mq_client::{ClientError, Connection, Got, Opened};
+use mq_client::{ClientError, Connection, GetResult, OpenResult};
 use mq_wire::{
     CloseOptions, GetOptions, Mqgmo, Mqmd, Mqod, Mqpmo, MsgId, OpenOptions, PutOptions, Reason, Selector,
 };
@@ -22,17 +22,17 @@ fn gmo(options: GetOptions) -> Mqgmo {
     Mqgmo { options, wait_interval: -1, ..Mqgmo::default() }
 }
 
-async fn open(connection: &mut Connection) -> Opened {
+async fn open(connection: &mut Connection) -> OpenResult {
     connection.open(od(), OpenOptions::INPUT_SHARED | OpenOptions::OUTPUT).await.unwrap()
 }
 
-async fn get(connection: &mut Connection, handle: i32, options: GetOptions) -> Option<Got> {
+async fn get(connection: &mut Connection, handle: i32, options: GetOptions) -> Option<GetResult> {
     connection.get(handle, Mqmd::default(), gmo(options), 1000).await.unwrap()
 }
 
 #[tokio::test]
-async fn puts_gets_and_attributes() {
-    let mut server = Server::start(Behaviour::Good).await;
+async fn put_get_inquire_and_set_succeed() {
+    let mut server = Server::start(Behaviour::Normal).await;
     let mut connection = Connection::connect(&server.options()).await.unwrap();
     assert_eq!(connection.qmgr_name().to_string(), "QM1");
     assert_eq!((connection.connection_id(), connection.max_msg_length()), ([7; 24], 4_194_304));
@@ -58,12 +58,12 @@ async fn puts_gets_and_attributes() {
 
 /// The in-memory pipe has a smaller buffer than one segment.
 #[tokio::test]
-async fn over_something_else_than_a_socket() {
-    let mut server = Server::start(Behaviour::Good).await;
+async fn connects_over_custom_transport() {
+    let mut server = Server::start(Behaviour::Normal).await;
     let (transport, mut other_end) = tokio::io::duplex(16);
     let mut socket = TcpStream::connect(("127.0.0.1", server.port)).await.unwrap();
     tokio::spawn(async move { tokio::io::copy_bidirectional(&mut other_end, &mut socket).await });
-    let mut connection = Connection::over(transport, &server.options()).await.unwrap();
+    let mut connection = Connection::from_transport(transport, &server.options()).await.unwrap();
     let queue = open(&mut connection).await;
     connection
         .put(queue.handle, Mqmd::default(), pmo(PutOptions::SYNCPOINT), vec![7; 100_000].into())
@@ -77,8 +77,8 @@ async fn over_something_else_than_a_socket() {
 }
 
 #[tokio::test]
-async fn units_of_work_end_as_the_caller_says() {
-    let mut server = Server::start(Behaviour::Good).await;
+async fn only_commit_and_disconnect_commit_work() {
+    let mut server = Server::start(Behaviour::Normal).await;
     let put_one = async |data: &'static str| {
         let mut connection = Connection::connect(&server.options()).await.unwrap();
         let options = pmo(PutOptions::SYNCPOINT);
@@ -93,11 +93,11 @@ async fn units_of_work_end_as_the_caller_says() {
     committed.commit().await.unwrap();
     drop(committed);
     put_one("disconnected").await.disconnect().await.unwrap();
-    let mut in_order = 0;
+    let mut clean_disconnects = 0;
     for _ in 0..4 {
-        in_order += i32::from(server.ended.recv().await.unwrap());
+        clean_disconnects += i32::from(server.ended.recv().await.unwrap());
     }
-    assert_eq!(in_order, 2);
+    assert_eq!(clean_disconnects, 2);
 
     let mut connection = Connection::connect(&server.options()).await.unwrap();
     let handle = open(&mut connection).await.handle;
@@ -112,8 +112,8 @@ async fn units_of_work_end_as_the_caller_says() {
 }
 
 #[tokio::test]
-async fn a_waiting_get_is_woken_by_a_put() {
-    let server = Server::start(Behaviour::Good).await;
+async fn put_wakes_waiting_get() {
+    let server = Server::start(Behaviour::Normal).await;
     let mut getter = Connection::connect(&server.options()).await.unwrap();
     let mut putter = Connection::connect(&server.options()).await.unwrap();
     let handle = open(&mut getter).await.handle;
@@ -126,7 +126,7 @@ async fn a_waiting_get_is_woken_by_a_put() {
 }
 
 #[tokio::test]
-async fn heartbeats_in_a_waiting_get_are_answered_and_swallowed() {
+async fn waiting_get_handles_heartbeats_transparently() {
     let server = Server::start(Behaviour::HeartbeatFirst).await;
     let mut connection = Connection::connect(&server.options()).await.unwrap();
     let handle = open(&mut connection).await.handle;
@@ -136,8 +136,8 @@ async fn heartbeats_in_a_waiting_get_are_answered_and_swallowed() {
 }
 
 #[tokio::test]
-async fn four_mebibytes_there_and_back() {
-    let server = Server::start(Behaviour::Good).await;
+async fn maximum_size_message_round_trips() {
+    let server = Server::start(Behaviour::Normal).await;
     let mut connection = Connection::connect(&server.options()).await.unwrap();
     let handle = open(&mut connection).await.handle;
     let data: Bytes = (0..4 * 1024 * 1024).map(|i| (i % 253) as u8).collect();
@@ -160,8 +160,8 @@ async fn four_mebibytes_there_and_back() {
 }
 
 #[tokio::test]
-async fn a_message_longer_than_the_channel_cannot_be_got_with_any_buffer() {
-    let server = Server::start(Behaviour::Good).await;
+async fn get_fails_for_message_over_channel_limit() {
+    let server = Server::start(Behaviour::Normal).await;
     let mut putter = Connection::connect(&server.options()).await.unwrap();
     putter.put1(od(), Mqmd::default(), pmo(PutOptions::NO_SYNCPOINT), vec![1; 5000].into()).await.unwrap();
     let small = mq_client::ConnectOptions { max_msg_length: 1000, ..server.options() };

@@ -10,7 +10,7 @@ use tokio::net::TcpListener;
 use crate::server::{Behaviour, Server};
 
 async fn refusal(change: impl FnOnce(&mut ConnectOptions)) -> (Reason, String) {
-    let server = Server::start(Behaviour::Good).await;
+    let server = Server::start(Behaviour::Normal).await;
     let mut options = server.options();
     change(&mut options);
     let error = Connection::connect(&options).await.unwrap_err();
@@ -18,7 +18,7 @@ async fn refusal(change: impl FnOnce(&mut ConnectOptions)) -> (Reason, String) {
 }
 
 #[tokio::test]
-async fn refusals_have_their_reasons() {
+async fn refusals_map_to_reason_codes() {
     let (reason, text) = refusal(|options| options.channel = "NO.SUCH".parse().unwrap()).await;
     assert_eq!(reason, Reason::UNKNOWN_CHANNEL_NAME);
     assert!(text.contains("channel NO.SUCH") && text.contains("2540"), "{text}");
@@ -39,8 +39,8 @@ async fn refusals_have_their_reasons() {
 }
 
 #[tokio::test]
-async fn the_right_password_is_taken() {
-    let server = Server::start(Behaviour::Good).await;
+async fn correct_password_is_accepted() {
+    let server = Server::start(Behaviour::Normal).await;
     let mut options = server.options();
     options.user = "app".to_owned();
     options.password = Some(Password::new("passw0rd"));
@@ -49,7 +49,7 @@ async fn the_right_password_is_taken() {
 }
 
 #[tokio::test]
-async fn nobody_listens() {
+async fn closed_port_is_host_not_available() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     drop(listener);
@@ -61,7 +61,7 @@ async fn nobody_listens() {
 }
 
 #[tokio::test]
-async fn something_else_listens() {
+async fn non_mq_server_causes_channel_error() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     tokio::spawn(async move {
@@ -80,7 +80,7 @@ async fn something_else_listens() {
 }
 
 #[tokio::test]
-async fn nobody_answers() {
+async fn silent_listener_times_out() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let mut options = ConnectOptions::parse(&format!("A/TCP/127.0.0.1({port})")).unwrap();
@@ -91,8 +91,8 @@ async fn nobody_answers() {
 }
 
 #[tokio::test]
-async fn a_call_that_fails_leaves_the_connection() {
-    let server = Server::start(Behaviour::Good).await;
+async fn failed_call_leaves_connection_usable() {
+    let server = Server::start(Behaviour::Normal).await;
     let mut connection = Connection::connect(&server.options()).await.unwrap();
     let error = connection.open(Mqod::default(), OpenOptions::OUTPUT).await.unwrap_err();
     assert_eq!(error.reason(), Reason::UNKNOWN_OBJECT_NAME);
@@ -102,7 +102,7 @@ async fn a_call_that_fails_leaves_the_connection() {
 }
 
 #[tokio::test]
-async fn a_socket_closed_in_a_call_breaks_the_connection_for_ever() {
+async fn close_during_call_makes_connection_unusable() {
     let server = Server::start(Behaviour::HangUpAt("MQCMIT")).await;
     let mut connection = Connection::connect(&server.options()).await.unwrap();
     let error = connection.commit().await.unwrap_err();
@@ -114,7 +114,7 @@ async fn a_socket_closed_in_a_call_breaks_the_connection_for_ever() {
 }
 
 #[tokio::test]
-async fn a_queue_manager_that_does_not_answer_breaks_the_connection() {
+async fn reply_timeout_breaks_connection() {
     let server = Server::start(Behaviour::SilentAt("MQCMIT")).await;
     let mut options = server.options();
     options.reply_timeout = Duration::from_millis(50);
@@ -125,8 +125,8 @@ async fn a_queue_manager_that_does_not_answer_breaks_the_connection() {
 }
 
 #[tokio::test]
-async fn an_abandoned_call_makes_the_connection_unusable() {
-    let mut server = Server::start(Behaviour::Good).await;
+async fn cancelled_call_makes_connection_unusable() {
+    let mut server = Server::start(Behaviour::Normal).await;
     let mut connection = Connection::connect(&server.options()).await.unwrap();
     let od = Mqod { object_name: "DEV.EMPTY".parse().unwrap(), ..Mqod::default() };
     let handle = connection.open(od, OpenOptions::INPUT_SHARED).await.unwrap().handle;

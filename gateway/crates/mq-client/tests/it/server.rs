@@ -25,7 +25,7 @@ pub(crate) struct Queues {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Behaviour {
     /// Replies to every call normally.
-    Good,
+    Normal,
     /// Closes the socket instead of replying to the named call.
     HangUpAt(&'static str),
     /// Never replies to the named call.
@@ -50,8 +50,8 @@ impl Server {
             while let Ok((stream, _)) = listener.accept().await {
                 let (queues, report) = (queues.clone(), report.clone());
                 tokio::spawn(async move {
-                    let in_order = Session::new(stream, queues, behaviour).run().await;
-                    let _ = report.send(in_order);
+                    let clean_disconnect = Session::new(stream, queues, behaviour).run().await;
+                    let _ = report.send(clean_disconnect);
                 });
             }
         });
@@ -71,7 +71,7 @@ struct Session {
     stream: TcpStream,
     queues: Arc<Queues>,
     behaviour: Behaviour,
-    machine: ServerConnection,
+    state_machine: ServerConnection,
     /// The name of each open queue, at index handle - 1.
     handles: Vec<String>,
     puts: Vec<(String, Message)>,
@@ -80,28 +80,30 @@ struct Session {
 
 impl Session {
     fn new(stream: TcpStream, queues: Arc<Queues>, behaviour: Behaviour) -> Self {
-        let config = ServerConfig::new("QM1".parse().unwrap(), Chars::cut("QM1_2026"));
-        let machine = ServerConnection::new(Arc::new(config), Instant::now());
-        Self { stream, queues, behaviour, machine, handles: vec![], puts: vec![], gets: vec![] }
+        let config = ServerConfig::new("QM1".parse().unwrap(), Chars::truncated("QM1_2026"));
+        let state_machine = ServerConnection::new(Arc::new(config), Instant::now());
+        Self { stream, queues, behaviour, state_machine, handles: vec![], puts: vec![], gets: vec![] }
     }
 
     /// Serves the connection, and returns `true` if the client disconnected normally.
     async fn run(mut self) -> bool {
-        let ended = self.conversation().await;
+        let ended = self.serve().await;
         self.back();
         ended.unwrap_or(false)
     }
 
-    async fn conversation(&mut self) -> std::io::Result<bool> {
+    async fn serve(&mut self) -> std::io::Result<bool> {
         let mut buffer = vec![0; 10_000];
         loop {
-            while let Some(event) = self.machine.poll_event() {
+            while let Some(event) = self.state_machine.poll_event() {
                 match event {
                     Event::ChannelRequested(request) => match request.channel.to_string().as_str() {
-                        "DEV.APP.SVRCONN" => self.machine.channel_accepted(ChannelTerms::default()).unwrap(),
-                        "STOPPED" => self.machine.channel_refused(StatusCode::QM_UNAVAILABLE).unwrap(),
-                        "FULL" => self.machine.channel_refused(StatusCode::CONNECTION_LIMIT).unwrap(),
-                        _ => self.machine.channel_refused(StatusCode::NO_CHANNEL).unwrap(),
+                        "DEV.APP.SVRCONN" => {
+                            self.state_machine.channel_accepted(ChannelTerms::default()).unwrap()
+                        }
+                        "STOPPED" => self.state_machine.channel_refused(StatusCode::QM_UNAVAILABLE).unwrap(),
+                        "FULL" => self.state_machine.channel_refused(StatusCode::CONNECTION_LIMIT).unwrap(),
+                        _ => self.state_machine.channel_refused(StatusCode::NO_CHANNEL).unwrap(),
                     },
                     Event::Call { call, request, .. } => {
                         match self.behaviour {
@@ -109,18 +111,18 @@ impl Session {
                             Behaviour::SilentAt(name) if name == request.name() => continue,
                             Behaviour::HeartbeatFirst if request.name() == "MQGET" => {
                                 // Simulate the expiry of the heartbeat interval.
-                                self.machine
+                                self.state_machine
                                     .handle_timeout(Instant::now() + Duration::from_secs(300))
                                     .unwrap();
                                 self.flush().await?;
                                 let length = self.stream.read(&mut buffer).await?;
                                 assert_eq!((buffer[9], buffer[10], length), (0x09, 0x30, 28));
-                                self.machine.handle_bytes(Instant::now(), &buffer[..length]).unwrap();
+                                self.state_machine.handle_bytes(Instant::now(), &buffer[..length]).unwrap();
                             }
                             _ => {}
                         }
                         let reply = self.apply(request).await;
-                        self.machine.reply(Instant::now(), call, reply).unwrap();
+                        self.state_machine.reply(Instant::now(), call, reply).unwrap();
                     }
                     Event::Ended => return Ok(true),
                     // Sockets are not shared here.
@@ -128,13 +130,13 @@ impl Session {
                 }
             }
             self.flush().await?;
-            if self.machine.is_finished() {
+            if self.state_machine.is_finished() {
                 return Ok(false);
             }
             match self.stream.read(&mut buffer).await? {
-                0 => return Ok(self.machine.handle_end_of_stream().is_ok()),
+                0 => return Ok(self.state_machine.handle_end_of_stream().is_ok()),
                 length => {
-                    if self.machine.handle_bytes(Instant::now(), &buffer[..length]).is_err() {
+                    if self.state_machine.handle_bytes(Instant::now(), &buffer[..length]).is_err() {
                         self.flush().await?;
                         return Ok(false);
                     }
@@ -144,7 +146,7 @@ impl Session {
     }
 
     async fn flush(&mut self) -> std::io::Result<()> {
-        while let Some(bytes) = self.machine.poll_output() {
+        while let Some(bytes) = self.state_machine.poll_output() {
             self.stream.write_all(&bytes).await?;
         }
         Ok(())
@@ -183,7 +185,7 @@ impl Session {
             Request::Get { handle, gmo, buffer_length, .. } => {
                 let queue = self.handles[handle as usize - 1].clone();
                 let waits = gmo.options.contains(GetOptions::WAIT);
-                let Some((md, data)) = self.first(&queue, waits).await else {
+                let Some((md, data)) = self.peek_first(&queue, waits).await else {
                     return Reply::failed(Reason::NO_MSG_AVAILABLE);
                 };
                 let total_length = data.len() as u32;
@@ -227,7 +229,7 @@ impl Session {
         self.queues.put.notify_waiters();
     }
 
-    async fn first(&self, queue: &str, waits: bool) -> Option<Message> {
+    async fn peek_first(&self, queue: &str, waits: bool) -> Option<Message> {
         loop {
             let put = self.queues.put.notified();
             let first =

@@ -4,11 +4,11 @@
 use bytes::Bytes;
 use mq_wire::{CompCode, CorrelId, MessageFlags, Mqmd, Mqpmo, MsgId, PutOptions, Reason};
 
-use crate::replies::full_md;
+use crate::config::PeerConfig;
 use crate::conversation::{Call, Conversation};
 use crate::layout::Fields;
 use crate::pair::{connected, connected_with, open, queue};
-use crate::config::Setting;
+use crate::replies::full_md;
 use crate::structures::STS;
 
 const ASYNC: u32 = 0x1_0000;
@@ -19,8 +19,8 @@ fn pmo(options: PutOptions) -> Mqpmo {
 }
 
 /// Receives an SPI RESERVE and grants the given ids.
-async fn reserved(peer: &mut Conversation, granted: u32, counter: u32, base: [u8; 24]) {
-    let call = peer.call(0x8C).await;
+async fn grant_reservation(peer: &mut Conversation, granted: u32, counter: u32, base: [u8; 24]) {
+    let call = peer.expect_call(0x8C).await;
     check_reserve(&call);
     let coding = peer.coding();
     let mut body = call.body[..12].to_vec();
@@ -47,21 +47,21 @@ fn check_reserve(call: &Call) {
 }
 
 #[tokio::test]
-async fn puts_that_are_not_answered() {
-    for setting in [Setting::default().spi(), Setting::default().spi().big().ccsid(500)] {
+async fn async_puts_use_reserved_ids_without_replies() {
+    for setting in [PeerConfig::default().spi(), PeerConfig::default().spi().big_endian().ccsid(500)] {
         let (mut connection, mut peer) = connected(setting).await;
         let handle = open(&mut connection, &mut peer, 2).await;
         let mut base = [0x41; 24];
         base[21..].copy_from_slice(&[0x77, 0xFF, 0x00]);
         let script = async {
             // Grant only two ids, so that the third put needs a new reservation.
-            reserved(&mut peer, 2, 22, base).await;
+            grant_reservation(&mut peer, 2, 22, base).await;
             for number in 0..4_u8 {
                 if number == 2 {
-                    reserved(&mut peer, 0x7F_FFFF, 21, [0x42; 24]).await;
+                    grant_reservation(&mut peer, 0x7F_FFFF, 21, [0x42; 24]).await;
                 }
-                let call = peer.call(0x86).await;
-                let put = call.parts(&peer).put();
+                let call = peer.expect_call(0x86).await;
+                let put = call.body_reader(&peer).put();
                 assert_eq!((call.handle, put.pmo.number("Options")), (2, ASYNC | 0x2));
                 assert_eq!(put.data, [number; 100]);
                 let id = put.md.bytes("MsgId");
@@ -69,23 +69,23 @@ async fn puts_that_are_not_answered() {
                 assert_eq!(put.md.bytes("CorrelId"), [0; 24]);
             }
             // Expect a put with its own id, then an MQPUT1 that requests a new MsgId and CorrelId.
-            let call = peer.call(0x86).await;
-            assert_eq!(call.parts(&peer).put().md.bytes("MsgId"), [9; 24]);
-            let call = peer.call(0x87).await;
+            let call = peer.expect_call(0x86).await;
+            assert_eq!(call.body_reader(&peer).put().md.bytes("MsgId"), [9; 24]);
+            let call = peer.expect_call(0x87).await;
             assert_eq!(call.handle, u32::MAX);
-            let mut parts = call.parts(&peer);
-            let od = parts.od();
-            let put = parts.put();
+            let mut reader = call.body_reader(&peer);
+            let od = reader.od();
+            let put = reader.put();
             assert_eq!((od.text("ObjectName"), put.pmo.number("Options")), ("ONE", ASYNC));
             assert_ne!(put.md.bytes("MsgId"), [9; 24], "a new one was asked for");
             assert_ne!(put.md.bytes("CorrelId"), [0; 24]);
             // A synchronous put sets SYNC_RESPONSE and gets a reply.
-            let call = peer.call(0x86).await;
-            let put = call.parts(&peer).put();
+            let call = peer.expect_call(0x86).await;
+            let put = call.body_reader(&peer).put();
             assert_eq!(put.pmo.number("Options"), SYNC | 0x4);
-            peer.answer_put(&call, (0, 0), None, &put, &full_md(1)).await;
-            answer_stat(&mut peer).await;
-            let call = peer.call(0x8A).await;
+            peer.reply_to_put(&call, (0, 0), None, &put, &full_md(1)).await;
+            reply_to_stat(&mut peer).await;
+            let call = peer.expect_call(0x8A).await;
             peer.reply(&call, (0, 0), 0, &[]).await;
         };
         let client = async {
@@ -110,8 +110,8 @@ async fn puts_that_are_not_answered() {
             let own = Mqmd { msg_id: MsgId([9; 24]), ..Mqmd::default() };
             let put = connection.put(handle, own.clone(), pmo(options), Bytes::new()).await.unwrap();
             assert_eq!(put.md.msg_id, own.msg_id);
-            let news = PutOptions::ASYNC_RESPONSE | PutOptions::NEW_MSG_ID | PutOptions::NEW_CORREL_ID;
-            let put = connection.put1(queue("ONE"), own, pmo(news), Bytes::new()).await.unwrap();
+            let new_ids = PutOptions::ASYNC_RESPONSE | PutOptions::NEW_MSG_ID | PutOptions::NEW_CORREL_ID;
+            let put = connection.put1(queue("ONE"), own, pmo(new_ids), Bytes::new()).await.unwrap();
             assert!(!put.answered && put.md.msg_id != MsgId([9; 24]) && put.md.correl_id != CorrelId::NONE);
             let put = connection.put(handle, Mqmd::default(), pmo(PutOptions::NO_SYNCPOINT), Bytes::new());
             assert!(put.await.unwrap().answered);
@@ -122,12 +122,12 @@ async fn puts_that_are_not_answered() {
     }
 }
 
-async fn answer_stat(peer: &mut Conversation) {
-    let call = peer.call(0x8D).await;
+async fn reply_to_stat(peer: &mut Conversation) {
+    let call = peer.expect_call(0x8D).await;
     assert_eq!((call.handle, call.body.len()), (0, 228));
-    let mut parts = call.parts(peer);
-    let (kind, sts) = (parts.number(), parts.sts());
-    parts.end();
+    let mut reader = call.body_reader(peer);
+    let (kind, sts) = (reader.number(), reader.sts());
+    reader.end();
     assert_eq!((kind, sts.version), (0, 1));
     let sts = Fields::new(1)
         .set("CompCode", 2)
@@ -157,19 +157,19 @@ fn check_stat(puts: mq_client::AsyncPuts) {
 /// If SPIREQUEST was not offered or not accepted, the option is sent unchanged and the client waits for the
 /// reply.
 #[tokio::test]
-async fn puts_that_are_answered_all_the_same() {
+async fn async_put_awaits_reply_without_spirequest() {
     let not_offered = |options: &mut mq_client::ConnectOptions| options.asynchronous_puts = false;
     for offered in [true, false] {
-        let setting = if offered { Setting::default() } else { Setting::default().spi() };
+        let setting = if offered { PeerConfig::default() } else { PeerConfig::default().spi() };
         let (mut connection, mut peer) =
             if offered { connected(setting).await } else { connected_with(setting, not_offered).await };
         assert!(!connection.terms().unanswered_puts);
         let script = async {
-            let call = peer.call(0x86).await;
-            let put = call.parts(&peer).put();
+            let call = peer.expect_call(0x86).await;
+            let put = call.body_reader(&peer).put();
             assert_eq!((put.pmo.number("Options"), put.md.bytes("MsgId")), (ASYNC, &[0; 24][..]));
-            peer.answer_put(&call, (0, 0), None, &put, &full_md(1)).await;
-            answer_stat(&mut peer).await;
+            peer.reply_to_put(&call, (0, 0), None, &put, &full_md(1)).await;
+            reply_to_stat(&mut peer).await;
         };
         let client = async {
             let options = pmo(PutOptions::ASYNC_RESPONSE);
@@ -184,22 +184,22 @@ async fn puts_that_are_answered_all_the_same() {
 /// A put must wait for its reply if no ids can be reserved, or if the queue manager has to generate a group
 /// id.
 #[tokio::test]
-async fn puts_whose_ids_must_come_back_are_answered() {
-    let (mut connection, mut peer) = connected(Setting::default().spi()).await;
+async fn put_needing_generated_ids_awaits_reply() {
+    let (mut connection, mut peer) = connected(PeerConfig::default().spi()).await;
     let script = async {
         for refusal in [2298, 2195] {
-            let call = peer.call(0x8C).await;
+            let call = peer.expect_call(0x8C).await;
             peer.fail(&call, refusal).await;
-            let call = peer.call(0x86).await;
-            let put = call.parts(&peer).put();
+            let call = peer.expect_call(0x86).await;
+            let put = call.body_reader(&peer).put();
             assert_eq!(put.pmo.number("Options"), SYNC);
-            peer.answer_put(&call, (0, 0), None, &put, &full_md(1)).await;
+            peer.reply_to_put(&call, (0, 0), None, &put, &full_md(1)).await;
         }
         for _ in 0..2 {
-            let call = peer.call(0x86).await;
-            let put = call.parts(&peer).put();
+            let call = peer.expect_call(0x86).await;
+            let put = call.body_reader(&peer).put();
             assert_eq!(put.pmo.number("Options") & (SYNC | ASYNC), SYNC);
-            peer.answer_put(&call, (0, 0), None, &put, &full_md(2)).await;
+            peer.reply_to_put(&call, (0, 0), None, &put, &full_md(2)).await;
         }
     };
     let client = async {
@@ -219,11 +219,11 @@ async fn puts_whose_ids_must_come_back_are_answered() {
 
 /// An unusable reservation is a protocol violation, because ids derived from it would not be unique.
 #[tokio::test]
-async fn grants_that_cannot_be_used() {
+async fn invalid_reservation_breaks_connection() {
     for (granted, counter) in [(0, 22), (5, 0), (5, 24), (5, u32::MAX)] {
-        let (mut connection, mut peer) = connected(Setting::default().spi()).await;
+        let (mut connection, mut peer) = connected(PeerConfig::default().spi()).await;
         let script = async {
-            reserved(&mut peer, granted, counter, [1; 24]).await;
+            grant_reservation(&mut peer, granted, counter, [1; 24]).await;
         };
         let put = connection.put(2, Mqmd::default(), pmo(PutOptions::ASYNC_RESPONSE), Bytes::new());
         let (outcome, ()) = tokio::join!(put, script);
@@ -234,16 +234,16 @@ async fn grants_that_cannot_be_used() {
 
 /// Long asynchronous puts are split into segments as usual, and the next call follows them in order.
 #[tokio::test]
-async fn many_long_ones_in_a_row() {
-    let (mut connection, mut peer) = connected(Setting::default().spi().transmission(2048)).await;
+async fn long_async_puts_arrive_in_order() {
+    let (mut connection, mut peer) = connected(PeerConfig::default().spi().max_segment_bytes(2048)).await;
     let script = async {
-        reserved(&mut peer, 1000, 23, [3; 24]).await;
+        grant_reservation(&mut peer, 1000, 23, [3; 24]).await;
         for number in 0..50_u8 {
-            let call = peer.call(0x86).await;
-            let put = call.parts(&peer).put();
+            let call = peer.expect_call(0x86).await;
+            let put = call.body_reader(&peer).put();
             assert!(put.data == vec![number; 50_000], "{number}");
         }
-        let call = peer.call(0x8A).await;
+        let call = peer.expect_call(0x8A).await;
         peer.reply(&call, (0, 0), 0, &[]).await;
     };
     let client = async {
@@ -258,8 +258,8 @@ async fn many_long_ones_in_a_row() {
 }
 
 #[tokio::test]
-async fn puts_that_are_gathered_go_in_order_before_anything_else() {
-    let (mut connection, mut peer) = connected(Setting::default().spi()).await;
+async fn buffered_puts_are_flushed_in_order() {
+    let (mut connection, mut peer) = connected(PeerConfig::default().spi()).await;
     let handle = open(&mut connection, &mut peer, 2).await;
     connection.gather_puts(2_000);
     for number in 1..=10 {
@@ -270,6 +270,6 @@ async fn puts_that_are_gathered_go_in_order_before_anything_else() {
         assert!(!put.await.unwrap().answered);
     }
     for number in 1..=10 {
-        assert_eq!(peer.call(0x86).await.parts(&peer).put().data, [number]);
+        assert_eq!(peer.expect_call(0x86).await.body_reader(&peer).put().data, [number]);
     }
 }

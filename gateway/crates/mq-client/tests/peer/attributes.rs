@@ -4,23 +4,23 @@
 use mq_client::ClientError;
 use mq_wire::{OpenOptions, Reason, Selector};
 
+use crate::config::PeerConfig;
 use crate::pair::{connected, open, queue};
-use crate::config::Setting;
 
 #[tokio::test]
-async fn characters_of_every_code_page() {
+async fn character_attributes_convert_in_every_code_page() {
     for ccsid in [819, 437, 850, 500] {
-        for setting in [Setting::default().ccsid(ccsid), Setting::default().ccsid(ccsid).big()] {
+        for setting in [PeerConfig::default().ccsid(ccsid), PeerConfig::default().ccsid(ccsid).big_endian()] {
             let (mut connection, mut peer) = connected(setting).await;
             let handle = open(&mut connection, &mut peer, 2).await;
             let script = async {
-                let call = peer.call(0x89).await;
-                let mut parts = call.parts(&peer);
-                let asked = parts.selectors();
-                parts.end();
-                assert_eq!(asked.selectors, [2013, 3, 2016, 15]);
-                assert_eq!((asked.integers, asked.chars), (2, 112));
-                let mut body = asked.echo(peer.coding());
+                let call = peer.expect_call(0x89).await;
+                let mut reader = call.body_reader(&peer);
+                let requested = reader.selectors();
+                reader.end();
+                assert_eq!(requested.selectors, [2013, 3, 2016, 15]);
+                assert_eq!((requested.integers, requested.chars), (2, 112));
+                let mut body = requested.echo(peer.coding());
                 for number in [-1_i32, 123_456_789] {
                     body.extend(peer.coding().u32(number as u32));
                 }
@@ -28,15 +28,15 @@ async fn characters_of_every_code_page() {
                 body.extend(peer.coding().chars("APP.QUEUE", 48));
                 peer.reply(&call, (0, 0), 2, &body).await;
 
-                let call = peer.call(0x88).await;
-                let mut parts = call.parts(&peer);
-                let asked = parts.selectors();
+                let call = peer.expect_call(0x88).await;
+                let mut reader = call.body_reader(&peer);
+                let requested = reader.selectors();
                 assert_eq!(
-                    (asked.selectors.as_slice(), asked.integers, asked.chars),
+                    (requested.selectors.as_slice(), requested.integers, requested.chars),
                     (&[2023, 9][..], 1, 64)
                 );
-                assert_eq!((parts.number(), parts.text(64)), (1, "donnée {x}".to_owned()));
-                parts.end();
+                assert_eq!((reader.number(), reader.text(64)), (1, "donnée {x}".to_owned()));
+                reader.end();
                 // Some queue managers echo the request's body.
                 let body = call.body.clone();
                 peer.reply(&call, (0, 0), 2, &body).await;
@@ -58,18 +58,18 @@ async fn characters_of_every_code_page() {
 }
 
 #[tokio::test]
-async fn warnings_come_with_what_there_is_and_errors_without() {
-    let (mut connection, mut peer) = connected(Setting::default()).await;
+async fn warnings_return_values_and_errors_do_not() {
+    let (mut connection, mut peer) = connected(PeerConfig::default()).await;
     let handle = open(&mut connection, &mut peer, 2).await;
     for (codes, whole) in [((1, 2068), true), ((1, 2008), true), ((2, 2067), false), ((2, 2038), true)] {
         let script = async {
-            let call = peer.call(0x89).await;
-            let asked = call.parts(&peer).selectors();
-            let mut body = asked.echo(peer.coding());
+            let call = peer.expect_call(0x89).await;
+            let requested = call.body_reader(&peer).selectors();
+            let mut body = requested.echo(peer.coding());
             body.extend(peer.coding().u32(u32::MAX));
             body.extend(peer.coding().chars("", 48));
             peer.reply(&call, codes, 2, if whole { &body } else { &[] }).await;
-            let call = peer.call(0x88).await;
+            let call = peer.expect_call(0x88).await;
             peer.reply(&call, codes, 2, &[]).await;
         };
         let client = async {
@@ -80,8 +80,8 @@ async fn warnings_come_with_what_there_is_and_errors_without() {
                 Err(error) => assert_eq!((2, error.reason().0 as u32), codes),
             }
             let set = connection.set(handle, vec![Selector(9)], vec![1], vec![]).await;
-            let told = set.map(|reason| (1, reason.0 as u32)).unwrap_or_else(|e| (2, e.reason().0 as u32));
-            assert_eq!(told, codes);
+            let actual = set.map(|reason| (1, reason.0 as u32)).unwrap_or_else(|e| (2, e.reason().0 as u32));
+            assert_eq!(actual, codes);
         };
         tokio::join!(client, script);
     }
@@ -89,14 +89,14 @@ async fn warnings_come_with_what_there_is_and_errors_without() {
 
 /// Applications access values by position, so a reply with different counts must not reach them.
 #[tokio::test]
-async fn a_reply_with_other_counts_breaks_the_connection() {
+async fn mismatched_attribute_counts_break_connection() {
     for (integers, chars) in [(0, 48), (2, 48), (1, 47), (1, 0)] {
-        let (mut connection, mut peer) = connected(Setting::default()).await;
+        let (mut connection, mut peer) = connected(PeerConfig::default()).await;
         let script = async {
-            let call = peer.call(0x89).await;
-            let mut asked = call.parts(&peer).selectors();
-            (asked.integers, asked.chars) = (integers, chars);
-            let mut body = asked.echo(peer.coding());
+            let call = peer.expect_call(0x89).await;
+            let mut requested = call.body_reader(&peer).selectors();
+            (requested.integers, requested.chars) = (integers, chars);
+            let mut body = requested.echo(peer.coding());
             body.extend(vec![0; 4 * integers as usize + chars as usize]);
             peer.reply(&call, (0, 0), 2, &body).await;
         };
@@ -110,16 +110,16 @@ async fn a_reply_with_other_counts_breaks_the_connection() {
 }
 
 #[tokio::test]
-async fn the_queue_manager_itself_is_inquired() {
-    let (mut connection, mut peer) = connected(Setting::default().big()).await;
+async fn inquires_queue_manager_attributes() {
+    let (mut connection, mut peer) = connected(PeerConfig::default().big_endian()).await;
     let script = async {
-        let call = peer.call(0x83).await;
-        let (od, options) = peer.answer_open(&call, 6).await;
+        let call = peer.expect_call(0x83).await;
+        let (od, options) = peer.reply_to_open(&call, 6).await;
         assert_eq!((od.number("ObjectType"), od.text("ObjectName"), options), (5, "", 0x20));
-        let call = peer.call(0x89).await;
-        let asked = call.parts(&peer).selectors();
-        assert_eq!((call.handle, asked.selectors.as_slice()), (6, &[31, 32, 2][..]));
-        let mut body = asked.echo(peer.coding());
+        let call = peer.expect_call(0x89).await;
+        let requested = call.body_reader(&peer).selectors();
+        assert_eq!((call.handle, requested.selectors.as_slice()), (6, &[31, 32, 2][..]));
+        let mut body = requested.echo(peer.coding());
         [920, 3, 819].iter().for_each(|value| body.extend(peer.coding().u32(*value)));
         peer.reply(&call, (0, 0), 6, &body).await;
     };

@@ -9,9 +9,9 @@ use mq_channel::{ClientConfig, ClientConnection, ClientEvent, Password, Request}
 use mq_wire::{CloseOptions, Mqgmo, Mqmd, Mqod, Mqpmo, OpenOptions, Selector};
 
 use crate::coding::Coding;
+use crate::config::CHANNEL;
 use crate::layout::Fields;
 use crate::segment::{Header, Segment};
-use crate::config::CHANNEL;
 use crate::structures::ID;
 
 const FILES: [&str; 11] = [
@@ -29,7 +29,7 @@ const FILES: [&str; 11] = [
 ];
 
 /// Returns the server segments of all recordings.
-fn recorded() -> Vec<Vec<u8>> {
+fn recorded_segments() -> Vec<Vec<u8>> {
     let mut segments = Vec::new();
     for file in FILES {
         let path = format!("{}/../../../tests/golden/wire/{file}.jsonl", env!("CARGO_MANIFEST_DIR"));
@@ -45,7 +45,7 @@ fn recorded() -> Vec<Vec<u8>> {
 }
 
 /// Converts a TSHM segment to TSH by removing its eight bytes of conversation and request id.
-fn unshared(segment: &[u8]) -> Vec<u8> {
+fn to_unshared(segment: &[u8]) -> Vec<u8> {
     if segment[..3] != *b"TSH" || segment[3] != b'M' {
         return segment.to_vec();
     }
@@ -53,14 +53,14 @@ fn unshared(segment: &[u8]) -> Vec<u8> {
     [b"TSH ", &length[..], &segment[16..]].concat()
 }
 
-const LITTLE: Coding = Coding { big: false, ccsid: 819 };
+const LITTLE: Coding = Coding { big_endian: false, ccsid: 819 };
 
 fn segment(segment_type: u8, cf1: u8, body: Vec<u8>) -> Vec<u8> {
     Segment { header: Header::Tsh, coding: LITTLE, segment_type, cf1, cf2: 0, encoding: 546, body }.bytes()
 }
 
 /// Returns a client that is waiting for a segment of this type.
-fn waiting_for(segment_type: u8, now: Instant) -> ClientConnection {
+fn client_waiting_for(segment_type: u8, now: Instant) -> ClientConnection {
     let config = ClientConfig {
         user: "app".to_owned(),
         password: (segment_type == 0x05).then(|| Password::new("secret")),
@@ -80,7 +80,7 @@ fn waiting_for(segment_type: u8, now: Instant) -> ClientConnection {
         .set("MaxMsgSize", 1 << 20)
         .set("HeartbeatInterval", 300)
         .set("ChannelName", CHANNEL);
-    client.handle_bytes(now, &segment(0x01, 0x00, ID.write_cut(&id, 208, LITTLE))).unwrap();
+    client.handle_bytes(now, &segment(0x01, 0x00, ID.write_truncated(&id, 208, LITTLE))).unwrap();
     if matches!(segment_type, 0x05 | 0x91) {
         return client;
     }
@@ -108,7 +108,7 @@ fn waiting_for(segment_type: u8, now: Instant) -> ClientConnection {
 /// Feeds the first 40 bytes one at a time, and the rest at once. Returns `true` if the client produced an
 /// event.
 fn feed(segment_type: u8, bytes: &[u8], now: Instant) -> bool {
-    let mut client = waiting_for(segment_type, now);
+    let mut client = client_waiting_for(segment_type, now);
     let head = bytes.len().min(40);
     let mut fed = Ok(());
     for byte in &bytes[..head] {
@@ -136,7 +136,7 @@ fn feed(segment_type: u8, bytes: &[u8], now: Instant) -> bool {
 }
 
 #[test]
-fn recorded_segments_whole_cut_and_changed() {
+fn client_survives_truncated_and_corrupted_segments() {
     let now = Instant::now();
     let mut random = 0x9E37_79B9_7F4A_7C15_u64;
     let mut next = move |below: usize| {
@@ -146,8 +146,8 @@ fn recorded_segments_whole_cut_and_changed() {
         (random % below as u64) as usize
     };
     let (mut seen, mut understood, mut fed) = (std::collections::BTreeSet::new(), 0, 0);
-    for original in recorded() {
-        let bytes = unshared(&original);
+    for original in recorded_segments() {
+        let bytes = to_unshared(&original);
         let segment_type = bytes[9];
         fed += 1;
         understood += usize::from(feed(segment_type, &bytes, now));
@@ -170,9 +170,9 @@ fn recorded_segments_whole_cut_and_changed() {
             let mut changed = bytes.clone();
             for _ in 0..=next(3) {
                 // Favour the start of the segment, which holds the lengths, versions and counts.
-                let within = if next(2) == 0 { changed.len().min(80) } else { changed.len() };
-                let place = next(within);
-                changed[place] = [0x00, 0xFF, 0x7F, 0x80, next(256) as u8][next(5)];
+                let range = if next(2) == 0 { changed.len().min(80) } else { changed.len() };
+                let offset = next(range);
+                changed[offset] = [0x00, 0xFF, 0x7F, 0x80, next(256) as u8][next(5)];
             }
             feed(segment_type, &changed, now);
         }
@@ -184,11 +184,11 @@ fn recorded_segments_whole_cut_and_changed() {
 
 /// Feeds each kind of segment to a client in every state.
 #[test]
-fn recorded_segments_at_the_wrong_time() {
+fn client_survives_unexpected_segments() {
     let now = Instant::now();
     let mut seen = std::collections::BTreeSet::new();
-    for original in recorded() {
-        let bytes = unshared(&original);
+    for original in recorded_segments() {
+        let bytes = to_unshared(&original);
         if !seen.insert((bytes[9], bytes[10])) {
             continue;
         }

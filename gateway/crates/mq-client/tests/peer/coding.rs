@@ -4,7 +4,7 @@
 /// Byte order and CCSID of one end of a conversation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Coding {
-    pub(crate) big: bool,
+    pub(crate) big_endian: bool,
     pub(crate) ccsid: u16,
 }
 
@@ -25,24 +25,24 @@ const EBCDIC_500: [u8; 95] = [
 
 impl Coding {
     pub(crate) fn u16(self, value: u16) -> [u8; 2] {
-        if self.big { value.to_be_bytes() } else { value.to_le_bytes() }
+        if self.big_endian { value.to_be_bytes() } else { value.to_le_bytes() }
     }
 
     pub(crate) fn u32(self, value: u32) -> [u8; 4] {
-        if self.big { value.to_be_bytes() } else { value.to_le_bytes() }
+        if self.big_endian { value.to_be_bytes() } else { value.to_le_bytes() }
     }
 
     pub(crate) fn read_u16(self, bytes: &[u8]) -> u16 {
         let bytes = bytes[..2].try_into().unwrap();
-        if self.big { u16::from_be_bytes(bytes) } else { u16::from_le_bytes(bytes) }
+        if self.big_endian { u16::from_be_bytes(bytes) } else { u16::from_le_bytes(bytes) }
     }
 
     pub(crate) fn read_u32(self, bytes: &[u8]) -> u32 {
         let bytes = bytes[..4].try_into().unwrap();
-        if self.big { u32::from_be_bytes(bytes) } else { u32::from_le_bytes(bytes) }
+        if self.big_endian { u32::from_be_bytes(bytes) } else { u32::from_le_bytes(bytes) }
     }
 
-    pub(crate) fn ebcdic(self) -> bool {
+    pub(crate) fn is_ebcdic(self) -> bool {
         self.ccsid == 500
     }
 
@@ -51,14 +51,14 @@ impl Coding {
         let mut bytes = Vec::new();
         for c in text.chars() {
             match c {
-                ' '..='~' if self.ebcdic() => bytes.push(EBCDIC_500[c as usize - 0x20]),
+                ' '..='~' if self.is_ebcdic() => bytes.push(EBCDIC_500[c as usize - 0x20]),
                 ' '..='~' => bytes.push(c as u8),
-                'é' => bytes.extend_from_slice(self.acute()),
+                'é' => bytes.extend_from_slice(self.e_acute()),
                 other => panic!("the peer has no {other:?}"),
             }
         }
         assert!(bytes.len() <= length, "{text:?} in {length} bytes");
-        bytes.resize(length, if self.ebcdic() { 0x40 } else { 0x20 });
+        bytes.resize(length, if self.is_ebcdic() { 0x40 } else { 0x20 });
         bytes
     }
 
@@ -67,14 +67,14 @@ impl Coding {
         let mut text = String::new();
         let mut rest = bytes;
         while let [first, ..] = rest {
-            if rest.starts_with(self.acute()) {
+            if rest.starts_with(self.e_acute()) {
                 text.push('é');
-                rest = &rest[self.acute().len()..];
+                rest = &rest[self.e_acute().len()..];
                 continue;
             }
             text.push(match *first {
                 0 => ' ',
-                byte if self.ebcdic() => match EBCDIC_500.iter().position(|known| *known == byte) {
+                byte if self.is_ebcdic() => match EBCDIC_500.iter().position(|known| *known == byte) {
                     Some(at) => char::from(0x20 + at as u8),
                     None => '?',
                 },
@@ -87,7 +87,7 @@ impl Coding {
     }
 
     /// Returns the encoding of `é`, a non-ASCII letter whose bytes depend on the code page.
-    fn acute(self) -> &'static [u8] {
+    fn e_acute(self) -> &'static [u8] {
         match self.ccsid {
             819 => &[0xE9],
             437 | 850 => &[0x82],

@@ -3,7 +3,7 @@
 use crate::coding::Coding;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Setting {
+pub(crate) struct PeerConfig {
     pub(crate) coding: Coding,
     pub(crate) fap: u8,
     /// The channel's SHARECNV. 0 disables sharing, so plain TSH is used.
@@ -18,7 +18,7 @@ pub(crate) struct Setting {
     /// Overrides the length of the MQCONN reply's body, in bytes.
     pub(crate) connect_body: Option<usize>,
     /// Overrides the length of the first negotiation response, in bytes.
-    pub(crate) answer_bytes: Option<usize>,
+    pub(crate) response_bytes: Option<usize>,
 }
 
 pub(crate) const QUEUE_MANAGER: &str = "QM.PEER";
@@ -26,11 +26,11 @@ pub(crate) const CHANNEL: &str = "APP.SVRCONN";
 pub(crate) const QM_ID: &str = "QM.PEER_2026-01-02_03.04.05";
 pub(crate) const CONNECTION_ID: [u8; 24] = *b"AMQCQM.PEER     \x01\x02\x03\x04\x05\x06\x07\x08";
 
-impl Default for Setting {
+impl Default for PeerConfig {
     /// Returns a distributed queue manager with the usual defaults, but without conversation sharing.
-    fn default() -> Setting {
-        Setting {
-            coding: Coding { big: false, ccsid: 819 },
+    fn default() -> PeerConfig {
+        PeerConfig {
+            coding: Coding { big_endian: false, ccsid: 819 },
             fap: 12,
             conversations: 0,
             spi: false,
@@ -39,43 +39,43 @@ impl Default for Setting {
             heartbeat_seconds: 300,
             one_round: false,
             connect_body: None,
-            answer_bytes: None,
+            response_bytes: None,
         }
     }
 }
 
-impl Setting {
-    pub(crate) fn big(self) -> Setting {
-        let coding = Coding { big: true, ..self.coding };
-        Setting { coding, ..self }
+impl PeerConfig {
+    pub(crate) fn big_endian(self) -> PeerConfig {
+        let coding = Coding { big_endian: true, ..self.coding };
+        PeerConfig { coding, ..self }
     }
 
-    pub(crate) fn ccsid(self, ccsid: u16) -> Setting {
+    pub(crate) fn ccsid(self, ccsid: u16) -> PeerConfig {
         let coding = Coding { ccsid, ..self.coding };
-        Setting { coding, ..self }
+        PeerConfig { coding, ..self }
     }
 
-    pub(crate) fn fap(self, fap: u8) -> Setting {
-        Setting { fap, ..self }
+    pub(crate) fn fap(self, fap: u8) -> PeerConfig {
+        PeerConfig { fap, ..self }
     }
 
-    pub(crate) fn shared(self, conversations: u32) -> Setting {
-        Setting { conversations, ..self }
+    pub(crate) fn shared(self, conversations: u32) -> PeerConfig {
+        PeerConfig { conversations, ..self }
     }
 
-    pub(crate) fn spi(self) -> Setting {
-        Setting { spi: true, ..self }
+    pub(crate) fn spi(self) -> PeerConfig {
+        PeerConfig { spi: true, ..self }
     }
 
-    pub(crate) fn transmission(self, transmission_bytes_max: u32) -> Setting {
-        Setting { transmission_bytes_max, ..self }
+    pub(crate) fn max_segment_bytes(self, transmission_bytes_max: u32) -> PeerConfig {
+        PeerConfig { transmission_bytes_max, ..self }
     }
 
-    pub(crate) fn message(self, message_bytes_max: u32) -> Setting {
-        Setting { message_bytes_max, ..self }
+    pub(crate) fn max_message_bytes(self, message_bytes_max: u32) -> PeerConfig {
+        PeerConfig { message_bytes_max, ..self }
     }
 
-    pub(crate) fn heartbeat(self, heartbeat_seconds: u32) -> Setting {
-        Setting { heartbeat_seconds, ..self }
+    pub(crate) fn heartbeat(self, heartbeat_seconds: u32) -> PeerConfig {
+        PeerConfig { heartbeat_seconds, ..self }
     }
 }

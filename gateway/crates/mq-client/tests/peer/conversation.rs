@@ -7,23 +7,23 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::coding::Coding;
+use crate::config::{CHANNEL, CONNECTION_ID, PeerConfig, QM_ID, QUEUE_MANAGER};
 use crate::layout::Fields;
-use crate::segment::{self, Header, Segment, within};
-use crate::config::{CHANNEL, CONNECTION_ID, QM_ID, QUEUE_MANAGER, Setting};
+use crate::segment::{self, Header, Segment, with_timeout};
 use crate::structures::{CAUT, FCNO, ID, UID};
 
 pub(crate) struct Peer {
     listener: TcpListener,
-    pub(crate) setting: Setting,
+    pub(crate) setting: PeerConfig,
 }
 
 /// The peer's side of one client connection.
 pub(crate) struct Conversation {
     pub(crate) socket: TcpStream,
-    pub(crate) setting: Setting,
-    /// The client's first initial data. `settled` holds its last.
+    pub(crate) setting: PeerConfig,
+    /// The client's first initial data. `accepted_data` holds its last.
     pub(crate) proposed: Fields,
-    pub(crate) settled: Fields,
+    pub(crate) accepted_data: Fields,
     pub(crate) user: Option<Fields>,
     /// User id and password of CONAUTH_INFO.
     pub(crate) credentials: Option<(String, String)>,
@@ -46,7 +46,7 @@ pub(crate) struct Call {
 }
 
 /// Returns the MQCONN body length and FCNO version for a FAP level.
-pub(crate) fn connect_form(fap: u32) -> (usize, Option<u32>) {
+pub(crate) fn connect_format(fap: u32) -> (usize, Option<u32>) {
     match fap {
         0..=6 => (120, None),
         7..=11 => (260, Some(1)),
@@ -57,7 +57,7 @@ pub(crate) fn connect_form(fap: u32) -> (usize, Option<u32>) {
 }
 
 impl Peer {
-    pub(crate) async fn listen(setting: Setting) -> Peer {
+    pub(crate) async fn listen(setting: PeerConfig) -> Peer {
         Peer { listener: TcpListener::bind("127.0.0.1:0").await.unwrap(), setting }
     }
 
@@ -66,37 +66,37 @@ impl Peer {
     }
 
     /// Accepts the next client without reading from it.
-    pub(crate) async fn socket(&self) -> TcpStream {
-        let (socket, _) = within(self.listener.accept()).await.unwrap();
+    pub(crate) async fn accept_socket(&self) -> TcpStream {
+        let (socket, _) = with_timeout(self.listener.accept()).await.unwrap();
         socket.set_nodelay(true).unwrap();
         socket
     }
 
     /// Accepts the next client, and completes the handshake and MQCONN.
-    pub(crate) async fn connected(&self) -> Conversation {
-        let mut conversation = self.greeted().await;
-        let call = conversation.call(0x81).await;
+    pub(crate) async fn accept_connected(&self) -> Conversation {
+        let mut conversation = self.accept_identified().await;
+        let call = conversation.expect_call(0x81).await;
         conversation.check_connect(&call);
-        conversation.answer_connect(&call, 0, 0).await;
+        conversation.reply_to_connect(&call, 0, 0).await;
         conversation
     }
 
     /// Accepts the next client, and handles INITIAL_DATA, USERID and CONAUTH_INFO. MQCONN is next.
-    pub(crate) async fn greeted(&self) -> Conversation {
-        let mut conversation = self.negotiated().await;
-        conversation.user_id().await;
+    pub(crate) async fn accept_identified(&self) -> Conversation {
+        let mut conversation = self.accept_negotiated().await;
+        conversation.read_credentials().await;
         conversation
     }
 
     /// Accepts the next client, and handles both rounds of INITIAL_DATA.
-    pub(crate) async fn negotiated(&self) -> Conversation {
-        let mut socket = self.socket().await;
+    pub(crate) async fn accept_negotiated(&self) -> Conversation {
+        let mut socket = self.accept_socket().await;
         let first = Segment::read(&mut socket).await.expect("the client sends the first segment");
-        check_first(&first);
-        let proposed = ID.read_cut(&first.body, 0, first.coding);
+        check_first_proposal(&first);
+        let proposed = ID.read_truncated(&first.body, 0, first.coding);
         let setting = self.setting.clone();
-        let (answer, changed) = answer(&setting, &proposed);
-        let length = setting.answer_bytes.unwrap_or(first.body.len());
+        let (response, changed) = negotiate(&setting, &proposed);
+        let length = setting.response_bytes.unwrap_or(first.body.len());
         let mut reply = Segment {
             header: Header::Tsh,
             coding: setting.coding,
@@ -104,27 +104,27 @@ impl Peer {
             cf1: if changed && !setting.one_round { 0x02 } else { 0x00 },
             cf2: 0,
             encoding: first.encoding,
-            body: ID.write_cut(&answer, length, setting.coding),
+            body: ID.write_truncated(&response, length, setting.coding),
         };
         reply.write(&mut socket).await;
-        let shared = answer.number("ConvPerSocket") > 0 && answer.number("FapLevel") >= 9;
+        let shared = response.number("ConvPerSocket") > 0 && response.number("FapLevel") >= 9;
         let header = if shared { Header::Tshm { conversation: 1, request: 0 } } else { Header::Tsh };
-        let mut settled = answer.clone();
+        let mut accepted_data = response.clone();
         if reply.cf1 == 0x02 {
             let second = Segment::read(&mut socket).await.expect("the client sends its initial data again");
-            settled = check_second(&second, &setting, &answer, header);
+            accepted_data = check_second_proposal(&second, &setting, &response, header);
             reply.header = header;
             reply.cf1 = 0x00;
             let accepted =
-                answer.set("ErrFlags1", 0).set("ECapFlags1", 0).set("ECapFlags2", 0).set("ECapFlags3", 0);
-            reply.body = ID.write_cut(&accepted, second.body.len(), setting.coding);
+                response.set("ErrFlags1", 0).set("ECapFlags1", 0).set("ECapFlags2", 0).set("ECapFlags3", 0);
+            reply.body = ID.write_truncated(&accepted, second.body.len(), setting.coding);
             reply.write(&mut socket).await;
         }
         Conversation {
             socket,
             setting,
             proposed,
-            settled,
+            accepted_data,
             user: None,
             credentials: None,
             shared,
@@ -142,7 +142,7 @@ impl Conversation {
     }
 
     pub(crate) fn fap(&self) -> u32 {
-        self.settled.number("FapLevel")
+        self.accepted_data.number("FapLevel")
     }
 
     /// Reads the next segment, and checks the invariants of its header.
@@ -156,24 +156,24 @@ impl Conversation {
             }
             (header, _) => panic!("{header:?} on a socket that is shared: {}", self.shared),
         }
-        let most = self.setting.transmission_bytes_max as usize;
+        let max_bytes = self.setting.transmission_bytes_max as usize;
         let length = segment.header.length() + segment.body.len();
-        assert!(length <= most, "a segment of {length} bytes where {most} were agreed");
+        assert!(length <= max_bytes, "a segment of {length} bytes where {max_bytes} were agreed");
         Some(segment)
     }
 
     /// Reads USERID and the optional CONAUTH_INFO. Peeks to detect the latter, because MQCONN may follow
     /// immediately.
-    pub(crate) async fn user_id(&mut self) {
+    pub(crate) async fn read_credentials(&mut self) {
         let segment = self.segment().await.expect("USERID after the initial data");
         assert_eq!((segment.segment_type, segment.cf1), (segment::USERID, 0x30));
         let length = if self.fap() < 5 { 28 } else { 132 };
         assert_eq!(segment.body.len(), length, "USERID at FAP {}", self.fap());
         assert_eq!(&segment.body[..4], b"UID ");
-        self.user = Some(UID.read_cut(&segment.body, 0, self.coding()));
+        self.user = Some(UID.read_truncated(&segment.body, 0, self.coding()));
         let type_at = self.header.length() - 19;
         let mut start = [0; 20];
-        while within(self.socket.peek(&mut start)).await.unwrap() <= type_at {
+        while with_timeout(self.socket.peek(&mut start)).await.unwrap() <= type_at {
             tokio::task::yield_now().await;
         }
         if start[type_at] != segment::CONAUTH_INFO {
@@ -192,14 +192,14 @@ impl Conversation {
     }
 
     /// Reads the next call, which must be of this type.
-    pub(crate) async fn call(&mut self, segment_type: u8) -> Call {
-        let call = self.any_call().await.unwrap_or_else(|| panic!("call {segment_type:02X}, not the end"));
+    pub(crate) async fn expect_call(&mut self, segment_type: u8) -> Call {
+        let call = self.next_call().await.unwrap_or_else(|| panic!("call {segment_type:02X}, not the end"));
         assert_eq!(call.segment_type, segment_type, "the call that comes next");
         call
     }
 
     /// Reads and reassembles the next call. Responds to any socket heartbeats before it.
-    pub(crate) async fn any_call(&mut self) -> Option<Call> {
+    pub(crate) async fn next_call(&mut self) -> Option<Call> {
         let first = loop {
             let segment = self.segment().await?;
             match segment.segment_type {
@@ -222,8 +222,11 @@ impl Conversation {
         let mut last = first.cf1 & 0x20 != 0;
         let mut filled = header.length() + body.len();
         while !last {
-            let room = self.setting.transmission_bytes_max as usize;
-            assert!(filled + 4 > room, "{filled} of {room} bytes: a segment that is not the last is full");
+            let max_segment_bytes = self.setting.transmission_bytes_max as usize;
+            assert!(
+                filled + 4 > max_segment_bytes,
+                "{filled} of {max_segment_bytes} bytes: a segment that is not the last is full"
+            );
             let more = self.segment().await.expect("the call goes on");
             assert_eq!((more.segment_type, more.header), (first.segment_type, header));
             assert_eq!(more.cf1 & !0x20, 0, "a continuation has LAST at most");
@@ -262,8 +265,8 @@ impl Conversation {
         whole.extend(coding.u32(codes.1));
         whole.extend(coding.u32(handle));
         whole.extend(body);
-        let most = self.setting.transmission_bytes_max as usize - call.header.length();
-        let parts: Vec<&[u8]> = whole.chunks(most).collect();
+        let max_bytes = self.setting.transmission_bytes_max as usize - call.header.length();
+        let parts: Vec<&[u8]> = whole.chunks(max_bytes).collect();
         self.segments_out = parts.len();
         let last = parts.len() - 1;
         let flags = |at| if at == 0 { 0x10 } else { 0 } | if at == last { 0x20 } else { 0 };
@@ -273,7 +276,7 @@ impl Conversation {
             segment_type: call.segment_type + 0x10,
             cf1: flags(at),
             cf2: 0,
-            encoding: if coding.big { 273 } else { 546 },
+            encoding: if coding.big_endian { 273 } else { 546 },
             body: part.to_vec(),
         };
         parts.iter().enumerate().map(segment).collect()
@@ -286,7 +289,7 @@ impl Conversation {
 
     /// Asserts that MQCONN has the format of the negotiated FAP level.
     pub(crate) fn check_connect(&self, call: &Call) {
-        let (length, version) = connect_form(self.fap());
+        let (length, version) = connect_format(self.fap());
         assert_eq!(call.body.len(), length, "MQCONN at FAP {}", self.fap());
         let number = |at: usize| self.coding().read_u32(&call.body[at..]);
         assert_eq!(number(112), if self.fap() < 12 { 3 } else { 7 }, "Options of MQCONN");
@@ -297,7 +300,7 @@ impl Conversation {
     }
 
     /// Replies to MQCONN by echoing the request with the queue manager name and connection id filled in.
-    pub(crate) async fn answer_connect(&mut self, call: &Call, comp_code: u32, reason: u32) {
+    pub(crate) async fn reply_to_connect(&mut self, call: &Call, comp_code: u32, reason: u32) {
         let mut body = call.body.clone();
         body.resize(self.setting.connect_body.unwrap_or(body.len()), 0);
         body[..48].copy_from_slice(&self.coding().chars(QUEUE_MANAGER, 48));
@@ -309,28 +312,28 @@ impl Conversation {
 
     /// Sends a control segment with this conversation's header.
     pub(crate) async fn control(&mut self, segment_type: u8, cf1: u8, body: &[u8]) {
-        self.control_in(self.header, segment_type, cf1, body).await;
+        self.control_with_header(self.header, segment_type, cf1, body).await;
     }
 
     /// Sends a heartbeat, in TSHC on a shared socket and in TSH otherwise.
     pub(crate) async fn heartbeat(&mut self, cf1: u8) {
         let header = if self.shared { Header::Tshc } else { Header::Tsh };
-        self.control_in(header, segment::HEARTBEAT, cf1, &[]).await;
+        self.control_with_header(header, segment::HEARTBEAT, cf1, &[]).await;
     }
 
     /// Waits for the response to a heartbeat, which must not have CONFIRM_REQUEST.
-    pub(crate) async fn heartbeat_answer(&mut self) {
-        let answer = self.segment().await.expect("the client answers the heartbeat");
-        assert_eq!((answer.segment_type, answer.body.len()), (segment::HEARTBEAT, 0));
-        assert_eq!(answer.cf1 & 0x01, 0, "an answer asks for none");
-        let wanted = if self.shared { Header::Tshc } else { Header::Tsh };
-        assert_eq!(answer.header, wanted);
+    pub(crate) async fn expect_heartbeat_response(&mut self) {
+        let response = self.segment().await.expect("the client answers the heartbeat");
+        assert_eq!((response.segment_type, response.body.len()), (segment::HEARTBEAT, 0));
+        assert_eq!(response.cf1 & 0x01, 0, "an answer asks for none");
+        let expected = if self.shared { Header::Tshc } else { Header::Tsh };
+        assert_eq!(response.header, expected);
         self.heartbeats_answered += 1;
     }
 
-    async fn control_in(&mut self, header: Header, segment_type: u8, cf1: u8, body: &[u8]) {
+    async fn control_with_header(&mut self, header: Header, segment_type: u8, cf1: u8, body: &[u8]) {
         let coding = self.coding();
-        let encoding = if coding.big { 273 } else { 546 };
+        let encoding = if coding.big_endian { 273 } else { 546 };
         let segment = Segment { header, coding, segment_type, cf1, cf2: 0, encoding, body: body.to_vec() };
         segment.write(&mut self.socket).await;
     }
@@ -342,8 +345,8 @@ impl Conversation {
     }
 
     /// Handles MQDISC and the closing segment, and waits for the client to close the socket.
-    pub(crate) async fn disconnected(mut self) {
-        let call = self.call(0x82).await;
+    pub(crate) async fn expect_disconnect(mut self) {
+        let call = self.expect_call(0x82).await;
         assert!(call.body.is_empty());
         self.reply(&call, (0, 0), 0, &[]).await;
         let end = self.segment().await.expect("the segment that ends the conversation");
@@ -357,11 +360,11 @@ impl Conversation {
                 assert_eq!(self.coding().read_u32(&end.body[8..]), 2, "type: end of a conversation");
             }
         }
-        self.ended().await;
+        self.expect_eof().await;
     }
 
     /// Asserts that the client closes the socket without sending anything more.
-    pub(crate) async fn ended(mut self) {
+    pub(crate) async fn expect_eof(mut self) {
         let more = Segment::read(&mut self.socket).await;
         assert_eq!(more, None, "nothing follows");
     }
@@ -373,13 +376,13 @@ impl Conversation {
 }
 
 /// Checks the client's first segment, which always uses TSH.
-fn check_first(first: &Segment) {
+fn check_first_proposal(first: &Segment) {
     assert_eq!(first.header, Header::Tsh);
     assert_eq!(first.segment_type, segment::INITIAL_DATA);
     assert!(matches!(first.cf1, 0x01 | 0x31), "ControlFlags1 {:02X}", first.cf1);
     assert!(matches!(first.body.len(), 208 | 240), "initial data of {} bytes", first.body.len());
     assert_eq!(first.coding.text(&first.body[..4]), "ID");
-    let id = ID.read_cut(&first.body, 0, first.coding);
+    let id = ID.read_truncated(&first.body, 0, first.coding);
     assert_eq!(id.number("CapFlags1") & 0x26, 0x26, "an MQI client that splits messages");
     for name in ["ECapFlags1", "ErrFlags1", "ECapFlags2", "ErrFlags2", "MaxMsgsPerBatch", "SeqWrapValue"] {
         assert_eq!(id.number(name), 0, "{name}");
@@ -396,7 +399,7 @@ fn check_first(first: &Segment) {
 }
 
 /// Returns the response to a proposal, and whether it changes any value.
-fn answer(setting: &Setting, proposed: &Fields) -> (Fields, bool) {
+fn negotiate(setting: &PeerConfig, proposed: &Fields) -> (Fields, bool) {
     let number = |name| proposed.number(name);
     let fap = number("FapLevel").min(u32::from(setting.fap));
     let transmission = number("MaxTransmissionSize").min(setting.transmission_bytes_max);
@@ -437,12 +440,17 @@ fn answer(setting: &Setting, proposed: &Fields) -> (Fields, bool) {
 }
 
 /// Checks that the client's second initial data adopts the values of the response.
-fn check_second(second: &Segment, setting: &Setting, answer: &Fields, header: Header) -> Fields {
+fn check_second_proposal(
+    second: &Segment,
+    setting: &PeerConfig,
+    response: &Fields,
+    header: Header,
+) -> Fields {
     assert_eq!(second.header, header, "TSHM from the second initial data on, if shared");
     assert_eq!(second.segment_type, segment::INITIAL_DATA);
     assert!(matches!(second.cf1, 0x01 | 0x31), "ControlFlags1 {:02X}", second.cf1);
     assert_eq!(second.coding, setting.coding, "byte order and CCSID of the answer");
-    let fap = answer.number("FapLevel");
+    let fap = response.number("FapLevel");
     let length = match fap {
         0..=8 => 128,
         9 => 160,
@@ -450,7 +458,7 @@ fn check_second(second: &Segment, setting: &Setting, answer: &Fields, header: He
         _ => 240,
     };
     assert_eq!(second.body.len(), length, "the second initial data at FAP {fap}");
-    let id = ID.read_cut(&second.body, 0, second.coding);
+    let id = ID.read_truncated(&second.body, 0, second.coding);
     for name in [
         "FapLevel",
         "MaxTransmissionSize",
@@ -460,17 +468,17 @@ fn check_second(second: &Segment, setting: &Setting, answer: &Fields, header: He
         "CapFlags2",
         "CCSID",
     ] {
-        assert_eq!(id.number(name), answer.number(name), "{name} is taken over");
+        assert_eq!(id.number(name), response.number(name), "{name} is taken over");
     }
     for name in ["ECapFlags1", "ErrFlags1", "ECapFlags2", "ErrFlags2"] {
         assert_eq!(id.number(name), 0, "{name}");
     }
     assert_eq!(id.text("ChannelName"), CHANNEL);
     if length > 128 {
-        assert_eq!(id.number("ConvPerSocket"), answer.number("ConvPerSocket"));
+        assert_eq!(id.number("ConvPerSocket"), response.number("ConvPerSocket"));
         assert_eq!(id.number("ECapFlags3"), 0);
     }
-    if length > 160 && setting.answer_bytes.is_none_or(|bytes| bytes > 160) {
+    if length > 160 && setting.response_bytes.is_none_or(|bytes| bytes > 160) {
         assert_eq!(id.text("QMId"), QM_ID, "the queue manager's identifier comes back");
     }
     id

@@ -10,8 +10,8 @@ use mq_wire::{
 };
 use tokio::io::AsyncWriteExt;
 
+use crate::config::PeerConfig;
 use crate::pair::{connected, connected_with, queue};
-use crate::config::Setting;
 
 const CALLS: [(u8, &str); 10] = [
     (0x83, "MQOPEN"),
@@ -44,65 +44,65 @@ async fn call(connection: &mut Connection, kind: u8) -> Result<(), ClientError> 
 
 /// The fault that the peer injects instead of replying.
 #[derive(Clone, Copy, Debug)]
-enum Instead {
-    Nothing,
-    HalfAnAnswer,
+enum Fault {
+    NoReply,
+    PartialReply,
     Status(u32),
     WrongReply,
-    Rubbish,
-    CutBody,
+    Garbage,
+    TruncatedBody,
 }
 
 #[tokio::test]
-async fn every_call_and_every_end() {
-    let ends = [
-        Instead::Nothing,
-        Instead::HalfAnAnswer,
-        Instead::Status(0x05),
-        Instead::Status(0x07),
-        Instead::Status(0x1234),
-        Instead::WrongReply,
-        Instead::Rubbish,
-        Instead::CutBody,
+async fn every_fault_breaks_every_call() {
+    let faults = [
+        Fault::NoReply,
+        Fault::PartialReply,
+        Fault::Status(0x05),
+        Fault::Status(0x07),
+        Fault::Status(0x1234),
+        Fault::WrongReply,
+        Fault::Garbage,
+        Fault::TruncatedBody,
     ];
     for (kind, name) in CALLS {
-        for instead in ends {
+        for fault in faults {
             // A reply that normally has no body cannot be truncated.
-            if matches!((kind, instead), (0x84 | 0x88 | 0x8A | 0x8B, Instead::CutBody)) {
+            if matches!((kind, fault), (0x84 | 0x88 | 0x8A | 0x8B, Fault::TruncatedBody)) {
                 continue;
             }
-            let (mut connection, mut peer) = connected(Setting::default().big()).await;
+            let (mut connection, mut peer) = connected(PeerConfig::default().big_endian()).await;
             let script = async {
-                let asked = peer.call(kind).await;
-                match instead {
-                    Instead::Nothing => {}
-                    Instead::HalfAnAnswer => {
-                        let bytes = peer.reply_segments(&asked, (0, 0), 2, &[])[0].bytes();
+                let request = peer.expect_call(kind).await;
+                match fault {
+                    Fault::NoReply => {}
+                    Fault::PartialReply => {
+                        let bytes = peer.reply_segments(&request, (0, 0), 2, &[])[0].bytes();
                         peer.socket.write_all(&bytes[..43]).await.unwrap();
                     }
-                    Instead::Status(code) => peer.status(code, 0x0A).await,
-                    Instead::WrongReply => {
-                        let mut segment = peer.reply_segments(&asked, (0, 0), 2, &[]).remove(0);
+                    Fault::Status(code) => peer.status(code, 0x0A).await,
+                    Fault::WrongReply => {
+                        let mut segment = peer.reply_segments(&request, (0, 0), 2, &[]).remove(0);
                         segment.segment_type = if kind == 0x8A { 0x9B } else { 0x9A };
                         segment.write(&mut peer.socket).await;
                     }
-                    Instead::Rubbish => peer.socket.write_all(&[0xA5; 64]).await.unwrap(),
-                    Instead::CutBody => {
+                    Fault::Garbage => peer.socket.write_all(&[0xA5; 64]).await.unwrap(),
+                    Fault::TruncatedBody => {
                         let body = vec![0; 3];
-                        peer.reply(&asked, (0, 0), 2, &body).await;
+                        peer.reply(&request, (0, 0), 2, &body).await;
                     }
                 }
                 peer.hang_up().await;
             };
             let (outcome, ()) = tokio::join!(call(&mut connection, kind), script);
             let error = outcome.unwrap_err();
-            let told = match &error {
+            let reported_call = match &error {
                 ClientError::OutcomeUnknown { call, .. } if kind == 0x8A => *call,
                 ClientError::Broken { call, .. } if kind != 0x8A => *call,
-                other => panic!("{name} {instead:?}: {other}"),
+                other => panic!("{name} {fault:?}: {other}"),
             };
-            assert_eq!((told, error.reason()), (name, Reason::CONNECTION_BROKEN), "{instead:?}");
-            let code = if let Instead::Status(code) = instead { Some(StatusCode(code)) } else { None };
+            assert_eq!((reported_call, error.reason()), (name, Reason::CONNECTION_BROKEN), "{fault:?}");
+            let code = if let Fault::Status(code) = fault { Some(StatusCode(code)) } else { None };
             assert_eq!(error.status(), code, "{name}");
             assert!(error.is_broken() && error.is_in_doubt() && !connection.is_usable());
             assert!(matches!(call(&mut connection, kind).await, Err(ClientError::Unusable)));
@@ -113,8 +113,8 @@ async fn every_call_and_every_end() {
 /// The queue manager ends the channel while a long message is being sent. Its status is reported only if the
 /// operating system still delivers it.
 #[tokio::test]
-async fn an_end_while_a_long_message_is_sent() {
-    let (mut connection, mut peer) = connected(Setting::default().message(100 << 20)).await;
+async fn close_during_long_put_breaks_connection() {
+    let (mut connection, mut peer) = connected(PeerConfig::default().max_message_bytes(100 << 20)).await;
     let script = async {
         let first = peer.segment().await.unwrap();
         assert_eq!((first.segment_type, first.cf1), (0x86, 0x10));
@@ -133,30 +133,30 @@ async fn an_end_while_a_long_message_is_sent() {
 /// Drops the future after the peer has read the request. The late reply must never be mistaken for the reply
 /// to another call.
 #[tokio::test]
-async fn every_call_given_up() {
+async fn cancelling_any_call_makes_connection_unusable() {
     for (kind, name) in CALLS {
-        let (mut connection, mut peer) = connected(Setting::default()).await;
-        let asked = tokio::select! {
+        let (mut connection, mut peer) = connected(PeerConfig::default()).await;
+        let request = tokio::select! {
             outcome = call(&mut connection, kind) => panic!("{name} ended: {outcome:?}"),
-            asked = peer.call(kind) => asked,
+            request = peer.expect_call(kind) => request,
         };
         assert!(!connection.is_usable(), "{name}");
-        peer.reply(&asked, (0, 0), 2, &[]).await;
+        peer.reply(&request, (0, 0), 2, &[]).await;
         for (next, _) in CALLS {
             assert!(matches!(call(&mut connection, next).await, Err(ClientError::Unusable)), "{name}");
         }
         assert!(matches!(connection.disconnect().await, Err(ClientError::Unusable)));
-        peer.ended().await;
+        peer.expect_eof().await;
     }
 }
 
 /// A put times out if the queue manager stops reading, whether or not the put expects a reply.
 #[tokio::test]
-async fn a_queue_manager_that_stops_reading() {
+async fn put_times_out_when_peer_stops_reading() {
     for options in [PutOptions::empty(), PutOptions::ASYNC_RESPONSE] {
-        let setting = Setting::default().spi().message(100 << 20);
-        let hurry = |options: &mut ConnectOptions| options.reply_timeout = Duration::from_millis(100);
-        let (mut connection, peer) = connected_with(setting, hurry).await;
+        let setting = PeerConfig::default().spi().max_message_bytes(100 << 20);
+        let short_timeout = |options: &mut ConnectOptions| options.reply_timeout = Duration::from_millis(100);
+        let (mut connection, peer) = connected_with(setting, short_timeout).await;
         let md = Mqmd { msg_id: MsgId([1; 24]), ..Mqmd::default() };
         let pmo = Mqpmo { options, ..Mqpmo::default() };
         let long = Bytes::from(vec![7; 50 << 20]);

@@ -4,19 +4,19 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use mq_client::{ClientError, Got};
+use mq_client::{ClientError, GetResult};
 use mq_wire::{GetOptions, GroupId, MatchOptions, Mqgmo, Mqmd, MsgToken, Reason};
 
-use crate::replies::full_md;
+use crate::config::PeerConfig;
 use crate::layout::Fields;
 use crate::pair::{connected, open};
-use crate::puts::{check_full_md, check_md, whole_md};
-use crate::config::Setting;
+use crate::puts::{check_full_md, check_md, populated_md};
+use crate::replies::full_md;
 
 const TOKEN: [u8; 16] = *b"\x01a token of 16b\xFF";
 
 /// Fills in the output fields that a queue manager returns in this version of MQGMO.
-fn answered(gmo: &Fields) -> Fields {
+fn reply_gmo(gmo: &Fields) -> Fields {
     let gmo = gmo.clone().set("ResolvedQName", "BASE.QUEUE");
     let gmo = if gmo.version < 2 {
         gmo
@@ -26,7 +26,7 @@ fn answered(gmo: &Fields) -> Fields {
     if gmo.version < 3 { gmo } else { gmo.set("MsgToken", TOKEN).set("ReturnedLength", 4) }
 }
 
-fn check_answered(got: &Got, version: i32) {
+fn check_reply_gmo(got: &GetResult, version: i32) {
     assert_eq!(got.gmo.version, version);
     assert_eq!(got.gmo.resolved_q_name.to_string(), "BASE.QUEUE");
     let status = (got.gmo.group_status, got.gmo.segment_status, got.gmo.segmentation);
@@ -36,11 +36,14 @@ fn check_answered(got: &Got, version: i32) {
 }
 
 #[tokio::test]
-async fn every_field_in_every_version() {
-    let plain = Setting::default();
-    for setting in
-        [plain.clone(), plain.clone().big(), plain.clone().big().ccsid(500), plain.fap(9).ccsid(850)]
-    {
+async fn get_transfers_all_fields_in_every_version() {
+    let plain = PeerConfig::default();
+    for setting in [
+        plain.clone(),
+        plain.clone().big_endian(),
+        plain.clone().big_endian().ccsid(500),
+        plain.fap(9).ccsid(850),
+    ] {
         let (mut connection, mut peer) = connected(setting).await;
         let handle = open(&mut connection, &mut peer, 2).await;
         for (md_version, gmo_version) in [(1, 1), (2, 1), (1, 2), (2, 2), (2, 3), (2, 4)] {
@@ -53,10 +56,10 @@ async fn every_field_in_every_version() {
                 ..Mqgmo::default()
             };
             let script = async {
-                let call = peer.call(0x85).await;
-                let mut parts = call.parts(&peer);
-                let (md, gmo, length) = (parts.md(), parts.gmo(), parts.number());
-                parts.end();
+                let call = peer.expect_call(0x85).await;
+                let mut reader = call.body_reader(&peer);
+                let (md, gmo, length) = (reader.md(), reader.gmo(), reader.number());
+                reader.end();
                 check_md(&md, md_version as u32);
                 assert_eq!((gmo.version, gmo.number("Options")), (gmo_version as u32, 0x1FF7_FF76));
                 assert_eq!(gmo.number("WaitInterval"), 123);
@@ -67,13 +70,14 @@ async fn every_field_in_every_version() {
                     assert_eq!(gmo.bytes("MsgToken"), [0xAB; 16]);
                 }
                 assert_eq!((call.handle, length), (2, 99));
-                let body = peer.got(&full_md(md.version), &answered(&gmo), 4, b"\x00\xFFab");
+                let body = peer.get_reply_body(&full_md(md.version), &reply_gmo(&gmo), 4, b"\x00\xFFab");
                 peer.reply(&call, (0, 0), 2, &body).await;
             };
-            let (outcome, ()) = tokio::join!(connection.get(handle, whole_md(md_version), gmo, 99), script);
+            let (outcome, ()) =
+                tokio::join!(connection.get(handle, populated_md(md_version), gmo, 99), script);
             let got = outcome.unwrap().unwrap();
             check_full_md(&got.md, md_version);
-            check_answered(&got, gmo_version);
+            check_reply_gmo(&got, gmo_version);
             assert_eq!((&got.data[..], got.total_length), (&b"\x00\xFFab"[..], 4));
         }
     }
@@ -81,8 +85,8 @@ async fn every_field_in_every_version() {
 
 /// Runs a sequence of browse calls, and checks that every option bit reaches the peer.
 #[tokio::test]
-async fn a_browse_with_cursor_lock_and_marks() {
-    let (mut connection, mut peer) = connected(Setting::default().big()).await;
+async fn browse_options_reach_queue_manager() {
+    let (mut connection, mut peer) = connected(PeerConfig::default().big_endian()).await;
     let handle = open(&mut connection, &mut peer, 2).await;
     let steps: [(GetOptions, u32, (u32, u32)); 9] = [
         (GetOptions::BROWSE_FIRST | GetOptions::LOCK, 0x210, (0, 0)),
@@ -101,11 +105,11 @@ async fn a_browse_with_cursor_lock_and_marks() {
     ];
     for (options, bits, codes) in steps {
         let script = async {
-            let call = peer.call(0x85).await;
-            let mut parts = call.parts(&peer);
-            let (md, gmo) = (parts.md(), parts.gmo());
+            let call = peer.expect_call(0x85).await;
+            let mut reader = call.body_reader(&peer);
+            let (md, gmo) = (reader.md(), reader.gmo());
             assert_eq!(gmo.number("Options"), bits);
-            let body = peer.got(&md, &answered(&gmo), 1, b"x");
+            let body = peer.get_reply_body(&md, &reply_gmo(&gmo), 1, b"x");
             // A reply with reason 2033 has no DataLength.
             let end = if codes.0 == 2 { body.len() - 5 } else { body.len() };
             peer.reply(&call, codes, 2, &body[..end]).await;
@@ -120,17 +124,17 @@ async fn a_browse_with_cursor_lock_and_marks() {
 }
 
 #[tokio::test]
-async fn a_message_of_a_group_by_group_sequence_and_offset() {
-    let (mut connection, mut peer) = connected(Setting::default()).await;
+async fn matches_by_group_sequence_and_offset() {
+    let (mut connection, mut peer) = connected(PeerConfig::default()).await;
     let handle = open(&mut connection, &mut peer, 2).await;
     let script = async {
-        let call = peer.call(0x85).await;
-        let mut parts = call.parts(&peer);
-        let (md, gmo) = (parts.md(), parts.gmo());
+        let call = peer.expect_call(0x85).await;
+        let mut reader = call.body_reader(&peer);
+        let (md, gmo) = (reader.md(), reader.gmo());
         assert_eq!((gmo.number("MatchOptions"), gmo.number("Options")), (0x1C, 0x7_8002));
         assert_eq!((md.bytes("GroupId"), md.number("MsgSeqNumber")), (&[7; 24][..], 3));
         assert_eq!(md.number("Offset"), 512);
-        let body = peer.got(&full_md(2), &answered(&gmo), 0, b"");
+        let body = peer.get_reply_body(&full_md(2), &reply_gmo(&gmo), 0, b"");
         peer.reply(&call, (0, 0), 2, &body).await;
     };
     let md =
@@ -149,16 +153,16 @@ async fn a_message_of_a_group_by_group_sequence_and_offset() {
 }
 
 #[tokio::test]
-async fn truncation_accepted_and_refused() {
-    for setting in [Setting::default(), Setting::default().big().ccsid(500)] {
+async fn reports_accepted_and_failed_truncation() {
+    for setting in [PeerConfig::default(), PeerConfig::default().big_endian().ccsid(500)] {
         let (mut connection, mut peer) = connected(setting).await;
         let handle = open(&mut connection, &mut peer, 2).await;
         for (reason, total) in [(2079, 500_u32), (2080, 500), (2080, 200_000_000)] {
             let script = async {
-                let call = peer.call(0x85).await;
-                let mut parts = call.parts(&peer);
-                let (_, gmo) = (parts.md(), parts.gmo());
-                let body = peer.got(&full_md(1), &answered(&gmo), total as usize, b"begi");
+                let call = peer.expect_call(0x85).await;
+                let mut reader = call.body_reader(&peer);
+                let (_, gmo) = (reader.md(), reader.gmo());
+                let body = peer.get_reply_body(&full_md(1), &reply_gmo(&gmo), total as usize, b"begi");
                 peer.reply(&call, (1, reason), 2, &body).await;
             };
             let gmo = Mqgmo { version: 3, ..Mqgmo::default() };
@@ -187,12 +191,12 @@ async fn truncation_accepted_and_refused() {
 /// A queue manager may pad a truncated message, but must not exceed the buffer length without reporting
 /// truncation.
 #[tokio::test]
-async fn more_data_than_room_is_no_answer() {
-    let (mut connection, mut peer) = connected(Setting::default()).await;
+async fn data_exceeding_buffer_breaks_connection() {
+    let (mut connection, mut peer) = connected(PeerConfig::default()).await;
     let script = async {
-        let call = peer.call(0x85).await;
+        let call = peer.expect_call(0x85).await;
         let gmo = Fields::new(1).set("Options", 0);
-        let body = peer.got(&full_md(1), &gmo, 5, b"12345");
+        let body = peer.get_reply_body(&full_md(1), &gmo, 5, b"12345");
         peer.reply(&call, (0, 0), 2, &body).await;
     };
     let (outcome, ()) = tokio::join!(connection.get(2, Mqmd::default(), Mqgmo::default(), 4), script);
@@ -200,14 +204,14 @@ async fn more_data_than_room_is_no_answer() {
 }
 
 #[tokio::test]
-async fn warnings_of_conversion_come_with_the_message() {
-    let (mut connection, mut peer) = connected(Setting::default()).await;
+async fn conversion_warning_still_returns_message() {
+    let (mut connection, mut peer) = connected(PeerConfig::default()).await;
     for reason in [2110, 2111, 2112, 2113, 2115, 2119, 2120, 2150, 2190, 2243, 2245] {
         let script = async {
-            let call = peer.call(0x85).await;
-            let mut parts = call.parts(&peer);
-            let (_, gmo) = (parts.md(), parts.gmo());
-            let body = peer.got(&full_md(1), &gmo, 3, b"abc");
+            let call = peer.expect_call(0x85).await;
+            let mut reader = call.body_reader(&peer);
+            let (_, gmo) = (reader.md(), reader.gmo());
+            let body = peer.get_reply_body(&full_md(1), &gmo, 3, b"abc");
             peer.reply(&call, (1, reason), 2, &body).await;
         };
         let (outcome, ()) = tokio::join!(connection.get(2, Mqmd::default(), Mqgmo::default(), 10), script);
@@ -217,11 +221,11 @@ async fn warnings_of_conversion_come_with_the_message() {
 }
 
 #[tokio::test]
-async fn errors_of_a_get() {
-    let (mut connection, mut peer) = connected(Setting::default().big()).await;
+async fn get_errors_leave_connection_usable() {
+    let (mut connection, mut peer) = connected(PeerConfig::default().big_endian()).await;
     for reason in [2016, 2019, 2024, 2034, 2036, 2037, 2046, 2052, 2090, 2161, 2186, 2202, 2256, 2331] {
         let script = async {
-            let call = peer.call(0x85).await;
+            let call = peer.expect_call(0x85).await;
             peer.fail(&call, reason).await;
         };
         let (outcome, ()) = tokio::join!(connection.get(2, Mqmd::default(), Mqgmo::default(), 10), script);
@@ -232,22 +236,22 @@ async fn errors_of_a_get() {
 }
 
 #[tokio::test]
-async fn the_buffer_grows_to_the_message() {
-    let (mut connection, mut peer) = connected(Setting::default()).await;
+async fn buffer_grows_to_fit_message() {
+    let (mut connection, mut peer) = connected(PeerConfig::default()).await;
     let script = async {
         // Two messages are too long, and another application takes the first in between. The third attempt
         // succeeds.
         let mut intervals = Vec::new();
         for (buffer, total) in [(4096, 5000_usize), (5000, 9000), (9000, 9000)] {
-            let call = peer.call(0x85).await;
-            let mut parts = call.parts(&peer);
-            let (md, gmo, length) = (parts.md(), parts.gmo(), parts.number());
+            let call = peer.expect_call(0x85).await;
+            let mut reader = call.body_reader(&peer);
+            let (md, gmo, length) = (reader.md(), reader.gmo(), reader.number());
             assert_eq!((length, gmo.number("Options"), md.number("Priority")), (buffer, 0x21, u32::MAX));
             assert_eq!(md.bytes("MsgId"), [0; 24], "not what the last answer brought");
             intervals.push(gmo.number("WaitInterval"));
             let data = vec![buffer as u8; total.min(buffer as usize)];
             let codes = if total > buffer as usize { (1, 2080) } else { (0, 0) };
-            let body = peer.got(&full_md(1), &gmo, total, &data);
+            let body = peer.get_reply_body(&full_md(1), &gmo, total, &data);
             peer.reply(&call, codes, 2, &body).await;
         }
         assert_eq!(intervals[0], 600_000);
@@ -261,20 +265,20 @@ async fn the_buffer_grows_to_the_message() {
 }
 
 #[tokio::test]
-async fn a_growing_buffer_has_its_ends() {
-    let (mut connection, mut peer) = connected(Setting::default().message(6000)).await;
+async fn buffer_growth_stops_when_retry_cannot_help() {
+    let (mut connection, mut peer) = connected(PeerConfig::default().max_message_bytes(6000)).await;
     let gmo = || Mqgmo { options: GetOptions::WAIT, wait_interval: -1, ..Mqgmo::default() };
     // The cases are a message over the channel limit, a contradictory length, and no message.
     for (total, expected) in [(6001, Some(2218)), (4096, Some(2080)), (0, None)] {
         let script = async {
-            let call = peer.call(0x85).await;
-            let mut parts = call.parts(&peer);
-            let (_, gmo) = (parts.md(), parts.gmo());
+            let call = peer.expect_call(0x85).await;
+            let mut reader = call.body_reader(&peer);
+            let (_, gmo) = (reader.md(), reader.gmo());
             assert_eq!(gmo.number("WaitInterval"), u32::MAX, "no end is no end");
             if total == 0 {
                 return peer.fail(&call, 2033).await;
             }
-            let body = peer.got(&full_md(1), &gmo, total, b"");
+            let body = peer.get_reply_body(&full_md(1), &gmo, total, b"");
             peer.reply(&call, (1, 2080), 2, &body).await;
         };
         let (outcome, ()) = tokio::join!(connection.get_whole(2, Mqmd::default(), gmo()), script);
@@ -286,33 +290,33 @@ async fn a_growing_buffer_has_its_ends() {
 }
 
 #[tokio::test]
-async fn a_get_that_is_given_up_leaves_no_usable_connection() {
-    let (mut connection, mut peer) = connected(Setting::default()).await;
+async fn cancelled_get_makes_connection_unusable() {
+    let (mut connection, mut peer) = connected(PeerConfig::default()).await;
     let gmo = Mqgmo { options: GetOptions::WAIT, wait_interval: -1, ..Mqgmo::default() };
     // Drop the future after the peer has read the request.
     let call = tokio::select! {
         outcome = connection.get(2, Mqmd::default(), gmo, 10) => panic!("{outcome:?}"),
-        call = peer.call(0x85) => call,
+        call = peer.expect_call(0x85) => call,
     };
     assert!(!connection.is_usable());
-    let body = peer.got(&full_md(1), &Fields::new(1), 4, b"late");
+    let body = peer.get_reply_body(&full_md(1), &Fields::new(1), 4, b"late");
     peer.reply(&call, (0, 0), 2, &body).await;
     let error = connection.get(2, Mqmd::default(), Mqgmo::default(), 10).await.unwrap_err();
     assert!(matches!(error, ClientError::Unusable), "the late answer is not taken for this one's: {error}");
     assert!(matches!(connection.commit().await, Err(ClientError::Unusable)));
     drop(connection);
-    peer.ended().await;
+    peer.expect_eof().await;
 }
 
 #[tokio::test]
-async fn a_wait_is_awaited_longer_than_other_calls() {
+async fn wait_interval_extends_reply_timeout() {
     let change = |options: &mut mq_client::ConnectOptions| options.reply_timeout = Duration::from_millis(80);
-    let (mut connection, mut peer) = crate::pair::connected_with(Setting::default(), change).await;
+    let (mut connection, mut peer) = crate::pair::connected_with(PeerConfig::default(), change).await;
     let script = async {
-        let call = peer.call(0x85).await;
+        let call = peer.expect_call(0x85).await;
         tokio::time::timeout(Duration::from_millis(160), std::future::pending::<()>()).await.unwrap_err();
         peer.fail(&call, 2033).await;
-        peer.call(0x8A).await;
+        peer.expect_call(0x8A).await;
     };
     let client = async {
         let gmo = Mqgmo { options: GetOptions::WAIT, wait_interval: 10_000, ..Mqgmo::default() };

@@ -8,16 +8,16 @@ use mq_wire::{Reason, StatusCode};
 use tokio::io::AsyncWriteExt;
 
 use crate::coding::Coding;
+use crate::config::PeerConfig;
 use crate::conversation::Peer;
 use crate::layout::Fields;
-use crate::pair::{connected_with, options, refused};
+use crate::pair::{connect_error, connected_with, options};
 use crate::segment::{self, Header, Segment};
-use crate::config::Setting;
 use crate::structures::{FCNO, ID};
 
 /// Returns the reason code that IBM's Java client reports for a status code. The one difference is that 0x14
 /// maps to 2035.
-fn reason_of(code: u32) -> u32 {
+fn expected_reason(code: u32) -> u32 {
     match code {
         0x01 => 2540,
         0x02 | 0x0A..=0x12 => 2539,
@@ -31,14 +31,14 @@ fn reason_of(code: u32) -> u32 {
 }
 
 #[tokio::test]
-async fn every_status_has_its_reason() {
+async fn every_status_maps_to_reason_code() {
     for code in (0x01..=0x30).chain(0xF0..=0xF4).chain([0x1234_5678]) {
-        for (setting, length) in [(Setting::default(), 8), (Setting::default().big(), 12)] {
-            let error = refused(
+        for (setting, length) in [(PeerConfig::default(), 8), (PeerConfig::default().big_endian(), 12)] {
+            let error = connect_error(
                 setting,
                 |_| {},
                 |peer| async move {
-                    let mut socket = peer.socket().await;
+                    let mut socket = peer.accept_socket().await;
                     let first = Segment::read(&mut socket).await.unwrap();
                     let coding = peer.setting.coding;
                     let mut body = coding.u32(length).to_vec();
@@ -53,7 +53,7 @@ async fn every_status_has_its_reason() {
             .await;
             assert!(matches!(error, ClientError::Channel { .. }), "{error}");
             assert_eq!(error.status(), Some(StatusCode(code)));
-            assert_eq!(error.reason().0 as u32, reason_of(code), "{code:02X}");
+            assert_eq!(error.reason().0 as u32, expected_reason(code), "{code:02X}");
             assert!(error.is_broken() && !error.is_in_doubt());
         }
     }
@@ -61,11 +61,11 @@ async fn every_status_has_its_reason() {
 
 /// The queue manager refuses after negotiation, after USERID, or after the password.
 #[tokio::test]
-async fn a_status_at_a_later_step() {
+async fn refusal_after_negotiation_is_reported() {
     for step in 0..3 {
         let with_password = |options: &mut ConnectOptions| options.password = Some(Password::new("secret"));
-        let error = refused(Setting::default(), with_password, |peer| async move {
-            let mut conversation = peer.negotiated().await;
+        let error = connect_error(PeerConfig::default(), with_password, |peer| async move {
+            let mut conversation = peer.accept_negotiated().await;
             if step > 0 {
                 let user = conversation.segment().await.unwrap();
                 assert_eq!(user.segment_type, segment::USERID);
@@ -84,23 +84,24 @@ async fn a_status_at_a_later_step() {
 }
 
 #[tokio::test]
-async fn mqconn_refused_in_every_form() {
+async fn mqconn_refusal_is_reported_with_any_body() {
     for reason in [2035, 2058, 2059, 2161, 2162, 2025, 2002, 2063, 2577, 2202] {
         for whole in [true, false] {
-            let wanted = |options: &mut ConnectOptions| options.qmgr_name = "QM.WANTED".parse().unwrap();
-            let error = refused(Setting::default().big(), wanted, |peer| async move {
-                let mut conversation = peer.greeted().await;
-                let call = conversation.call(0x81).await;
+            let set_qmgr_name =
+                |options: &mut ConnectOptions| options.qmgr_name = "QM.WANTED".parse().unwrap();
+            let error = connect_error(PeerConfig::default().big_endian(), set_qmgr_name, |peer| async move {
+                let mut conversation = peer.accept_identified().await;
+                let call = conversation.expect_call(0x81).await;
                 conversation.check_connect(&call);
                 assert_eq!(call.coding.text(&call.body[..48]), "QM.WANTED");
                 assert_eq!(call.coding.text(&call.body[48..76]), "demo.Main");
                 match whole {
-                    true => conversation.answer_connect(&call, 2, reason).await,
+                    true => conversation.reply_to_connect(&call, 2, reason).await,
                     false => conversation.fail(&call, reason).await,
                 }
                 let end = conversation.segment().await.unwrap();
                 assert_eq!((end.segment_type, end.cf1, end.body.len()), (segment::STATUS, 0x38, 0));
-                conversation.ended().await;
+                conversation.expect_eof().await;
             })
             .await;
             assert!(matches!(error, ClientError::Refused { .. }), "{error}");
@@ -112,25 +113,26 @@ async fn mqconn_refused_in_every_form() {
 
 /// Queue managers on z/OS reply to MQCONN in big-endian EBCDIC, regardless of what the header declares.
 #[tokio::test]
-async fn an_mqconn_reply_of_z_os() {
-    let (header, truth) = (Coding { big: false, ccsid: 819 }, Coding { big: true, ccsid: 500 });
+async fn decodes_z_os_mqconn_reply() {
+    let (header, actual) =
+        (Coding { big_endian: false, ccsid: 819 }, Coding { big_endian: true, ccsid: 500 });
     for (length, comp_code, reason) in
         [(260, 0, 0), (120, 0, 0), (332, 2, 2035), (0, 2, 2058), (112, 1, 2002)]
     {
-        let peer = Peer::listen(Setting::default()).await;
+        let peer = Peer::listen(PeerConfig::default()).await;
         let options = options(&peer);
         let script = async {
-            let mut conversation = peer.greeted().await;
-            let call = conversation.call(0x81).await;
-            let mut body = truth.chars("CSQ1", 48);
-            body.extend(truth.chars("demo.Main", 28));
+            let mut conversation = peer.accept_identified().await;
+            let call = conversation.expect_call(0x81).await;
+            let mut body = actual.chars("CSQ1", 48);
+            body.extend(actual.chars("demo.Main", 28));
             body.extend([0; 36 + 8]);
-            body.extend(FCNO.write(&Fields::new(2).set("ConnTag", CONNECTION_TAG), truth));
+            body.extend(FCNO.write(&Fields::new(2).set("ConnTag", CONNECTION_TAG), actual));
             body.truncate(length);
             let mut segment = conversation.reply_segments(&call, (0, 0), 0, &body).remove(0);
             assert_eq!(segment.coding, header);
-            segment.body[4..8].copy_from_slice(&truth.u32(comp_code));
-            segment.body[8..12].copy_from_slice(&truth.u32(reason));
+            segment.body[4..8].copy_from_slice(&actual.u32(comp_code));
+            segment.body[8..12].copy_from_slice(&actual.u32(reason));
             segment.write(&mut conversation.socket).await;
             while conversation.segment().await.is_some() {}
         };
@@ -153,11 +155,14 @@ async fn an_mqconn_reply_of_z_os() {
 const CONNECTION_TAG: [u8; 128] = [0x77; 128];
 
 #[tokio::test]
-async fn user_and_password_in_clear() {
-    let plain = Setting::default();
-    for setting in
-        [plain.clone(), plain.clone().big().ccsid(500), plain.clone().ccsid(1208), plain.fap(10).ccsid(850)]
-    {
+async fn sends_credentials_in_clear_text() {
+    let plain = PeerConfig::default();
+    for setting in [
+        plain.clone(),
+        plain.clone().big_endian().ccsid(500),
+        plain.clone().ccsid(1208),
+        plain.fap(10).ccsid(850),
+    ] {
         let change = |options: &mut ConnectOptions| {
             options.user = "ren\u{e9}e".to_owned();
             options.password = Some(Password::new("Pass w0rd, a longer one than twelve {}"));
@@ -168,25 +173,25 @@ async fn user_and_password_in_clear() {
         assert_eq!(password, "Pass w0rd, a longer one than twelve {}");
         assert_eq!(peer.user.as_ref().unwrap().text("Password"), "", "not there, too");
         drop(connection);
-        peer.ended().await;
+        peer.expect_eof().await;
     }
 }
 
 /// The client accepts the same acknowledgements as IBM's Java client, and no others.
 #[tokio::test]
-async fn consent_to_a_password_and_what_is_none() {
+async fn accepts_only_valid_password_acknowledgements() {
     for (cf1, good) in [(0x00, true), (0x30, true), (0x40, true), (0x02, false), (0x0A, false)] {
-        let peer = Peer::listen(Setting::default()).await;
+        let peer = Peer::listen(PeerConfig::default()).await;
         let options = ConnectOptions { password: Some(Password::new("x")), ..options(&peer) };
         let script = async {
-            let mut conversation = peer.negotiated().await;
+            let mut conversation = peer.accept_negotiated().await;
             for expected in [segment::USERID, segment::CONAUTH_INFO] {
                 assert_eq!(conversation.segment().await.unwrap().segment_type, expected);
             }
             conversation.control(segment::STATUS, cf1, &[]).await;
             if good {
-                let call = conversation.call(0x81).await;
-                conversation.answer_connect(&call, 0, 0).await;
+                let call = conversation.expect_call(0x81).await;
+                conversation.reply_to_connect(&call, 0, 0).await;
             } else {
                 while conversation.segment().await.is_some() {}
             }
@@ -198,7 +203,7 @@ async fn consent_to_a_password_and_what_is_none() {
 
 /// Covers responses to the first proposal that no client can accept.
 #[tokio::test]
-async fn negotiations_that_cannot_end_well() {
+async fn unacceptable_response_fails_negotiation() {
     type Fault = fn(Fields) -> Fields;
     let faults: [(&str, Fault); 5] = [
         ("FAP level", |id| id.set("FapLevel", 1)),
@@ -208,21 +213,21 @@ async fn negotiations_that_cannot_end_well() {
         ("rounds", |id| id.set("ErrFlags1", 0xFF)),
     ];
     for (what, fault) in faults {
-        let error = refused(
-            Setting::default(),
+        let error = connect_error(
+            PeerConfig::default(),
             |_| {},
             |peer| async move {
-                let mut socket = peer.socket().await;
+                let mut socket = peer.accept_socket().await;
                 let mut rounds = 0;
-                while let Some(asked) = Segment::read(&mut socket).await {
-                    if asked.segment_type == segment::STATUS {
+                while let Some(request) = Segment::read(&mut socket).await {
+                    if request.segment_type == segment::STATUS {
                         continue;
                     }
                     rounds += 1;
                     assert!(rounds < 10, "it goes on for ever");
-                    let id = fault(ID.read_cut(&asked.body, 0, asked.coding));
-                    let body = ID.write_cut(&id, asked.body.len(), asked.coding);
-                    Segment { cf1: 0x02, body, ..asked }.write(&mut socket).await;
+                    let id = fault(ID.read_truncated(&request.body, 0, request.coding));
+                    let body = ID.write_truncated(&id, request.body.len(), request.coding);
+                    Segment { cf1: 0x02, body, ..request }.write(&mut socket).await;
                 }
             },
         )
@@ -234,25 +239,25 @@ async fn negotiations_that_cannot_end_well() {
 
 /// The client does not adopt values that are higher than those it proposed.
 #[tokio::test]
-async fn an_answer_cannot_raise_what_was_proposed() {
-    let peer = Peer::listen(Setting::default()).await;
+async fn response_cannot_raise_proposed_limits() {
+    let peer = Peer::listen(PeerConfig::default()).await;
     let options = ConnectOptions { max_msg_length: 5000, heartbeat_s: 1, ..options(&peer) };
     let script = async {
-        let mut socket = peer.socket().await;
+        let mut socket = peer.accept_socket().await;
         let mut replies = 0;
-        while let Some(asked) = Segment::read(&mut socket).await {
-            if asked.segment_type == segment::INITIAL_DATA {
-                let id = ID.read_cut(&asked.body, 0, asked.coding);
+        while let Some(request) = Segment::read(&mut socket).await {
+            if request.segment_type == segment::INITIAL_DATA {
+                let id = ID.read_truncated(&request.body, 0, request.coding);
                 assert_eq!((id.number("FapLevel"), id.number("MaxMsgSize")), (12, 5000));
                 assert_eq!(id.number("MaxTransmissionSize"), 32748);
                 let raised = id.set("FapLevel", 17).set("MaxMsgSize", u32::MAX);
                 let raised = raised.set("MaxTransmissionSize", 1_000_000).set("CapFlags3", 0xFF);
-                let body = ID.write_cut(&raised, asked.body.len(), asked.coding);
+                let body = ID.write_truncated(&raised, request.body.len(), request.coding);
                 let cf1 = if replies == 0 { 0x02 } else { 0x00 };
                 replies += 1;
-                Segment { cf1, body, ..asked }.write(&mut socket).await;
-            } else if asked.segment_type == 0x81 {
-                Segment { segment_type: 0x91, ..asked }.write(&mut socket).await;
+                Segment { cf1, body, ..request }.write(&mut socket).await;
+            } else if request.segment_type == 0x81 {
+                Segment { segment_type: 0x91, ..request }.write(&mut socket).await;
             }
         }
     };
@@ -269,41 +274,41 @@ async fn an_answer_cannot_raise_what_was_proposed() {
 enum Step {
     Accepted,
     FirstRead,
-    HalfAnswered,
+    PartialResponse,
     Negotiated,
     User,
     Connecting,
-    HalfConnected,
+    PartialConnectReply,
 }
 
 const STEPS: [Step; 7] = [
     Step::Accepted,
     Step::FirstRead,
-    Step::HalfAnswered,
+    Step::PartialResponse,
     Step::Negotiated,
     Step::User,
     Step::Connecting,
-    Step::HalfConnected,
+    Step::PartialConnectReply,
 ];
 
 /// Runs the handshake up to `step`, and returns the socket for the test to keep or close.
-async fn up_to(step: Step, peer: &Peer) -> tokio::net::TcpStream {
-    if step <= Step::HalfAnswered {
-        let mut socket = peer.socket().await;
+async fn handshake_up_to(step: Step, peer: &Peer) -> tokio::net::TcpStream {
+    if step <= Step::PartialResponse {
+        let mut socket = peer.accept_socket().await;
         if step > Step::Accepted {
             let first = Segment::read(&mut socket).await.unwrap();
-            if step == Step::HalfAnswered {
+            if step == Step::PartialResponse {
                 socket.write_all(&first.bytes()[..100]).await.unwrap();
             }
         }
         return socket;
     }
-    let mut conversation = peer.negotiated().await;
+    let mut conversation = peer.accept_negotiated().await;
     if step > Step::Negotiated {
-        conversation.user_id().await;
+        conversation.read_credentials().await;
     }
     if step > Step::User {
-        let call = conversation.call(0x81).await;
+        let call = conversation.expect_call(0x81).await;
         if step > Step::Connecting {
             let bytes = conversation.reply_segments(&call, (0, 0), 0, &call.body.clone())[0].bytes();
             conversation.socket.write_all(&bytes[..200]).await.unwrap();
@@ -319,13 +324,13 @@ impl PartialOrd for Step {
 }
 
 #[tokio::test]
-async fn the_connection_is_lost_at_every_step() {
+async fn disconnect_fails_handshake_at_every_step() {
     for step in STEPS {
-        let error = refused(
-            Setting::default(),
+        let error = connect_error(
+            PeerConfig::default(),
             |_| {},
             |peer| async move {
-                let mut socket = up_to(step, &peer).await;
+                let mut socket = handshake_up_to(step, &peer).await;
                 socket.shutdown().await.unwrap();
                 // Drain the client's output, so that a reset does not overtake the end of the stream.
                 while Segment::read(&mut socket).await.is_some() {}
@@ -338,11 +343,12 @@ async fn the_connection_is_lost_at_every_step() {
 }
 
 #[tokio::test]
-async fn the_queue_manager_falls_silent_at_every_step() {
+async fn handshake_times_out_at_every_step() {
     for step in STEPS {
-        let hurry = |options: &mut ConnectOptions| options.connect_timeout = Duration::from_millis(100);
-        let error = refused(Setting::default(), hurry, |peer| async move {
-            let mut socket = up_to(step, &peer).await;
+        let short_timeout =
+            |options: &mut ConnectOptions| options.connect_timeout = Duration::from_millis(100);
+        let error = connect_error(PeerConfig::default(), short_timeout, |peer| async move {
+            let mut socket = handshake_up_to(step, &peer).await;
             while Segment::read(&mut socket).await.is_some() {}
         })
         .await;
@@ -353,13 +359,13 @@ async fn the_queue_manager_falls_silent_at_every_step() {
 
 /// Covers segment types that are invalid as a response to the first proposal.
 #[tokio::test]
-async fn the_wrong_segment_at_the_start() {
+async fn unexpected_segment_fails_handshake() {
     for segment_type in [0x02, 0x04, 0x07, 0x08, 0x0D, 0x0F, 0x91, 0x95, 0xB1, 0xFF] {
-        let error = refused(
-            Setting::default(),
+        let error = connect_error(
+            PeerConfig::default(),
             |_| {},
             |peer| async move {
-                let mut socket = peer.socket().await;
+                let mut socket = peer.accept_socket().await;
                 let first = Segment::read(&mut socket).await.unwrap();
                 Segment { segment_type, cf1: 0x30, header: Header::Tsh, ..first }.write(&mut socket).await;
                 while Segment::read(&mut socket).await.is_some() {}

@@ -6,37 +6,39 @@ use std::time::Duration;
 use mq_client::ClientError;
 use mq_wire::{GetOptions, Mqgmo, Mqmd, Reason};
 
-use crate::replies::full_md;
+use crate::config::PeerConfig;
 use crate::pair::{connected, connected_with};
+use crate::replies::full_md;
 use crate::segment;
-use crate::config::Setting;
 
-fn waiting() -> Mqgmo {
+fn waiting_gmo() -> Mqgmo {
     Mqgmo { options: GetOptions::WAIT, wait_interval: -1, ..Mqgmo::default() }
 }
 
 #[tokio::test]
-async fn heartbeats_in_a_wait_are_answered() {
-    for setting in [Setting::default(), Setting::default().big().ccsid(500), Setting::default().fap(4)] {
+async fn responds_to_heartbeats_during_waiting_get() {
+    for setting in
+        [PeerConfig::default(), PeerConfig::default().big_endian().ccsid(500), PeerConfig::default().fap(4)]
+    {
         let (mut connection, mut peer) = connected(setting).await;
         let script = async {
-            let call = peer.call(0x85).await;
+            let call = peer.expect_call(0x85).await;
             for _ in 0..3 {
                 peer.heartbeat(0x01).await;
-                peer.heartbeat_answer().await;
+                peer.expect_heartbeat_response().await;
             }
             // A heartbeat without CONFIRM_REQUEST gets no response, so the next segment is the next call.
             peer.heartbeat(0x30).await;
-            let mut parts = call.parts(&peer);
-            let (_, gmo) = (parts.md(), parts.gmo());
-            let body = peer.got(&full_md(1), &gmo, 2, b"ok");
+            let mut reader = call.body_reader(&peer);
+            let (_, gmo) = (reader.md(), reader.gmo());
+            let body = peer.get_reply_body(&full_md(1), &gmo, 2, b"ok");
             peer.reply(&call, (0, 0), 2, &body).await;
             assert_eq!(peer.heartbeats_answered, 3);
-            let call = peer.call(0x8A).await;
+            let call = peer.expect_call(0x8A).await;
             peer.reply(&call, (0, 0), 0, &[]).await;
         };
         let client = async {
-            let got = connection.get(2, Mqmd::default(), waiting(), 10).await.unwrap().unwrap();
+            let got = connection.get(2, Mqmd::default(), waiting_gmo(), 10).await.unwrap().unwrap();
             assert_eq!(&got.data[..], b"ok");
             connection.commit().await.unwrap();
         };
@@ -47,10 +49,10 @@ async fn heartbeats_in_a_wait_are_answered() {
 /// A queue manager should not send a heartbeat between calls. If it does, the client responds during the next
 /// call, before or after the request.
 #[tokio::test]
-async fn heartbeats_between_calls_do_no_harm() {
-    let (mut connection, mut peer) = connected(Setting::default()).await;
+async fn tolerates_heartbeats_between_calls() {
+    let (mut connection, mut peer) = connected(PeerConfig::default()).await;
     let script = async {
-        let call = peer.call(0x8B).await;
+        let call = peer.expect_call(0x8B).await;
         peer.reply(&call, (0, 0), 0, &[]).await;
         peer.heartbeat(0x01).await;
         let mut seen = Vec::new();
@@ -63,7 +65,7 @@ async fn heartbeats_between_calls_do_no_harm() {
         }
         seen.sort_unstable();
         assert_eq!(seen, [segment::HEARTBEAT, 0x8B]);
-        let call = peer.call(0x8A).await;
+        let call = peer.expect_call(0x8A).await;
         peer.reply(&call, (0, 0), 0, &[]).await;
     };
     let client = async {
@@ -75,13 +77,13 @@ async fn heartbeats_between_calls_do_no_harm() {
 }
 
 #[tokio::test]
-async fn a_queue_manager_that_never_answers_is_given_up() {
+async fn unresponsive_queue_manager_times_out() {
     for (kind, name) in [(0x83, "MQOPEN"), (0x8A, "MQCMIT"), (0x85, "MQGET")] {
         let change =
             |options: &mut mq_client::ConnectOptions| options.reply_timeout = Duration::from_millis(60);
-        let (mut connection, mut peer) = connected_with(Setting::default(), change).await;
+        let (mut connection, mut peer) = connected_with(PeerConfig::default(), change).await;
         let script = async {
-            peer.call(kind).await;
+            peer.expect_call(kind).await;
             // Read until the client closes, with or without a final STATUS.
             while peer.segment().await.is_some() {}
         };

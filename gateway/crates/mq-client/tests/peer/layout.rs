@@ -99,9 +99,9 @@ impl Layout {
     /// in the conversation's code page, or in ASCII for the protocol's own structures. Panics on an unknown
     /// version.
     pub(crate) fn read(&self, bytes: &[u8], coding: Coding) -> (Fields, usize) {
-        let is_of_protocol = ["ID", "UID", "CAUT", "FCNO", "FOPA"].contains(&self.id.trim_end());
-        let of_id = if is_of_protocol { Coding { ccsid: 819, ..coding } } else { coding };
-        assert_eq!(of_id.text(&bytes[..4]), self.id.trim_end(), "the identifier of {}", self.id);
+        let is_protocol_structure = ["ID", "UID", "CAUT", "FCNO", "FOPA"].contains(&self.id.trim_end());
+        let id_coding = if is_protocol_structure { Coding { ccsid: 819, ..coding } } else { coding };
+        assert_eq!(id_coding.text(&bytes[..4]), self.id.trim_end(), "the identifier of {}", self.id);
         let (version, length) = match self.lengths {
             [(0, length)] => (0, *length),
             known => {
@@ -113,11 +113,11 @@ impl Layout {
             }
         };
         assert!(bytes.len() >= length, "{} version {version} has {} of {length} bytes", self.id, bytes.len());
-        (self.read_cut(&bytes[..length], version, coding), length)
+        (self.read_truncated(&bytes[..length], version, coding), length)
     }
 
     /// Reads the fields that fit completely in `bytes`, for structures whose length depends on the FAP level.
-    pub(crate) fn read_cut(&self, bytes: &[u8], version: u32, coding: Coding) -> Fields {
+    pub(crate) fn read_truncated(&self, bytes: &[u8], version: u32, coding: Coding) -> Fields {
         let mut fields = Fields::new(version);
         for (name, at, kind) in self.fields {
             if at + kind.length() > bytes.len() {
@@ -139,11 +139,11 @@ impl Layout {
     pub(crate) fn write(&self, fields: &Fields, coding: Coding) -> Vec<u8> {
         let length = self.lengths.iter().find(|known| known.0 == fields.version).map(|known| known.1);
         let length = length.unwrap_or_else(|| panic!("{} has no version {}", self.id, fields.version));
-        self.write_cut(fields, length, coding)
+        self.write_truncated(fields, length, coding)
     }
 
     /// Writes the first `length` bytes of the structure, and omits any field that does not fit completely.
-    pub(crate) fn write_cut(&self, fields: &Fields, length: usize, coding: Coding) -> Vec<u8> {
+    pub(crate) fn write_truncated(&self, fields: &Fields, length: usize, coding: Coding) -> Vec<u8> {
         let mut bytes = vec![0; length];
         bytes[..4].copy_from_slice(&coding.chars(self.id, 4));
         if self.lengths[0].0 != 0 {
@@ -170,8 +170,9 @@ impl Layout {
                 (kind, value) => panic!("{name} of {} is {kind:?}, not {value:?}", self.id),
             }
         }
-        let strange = fields.values.keys().find(|name| !self.fields.iter().any(|field| field.0 == **name));
-        assert_eq!(strange, None, "no such field in {}", self.id);
+        let unknown_field =
+            fields.values.keys().find(|name| !self.fields.iter().any(|field| field.0 == **name));
+        assert_eq!(unknown_field, None, "no such field in {}", self.id);
         bytes
     }
 }

@@ -10,23 +10,23 @@
     reason = "in a test that is a failure like any other"
 )]
 
-mod replies;
 mod asynchronous;
 mod attributes;
 mod bad_input;
 mod coding;
+mod config;
 mod conversation;
 mod disconnects;
 mod gets;
+mod handshake;
 mod heartbeats;
 mod layout;
 mod open_close;
 mod pair;
 mod puts;
+mod replies;
 mod segment;
 mod session;
-mod config;
 mod splits;
-mod handshake;
 mod structures;
 mod transactions;

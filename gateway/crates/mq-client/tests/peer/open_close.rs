@@ -4,33 +4,36 @@
 use mq_client::ClientError;
 use mq_wire::{CloseOptions, Mqcharv, Mqod, ObjectType, OpenOptions, Persistence, Reason};
 
+use crate::config::{PeerConfig, QUEUE_MANAGER};
 use crate::layout::Fields;
 use crate::pair::{connected, open, queue};
-use crate::config::{QUEUE_MANAGER, Setting};
 use crate::structures::{FOPA, OD};
 
-fn whole_od(version: i32) -> Mqod {
+fn populated_od(version: i32) -> Mqod {
     Mqod {
         version,
         object_type: ObjectType::Q,
         object_name: "MY.MODEL.QUEUE".parse().unwrap(),
         object_q_mgr_name: "QM.OTHER".parse().unwrap(),
-        dynamic_q_name: mq_wire::ObjectName(mq_wire::Chars::cut("AMQ.*")),
-        alternate_user_id: mq_wire::Chars::cut("bob"),
+        dynamic_q_name: mq_wire::ObjectName(mq_wire::Chars::truncated("AMQ.*")),
+        alternate_user_id: mq_wire::Chars::truncated("bob"),
         alternate_security_id: [0x5A; 40],
         ..Mqod::default()
     }
 }
 
 #[tokio::test]
-async fn every_version_of_the_descriptor_there_and_back() {
-    for setting in [Setting::default(), Setting::default().big().ccsid(500), Setting::default().fap(9).big()]
-    {
+async fn every_descriptor_version_round_trips() {
+    for setting in [
+        PeerConfig::default(),
+        PeerConfig::default().big_endian().ccsid(500),
+        PeerConfig::default().fap(9).big_endian(),
+    ] {
         let (mut connection, mut peer) = connected(setting).await;
         for version in 1..=4 {
             let options = OpenOptions::from_bits_retain(0x7F_FFFF);
             let script = async {
-                let (od, sent) = peer.opened(40).await;
+                let (od, sent) = peer.accept_open(40).await;
                 assert_eq!((od.version, sent), (version as u32, 0x7F_FFFF));
                 assert_eq!(od.text("ObjectName"), "MY.MODEL.QUEUE");
                 assert_eq!(od.text("ObjectQMgrName"), "QM.OTHER");
@@ -48,7 +51,7 @@ async fn every_version_of_the_descriptor_there_and_back() {
                     assert_eq!(od.bytes("ObjectString"), [0; 20]);
                 }
             };
-            let (opened, ()) = tokio::join!(connection.open(whole_od(version), options), script);
+            let (opened, ()) = tokio::join!(connection.open(populated_od(version), options), script);
             let opened = opened.unwrap();
             assert_eq!(opened.od.object_name.to_string(), "AMQ.69A1B2C3D4", "the dynamic queue's name");
             assert_eq!(opened.od.version, version);
@@ -63,16 +66,16 @@ async fn every_version_of_the_descriptor_there_and_back() {
 }
 
 #[tokio::test]
-async fn versions_that_an_old_level_does_not_know_are_lowered() {
-    let (mut connection, mut peer) = connected(Setting::default().fap(8)).await;
-    let open = connection.open(whole_od(4), OpenOptions::OUTPUT);
-    let (opened, (od, _)) = tokio::join!(open, peer.opened(2));
+async fn descriptor_is_downgraded_for_old_fap_level() {
+    let (mut connection, mut peer) = connected(PeerConfig::default().fap(8)).await;
+    let open = connection.open(populated_od(4), OpenOptions::OUTPUT);
+    let (opened, (od, _)) = tokio::join!(open, peer.accept_open(2));
     assert_eq!((opened.unwrap().od.version, od.version), (3, 3));
 }
 
 #[tokio::test]
-async fn what_cannot_be_carried_is_not_sent() {
-    let (mut connection, peer) = connected(Setting::default()).await;
+async fn unsupported_descriptor_is_rejected_locally() {
+    let (mut connection, peer) = connected(PeerConfig::default()).await;
     let string = Mqcharv { length: 10, ..Mqcharv::default() };
     let check = |od: Mqod, reason: i32| (od, reason);
     for (od, reason) in [
@@ -84,19 +87,19 @@ async fn what_cannot_be_carried_is_not_sent() {
         assert_eq!(error.reason().0, reason);
         assert!(!error.is_broken() && connection.is_usable());
     }
-    let (outcome, ()) = tokio::join!(connection.disconnect(), peer.disconnected());
+    let (outcome, ()) = tokio::join!(connection.disconnect(), peer.expect_disconnect());
     outcome.unwrap();
 }
 
 /// A failed MQOPEN reports its reason, regardless of the reply's body.
 #[tokio::test]
-async fn errors_in_every_form() {
-    for setting in [Setting::default(), Setting::default().big().ccsid(500)] {
+async fn open_failure_is_reported_with_any_body() {
+    for setting in [PeerConfig::default(), PeerConfig::default().big_endian().ccsid(500)] {
         let (mut connection, mut peer) = connected(setting).await;
         for reason in [2085, 2035, 2042, 2045, 2046, 2052, 2057, 2082, 2086, 2087, 2017, 2100, 2189, 9999] {
             for form in 0..4 {
                 let script = async {
-                    let call = peer.call(0x83).await;
+                    let call = peer.expect_call(0x83).await;
                     // The body is complete, absent, truncated or garbage.
                     let body = match form {
                         0 => call.body.clone(),
@@ -117,10 +120,10 @@ async fn errors_in_every_form() {
 }
 
 #[tokio::test]
-async fn a_warning_opens_the_queue() {
-    let (mut connection, mut peer) = connected(Setting::default()).await;
+async fn open_succeeds_with_warning() {
+    let (mut connection, mut peer) = connected(PeerConfig::default()).await;
     let script = async {
-        let call = peer.call(0x83).await;
+        let call = peer.expect_call(0x83).await;
         // Reply with an 84-byte FOPA to a 28-byte one, as a 9.1.2 queue manager does.
         let mut body = call.body[..172].to_vec();
         let fopa = Fields::new(1).set("Length", 84).set("DefPersistence", 1).set("DefPutResponseType", 2);
@@ -136,11 +139,11 @@ async fn a_warning_opens_the_queue() {
 }
 
 #[tokio::test]
-async fn a_good_reply_without_fopa_or_with_a_longer_descriptor() {
-    let (mut connection, mut peer) = connected(Setting::default()).await;
+async fn accepts_missing_fopa_and_newer_descriptor() {
+    let (mut connection, mut peer) = connected(PeerConfig::default()).await;
     for version in [1, 2, 3, 4] {
         let script = async {
-            let call = peer.call(0x83).await;
+            let call = peer.expect_call(0x83).await;
             let od = Fields::new(version).set("ObjectType", 1).set("ObjectName", "Q");
             let body = [OD.write(&od, peer.coding()), peer.coding().u32(0x10).to_vec()].concat();
             peer.reply(&call, (0, 0), 8, &body).await;
@@ -151,8 +154,8 @@ async fn a_good_reply_without_fopa_or_with_a_longer_descriptor() {
 }
 
 #[tokio::test]
-async fn closing_with_every_option_and_answer() {
-    let (mut connection, mut peer) = connected(Setting::default().big()).await;
+async fn close_sends_options_and_reports_outcome() {
+    let (mut connection, mut peer) = connected(PeerConfig::default().big_endian()).await;
     for (options, codes, body, expected) in [
         (0x00, (0, 0), 0, Ok(0)),
         (0x01, (0, 0), 4, Ok(0)),
@@ -163,10 +166,10 @@ async fn closing_with_every_option_and_answer() {
     ] {
         let handle = open(&mut connection, &mut peer, 4).await;
         let script = async {
-            let call = peer.call(0x84).await;
-            let mut parts = call.parts(&peer);
-            assert_eq!((call.handle, parts.number()), (4, options));
-            parts.end();
+            let call = peer.expect_call(0x84).await;
+            let mut reader = call.body_reader(&peer);
+            assert_eq!((call.handle, reader.number()), (4, options));
+            reader.end();
             peer.reply(&call, codes, u32::MAX, &vec![0; body]).await;
         };
         let close = connection.close(handle, CloseOptions::from_bits_retain(options));

@@ -5,14 +5,14 @@ use std::time::Duration;
 use mq_client::{ClientError, ConnectOptions, Connection};
 use mq_wire::{ApplName, Mqod, OpenOptions};
 
+use crate::config::{CHANNEL, PeerConfig};
 use crate::conversation::{Conversation, Peer};
-use crate::config::{CHANNEL, Setting};
 
 /// Returns options for connecting to `peer`, with generous timeouts.
 pub(crate) fn options(peer: &Peer) -> ConnectOptions {
     let address = format!("{CHANNEL}/TCP/127.0.0.1({})", peer.address().port());
     ConnectOptions {
-        appl_name: ApplName::cut("demo.Main"),
+        appl_name: ApplName::truncated("demo.Main"),
         user: "Alexandra.Long-Name".to_owned(),
         connect_timeout: Duration::from_secs(20),
         reply_timeout: Duration::from_secs(20),
@@ -21,24 +21,24 @@ pub(crate) fn options(peer: &Peer) -> ConnectOptions {
 }
 
 /// Connects a client to a peer with the given settings.
-pub(crate) async fn connected(setting: Setting) -> (Connection, Conversation) {
+pub(crate) async fn connected(setting: PeerConfig) -> (Connection, Conversation) {
     connected_with(setting, |_| {}).await
 }
 
 pub(crate) async fn connected_with(
-    setting: Setting,
+    setting: PeerConfig,
     change: impl FnOnce(&mut ConnectOptions),
 ) -> (Connection, Conversation) {
     let peer = Peer::listen(setting).await;
     let mut options = options(&peer);
     change(&mut options);
-    let (connection, conversation) = tokio::join!(Connection::connect(&options), peer.connected());
+    let (connection, conversation) = tokio::join!(Connection::connect(&options), peer.accept_connected());
     (connection.unwrap(), conversation)
 }
 
 /// Runs `script` as the peer, and returns the error with which the client fails to connect.
-pub(crate) async fn refused<F: Future<Output = ()>>(
-    setting: Setting,
+pub(crate) async fn connect_error<F: Future<Output = ()>>(
+    setting: PeerConfig,
     change: impl FnOnce(&mut ConnectOptions),
     script: impl FnOnce(Peer) -> F,
 ) -> ClientError {
@@ -57,7 +57,7 @@ pub(crate) fn queue(name: &str) -> Mqod {
 /// Opens a queue, to which the peer assigns `handle`.
 pub(crate) async fn open(connection: &mut Connection, peer: &mut Conversation, handle: u32) -> i32 {
     let all = OpenOptions::INPUT_SHARED | OpenOptions::OUTPUT | OpenOptions::BROWSE;
-    let (opened, _) = tokio::join!(connection.open(queue("APP.QUEUE"), all), peer.opened(handle));
+    let (opened, _) = tokio::join!(connection.open(queue("APP.QUEUE"), all), peer.accept_open(handle));
     let opened = opened.unwrap();
     assert_eq!(opened.handle as u32, handle);
     opened.handle

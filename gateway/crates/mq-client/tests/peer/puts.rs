@@ -8,13 +8,13 @@ use mq_wire::{
     Mqod, Mqpmo, MsgId, MsgType, Persistence, PutOptions, Reason, ReportOptions,
 };
 
-use crate::replies::full_md;
+use crate::config::{PeerConfig, QUEUE_MANAGER};
 use crate::layout::Fields;
 use crate::pair::{connected, open};
-use crate::config::{QUEUE_MANAGER, Setting};
+use crate::replies::full_md;
 
 /// Returns a message descriptor with a distinct value in every field.
-pub(crate) fn whole_md(version: i32) -> Mqmd {
+pub(crate) fn populated_md(version: i32) -> Mqmd {
     Mqmd {
         version,
         report: ReportOptions::from_bits_retain(0x0300_3840),
@@ -23,7 +23,7 @@ pub(crate) fn whole_md(version: i32) -> Mqmd {
         feedback: Feedback(65_536),
         encoding: Encoding(785),
         ccsid: mq_wire::Ccsid(500),
-        format: FormatName::cut("MYFORMAT"),
+        format: FormatName::truncated("MYFORMAT"),
         priority: 9,
         persistence: Persistence::PERSISTENT,
         msg_id: MsgId(*b"message id of 24 bytes.."),
@@ -31,14 +31,14 @@ pub(crate) fn whole_md(version: i32) -> Mqmd {
         backout_count: 5,
         reply_to_q: "MY.REPLIES".parse().unwrap(),
         reply_to_q_mgr: "QM.MINE".parse().unwrap(),
-        user_identifier: Chars::cut("carol"),
+        user_identifier: Chars::truncated("carol"),
         accounting_token: AccountingToken([0x16; 32]),
-        appl_identity_data: Chars::cut("identity"),
+        appl_identity_data: Chars::truncated("identity"),
         put_appl_type: ApplType(11),
-        put_appl_name: Chars::cut("program.exe"),
-        put_date: Chars::cut("20251231"),
-        put_time: Chars::cut("23595999"),
-        appl_origin_data: Chars::cut("abcd"),
+        put_appl_name: Chars::truncated("program.exe"),
+        put_date: Chars::truncated("20251231"),
+        put_time: Chars::truncated("23595999"),
+        appl_origin_data: Chars::truncated("abcd"),
         group_id: GroupId(*b"group id with 24 bytes.."),
         msg_seq_number: 3,
         offset: 70_000,
@@ -47,7 +47,7 @@ pub(crate) fn whole_md(version: i32) -> Mqmd {
     }
 }
 
-/// Asserts that the peer received the descriptor from `whole_md`.
+/// Asserts that the peer received the descriptor from `populated_md`.
 pub(crate) fn check_md(md: &Fields, version: u32) {
     assert_eq!(md.version, version);
     for (name, value) in [
@@ -98,7 +98,7 @@ pub(crate) fn check_full_md(md: &Mqmd, version: i32) {
         feedback: Feedback(275),
         encoding: Encoding(785),
         ccsid: mq_wire::Ccsid(850),
-        format: FormatName::cut("MQSTR"),
+        format: FormatName::truncated("MQSTR"),
         priority: 7,
         persistence: Persistence::PERSISTENT,
         msg_id: MsgId(*b"AMQ QM.PEER     \x11\x12\x13\x14\x15\x16\x17\x18"),
@@ -106,14 +106,14 @@ pub(crate) fn check_full_md(md: &Mqmd, version: i32) {
         backout_count: 3,
         reply_to_q: "REPLY.Q".parse().unwrap(),
         reply_to_q_mgr: "QM.REPLY".parse().unwrap(),
-        user_identifier: Chars::cut("alice"),
+        user_identifier: Chars::truncated("alice"),
         accounting_token: AccountingToken(*b"\x16\x01\x05accounting token of the app\x00\x0B"),
-        appl_identity_data: Chars::cut("identity data"),
+        appl_identity_data: Chars::truncated("identity data"),
         put_appl_type: ApplType(28),
-        put_appl_name: Chars::cut("demo.Main"),
-        put_date: Chars::cut("20260102"),
-        put_time: Chars::cut("03040567"),
-        appl_origin_data: Chars::cut("ORIG"),
+        put_appl_name: Chars::truncated("demo.Main"),
+        put_date: Chars::truncated("20260102"),
+        put_time: Chars::truncated("03040567"),
+        appl_origin_data: Chars::truncated("ORIG"),
         ..Mqmd::default()
     };
     if version == 2 {
@@ -124,13 +124,18 @@ pub(crate) fn check_full_md(md: &Mqmd, version: i32) {
     assert_eq!(*md, expected);
 }
 
-fn settings() -> [Setting; 4] {
-    let plain = Setting::default();
-    [plain.clone(), plain.clone().big(), plain.clone().big().ccsid(500), plain.fap(9).ccsid(850)]
+fn settings() -> [PeerConfig; 4] {
+    let plain = PeerConfig::default();
+    [
+        plain.clone(),
+        plain.clone().big_endian(),
+        plain.clone().big_endian().ccsid(500),
+        plain.fap(9).ccsid(850),
+    ]
 }
 
 #[tokio::test]
-async fn every_field_of_put_in_every_version() {
+async fn put_transfers_all_fields_in_every_version() {
     for setting in settings() {
         let (mut connection, mut peer) = connected(setting).await;
         let handle = open(&mut connection, &mut peer, 2).await;
@@ -145,8 +150,8 @@ async fn every_field_of_put_in_every_version() {
             };
             let data = Bytes::from_static(b"\x00\x01\xFE\xFFdata");
             let script = async {
-                let call = peer.call(0x86).await;
-                let put = call.parts(&peer).put();
+                let call = peer.expect_call(0x86).await;
+                let put = call.body_reader(&peer).put();
                 assert_eq!(call.handle, 2);
                 check_md(&put.md, md_version as u32);
                 assert_eq!(put.pmo.version, pmo_version as u32);
@@ -156,9 +161,9 @@ async fn every_field_of_put_in_every_version() {
                 if pmo_version >= 2 {
                     assert_eq!(put.pmo.number("RecsPresent"), 0);
                 }
-                peer.answer_put(&call, (0, 0), None, &put, &full_md(put.md.version)).await;
+                peer.reply_to_put(&call, (0, 0), None, &put, &full_md(put.md.version)).await;
             };
-            let put = connection.put(handle, whole_md(md_version), pmo, data);
+            let put = connection.put(handle, populated_md(md_version), pmo, data);
             let (outcome, ()) = tokio::join!(put, script);
             let put = outcome.unwrap();
             check_full_md(&put.md, md_version);
@@ -171,27 +176,27 @@ async fn every_field_of_put_in_every_version() {
 }
 
 #[tokio::test]
-async fn every_field_of_put1() {
+async fn put1_transfers_all_fields() {
     for setting in settings() {
         let (mut connection, mut peer) = connected(setting).await;
         for version in 1..=4 {
             let od = Mqod { version, object_name: "ONE.QUEUE".parse().unwrap(), ..Mqod::default() };
             let script = async {
-                let call = peer.call(0x87).await;
+                let call = peer.expect_call(0x87).await;
                 assert_eq!(call.handle, u32::MAX, "no handle");
-                let mut parts = call.parts(&peer);
-                let od = parts.od();
+                let mut reader = call.body_reader(&peer);
+                let od = reader.od();
                 assert_eq!((od.version, od.text("ObjectName")), (version as u32, "ONE.QUEUE"));
-                let put = parts.put();
+                let put = reader.put();
                 check_md(&put.md, 2);
                 let resolved = match version {
                     1 => od,
                     2 => od.set("KnownDestCount", 1),
                     _ => od.set("ResolvedQName", "XMIT.QUEUE").set("ResolvedQMgrName", QUEUE_MANAGER),
                 };
-                peer.answer_put(&call, (0, 0), Some(&resolved), &put, &full_md(2)).await;
+                peer.reply_to_put(&call, (0, 0), Some(&resolved), &put, &full_md(2)).await;
             };
-            let put = connection.put1(od, whole_md(2), Mqpmo::default(), "data".into());
+            let put = connection.put1(od, populated_md(2), Mqpmo::default(), "data".into());
             let (outcome, ()) = tokio::join!(put, script);
             let put = outcome.unwrap();
             check_full_md(&put.md, 2);
@@ -208,8 +213,8 @@ async fn every_field_of_put1() {
 /// Puts a group of three messages in logical order, the second in two segments. The queue manager fills in
 /// the group id, sequence number and offset, and the application receives them.
 #[tokio::test]
-async fn a_group_with_segments_in_logical_order() {
-    let (mut connection, mut peer) = connected(Setting::default().big()).await;
+async fn logical_order_put_returns_group_fields() {
+    let (mut connection, mut peer) = connected(PeerConfig::default().big_endian()).await;
     let handle = open(&mut connection, &mut peer, 2).await;
     let group = b"made by the other end...";
     // Each case has the message flags, and the sequence number and offset that the queue manager assigns.
@@ -218,12 +223,12 @@ async fn a_group_with_segments_in_logical_order() {
         let options = PutOptions::LOGICAL_ORDER | PutOptions::SYNCPOINT;
         let pmo = Mqpmo { version: 2, options, ..Mqpmo::default() };
         let script = async {
-            let call = peer.call(0x86).await;
-            let put = call.parts(&peer).put();
+            let call = peer.expect_call(0x86).await;
+            let put = call.body_reader(&peer).put();
             assert_eq!(put.pmo.number("Options"), 0x8002);
             assert_eq!((put.md.number("MsgFlags"), put.md.bytes("GroupId")), (flags, &[0; 24][..]));
             let md = put.md.clone().set("GroupId", *group).set("MsgSeqNumber", number).set("Offset", offset);
-            peer.answer_put(&call, (0, 0), None, &put, &md).await;
+            peer.reply_to_put(&call, (0, 0), None, &put, &md).await;
         };
         let (outcome, ()) = tokio::join!(connection.put(handle, md, pmo, "five!".into()), script);
         let md = outcome.unwrap().md;
@@ -232,19 +237,19 @@ async fn a_group_with_segments_in_logical_order() {
 }
 
 #[tokio::test]
-async fn warnings_are_told_and_errors_are_errors() {
-    for setting in [Setting::default(), Setting::default().big().ccsid(500)] {
+async fn put_reports_warnings_and_errors() {
+    for setting in [PeerConfig::default(), PeerConfig::default().big_endian().ccsid(500)] {
         let (mut connection, mut peer) = connected(setting).await;
         let handle = open(&mut connection, &mut peer, 2).await;
         for (comp_code, reason) in
             [(1, 2049), (1, 2104), (1, 2241), (2, 2053), (2, 2051), (2, 2030), (2, 2192), (2, 2016)]
         {
             let script = async {
-                let call = peer.call(0x86).await;
+                let call = peer.expect_call(0x86).await;
                 match comp_code {
                     1 => {
-                        let put = call.parts(&peer).put();
-                        peer.answer_put(&call, (1, reason), None, &put, &full_md(1)).await;
+                        let put = call.body_reader(&peer).put();
+                        peer.reply_to_put(&call, (1, reason), None, &put, &full_md(1)).await;
                     }
                     _ => peer.fail(&call, reason).await,
                 }
@@ -264,8 +269,8 @@ async fn warnings_are_told_and_errors_are_errors() {
 }
 
 #[tokio::test]
-async fn what_is_too_long_or_cannot_be_carried_is_not_sent() {
-    let (mut connection, mut peer) = connected(Setting::default().message(1000)).await;
+async fn oversized_or_unsupported_put_is_rejected_locally() {
+    let (mut connection, mut peer) = connected(PeerConfig::default().max_message_bytes(1000)).await;
     let handle = open(&mut connection, &mut peer, 2).await;
     let long = connection.put(handle, Mqmd::default(), Mqpmo::default(), vec![0; 1001].into()).await;
     let error = long.unwrap_err();
@@ -274,6 +279,6 @@ async fn what_is_too_long_or_cannot_be_carried_is_not_sent() {
     let list = Mqpmo { version: 2, recs_present: 1, ..Mqpmo::default() };
     let error = connection.put(handle, Mqmd::default(), list, Bytes::new()).await.unwrap_err();
     assert_eq!((error.reason().0, error.is_broken()), (2154, false));
-    let (outcome, ()) = tokio::join!(connection.disconnect(), peer.disconnected());
+    let (outcome, ()) = tokio::join!(connection.disconnect(), peer.expect_disconnect());
     outcome.unwrap();
 }

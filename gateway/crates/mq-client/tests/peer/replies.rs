@@ -2,26 +2,26 @@
 //! replies to open, put and get.
 
 use crate::coding::Coding;
+use crate::config::QUEUE_MANAGER;
 use crate::conversation::{Call, Conversation};
 use crate::layout::Fields;
-use crate::config::QUEUE_MANAGER;
 use crate::structures::{FOPA, GMO, MD, OD, PMO, STS};
 
 /// A cursor over a request's body. Unread bytes at the end fail the test, except for the padding on a shared
 /// socket.
-pub(crate) struct Parts<'a> {
+pub(crate) struct BodyReader<'a> {
     rest: &'a [u8],
     coding: Coding,
     padding: usize,
 }
 
 impl Call {
-    pub(crate) fn parts(&self, conversation: &Conversation) -> Parts<'_> {
-        Parts { rest: &self.body, coding: self.coding, padding: if conversation.shared { 3 } else { 0 } }
+    pub(crate) fn body_reader(&self, conversation: &Conversation) -> BodyReader<'_> {
+        BodyReader { rest: &self.body, coding: self.coding, padding: if conversation.shared { 3 } else { 0 } }
     }
 }
 
-impl<'a> Parts<'a> {
+impl<'a> BodyReader<'a> {
     pub(crate) fn od(&mut self) -> Fields {
         self.structure(&OD)
     }
@@ -85,7 +85,7 @@ pub(crate) struct Attributes {
     pub(crate) chars: u32,
 }
 
-impl Parts<'_> {
+impl BodyReader<'_> {
     pub(crate) fn selectors(&mut self) -> Attributes {
         let (count, integers, chars) = (self.number(), self.number(), self.number());
         Attributes { selectors: self.numbers(count), integers, chars }
@@ -143,13 +143,13 @@ pub(crate) fn full_md(version: u32) -> Fields {
 
 impl Conversation {
     /// Replies successfully to an MQOPEN, echoing its structures with resolved names and `handle`.
-    pub(crate) async fn answer_open(&mut self, call: &Call, handle: u32) -> (Fields, u32) {
+    pub(crate) async fn reply_to_open(&mut self, call: &Call, handle: u32) -> (Fields, u32) {
         let coding = self.coding();
-        let mut parts = call.parts(self);
-        let od = parts.od();
-        let options = parts.number();
-        let fopa = parts.fopa();
-        parts.end();
+        let mut reader = call.body_reader(self);
+        let od = reader.od();
+        let options = reader.number();
+        let fopa = reader.fopa();
+        reader.end();
         let mut reply = match od.version {
             1 => od.clone(),
             2 => od.clone().set("KnownDestCount", 1),
@@ -172,13 +172,13 @@ impl Conversation {
     }
 
     /// Receives the next MQOPEN and accepts it without checking its contents.
-    pub(crate) async fn opened(&mut self, handle: u32) -> (Fields, u32) {
-        let call = self.call(0x83).await;
-        self.answer_open(&call, handle).await
+    pub(crate) async fn accept_open(&mut self, handle: u32) -> (Fields, u32) {
+        let call = self.expect_call(0x83).await;
+        self.reply_to_open(&call, handle).await
     }
 
     /// Replies to MQPUT or MQPUT1 with the MQMD, MQPMO and data length. For MQPUT1, the caller supplies `od`.
-    pub(crate) async fn answer_put(
+    pub(crate) async fn reply_to_put(
         &mut self,
         call: &Call,
         codes: (u32, u32),
@@ -197,7 +197,13 @@ impl Conversation {
     }
 
     /// Encodes the body of an MQGET reply that returns the `delivered` bytes of a message of `length` bytes.
-    pub(crate) fn got(&self, md: &Fields, gmo: &Fields, length: usize, delivered: &[u8]) -> Vec<u8> {
+    pub(crate) fn get_reply_body(
+        &self,
+        md: &Fields,
+        gmo: &Fields,
+        length: usize,
+        delivered: &[u8],
+    ) -> Vec<u8> {
         let coding = self.coding();
         let mut body = MD.write(md, coding);
         body.extend(GMO.write(gmo, coding));
@@ -215,7 +221,7 @@ pub(crate) struct Put {
     pub(crate) data: Vec<u8>,
 }
 
-impl Parts<'_> {
+impl BodyReader<'_> {
     pub(crate) fn put(mut self) -> Put {
         let (md, pmo) = (self.md(), self.pmo());
         let length = self.number() as usize;

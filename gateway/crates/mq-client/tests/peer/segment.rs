@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use crate::coding::Coding;
 
 /// A generous timeout that turns a hang into a test failure.
-const PATIENCE: Duration = Duration::from_secs(20);
+const IO_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) const INITIAL_DATA: u8 = 0x01;
 pub(crate) const STATUS: u8 = 0x05;
@@ -46,7 +46,7 @@ impl Segment {
             bytes.extend(conversation.to_be_bytes());
             bytes.extend(request.to_be_bytes());
         }
-        bytes.extend([if coding.big { 1 } else { 2 }, self.segment_type, self.cf1, self.cf2]);
+        bytes.extend([if coding.big_endian { 1 } else { 2 }, self.segment_type, self.cf1, self.cf2]);
         bytes.extend([0; 8]);
         bytes.extend(coding.u32(self.encoding));
         bytes.extend(coding.u16(coding.ccsid));
@@ -58,15 +58,15 @@ impl Segment {
     /// Reads the next segment, or returns `None` if the client closed the connection between segments.
     pub(crate) async fn read(socket: &mut TcpStream) -> Option<Segment> {
         let mut start = [0; 8];
-        let first = within(socket.read(&mut start[..1])).await;
+        let first = with_timeout(socket.read(&mut start[..1])).await;
         if !matches!(first, Ok(1)) {
             return None;
         }
-        within(socket.read_exact(&mut start[1..])).await.unwrap();
+        with_timeout(socket.read_exact(&mut start[1..])).await.unwrap();
         let length = u32::from_be_bytes(start[4..].try_into().unwrap()) as usize;
         assert!((28..=200_000).contains(&length), "a segment of {length} bytes");
         let mut rest = vec![0; length - 8];
-        within(socket.read_exact(&mut rest)).await.unwrap();
+        with_timeout(socket.read_exact(&mut rest)).await.unwrap();
         let mut header = match &start[..4] {
             b"TSH " | [0xE3, 0xE2, 0xC8, 0x40] => Header::Tsh,
             b"TSHC" | [0xE3, 0xE2, 0xC8, 0xC3] => Header::Tshc,
@@ -78,13 +78,13 @@ impl Segment {
             *request = u32::from_be_bytes(rest[4..8].try_into().unwrap());
             rest.drain(..8);
         }
-        let big = match rest[0] {
+        let big_endian = match rest[0] {
             1 => true,
             2 => false,
             other => panic!("byte order {other}"),
         };
-        let order = Coding { big, ccsid: 819 };
-        let coding = Coding { big, ccsid: order.read_u16(&rest[16..]) };
+        let order = Coding { big_endian, ccsid: 819 };
+        let coding = Coding { big_endian, ccsid: order.read_u16(&rest[16..]) };
         assert_eq!(start[0], b'T', "a client's eye-catcher is ASCII in every code page");
         assert_eq!(rest[3], 0, "ControlFlags2: no compression was agreed");
         assert_eq!(rest[18..20], [0, 0], "the reserved bytes of the header");
@@ -100,7 +100,7 @@ impl Segment {
     }
 
     pub(crate) async fn write(&self, socket: &mut TcpStream) {
-        within(socket.write_all(&self.bytes())).await.unwrap();
+        with_timeout(socket.write_all(&self.bytes())).await.unwrap();
     }
 }
 
@@ -122,6 +122,6 @@ impl Header {
 }
 
 /// Awaits socket I/O, and fails the test if it times out.
-pub(crate) async fn within<T>(work: impl Future<Output = T>) -> T {
-    timeout(PATIENCE, work).await.expect("the client keeps the peer waiting")
+pub(crate) async fn with_timeout<T>(work: impl Future<Output = T>) -> T {
+    timeout(IO_TIMEOUT, work).await.expect("the client keeps the peer waiting")
 }

@@ -4,16 +4,16 @@ use bytes::Bytes;
 use mq_client::{ClientError, Connection};
 use mq_wire::{Mqgmo, Mqmd, Mqpmo};
 
-use crate::replies::full_md;
+use crate::config::PeerConfig;
 use crate::conversation::{Conversation, Peer};
 use crate::layout::Fields;
 use crate::pair::{connected, options};
+use crate::replies::full_md;
 use crate::segment::{Header, Segment};
-use crate::config::Setting;
 use crate::structures::ID;
 
 fn data(length: usize) -> Bytes {
-    (0..length).map(|place| (place % 251) as u8).collect()
+    (0..length).map(|index| (index % 251) as u8).collect()
 }
 
 /// The segment header (28), API header (16), MQMD (324), MQPMO (128) and DataLength (4). A get reply has an
@@ -21,25 +21,25 @@ fn data(length: usize) -> Bytes {
 const PUT_OVERHEAD: usize = 500;
 const GET_OVERHEAD: usize = 444;
 
-async fn there_and_back(connection: &mut Connection, peer: &mut Conversation, length: usize) {
+async fn round_trip(connection: &mut Connection, peer: &mut Conversation, length: usize) {
     let sent = data(length);
     let script = async {
-        let call = peer.call(0x86).await;
+        let call = peer.expect_call(0x86).await;
         let segments = peer.segments_in;
-        let put = call.parts(peer).put();
+        let put = call.body_reader(peer).put();
         assert_eq!(put.data, sent);
-        peer.answer_put(&call, (0, 0), None, &put, &full_md(1)).await;
-        let most = peer.setting.transmission_bytes_max as usize;
-        let rest = (PUT_OVERHEAD + length).saturating_sub(most);
-        assert_eq!(segments, 1 + rest.div_ceil(most - 28), "{length} bytes in segments of {most}");
+        peer.reply_to_put(&call, (0, 0), None, &put, &full_md(1)).await;
+        let max_bytes = peer.setting.transmission_bytes_max as usize;
+        let rest = (PUT_OVERHEAD + length).saturating_sub(max_bytes);
+        assert_eq!(segments, 1 + rest.div_ceil(max_bytes - 28), "{length} bytes in segments of {max_bytes}");
 
-        let call = peer.call(0x85).await;
-        let mut parts = call.parts(peer);
-        let (md, gmo) = (parts.md(), parts.gmo());
-        let body = peer.got(&md, &gmo, length, &sent);
+        let call = peer.expect_call(0x85).await;
+        let mut reader = call.body_reader(peer);
+        let (md, gmo) = (reader.md(), reader.gmo());
+        let body = peer.get_reply_body(&md, &gmo, length, &sent);
         peer.reply(&call, (0, 0), 2, &body).await;
-        let rest = (GET_OVERHEAD + length).saturating_sub(most);
-        assert_eq!(peer.segments_out, 1 + rest.div_ceil(most - 28));
+        let rest = (GET_OVERHEAD + length).saturating_sub(max_bytes);
+        assert_eq!(peer.segments_out, 1 + rest.div_ceil(max_bytes - 28));
     };
     let client = async {
         connection.put(2, Mqmd::default(), Mqpmo::default(), sent.clone()).await.unwrap();
@@ -51,51 +51,52 @@ async fn there_and_back(connection: &mut Connection, peer: &mut Conversation, le
 }
 
 #[tokio::test]
-async fn around_every_border() {
+async fn messages_round_trip_at_segment_boundaries() {
     for setting in [
-        Setting::default().transmission(2048),
-        Setting::default().transmission(4096).big(),
-        Setting::default().transmission(2049).big().ccsid(500),
-        Setting::default().fap(4).transmission(3001),
-        Setting::default(),
+        PeerConfig::default().max_segment_bytes(2048),
+        PeerConfig::default().max_segment_bytes(4096).big_endian(),
+        PeerConfig::default().max_segment_bytes(2049).big_endian().ccsid(500),
+        PeerConfig::default().fap(4).max_segment_bytes(3001),
+        PeerConfig::default(),
     ] {
-        let most = setting.transmission_bytes_max as usize;
+        let max_bytes = setting.transmission_bytes_max as usize;
         let (mut connection, mut peer) = connected(setting).await;
         for segments in 1..=3 {
-            let full = most + (segments - 1) * (most - 28);
+            let full = max_bytes + (segments - 1) * (max_bytes - 28);
             for overhead in [PUT_OVERHEAD, GET_OVERHEAD] {
                 for length in full - overhead - 1..=full - overhead + 1 {
-                    there_and_back(&mut connection, &mut peer, length).await;
+                    round_trip(&mut connection, &mut peer, length).await;
                 }
             }
         }
-        there_and_back(&mut connection, &mut peer, 0).await;
-        there_and_back(&mut connection, &mut peer, 1_000_003).await;
+        round_trip(&mut connection, &mut peer, 0).await;
+        round_trip(&mut connection, &mut peer, 1_000_003).await;
     }
 }
 
 #[tokio::test]
-async fn the_longest_message_that_was_agreed() {
-    let (mut connection, mut peer) = connected(Setting::default().message(4_194_304).big()).await;
-    there_and_back(&mut connection, &mut peer, 4_194_304).await;
+async fn maximum_length_message_round_trips() {
+    let (mut connection, mut peer) =
+        connected(PeerConfig::default().max_message_bytes(4_194_304).big_endian()).await;
+    round_trip(&mut connection, &mut peer, 4_194_304).await;
 }
 
 /// If SPLIT_MESSAGE is refused, a put that needs several segments is rejected before anything is sent.
 #[tokio::test]
-async fn without_splitting_a_put_has_to_fit_one_segment() {
-    let peer = Peer::listen(Setting::default()).await;
+async fn unsplittable_put_must_fit_one_segment() {
+    let peer = Peer::listen(PeerConfig::default()).await;
     let options = options(&peer);
     let script = async {
-        let mut socket = peer.socket().await;
+        let mut socket = peer.accept_socket().await;
         // Negotiate manually, because the scripted peer never refuses SPLIT_MESSAGE.
         let first = Segment::read(&mut socket).await.unwrap();
-        let id = ID.read_cut(&first.body, 0, first.coding);
+        let id = ID.read_truncated(&first.body, 0, first.coding);
         let refused = id.set("CapFlags1", 0x22).set("ECapFlags1", 0x04);
-        let body = ID.write_cut(&refused, first.body.len(), peer.setting.coding);
-        let answer = Segment { coding: peer.setting.coding, cf1: 0x02, body, ..first };
-        answer.write(&mut socket).await;
+        let body = ID.write_truncated(&refused, first.body.len(), peer.setting.coding);
+        let response = Segment { coding: peer.setting.coding, cf1: 0x02, body, ..first };
+        response.write(&mut socket).await;
         let second = Segment::read(&mut socket).await.unwrap();
-        assert_eq!(ID.read_cut(&second.body, 0, second.coding).number("CapFlags1"), 0x22);
+        assert_eq!(ID.read_truncated(&second.body, 0, second.coding).number("CapFlags1"), 0x22);
         Segment { cf1: 0x00, ..second }.write(&mut socket).await;
         let _user = Segment::read(&mut socket).await.unwrap();
         let connect = Segment::read(&mut socket).await.unwrap();
@@ -112,24 +113,28 @@ async fn without_splitting_a_put_has_to_fit_one_segment() {
     let client = async {
         let mut connection = Connection::connect(&options).await.unwrap();
         assert!(!connection.terms().splits_messages);
-        let most = 32748 - PUT_OVERHEAD;
-        let long = connection.put(2, Mqmd::default(), Mqpmo::default(), data(most + 1)).await.unwrap_err();
-        assert!(matches!(long, ClientError::TooLongForChannel { max, .. } if max as usize == most), "{long}");
-        connection.put(2, Mqmd::default(), Mqpmo::default(), data(most)).await.unwrap();
+        let max_bytes = 32748 - PUT_OVERHEAD;
+        let long =
+            connection.put(2, Mqmd::default(), Mqpmo::default(), data(max_bytes + 1)).await.unwrap_err();
+        assert!(
+            matches!(long, ClientError::TooLongForChannel { max, .. } if max as usize == max_bytes),
+            "{long}"
+        );
+        connection.put(2, Mqmd::default(), Mqpmo::default(), data(max_bytes)).await.unwrap();
     };
     tokio::join!(client, script);
 }
 
 /// Covers reply segments that are inconsistent or exceed the limits.
 #[tokio::test]
-async fn replies_whose_segments_do_not_fit() {
+async fn invalid_reply_segments_break_connection() {
     for fault in 0..6 {
         let (mut connection, mut peer) =
-            connected(Setting::default().transmission(2048).message(10_000)).await;
+            connected(PeerConfig::default().max_segment_bytes(2048).max_message_bytes(10_000)).await;
         let script = async {
-            let call = peer.call(0x85).await;
+            let call = peer.expect_call(0x85).await;
             let gmo = Fields::new(1);
-            let body = peer.got(&full_md(1), &gmo, 5000, &data(5000));
+            let body = peer.get_reply_body(&full_md(1), &gmo, 5000, &data(5000));
             let mut segments = peer.reply_segments(&call, (0, 0), 2, &body);
             match fault {
                 0 => segments[1].cf1 = 0x10,

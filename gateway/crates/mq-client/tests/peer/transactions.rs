@@ -3,12 +3,12 @@
 use mq_client::ClientError;
 use mq_wire::{Mqmd, Mqpmo, Reason, StatusCode};
 
+use crate::config::PeerConfig;
 use crate::pair::connected;
-use crate::config::Setting;
 
 /// Each case has the peer's completion and reason codes, and the result that the application must see.
 #[tokio::test]
-async fn outcomes() {
+async fn completion_codes_map_to_results() {
     let cases: [((u32, u32), Result<(), u32>); 7] = [
         ((0, 0), Ok(())),
         ((1, 2003), Err(2003)),
@@ -19,11 +19,11 @@ async fn outcomes() {
         ((1, 2344), Ok(())),
     ];
     for (codes, expected) in cases {
-        for setting in [Setting::default(), Setting::default().big()] {
+        for setting in [PeerConfig::default(), PeerConfig::default().big_endian()] {
             let (mut connection, mut peer) = connected(setting).await;
             let script = async {
                 for kind in [0x8A, 0x8B, 0x82] {
-                    let call = peer.call(kind).await;
+                    let call = peer.expect_call(kind).await;
                     peer.reply(&call, codes, 0, &[]).await;
                 }
                 // Read until the client closes, with or without a final STATUS.
@@ -44,22 +44,22 @@ async fn outcomes() {
 /// How the connection is lost during a commit.
 #[derive(Clone, Copy, Debug)]
 enum Loss {
-    End,
-    HalfAnAnswer,
+    Eof,
+    PartialReply,
     Status(u32),
     EmptyStatus,
 }
 
 #[tokio::test]
-async fn a_commit_that_is_lost_is_in_doubt() {
-    for loss in [Loss::End, Loss::HalfAnAnswer, Loss::Status(0x05), Loss::Status(0x07), Loss::EmptyStatus] {
+async fn interrupted_commit_is_in_doubt() {
+    for loss in [Loss::Eof, Loss::PartialReply, Loss::Status(0x05), Loss::Status(0x07), Loss::EmptyStatus] {
         for disconnects in [false, true] {
-            let (mut connection, mut peer) = connected(Setting::default()).await;
+            let (mut connection, mut peer) = connected(PeerConfig::default()).await;
             let script = async {
-                let call = peer.call(if disconnects { 0x82 } else { 0x8A }).await;
+                let call = peer.expect_call(if disconnects { 0x82 } else { 0x8A }).await;
                 match loss {
-                    Loss::End => {}
-                    Loss::HalfAnAnswer => {
+                    Loss::Eof => {}
+                    Loss::PartialReply => {
                         let bytes = peer.reply_segments(&call, (0, 0), 0, &[])[0].bytes();
                         use tokio::io::AsyncWriteExt;
                         peer.socket.write_all(&bytes[..30]).await.unwrap();
@@ -96,10 +96,10 @@ async fn a_commit_that_is_lost_is_in_doubt() {
 
 /// A lost backout has the same effect as a completed one, so its outcome is not reported as unknown.
 #[tokio::test]
-async fn a_back_out_that_is_lost_is_no_doubt_about_a_commit() {
-    let (mut connection, mut peer) = connected(Setting::default()).await;
+async fn interrupted_backout_reports_broken_connection() {
+    let (mut connection, mut peer) = connected(PeerConfig::default()).await;
     let script = async {
-        peer.call(0x8B).await;
+        peer.expect_call(0x8B).await;
         peer.hang_up().await;
     };
     let (outcome, ()) = tokio::join!(connection.back(), script);
@@ -109,11 +109,11 @@ async fn a_back_out_that_is_lost_is_no_doubt_about_a_commit() {
 /// The queue manager closes the connection between calls. If the client detects that before the commit, the
 /// commit is not sent. The close may still be in transit, so the test retries.
 #[tokio::test]
-async fn a_commit_on_a_connection_that_has_ended_is_not_made() {
+async fn commit_on_closed_connection_is_not_sent() {
     for status in [None, Some(0x05)] {
         let mut tries = 0;
         loop {
-            let error = commit_after_the_end(status).await;
+            let error = commit_after_close(status).await;
             assert!(error.is_broken());
             assert_eq!(error.reason(), Reason::CONNECTION_BROKEN);
             if let ClientError::Ended { call: "MQCMIT", .. } = error {
@@ -129,13 +129,13 @@ async fn a_commit_on_a_connection_that_has_ended_is_not_made() {
     }
 }
 
-async fn commit_after_the_end(status: Option<u32>) -> ClientError {
-    let (mut connection, mut peer) = connected(Setting::default()).await;
+async fn commit_after_close(status: Option<u32>) -> ClientError {
+    let (mut connection, mut peer) = connected(PeerConfig::default()).await;
     let script = async {
-        let call = peer.call(0x86).await;
-        let put = call.parts(&peer).put();
+        let call = peer.expect_call(0x86).await;
+        let put = call.body_reader(&peer).put();
         let md = put.md.clone();
-        peer.answer_put(&call, (0, 0), None, &put, &md).await;
+        peer.reply_to_put(&call, (0, 0), None, &put, &md).await;
         if let Some(code) = status {
             peer.status(code, 0x0A).await;
         }

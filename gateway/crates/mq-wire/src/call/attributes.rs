@@ -36,7 +36,7 @@ impl InquireBody {
         let count: u32 = reader.field(TITLE, "SelectorCount")?;
         let int_attr_count = reader.field(TITLE, "IntAttrCount")?;
         let char_attr_length = reader.field(TITLE, "CharAttrLength")?;
-        let selectors = words(reader, "Selectors", count)?;
+        let selectors = read_array(reader, "Selectors", count)?;
         Ok(Self { int_attr_count, char_attr_length, selectors })
     }
 }
@@ -56,7 +56,7 @@ impl AttributesBody {
     pub fn decode(body: &Bytes, coding: Coding) -> Result<Self, DecodeError> {
         let reader = &mut Reader::new(body, coding);
         let InquireBody { int_attr_count, char_attr_length, selectors } = InquireBody::decode_next(reader)?;
-        let int_attrs = words(reader, "IntAttrs", int_attr_count)?;
+        let int_attrs = read_array(reader, "IntAttrs", int_attr_count)?;
         let char_attrs = take_slice(reader, body, TITLE, "CharAttrs", char_attr_length as usize)?;
         Ok(Self { selectors, int_attrs, char_attrs })
     }
@@ -76,7 +76,11 @@ impl AttributesBody {
 }
 
 /// Reads `count` four-byte values. Checks that the input is long enough before allocating.
-fn words<T: Field>(reader: &mut Reader<'_>, field: &'static str, count: u32) -> Result<Vec<T>, DecodeError> {
+fn read_array<T: Field>(
+    reader: &mut Reader<'_>,
+    field: &'static str,
+    count: u32,
+) -> Result<Vec<T>, DecodeError> {
     let left = reader.rest().len();
     let Some(length) = (count as usize).checked_mul(T::LENGTH).filter(|length| *length <= left) else {
         let kind = DecodeErrorKind::Range { found: count.into(), min: 0, max: (left / T::LENGTH) as i64 };

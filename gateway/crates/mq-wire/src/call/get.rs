@@ -58,11 +58,11 @@ impl GetReplyBody {
         let md = Mqmd::decode(reader)?;
         let gmo = Mqgmo::decode(reader)?;
         let data_length: u32 = reader.field(TITLE, "DataLength")?;
-        let mut here = data_length as usize;
+        let mut available = data_length as usize;
         if matches!(reason, Reason::TRUNCATED_MSG_ACCEPTED | Reason::TRUNCATED_MSG_FAILED) {
-            here = here.min(reader.rest().len());
+            available = available.min(reader.rest().len());
         }
-        let data = take_slice(reader, body, TITLE, "data", here)?;
+        let data = take_slice(reader, body, TITLE, "data", available)?;
         Ok(Self { md, gmo, data_length, data })
     }
 

@@ -102,49 +102,49 @@ impl SpiBody {
 }
 
 /// The length of SPxU, and of the common prefix of SPxI and SPxO: identifier, version and length.
-const PART_LENGTH: usize = 12;
+const PREFIX_LENGTH: usize = 12;
 
 /// The headers of a verb's two structures: SPxU, which carries only a version, followed by SPxI (request) or
 /// SPxO (reply).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Parts {
+struct VerbHeaders {
     in_out_version: u32,
     version: u32,
     /// Whether the second structure is SPxO.
     reply: bool,
     /// The length of the second structure after its 12-byte prefix.
-    more: usize,
+    payload_length: usize,
 }
 
-impl Parts {
+impl VerbHeaders {
     /// Decodes both headers. `letter` is the verb's `x` in the identifiers SPxU, SPxI and SPxO.
     fn decode(reader: &mut Reader<'_>, letter: u8) -> Result<Self, DecodeError> {
         reader.struc_id("SPxU", [b'S', b'P', letter, b'U'])?;
         let in_out_version = reader.field("SPxU", "Version")?;
-        length(reader, "SPxU")?;
+        read_payload_length(reader, "SPxU")?;
         let reply = reader.at_struc_id([b'S', b'P', letter, b'O']);
         let structure = if reply { "SPxO" } else { "SPxI" };
         reader.struc_id(structure, [b'S', b'P', letter, if reply { b'O' } else { b'I' }])?;
         let version = reader.field(structure, "Version")?;
-        let more = length(reader, structure)?;
-        Ok(Self { in_out_version, version, reply, more })
+        let payload_length = read_payload_length(reader, structure)?;
+        Ok(Self { in_out_version, version, reply, payload_length })
     }
 
     fn encode(self, writer: &mut Writer<'_>, letter: u8) {
         writer.struc_id([b'S', b'P', letter, b'U']);
         writer.field(&self.in_out_version);
-        writer.field(&(PART_LENGTH as u32));
+        writer.field(&(PREFIX_LENGTH as u32));
         writer.struc_id([b'S', b'P', letter, if self.reply { b'O' } else { b'I' }]);
         writer.field(&self.version);
-        writer.field(&((PART_LENGTH + self.more) as u32));
+        writer.field(&((PREFIX_LENGTH + self.payload_length) as u32));
     }
 }
 
 /// Reads a structure's Length field and returns the number of bytes after the common prefix.
-fn length(reader: &mut Reader<'_>, structure: &'static str) -> Result<usize, DecodeError> {
+fn read_payload_length(reader: &mut Reader<'_>, structure: &'static str) -> Result<usize, DecodeError> {
     let at_length = reader.clone();
     let length: u32 = reader.field(structure, "Length")?;
-    (length as usize).checked_sub(PART_LENGTH).ok_or_else(|| {
+    (length as usize).checked_sub(PREFIX_LENGTH).ok_or_else(|| {
         let kind = DecodeErrorKind::Range { found: length.into(), min: 12, max: u32::MAX.into() };
         at_length.error(structure, "Length", kind)
     })

@@ -28,12 +28,12 @@ impl PartialEq for Charset {
 
 impl Charset {
     /// Looks up the character set for `ccsid`. `encoding` determines the byte order of UTF-16.
-    pub(crate) fn of(ccsid: Ccsid, encoding: Encoding) -> Option<Self> {
+    pub(crate) fn lookup(ccsid: Ccsid, encoding: Encoding) -> Option<Self> {
         match ccsid {
             Ccsid::UTF_8 => Some(Self::Utf8),
             _ if ccsid.is_utf_16() => Some(Self::Utf16(encoding.byte_order())),
             Ccsid::ASCII => Some(Self::Page(&ASCII)),
-            _ => Page::of(ccsid.0).map(Self::Page),
+            _ => Page::lookup(ccsid.0).map(Self::Page),
         }
     }
 

@@ -67,8 +67,8 @@ impl Converter {
         to: (Ccsid, Encoding),
         newline: EbcdicNewline,
     ) -> Result<Self, UnknownCcsid> {
-        let source = Charset::of(from.0, from.1).ok_or(UnknownCcsid::Source(from.0))?;
-        let target = Charset::of(to.0, to.1).ok_or(UnknownCcsid::Target(to.0))?;
+        let source = Charset::lookup(from.0, from.1).ok_or(UnknownCcsid::Source(from.0))?;
+        let target = Charset::lookup(to.0, to.1).ok_or(UnknownCcsid::Target(to.0))?;
         let newline_to_line_feed = source.family() == Some(Family::Ebcdic)
             && target.family() != Some(Family::Ebcdic)
             && match newline {
@@ -83,8 +83,8 @@ impl Converter {
             for (byte, to) in (0..=u8::MAX).zip(map.iter_mut()) {
                 one.clear();
                 to.is_substitute = !converter.append(source.character(byte), &mut one);
-                for (place, byte) in to.bytes.iter_mut().zip(&one) {
-                    *place = *byte;
+                for (slot, byte) in to.bytes.iter_mut().zip(&one) {
+                    *slot = *byte;
                     to.length += 1;
                 }
             }
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn text_from_set_to_set() {
+    fn converts_between_character_sets() {
         check(500, 819, b"\xC8\x85\x93\x93\x96\x4F", b"Hello!", 0);
         check(819, 1047, b"[x]", b"\xAD\xA7\xBD", 0);
         check(850, 1252, b"\x84\x81", b"\xE4\xFC", 0);
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_exist_is_substituted_and_counted() {
+    fn unmappable_characters_are_substituted_and_counted() {
         check(1208, 819, "a€b漢".as_bytes(), b"a\x1Ab\x1A", 2);
         check(1208, 500, "€".as_bytes(), b"\x3F", 1);
         check(1252, 437, b"\x80", b"\x1A", 1);
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_text_is_refused_where_it_is_broken() {
+    fn invalid_text_reports_its_offset() {
         let offset =
             |from, bytes: &[u8]| converted(from, 819, EbcdicNewline::NlToLf, bytes).unwrap_err().offset;
         assert_eq!(offset(1208, b"ab\xC3"), 2);
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn newlines_of_ebcdic() {
+    fn ebcdic_newline_follows_setting() {
         use EbcdicNewline::{Iso, NlToLf, Table};
         let check = |from, to, newline, bytes: &[u8], expected: &[u8]| {
             assert_eq!(
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_sets_say_which() {
+    fn unknown_ccsid_error_names_source_or_target() {
         let new = |from, to| {
             let (from, to) = ((Ccsid(from), Encoding::BIG), (Ccsid(to), Encoding::BIG));
             Converter::new(from, to, EbcdicNewline::default()).map(|_| ())
@@ -237,24 +237,24 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_page_goes_through_unicode_and_back(
+        fn code_pages_round_trip_through_unicode(
             bytes in prop::collection::vec(any::<u8>(), 0..80),
             page in prop::sample::select(&PAGES[..]),
             unicode in prop::sample::select(vec![1200, 1208, 13488]),
         ) {
-            let forth = (Ccsid(page), Encoding::BIG);
+            let source = (Ccsid(page), Encoding::BIG);
             let back = (Ccsid(unicode), Encoding::LITTLE);
             let mut middle = Vec::new();
             let mut out = Vec::new();
-            let converter = Converter::new(forth, back, EbcdicNewline::Table).unwrap();
+            let converter = Converter::new(source, back, EbcdicNewline::Table).unwrap();
             prop_assert_eq!(converter.convert(&bytes, &mut middle), Ok(0));
-            let converter = Converter::new(back, forth, EbcdicNewline::Table).unwrap();
+            let converter = Converter::new(back, source, EbcdicNewline::Table).unwrap();
             prop_assert_eq!(converter.convert(&middle, &mut out), Ok(0));
             prop_assert_eq!(out, bytes);
         }
 
         #[test]
-        fn pages_with_the_same_characters_lose_nothing(
+        fn equivalent_code_pages_convert_losslessly(
             bytes in prop::collection::vec(any::<u8>(), 0..80),
             one in prop::sample::select(vec![37, 273, 277, 278, 280, 284, 285, 297, 500, 871, 1047, 819]),
             other in prop::sample::select(vec![37, 273, 277, 278, 280, 284, 285, 297, 500, 871, 1047, 819]),

@@ -5,13 +5,13 @@
 
 use std::borrow::Cow;
 
-use super::{encode_text, names};
+use super::{encode_text, latin_1_map};
 use crate::Ccsid;
 
 /// Converts a blank-padded field from the character set `ccsid` to the in-memory form.
 pub fn decode_field(field: &mut [u8], ccsid: Ccsid) {
-    if let Some(names) = names(ccsid) {
-        field.iter_mut().for_each(|byte| *byte = names.to_latin_1[usize::from(*byte)]);
+    if let Some(map) = latin_1_map(ccsid) {
+        field.iter_mut().for_each(|byte| *byte = map.to_latin_1[usize::from(*byte)]);
     } else if ccsid == Ccsid::UTF_8
         && !field.is_ascii()
         && let Ok(text) = str::from_utf8(field)
@@ -25,8 +25,8 @@ pub fn decode_field(field: &mut [u8], ccsid: Ccsid) {
 /// Converts an in-memory field to the character set `ccsid`. Text that outgrows the field is truncated at a
 /// character boundary.
 pub fn encode_field(field: &mut [u8], ccsid: Ccsid) {
-    if let Some(names) = names(ccsid) {
-        field.iter_mut().for_each(|byte| *byte = names.from_latin_1[usize::from(*byte)]);
+    if let Some(map) = latin_1_map(ccsid) {
+        field.iter_mut().for_each(|byte| *byte = map.from_latin_1[usize::from(*byte)]);
     } else if ccsid == Ccsid::UTF_8
         && let Cow::Owned(text) = field_text(field)
     {
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_are_converted_between_utf_8_and_single_byte_pages() {
+    fn converts_between_utf_8_and_code_pages() {
         for (ccsid, bytes) in [(819, b"Gr\xFCn  "), (850, b"Gr\x81n  "), (500, b"\xC7\x99\xDC\x95\x40\x40")] {
             assert_eq!(converted("Grün ".as_bytes(), 1208, ccsid), bytes);
             assert_eq!(converted(bytes, ccsid, 1208), "Grün ".as_bytes());
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn text_that_outgrows_its_field_is_cut_between_characters() {
+    fn overlong_text_is_truncated_at_character_boundary() {
         assert_eq!(converted(b"\xE4\xF6\xFC", 819, 1208), "ä ".as_bytes());
         assert_eq!(text_field("東京", 5, Ccsid::UTF_8), "東  ".as_bytes());
     }

@@ -14,8 +14,8 @@ pub(crate) struct Page {
     codes: [u16; 256],
     /// The page's family: EBCDIC, ISO 8859, or another extension of ASCII.
     pub(crate) family: Family,
-    places: OnceLock<Places>,
-    names: OnceLock<Names>,
+    reverse: OnceLock<ReverseMap>,
+    latin_1_map: OnceLock<Latin1Map>,
 }
 
 /// The family of a code page, which determines newline handling and the substitution character.
@@ -28,7 +28,7 @@ pub(crate) enum Family {
 
 /// The reverse mapping of a code page, from code points to bytes.
 #[derive(Debug)]
-struct Places {
+struct ReverseMap {
     /// The bytes for code points below 256, which cover most lookups.
     low: [Option<u8>; 256],
     /// All pairs of code point and byte, sorted by code point.
@@ -37,7 +37,7 @@ struct Places {
 
 /// A one-to-one mapping between a code page's bytes and ISO 8859-1.
 #[derive(Debug)]
-pub(crate) struct Names {
+pub(crate) struct Latin1Map {
     /// The ISO 8859-1 value of each byte.
     pub(crate) to_latin_1: [u8; 256],
     /// The byte for each ISO 8859-1 value.
@@ -49,7 +49,7 @@ const EURO: u16 = 0x20AC;
 
 impl Page {
     /// Looks up the code page for `ccsid`.
-    pub(crate) fn of(ccsid: i32) -> Option<&'static Self> {
+    pub(crate) fn lookup(ccsid: i32) -> Option<&'static Self> {
         PAGES.iter().find(|page| page.ccsid == ccsid)
     }
 
@@ -64,23 +64,23 @@ impl Page {
     /// Returns the byte that encodes `character`, if there is one.
     pub(crate) fn byte(&self, character: char) -> Option<u8> {
         let code = u16::try_from(u32::from(character)).ok()?;
-        let places = self.places.get_or_init(|| {
+        let reverse = self.reverse.get_or_init(|| {
             let mut all: Vec<_> = self.codes.iter().copied().zip(0..=u8::MAX).collect();
             all.retain(|(code, _)| *code != UNDEFINED);
             all.sort_unstable();
             let mut low = [None; 256];
             for (code, byte) in &all {
-                if let Some(place) = low.get_mut(usize::from(*code)) {
-                    *place = Some(*byte);
+                if let Some(slot) = low.get_mut(usize::from(*code)) {
+                    *slot = Some(*byte);
                 }
             }
-            Places { low, all }
+            ReverseMap { low, all }
         });
-        if let Some(place) = places.low.get(usize::from(code)) {
-            return *place;
+        if let Some(slot) = reverse.low.get(usize::from(code)) {
+            return *slot;
         }
-        let place = places.all.binary_search_by_key(&code, |(code, _)| *code).ok()?;
-        Some(places.all[place].1)
+        let slot = reverse.all.binary_search_by_key(&code, |(code, _)| *code).ok()?;
+        Some(reverse.all[slot].1)
     }
 
     /// Returns the substitution character SUB, which replaces characters that the page lacks.
@@ -94,16 +94,16 @@ impl Page {
     /// Characters that both sets contain map to each other, and the remaining bytes are paired in order. In
     /// page 850, the 32 box characters pair with the 32 control characters above 0x7F. In an EBCDIC page with
     /// the euro sign, that sign pairs with the currency sign.
-    pub(crate) fn names(&self) -> &Names {
-        self.names.get_or_init(|| {
-            let mut names = Names { to_latin_1: [0; 256], from_latin_1: [0; 256] };
+    pub(crate) fn latin_1_map(&self) -> &Latin1Map {
+        self.latin_1_map.get_or_init(|| {
+            let mut map = Latin1Map { to_latin_1: [0; 256], from_latin_1: [0; 256] };
             let mut taken = [false; 256];
             let mut left = Vec::new();
             for byte in 0..=u8::MAX {
                 match u8::try_from(self.codes[usize::from(byte)]) {
                     Ok(latin_1) => {
-                        names.to_latin_1[usize::from(byte)] = latin_1;
-                        names.from_latin_1[usize::from(latin_1)] = byte;
+                        map.to_latin_1[usize::from(byte)] = latin_1;
+                        map.from_latin_1[usize::from(latin_1)] = byte;
                         taken[usize::from(latin_1)] = true;
                     }
                     Err(_) => left.push(byte),
@@ -111,23 +111,23 @@ impl Page {
             }
             let free = (0..=u8::MAX).filter(|latin_1| !taken[usize::from(*latin_1)]);
             for (byte, latin_1) in left.into_iter().zip(free) {
-                names.to_latin_1[usize::from(byte)] = latin_1;
-                names.from_latin_1[usize::from(latin_1)] = byte;
+                map.to_latin_1[usize::from(byte)] = latin_1;
+                map.from_latin_1[usize::from(latin_1)] = byte;
             }
-            names
+            map
         })
     }
 
     const fn new(ccsid: i32, family: Family, codes: [u16; 256]) -> Self {
-        Self { ccsid, codes, family, places: OnceLock::new(), names: OnceLock::new() }
+        Self { ccsid, codes, family, reverse: OnceLock::new(), latin_1_map: OnceLock::new() }
     }
 
     const fn ebcdic(ccsid: i32, latin_1: &[u8; 256]) -> Self {
-        Self::new(ccsid, Family::Ebcdic, wide(latin_1))
+        Self::new(ccsid, Family::Ebcdic, widen(latin_1))
     }
 
     const fn ebcdic_with_euro(ccsid: i32, latin_1: &[u8; 256]) -> Self {
-        let mut codes = wide(latin_1);
+        let mut codes = widen(latin_1);
         let mut byte = 0;
         while byte < 256 {
             if codes[byte] == '¤' as u16 {
@@ -139,7 +139,7 @@ impl Page {
     }
 }
 
-const fn wide(latin_1: &[u8; 256]) -> [u16; 256] {
+const fn widen(latin_1: &[u8; 256]) -> [u16; 256] {
     let mut codes = [0; 256];
     let mut byte = 0;
     while byte < 256 {
@@ -245,7 +245,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_page_is_one_to_one_and_defines_every_byte() {
+    fn pages_are_complete_and_one_to_one() {
         for page in &PAGES {
             let codes: BTreeSet<_> = page.codes.iter().collect();
             assert_eq!(codes.len(), 256, "{}", page.ccsid);
@@ -254,18 +254,18 @@ mod tests {
                 let character = page.character(byte).unwrap();
                 assert_eq!(page.byte(character), Some(byte), "{} {byte:02X}", page.ccsid);
             }
-            assert_eq!(Page::of(page.ccsid).unwrap().ccsid, page.ccsid);
+            assert_eq!(Page::lookup(page.ccsid).unwrap().ccsid, page.ccsid);
             assert_eq!((page.byte('€').is_some(), page.byte('漢')), (page.codes.contains(&EURO), None));
         }
     }
 
     #[test]
-    fn names_go_to_latin_1_and_back_without_loss() {
+    fn latin_1_mapping_is_lossless() {
         for page in PAGES.iter().chain([&ASCII]) {
-            let names = page.names();
+            let map = page.latin_1_map();
             for byte in 0..=255_u8 {
-                let latin_1 = names.to_latin_1[usize::from(byte)];
-                assert_eq!(names.from_latin_1[usize::from(latin_1)], byte, "{} {byte:02X}", page.ccsid);
+                let latin_1 = map.to_latin_1[usize::from(byte)];
+                assert_eq!(map.from_latin_1[usize::from(latin_1)], byte, "{} {byte:02X}", page.ccsid);
                 let same = page.character(byte) == Some(char::from(latin_1));
                 let has_none = page.character(byte).is_none_or(|character| u32::from(character) > 0xFF);
                 assert!(same || (has_none && latin_1 >= 0x80), "{} {byte:02X}", page.ccsid);
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn well_known_places() {
+    fn well_known_characters_have_expected_bytes() {
         // The characters on which national EBCDIC pages differ.
         for (ccsid, bytes) in [
             (37, [0x5B, 0x7B, 0x7C, 0x5A, 0xBA, 0xBB, 0xC0, 0xD0]),
@@ -283,17 +283,17 @@ mod tests {
             (1047, [0x5B, 0x7B, 0x7C, 0x5A, 0xAD, 0xBD, 0xC0, 0xD0]),
             (285, [0x4A, 0x7B, 0x7C, 0x5A, 0xB1, 0xBB, 0xC0, 0xD0]),
         ] {
-            let page = Page::of(ccsid).unwrap();
+            let page = Page::lookup(ccsid).unwrap();
             let found: Vec<_> = "$#@![]{}".chars().map(|character| page.byte(character).unwrap()).collect();
             assert_eq!(found, bytes, "{ccsid}");
         }
         for (ccsid, euro) in
             [(1140, 0x9F), (1141, 0x9F), (1142, 0x5A), (1143, 0x5A), (858, 0xD5), (923, 0xA4), (1252, 0x80)]
         {
-            assert_eq!(Page::of(ccsid).unwrap().byte('€'), Some(euro), "{ccsid}");
+            assert_eq!(Page::lookup(ccsid).unwrap().byte('€'), Some(euro), "{ccsid}");
         }
-        assert_eq!(Page::of(1144).unwrap().byte('¤'), None);
-        assert!(Page::of(943).is_none() && Page::of(0).is_none() && Page::of(-1).is_none());
+        assert_eq!(Page::lookup(1144).unwrap().byte('¤'), None);
+        assert!(Page::lookup(943).is_none() && Page::lookup(0).is_none() && Page::lookup(-1).is_none());
     }
 
     /// Decodes `bytes` with iconv. Returns `None` if iconv is not installed or does not support the code
@@ -316,10 +316,10 @@ mod tests {
     /// The bytes where glibc's iconv differs from IBM's registry: it has a capital for the small thorn, É for
     /// the backslash, and an overline for the macron. Its derived pages 1143, 1146 and 1149 match the tables
     /// here.
-    const KNOWN: &[(i32, &[u8])] = &[(278, &[0x71, 0xE0]), (285, &[0xA1]), (871, &[0x4A, 0xC0])];
+    const ICONV_DIFFERENCES: &[(i32, &[u8])] = &[(278, &[0x71, 0xE0]), (285, &[0xA1]), (871, &[0x4A, 0xC0])];
 
     #[test]
-    fn the_pages_are_those_of_iconv() {
+    fn pages_match_iconv() {
         for page in &PAGES {
             let name = match page.ccsid {
                 37 => "CP037".to_owned(),
@@ -328,17 +328,19 @@ mod tests {
                 5348 => "CP1252".to_owned(),
                 ccsid => format!("IBM{ccsid}"),
             };
-            let known =
-                KNOWN.iter().find(|(ccsid, _)| *ccsid == page.ccsid).map_or(&[][..], |(_, bytes)| *bytes);
+            let known = ICONV_DIFFERENCES
+                .iter()
+                .find(|(ccsid, _)| *ccsid == page.ccsid)
+                .map_or(&[][..], |(_, bytes)| *bytes);
             let windows = name.starts_with("CP125");
-            let asked: Vec<u8> = (0..=255_u8)
+            let input: Vec<u8> = (0..=255_u8)
                 .filter(|byte| !known.contains(byte))
                 .filter(|byte| !windows || !(0x80..0xA0).contains(&page.codes[usize::from(*byte)]))
                 .collect();
-            let Some(theirs) = iconv(&name, &asked) else { continue };
-            assert_eq!(theirs.len(), asked.len(), "{name}");
-            for (byte, theirs) in asked.iter().zip(theirs) {
-                assert_eq!(page.codes[usize::from(*byte)], theirs, "{name} {byte:02X}");
+            let Some(expected) = iconv(&name, &input) else { continue };
+            assert_eq!(expected.len(), input.len(), "{name}");
+            for (byte, expected) in input.iter().zip(expected) {
+                assert_eq!(page.codes[usize::from(*byte)], expected, "{name} {byte:02X}");
             }
         }
     }

@@ -57,15 +57,15 @@ mod tests {
     use crate::FormatName;
 
     #[test]
-    fn names_differ_and_are_as_long_as_the_field_says() {
+    fn format_names_are_unique_and_fit() {
         let mut names: Vec<_> = FormatName::BUILT_IN.iter().map(FormatName::text).collect();
         assert!(names.iter().all(|name| name.starts_with("MQ") && name.len() <= 8));
         names.sort();
         names.dedup();
         assert_eq!(names.len(), FormatName::BUILT_IN.len());
-        assert_eq!(FormatName::STRING, FormatName::cut("MQSTR"));
+        assert_eq!(FormatName::STRING, FormatName::truncated("MQSTR"));
         let constants =
-            [FormatName::STRING, FormatName::NONE, FormatName::cut("MINE")].map(|name| name.constant());
+            [FormatName::STRING, FormatName::NONE, FormatName::truncated("MINE")].map(|name| name.constant());
         assert_eq!(constants, [Some("MQFMT_STRING"), Some("MQFMT_NONE"), None]);
     }
 }

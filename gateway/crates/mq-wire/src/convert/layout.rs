@@ -4,7 +4,7 @@
 //! MQIIH, MQCIH, MQWIH, MQRMH, MQDH and MQEPH have no type in this crate, because only conversion reads them.
 //! The layouts are from "MQI data types" in the IBM MQ reference.
 
-use super::transcoder::Between;
+use super::transcoder::Transcoder;
 use crate::{FormatName, Reason};
 
 /// A run of fields of the same type.
@@ -43,12 +43,12 @@ pub(super) struct Header {
     /// The fields of the newest version.
     pub(super) fields: &'static [Fields],
     /// The offset of the Encoding field, which is followed by CodedCharSetId and Format.
-    pub(super) next: usize,
+    pub(super) description_offset: usize,
     /// How the header's length is determined.
     pub(super) length: Length,
     /// Whether the next part always has the header's own encoding and character set. The fields that would
     /// specify them are then reserved.
-    pub(super) passes_form_on: bool,
+    pub(super) data_inherits_form: bool,
 }
 
 /// How a header's length is determined.
@@ -59,12 +59,12 @@ pub(super) enum Length {
     /// The version determines the length, and StrucLength at offset 8 must match it.
     Fixed,
     /// StrucLength gives the length, which includes a variable part after the fixed part.
-    Variable(More),
+    Variable(VariablePart),
 }
 
 /// The kind of variable part that follows a header's fixed part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum More {
+pub(super) enum VariablePart {
     /// The name/value string of an MQRFH.
     Rfh,
     /// The folders of an MQRFH2.
@@ -79,7 +79,7 @@ pub(super) enum More {
 
 /// The offset of Encoding in most headers, which start with identifier, version, length, encoding, character
 /// set, format and flags.
-const COMMON: usize = 12;
+const COMMON_ENCODING_OFFSET: usize = 12;
 
 /// The fields of MQXQH, including its embedded version 1 MQMD.
 const XQH: &[Fields] = &[
@@ -195,9 +195,9 @@ pub(super) const HEADERS: &[Header] = &[
         error: Reason::MDE_ERROR,
         versions: &[(2, 72)],
         fields: MDE,
-        next: COMMON,
+        description_offset: COMMON_ENCODING_OFFSET,
         length: Length::Fixed,
-        passes_form_on: false,
+        data_inherits_form: false,
     },
     Header {
         format: FormatName::DEAD_LETTER_HEADER,
@@ -205,9 +205,9 @@ pub(super) const HEADERS: &[Header] = &[
         error: Reason::DLH_ERROR,
         versions: &[(1, 172)],
         fields: DLH,
-        next: 108,
+        description_offset: 108,
         length: Length::Version,
-        passes_form_on: false,
+        data_inherits_form: false,
     },
     Header {
         format: FormatName::XMIT_Q_HEADER,
@@ -215,9 +215,9 @@ pub(super) const HEADERS: &[Header] = &[
         error: Reason::XQH_ERROR,
         versions: &[(1, 428)],
         fields: XQH,
-        next: crate::Mqxqh::MSG_DESC_OFFSET + 24,
+        description_offset: crate::Mqxqh::MSG_DESC_OFFSET + 24,
         length: Length::Version,
-        passes_form_on: false,
+        data_inherits_form: false,
     },
     Header {
         format: FormatName::RF_HEADER,
@@ -225,9 +225,9 @@ pub(super) const HEADERS: &[Header] = &[
         error: Reason::RFH_ERROR,
         versions: &[(1, 32)],
         fields: RFH,
-        next: COMMON,
-        length: Length::Variable(More::Rfh),
-        passes_form_on: false,
+        description_offset: COMMON_ENCODING_OFFSET,
+        length: Length::Variable(VariablePart::Rfh),
+        data_inherits_form: false,
     },
     Header {
         format: FormatName::RF_HEADER_2,
@@ -235,9 +235,9 @@ pub(super) const HEADERS: &[Header] = &[
         error: Reason::RFH_ERROR,
         versions: &[(2, 36)],
         fields: RFH2,
-        next: COMMON,
-        length: Length::Variable(More::Rfh2),
-        passes_form_on: false,
+        description_offset: COMMON_ENCODING_OFFSET,
+        length: Length::Variable(VariablePart::Rfh2),
+        data_inherits_form: false,
     },
     Header {
         format: FormatName::IMS,
@@ -245,9 +245,9 @@ pub(super) const HEADERS: &[Header] = &[
         error: Reason::IIH_ERROR,
         versions: &[(1, 84)],
         fields: IIH,
-        next: COMMON,
+        description_offset: COMMON_ENCODING_OFFSET,
         length: Length::Fixed,
-        passes_form_on: true,
+        data_inherits_form: true,
     },
     Header {
         format: FormatName::CICS,
@@ -255,9 +255,9 @@ pub(super) const HEADERS: &[Header] = &[
         error: Reason::CIH_ERROR,
         versions: &[(1, 164), (2, 180)],
         fields: CIH,
-        next: COMMON,
+        description_offset: COMMON_ENCODING_OFFSET,
         length: Length::Fixed,
-        passes_form_on: true,
+        data_inherits_form: true,
     },
     Header {
         format: FormatName::WORK_INFO_HEADER,
@@ -265,9 +265,9 @@ pub(super) const HEADERS: &[Header] = &[
         error: Reason::WIH_ERROR,
         versions: &[(1, 120)],
         fields: WIH,
-        next: COMMON,
+        description_offset: COMMON_ENCODING_OFFSET,
         length: Length::Fixed,
-        passes_form_on: false,
+        data_inherits_form: false,
     },
     Header {
         format: FormatName::REF_MSG_HEADER,
@@ -275,9 +275,9 @@ pub(super) const HEADERS: &[Header] = &[
         error: Reason::RMH_ERROR,
         versions: &[(1, 108)],
         fields: RMH,
-        next: COMMON,
-        length: Length::Variable(More::Rmh),
-        passes_form_on: false,
+        description_offset: COMMON_ENCODING_OFFSET,
+        length: Length::Variable(VariablePart::Rmh),
+        data_inherits_form: false,
     },
     Header {
         format: FormatName::DIST_HEADER,
@@ -285,9 +285,9 @@ pub(super) const HEADERS: &[Header] = &[
         error: Reason::DH_ERROR,
         versions: &[(1, 48)],
         fields: DH,
-        next: COMMON,
-        length: Length::Variable(More::Dh),
-        passes_form_on: false,
+        description_offset: COMMON_ENCODING_OFFSET,
+        length: Length::Variable(VariablePart::Dh),
+        data_inherits_form: false,
     },
     Header {
         format: FormatName::EMBEDDED_PCF,
@@ -295,9 +295,9 @@ pub(super) const HEADERS: &[Header] = &[
         error: Reason::EPH_ERROR,
         versions: &[(1, 68)],
         fields: EPH,
-        next: COMMON,
-        length: Length::Variable(More::Eph),
-        passes_form_on: false,
+        description_offset: COMMON_ENCODING_OFFSET,
+        length: Length::Variable(VariablePart::Eph),
+        data_inherits_form: false,
     },
 ];
 
@@ -306,15 +306,15 @@ pub(super) const HEADERS: &[Header] = &[
 pub(super) fn convert(
     bytes: &[u8],
     fields: &[Fields],
-    between: &Between,
+    transcoder: &Transcoder,
     out: &mut Vec<u8>,
 ) -> Result<(), Reason> {
     let mut rest = bytes;
     for field in fields {
         let Some((bytes, more)) = rest.split_at_checked(field.length()) else { break };
         match field {
-            Text(_) => between.fixed_text(bytes, out)?,
-            Integers(_) => between.numbers(bytes, 4, out),
+            Text(_) => transcoder.convert_fixed_text(bytes, out)?,
+            Integers(_) => transcoder.convert_numbers(bytes, 4, out),
             Bytes(_) => out.extend_from_slice(bytes),
         }
         rest = more;
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn the_fields_make_up_the_newest_version() {
+    fn field_lengths_match_newest_version() {
         for header in HEADERS {
             assert_eq!(
                 Some(total(header.fields)),
@@ -342,7 +342,7 @@ mod tests {
             // Encoding and CodedCharSetId must be followed by the 8-byte Format.
             let starts: Vec<_> =
                 (0..header.fields.len()).map(|field| total(&header.fields[..field])).collect();
-            let format = starts.iter().position(|start| *start == header.next + 8).unwrap();
+            let format = starts.iter().position(|start| *start == header.description_offset + 8).unwrap();
             assert!(matches!(header.fields[format], Text(8)), "{header:?}");
         }
         assert_eq!(total(TM), 684);
@@ -366,13 +366,13 @@ mod tests {
     }
 
     #[test]
-    fn the_tables_are_those_of_the_structures() {
+    fn layouts_match_structure_declarations() {
         let applications = ["put_appl_name", "put_date", "put_time", "format"];
-        let of = |more: &[&'static str]| [&applications[..], more].concat();
-        check("MQDLH", DLH, Mqdlh::FIELDS, 0, &of(&["dest_q_name", "dest_q_mgr_name"]));
+        let text_fields = |more: &[&'static str]| [&applications[..], more].concat();
+        check("MQDLH", DLH, Mqdlh::FIELDS, 0, &text_fields(&["dest_q_name", "dest_q_mgr_name"]));
         check("MQMDE", MDE, Mqmde::FIELDS, 0, &["format"]);
         check("MQXQH", XQH, Mqxqh::FIELDS, 0, &["remote_q_name", "remote_q_mgr_name"]);
-        let md = of(&[
+        let md = text_fields(&[
             "reply_to_q",
             "reply_to_q_mgr",
             "user_identifier",

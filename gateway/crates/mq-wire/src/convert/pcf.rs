@@ -4,8 +4,8 @@
 //! Strings may change length. A string with a non-zero CodedCharSetId is converted from that character set,
 //! and the field is set to the target's. Zero selects the message's character set and is left unchanged.
 
-use super::transcoder::{Between, ensure};
-use super::variable::{finish, size};
+use super::transcoder::{Transcoder, ensure};
+use super::variable::{length_to_i32, update_struc_length};
 use crate::{Ccsid, Reason};
 
 /// Length of MQCFH.
@@ -14,20 +14,20 @@ const CFH: usize = 36;
 const PARAMETER_COUNT: usize = 32;
 
 /// Converts a complete PCF message.
-pub(super) fn message(bytes: &[u8], strings: &Strings<'_>, out: &mut Vec<u8>) -> Result<(), Reason> {
-    let between = strings.between;
+pub(super) fn convert_pcf(bytes: &[u8], strings: &Strings<'_>, out: &mut Vec<u8>) -> Result<(), Reason> {
+    let base = strings.base;
     let header = bytes.get(..CFH).ok_or(Reason::PCF_ERROR)?;
-    ensure(between.integer(bytes, 4) == Some(size(CFH)), Reason::PCF_ERROR)?;
-    between.numbers(header, 4, out);
-    let count = between.count(bytes, PARAMETER_COUNT).ok_or(Reason::PCF_ERROR)?;
-    parameters(&bytes[CFH..], count, strings, out)
+    ensure(base.read_integer(bytes, 4) == Some(length_to_i32(CFH)), Reason::PCF_ERROR)?;
+    base.convert_numbers(header, 4, out);
+    let count = base.read_count(bytes, PARAMETER_COUNT).ok_or(Reason::PCF_ERROR)?;
+    convert_parameters(&bytes[CFH..], count, strings, out)
 }
 
 /// Converts the parameters after the fixed part of an MQEPH, which ends with an MQCFH. `bytes` is the whole
 /// MQEPH, and `out` already holds the converted fixed part at `start`.
-pub(super) fn embedded(
+pub(super) fn convert_eph(
     bytes: &[u8],
-    between: &Between,
+    base: &Transcoder,
     out: &mut Vec<u8>,
     start: usize,
 ) -> Result<(), Reason> {
@@ -35,55 +35,63 @@ pub(super) fn embedded(
     const HEADER: usize = 32;
     /// MQEPH_CCSID_EMBEDDED: each string specifies its own character set.
     const CCSID_EMBEDDED: i32 = 1;
-    let is_embedded = between.integer(bytes, 28).is_some_and(|flags| flags & CCSID_EMBEDDED != 0);
-    let strings = Strings { between, default: (!is_embedded).then_some(between) };
-    ensure(between.integer(bytes, HEADER + 4) == Some(size(CFH)), Reason::PCF_ERROR)?;
-    let count = between.count(bytes, HEADER + PARAMETER_COUNT).ok_or(Reason::PCF_ERROR)?;
-    parameters(&bytes[HEADER + CFH..], count, &strings, out)?;
-    finish(between, out, start)
+    let is_embedded = base.read_integer(bytes, 28).is_some_and(|flags| flags & CCSID_EMBEDDED != 0);
+    let strings = Strings { base, default: (!is_embedded).then_some(base) };
+    ensure(base.read_integer(bytes, HEADER + 4) == Some(length_to_i32(CFH)), Reason::PCF_ERROR)?;
+    let count = base.read_count(bytes, HEADER + PARAMETER_COUNT).ok_or(Reason::PCF_ERROR)?;
+    convert_parameters(&bytes[HEADER + CFH..], count, &strings, out)?;
+    update_struc_length(base, out, start)
 }
 
 /// The transcoders for one PCF message.
 #[derive(Debug)]
 pub(super) struct Strings<'a> {
     /// The transcoder for everything except strings.
-    pub(super) between: &'a Between,
+    pub(super) base: &'a Transcoder,
     /// The transcoder for strings that specify no character set, or `None` if every string must specify one.
-    pub(super) default: Option<&'a Between>,
+    pub(super) default: Option<&'a Transcoder>,
 }
 
 /// Converts `count` parameters, which must fill `bytes` exactly. Each group adds its members to the count.
-fn parameters(bytes: &[u8], count: usize, strings: &Strings<'_>, out: &mut Vec<u8>) -> Result<(), Reason> {
-    let between = strings.between;
-    let (mut rest, mut left, mut own) = (bytes, count, None);
+fn convert_parameters(
+    bytes: &[u8],
+    count: usize,
+    strings: &Strings<'_>,
+    out: &mut Vec<u8>,
+) -> Result<(), Reason> {
+    let base = strings.base;
+    let (mut rest, mut left, mut cached) = (bytes, count, None);
     while left > 0 {
-        let length = between.count(rest, 4).ok_or(Reason::PCF_ERROR)?;
+        let length = base.read_count(rest, 4).ok_or(Reason::PCF_ERROR)?;
         let (parameter, more) = rest.split_at_checked(length).ok_or(Reason::PCF_ERROR)?;
-        let kind = Kind::of(between.integer(rest, 0).unwrap_or_default()).ok_or(Reason::PCF_ERROR)?;
+        let kind =
+            Kind::from_type(base.read_integer(rest, 0).unwrap_or_default()).ok_or(Reason::PCF_ERROR)?;
         ensure(length >= kind.fixed, Reason::PCF_ERROR)?;
         let start = out.len();
-        between.numbers(&parameter[..kind.integers], 4, out);
+        base.convert_numbers(&parameter[..kind.integers], 4, out);
         match kind.rest {
             Rest::Nothing => ensure(length == kind.fixed, Reason::PCF_ERROR)?,
             Rest::Group => {
                 ensure(length == kind.fixed, Reason::PCF_ERROR)?;
-                let members = between.count(parameter, 12).ok_or(Reason::PCF_ERROR)?;
+                let members = base.read_count(parameter, 12).ok_or(Reason::PCF_ERROR)?;
                 left = left.checked_add(members).ok_or(Reason::PCF_ERROR)?;
             }
             Rest::Number(width) => {
                 ensure(length == kind.fixed, Reason::PCF_ERROR)?;
-                between.numbers(&parameter[kind.integers..], width, out);
+                base.convert_numbers(&parameter[kind.integers..], width, out);
             }
             Rest::List(width) => {
-                let members = between.count(parameter, 12).and_then(|count| count.checked_mul(width));
+                let members = base.read_count(parameter, 12).and_then(|count| count.checked_mul(width));
                 ensure(members == Some(length - kind.fixed), Reason::PCF_ERROR)?;
-                between.numbers(&parameter[kind.fixed..], width, out);
+                base.convert_numbers(&parameter[kind.fixed..], width, out);
             }
             Rest::Bytes => {
-                inside(between.count(parameter, kind.fixed - 4), length - kind.fixed)?;
+                checked_length(base.read_count(parameter, kind.fixed - 4), length - kind.fixed)?;
                 out.extend_from_slice(&parameter[kind.fixed..]);
             }
-            Rest::String | Rest::Strings => string(parameter, &kind, strings, &mut own, out, start)?,
+            Rest::String | Rest::Strings => {
+                convert_strings(parameter, &kind, strings, &mut cached, out, start)?
+            }
         }
         (rest, left) = (more, left - 1);
     }
@@ -91,47 +99,47 @@ fn parameters(bytes: &[u8], count: usize, strings: &Strings<'_>, out: &mut Vec<u
 }
 
 /// Converts the strings of a parameter whose integer fields are already in `out`. The last of those fields
-/// are CodedCharSetId, the count (in a list) and the string length. `own` caches the transcoder of the last
+/// are CodedCharSetId, the count (in a list) and the string length. `cached` caches the transcoder of the last
 /// parameter that specified its own character set.
-fn string(
+fn convert_strings(
     parameter: &[u8],
     kind: &Kind,
     strings: &Strings<'_>,
-    own: &mut Option<Between>,
+    cached: &mut Option<Transcoder>,
     out: &mut Vec<u8>,
     start: usize,
 ) -> Result<(), Reason> {
-    let between = strings.between;
+    let base = strings.base;
     let is_list = matches!(kind.rest, Rest::Strings);
     let ccsid_at = kind.fixed - if is_list { 12 } else { 8 };
     let length_at = kind.fixed - 4;
-    let count = if is_list { between.count(parameter, kind.fixed - 8) } else { Some(1) };
+    let count = if is_list { base.read_count(parameter, kind.fixed - 8) } else { Some(1) };
     let count = count.ok_or(Reason::PCF_ERROR)?;
-    let length = between.count(parameter, length_at).ok_or(Reason::PCF_ERROR)?;
-    let text_length = inside(count.checked_mul(length), parameter.len() - kind.fixed)?;
+    let length = base.read_count(parameter, length_at).ok_or(Reason::PCF_ERROR)?;
+    let text_length = checked_length(count.checked_mul(length), parameter.len() - kind.fixed)?;
     let text = &parameter[kind.fixed..kind.fixed + text_length];
 
-    let ccsid = Ccsid(between.integer(parameter, ccsid_at).unwrap_or_default());
-    let way = match (ccsid, strings.default) {
+    let ccsid = Ccsid(base.read_integer(parameter, ccsid_at).unwrap_or_default());
+    let transcoder = match (ccsid, strings.default) {
         (Ccsid::Q_MGR, Some(default)) => default,
-        (Ccsid::Q_MGR, None) if text.is_empty() => between,
+        (Ccsid::Q_MGR, None) if text.is_empty() => base,
         (Ccsid::Q_MGR, None) => return Err(Reason::SOURCE_CCSID_ERROR),
         (ccsid, _) => {
-            between.put_at(between.to.ccsid.0, out, start + ccsid_at);
-            match own.take_if(|own| own.from.ccsid == ccsid) {
-                Some(known) => own.insert(known),
-                None => own.insert(between.with_source(ccsid)?),
+            base.overwrite_integer(base.to.ccsid.0, out, start + ccsid_at);
+            match cached.take_if(|cached| cached.from.ccsid == ccsid) {
+                Some(known) => cached.insert(known),
+                None => cached.insert(base.with_source(ccsid)?),
             }
         }
     };
-    if way.keeps_text() {
+    if transcoder.keeps_text() {
         out.extend_from_slice(&parameter[kind.fixed..]);
         return Ok(());
     }
     let mut converted = Vec::new();
     let mut ends = Vec::new();
     for text in text.chunks(length.max(1)) {
-        way.text(text, &mut converted)?;
+        transcoder.text(text, &mut converted)?;
         ends.push(converted.len());
     }
     let starts = std::iter::once(0).chain(ends.iter().copied());
@@ -140,17 +148,17 @@ fn string(
     for to in ends {
         let end = out.len() + longest;
         out.extend_from_slice(&converted[from..to]);
-        way.pad(end, out);
+        transcoder.pad(end, out);
         from = to;
     }
     out.resize(start + (out.len() - start).next_multiple_of(4), 0);
-    between.put_at(size(longest), out, start + length_at);
-    between.put_at(size(out.len() - start), out, start + 4);
+    base.overwrite_integer(length_to_i32(longest), out, start + length_at);
+    base.overwrite_integer(length_to_i32(out.len() - start), out, start + 4);
     Ok(())
 }
 
 /// Returns `length` if it is present and at most `bytes`.
-fn inside(length: Option<usize>, bytes: usize) -> Result<usize, Reason> {
+fn checked_length(length: Option<usize>, bytes: usize) -> Result<usize, Reason> {
     length.filter(|length| *length <= bytes).ok_or(Reason::PCF_ERROR)
 }
 
@@ -182,7 +190,7 @@ enum Rest {
 }
 
 impl Kind {
-    fn of(value: i32) -> Option<Self> {
+    fn from_type(value: i32) -> Option<Self> {
         let (fixed, integers, rest) = match value {
             // MQCFIN, MQCFST, MQCFIL, MQCFSL.
             3 => (16, 16, Rest::Nothing),

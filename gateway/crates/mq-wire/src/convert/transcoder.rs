@@ -19,7 +19,7 @@ impl Form {
 
 /// Converts integers and text from one [`Form`] to another.
 #[derive(Debug)]
-pub(super) struct Between {
+pub(super) struct Transcoder {
     pub(super) from: Form,
     pub(super) to: Form,
     newline: EbcdicNewline,
@@ -29,25 +29,25 @@ pub(super) struct Between {
     blank: Vec<u8>,
 }
 
-impl Between {
+impl Transcoder {
     /// Creates a transcoder, or fails with a reason from 2111 to 2118 if an encoding or character set is
     /// unsupported. Set `numbers` if the data contains integers.
     pub(super) fn new(from: Form, to: Form, newline: EbcdicNewline, numbers: bool) -> Result<Self, Reason> {
         check_encodings(from.encoding, to.encoding, numbers)?;
-        let mut between = Self::numbers_only(from, to, newline);
-        between.text = between.converter(from.ccsid)?;
-        if let Some(charset) = Charset::of(to.ccsid, to.encoding) {
-            between.blank.clear();
+        let mut transcoder = Self::numbers_only(from, to, newline);
+        transcoder.text = transcoder.converter(from.ccsid)?;
+        if let Some(charset) = Charset::lookup(to.ccsid, to.encoding) {
+            transcoder.blank.clear();
             // This cannot fail, because every character set has a blank.
-            _ = charset.encode(' ', &mut between.blank);
+            _ = charset.encode(' ', &mut transcoder.blank);
         }
-        Ok(between)
+        Ok(transcoder)
     }
 
     /// Creates a transcoder for data in which each string specifies its own character set.
     pub(super) fn embedded(from: Form, to: Form, newline: EbcdicNewline) -> Result<Self, Reason> {
         check_encodings(from.encoding, to.encoding, true)?;
-        Charset::of(to.ccsid, to.encoding).ok_or(Reason::TARGET_CCSID_ERROR)?;
+        Charset::lookup(to.ccsid, to.encoding).ok_or(Reason::TARGET_CCSID_ERROR)?;
         Self::new(Form { ccsid: to.ccsid, ..from }, to, newline, true)
     }
 
@@ -83,25 +83,25 @@ impl Between {
         self.text.is_none()
     }
 
-    fn swaps(&self) -> bool {
+    fn swaps_bytes(&self) -> bool {
         self.from.encoding.byte_order() != self.to.encoding.byte_order()
     }
 
     /// Reads the integer at `offset` in the source data, or returns `None` if it is out of bounds.
-    pub(super) fn integer(&self, bytes: &[u8], offset: usize) -> Option<i32> {
+    pub(super) fn read_integer(&self, bytes: &[u8], offset: usize) -> Option<i32> {
         let end = offset.checked_add(4)?;
         bytes.get(offset..end).map(|bytes| i32::read(bytes, self.from.coding()))
     }
 
     /// Reads a non-negative length or count at `offset`.
-    pub(super) fn count(&self, bytes: &[u8], offset: usize) -> Option<usize> {
-        self.integer(bytes, offset).and_then(|value| usize::try_from(value).ok())
+    pub(super) fn read_count(&self, bytes: &[u8], offset: usize) -> Option<usize> {
+        self.read_integer(bytes, offset).and_then(|value| usize::try_from(value).ok())
     }
 
     /// Overwrites the integer at `offset` in the output. That offset must already have been written.
-    pub(super) fn put_at(&self, value: i32, out: &mut [u8], offset: usize) {
-        if let Some(place) = out.get_mut(offset..offset + 4) {
-            place.copy_from_slice(&self.bytes(value));
+    pub(super) fn overwrite_integer(&self, value: i32, out: &mut [u8], offset: usize) {
+        if let Some(slot) = out.get_mut(offset..offset + 4) {
+            slot.copy_from_slice(&self.bytes(value));
         }
     }
 
@@ -113,8 +113,8 @@ impl Between {
     }
 
     /// Appends numbers of `width` bytes each, in the target byte order.
-    pub(super) fn numbers(&self, bytes: &[u8], width: usize, out: &mut Vec<u8>) {
-        if !self.swaps() {
+    pub(super) fn convert_numbers(&self, bytes: &[u8], width: usize, out: &mut Vec<u8>) {
+        if !self.swaps_bytes() {
             return out.extend_from_slice(bytes);
         }
         for number in bytes.chunks(width.max(1)) {
@@ -135,12 +135,12 @@ impl Between {
 
     /// Appends converted text at its original length, padding with blanks if it shrinks. If it grows,
     /// trailing blanks and everything from the first zero are dropped to make it fit.
-    pub(super) fn fixed_text(&self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Reason> {
+    pub(super) fn convert_fixed_text(&self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Reason> {
         let (start, end) = (out.len(), out.len() + bytes.len());
         self.text(bytes, out)?;
         if out.len() > end {
             out.truncate(start);
-            self.text(self.significant(bytes), out)?;
+            self.text(self.trim_padding(bytes), out)?;
         }
         if out.len() > end {
             return Err(Reason::CONVERTED_STRING_TOO_BIG);
@@ -159,7 +159,7 @@ impl Between {
 
     /// Returns the string up to its first zero, without trailing blanks. Only called for strings that grow,
     /// which are always single-byte or UTF-8.
-    fn significant<'a>(&self, bytes: &'a [u8]) -> &'a [u8] {
+    fn trim_padding<'a>(&self, bytes: &'a [u8]) -> &'a [u8] {
         let blank = if self.from.ccsid.is_ebcdic() { 0x40 } else { b' ' };
         let bytes = bytes.split(|byte| *byte == 0).next().unwrap_or_default();
         let end = bytes.iter().rposition(|byte| *byte != blank).map_or(0, |last| last + 1);
@@ -192,6 +192,6 @@ fn check_encodings(from: Encoding, to: Encoding, numbers: bool) -> Result<(), Re
 }
 
 /// Fails with `reason` unless the condition holds.
-pub(super) fn ensure(so: bool, reason: Reason) -> Result<(), Reason> {
-    if so { Ok(()) } else { Err(reason) }
+pub(super) fn ensure(condition: bool, reason: Reason) -> Result<(), Reason> {
+    if condition { Ok(()) } else { Err(reason) }
 }

@@ -12,19 +12,19 @@ use crate::{
 pub fn messages() -> Vec<(FormatName, Coding, Vec<u8>)> {
     CODINGS
         .into_iter()
-        .flat_map(|coding| all(coding).map(|(format, bytes)| (format, coding, bytes)))
+        .flat_map(|coding| messages_for(coding).map(|(format, bytes)| (format, coding, bytes)))
         .collect()
 }
 
-fn all(coding: Coding) -> [(FormatName, Vec<u8>); 15] {
+fn messages_for(coding: Coding) -> [(FormatName, Vec<u8>); 15] {
     let encoding = if coding.order == ByteOrder::Big { Encoding::BIG } else { Encoding::LITTLE };
     let (ccsid, format) = (coding.ccsid, FormatName::STRING);
     let mut xqh = Mqxqh::default();
     (xqh.msg_desc.encoding, xqh.msg_desc.ccsid, xqh.msg_desc.format) = (encoding, ccsid, format);
     let folders = vec!["<usr><a dt='i4'>1</a></usr>".to_owned()];
-    let text = |out: &mut Writer<'_>| out.field(&Chars::<8>::cut("some txt"));
+    let text = |out: &mut Writer<'_>| out.field(&Chars::<8>::truncated("some txt"));
     let followed = |write: &dyn Fn(&mut Writer<'_>)| {
-        written(coding, |out| {
+        encoded(coding, |out| {
             write(out);
             text(out);
         })
@@ -42,7 +42,7 @@ fn all(coding: Coding) -> [(FormatName, Vec<u8>); 15] {
         integers(out, &[4, 28, 2016, 0, 8]);
         text(out);
     };
-    let command = written(coding, |out| {
+    let command = encoded(coding, |out| {
         integers(out, &[1, 36, 3, 13, 1, 1, 0, 0, 4]);
         string(out);
         integers(out, &[6, 40, 3011, ccsid.0, 2, 8]);
@@ -52,9 +52,9 @@ fn all(coding: Coding) -> [(FormatName, Vec<u8>); 15] {
         text(out);
     });
     [
-        (FormatName::STRING, written(coding, text)),
+        (FormatName::STRING, encoded(coding, text)),
         (FormatName::ADMIN, command),
-        (FormatName::TRIGGER, written(coding, |out| Mqtm::default().encode(out))),
+        (FormatName::TRIGGER, encoded(coding, |out| Mqtm::default().encode(out))),
         (
             FormatName::IMS_VAR_STRING,
             followed(&|out| {
@@ -91,7 +91,7 @@ fn all(coding: Coding) -> [(FormatName, Vec<u8>); 15] {
                 integers(out, &[0]);
                 (0..4).for_each(|_| text(out));
                 out.raw(&[1; 16]);
-                out.field(&Chars::<4>::cut(" 0C "));
+                out.field(&Chars::<4>::truncated(" 0C "));
             }),
         ),
         (
@@ -141,7 +141,7 @@ fn all(coding: Coding) -> [(FormatName, Vec<u8>); 15] {
     ]
 }
 
-fn written(coding: Coding, write: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
+fn encoded(coding: Coding, write: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
     let mut out = BytesMut::new();
     write(&mut Writer::new(&mut out, coding));
     out.to_vec()

@@ -9,7 +9,7 @@ use super::kind::Kind;
 use super::{
     CommandId, Control, Header, NESTING_MAX, Operator, Parameter, ParameterId, ParameterValue, PcfError, Type,
 };
-use crate::ccsid::{Charset, decode_in};
+use crate::ccsid::{Charset, decode_with_charset};
 use crate::{
     ByteOrder, Ccsid, Coding, CompCode, DecodeError, DecodeErrorKind, Encoding, Field, Reader, Reason,
 };
@@ -38,13 +38,13 @@ impl<'a> Decoder<'a> {
     pub(super) fn header(&mut self) -> Result<(Header, usize)> {
         let message_type: Type = self.next("Type")?;
         let is_message = message_type.is_message();
-        self.ensure(is_message, Reason::CCF_CFH_TYPE_ERROR, value(message_type.0))?;
+        self.ensure(is_message, Reason::CCF_CFH_TYPE_ERROR, unknown_value(message_type.0))?;
         let length: i32 = self.next("StrucLength")?;
         let is_length = usize::try_from(length) == Ok(Header::LENGTH);
         self.ensure(
             is_length,
             Reason::CCF_CFH_LENGTH_ERROR,
-            range(length, Header::LENGTH, Header::LENGTH as i64),
+            out_of_range(length, Header::LENGTH, Header::LENGTH as i64),
         )?;
         let version: i32 = self.next("Version")?;
         let is_known = (1..=Header::VERSION_MAX).contains(&version);
@@ -52,8 +52,8 @@ impl<'a> Decoder<'a> {
         let command: CommandId = self.next("Command")?;
         let msg_seq_number: i32 = self.next("MsgSeqNumber")?;
         let control: i32 = self.next("Control")?;
-        let control =
-            Control::of(control).ok_or_else(|| self.wrong(Reason::CCF_CFH_CONTROL_ERROR, value(control)))?;
+        let control = Control::of(control)
+            .ok_or_else(|| self.error(Reason::CCF_CFH_CONTROL_ERROR, unknown_value(control)))?;
         let comp_code: CompCode = self.next("CompCode")?;
         let reason: Reason = self.next("Reason")?;
         let count = self.length("ParameterCount", Reason::CCF_CFH_PARM_COUNT_ERROR)?;
@@ -66,7 +66,7 @@ impl<'a> Decoder<'a> {
     }
 
     /// Fails if any bytes follow the last parameter.
-    pub(super) fn end(&self) -> Result<()> {
+    pub(super) fn expect_end(&self) -> Result<()> {
         let left = self.reader.rest().len();
         if left == 0 {
             return Ok(());
@@ -85,7 +85,7 @@ impl<'a> Decoder<'a> {
         while members.len() < count {
             if self.reader.rest().is_empty() {
                 (self.structure, self.parameter, self.field) = (structure, parameter, field);
-                return Err(self.wrong(too_many, range_of(count, 0, members.len())));
+                return Err(self.error(too_many, count_out_of_range(count, 0, members.len())));
             }
             members.push(self.parameter(depth)?);
         }
@@ -95,31 +95,40 @@ impl<'a> Decoder<'a> {
     fn parameter(&mut self, depth: usize) -> Result<Parameter> {
         (self.structure, self.parameter) = ("parameter", None);
         let start = self.reader.position();
-        let of: Type = self.next("Type")?;
-        let kind = Kind::of(of).ok_or_else(|| self.wrong(Reason::CCF_STRUCTURE_TYPE_ERROR, value(of.0)))?;
+        let parameter_type: Type = self.next("Type")?;
+        let kind = Kind::of(parameter_type)
+            .ok_or_else(|| self.error(Reason::CCF_STRUCTURE_TYPE_ERROR, unknown_value(parameter_type.0)))?;
         self.structure = kind.title;
-        let more = self.struc_length(kind, start)?;
+        let variable_length = self.struc_length(kind, start)?;
         let id: ParameterId = self.next("Parameter")?;
         self.parameter = Some(id);
-        let value = match of {
+        let value = match parameter_type {
             Type::INTEGER => ParameterValue::Int(self.next("Value")?),
             Type::INTEGER64 => {
                 let _reserved: i32 = self.next("Reserved")?;
                 ParameterValue::Int64(self.next("Value")?)
             }
-            Type::INTEGER_LIST => ParameterValue::IntList(self.numbers(more)?),
-            Type::INTEGER64_LIST => ParameterValue::Int64List(self.numbers(more)?),
+            Type::INTEGER_LIST => ParameterValue::IntList(self.numbers(variable_length)?),
+            Type::INTEGER64_LIST => ParameterValue::Int64List(self.numbers(variable_length)?),
             Type::STRING => {
                 let ccsid: Ccsid = self.next("CodedCharSetId")?;
                 let charset = self.charset(ccsid)?;
-                let bytes =
-                    self.string("StringLength", "String", more, Reason::CCF_CFST_STRING_LENGTH_ERR)?;
+                let bytes = self.string(
+                    "StringLength",
+                    "String",
+                    variable_length,
+                    Reason::CCF_CFST_STRING_LENGTH_ERR,
+                )?;
                 ParameterValue::Text { text: self.text(bytes, charset)?, ccsid }
             }
-            Type::STRING_LIST => self.texts(more)?,
+            Type::STRING_LIST => self.string_list(variable_length)?,
             Type::BYTE_STRING => {
-                let bytes =
-                    self.string("StringLength", "String", more, Reason::CCF_CFBS_STRING_LENGTH_ERR)?;
+                let bytes = self.string(
+                    "StringLength",
+                    "String",
+                    variable_length,
+                    Reason::CCF_CFBS_STRING_LENGTH_ERR,
+                )?;
                 ParameterValue::Bytes(Bytes::copy_from_slice(bytes))
             }
             Type::INTEGER_FILTER => {
@@ -131,20 +140,20 @@ impl<'a> Decoder<'a> {
                 let ccsid: Ccsid = self.next("CodedCharSetId")?;
                 let charset = self.charset(ccsid)?;
                 let reason = Reason::CCF_CFSF_FILTER_VAL_LEN_ERR;
-                let bytes = self.string("FilterValueLength", "FilterValue", more, reason)?;
+                let bytes = self.string("FilterValueLength", "FilterValue", variable_length, reason)?;
                 ParameterValue::TextFilter { operator, text: self.text(bytes, charset)?, ccsid }
             }
             Type::BYTE_STRING_FILTER => {
                 let operator = self.operator(Reason::CCF_CFBF_OPERATOR_ERROR)?;
                 let reason = Reason::CCF_CFBF_FILTER_VAL_LEN_ERR;
-                let bytes = self.string("FilterValueLength", "FilterValue", more, reason)?;
+                let bytes = self.string("FilterValueLength", "FilterValue", variable_length, reason)?;
                 ParameterValue::BytesFilter { operator, bytes: Bytes::copy_from_slice(bytes) }
             }
             // GROUP is the only remaining parameter type.
             _ => {
                 let reason = Reason::CCF_CFGR_PARM_COUNT_ERROR;
                 let count = self.length("ParameterCount", reason)?;
-                self.ensure(depth < NESTING_MAX, reason, range_of(depth + 1, 0, NESTING_MAX))?;
+                self.ensure(depth < NESTING_MAX, reason, count_out_of_range(depth + 1, 0, NESTING_MAX))?;
                 ParameterValue::Group(self.members(count, reason, depth + 1)?)
             }
         };
@@ -155,25 +164,29 @@ impl<'a> Decoder<'a> {
     /// contains the whole structure.
     fn struc_length(&mut self, kind: &Kind, start: usize) -> Result<usize> {
         let length: i32 = self.next("StrucLength")?;
-        let (found, whole) = (length, usize::try_from(length).unwrap_or_default());
-        let most = if kind.has_more { i64::from(i32::MAX) } else { kind.fixed as i64 };
-        let is_length = whole >= kind.fixed && (kind.has_more || whole == kind.fixed);
-        self.ensure(is_length, kind.length_error, range(found, kind.fixed, most))?;
+        let (found, total) = (length, usize::try_from(length).unwrap_or_default());
+        let max = if kind.has_variable_part { i64::from(i32::MAX) } else { kind.fixed as i64 };
+        let is_length = total >= kind.fixed && (kind.has_variable_part || total == kind.fixed);
+        self.ensure(is_length, kind.length_error, out_of_range(found, kind.fixed, max))?;
         let multiple = DecodeErrorKind::Multiple { found, of: 4 };
-        self.ensure(whole.is_multiple_of(4), kind.length_error, multiple)?;
-        let left = start + whole - self.reader.position();
-        let there = self.reader.rest().len();
-        let cut = DecodeErrorKind::Truncated { needed: left, left: there };
-        self.ensure(left <= there, Reason::CCF_MSG_LENGTH_ERROR, cut)?;
-        Ok(whole - kind.fixed)
+        self.ensure(total.is_multiple_of(4), kind.length_error, multiple)?;
+        let left = start + total - self.reader.position();
+        let available = self.reader.rest().len();
+        let truncated = DecodeErrorKind::Truncated { needed: left, left: available };
+        self.ensure(left <= available, Reason::CCF_MSG_LENGTH_ERROR, truncated)?;
+        Ok(total - kind.fixed)
     }
 
     /// Decodes a list of integers, which must fill the variable part exactly.
-    fn numbers<T: Field>(&mut self, more: usize) -> Result<Vec<T>> {
+    fn numbers<T: Field>(&mut self, variable_length: usize) -> Result<Vec<T>> {
         let reason = Reason::CCF_CFIL_COUNT_ERROR;
         let count = self.length("Count", reason)?;
         let bytes = count.checked_mul(T::LENGTH);
-        self.ensure(bytes == Some(more), reason, range_of(count, more / T::LENGTH, more / T::LENGTH))?;
+        self.ensure(
+            bytes == Some(variable_length),
+            reason,
+            count_out_of_range(count, variable_length / T::LENGTH, variable_length / T::LENGTH),
+        )?;
         (0..count).map(|_| self.next("Values")).collect()
     }
 
@@ -182,32 +195,38 @@ impl<'a> Decoder<'a> {
         &mut self,
         length: &'static str,
         field: &'static str,
-        more: usize,
+        variable_length: usize,
         reason: Reason,
     ) -> Result<&'a [u8]> {
         let length = self.length(length, reason)?;
-        self.ensure(length <= more, reason, range_of(length, 0, more))?;
-        let bytes = self.bytes(field, more)?;
+        self.ensure(length <= variable_length, reason, count_out_of_range(length, 0, variable_length))?;
+        let bytes = self.bytes(field, variable_length)?;
         Ok(&bytes[..length])
     }
 
     /// Decodes a list of equal-length strings.
-    fn texts(&mut self, more: usize) -> Result<ParameterValue> {
+    fn string_list(&mut self, variable_length: usize) -> Result<ParameterValue> {
         let ccsid: Ccsid = self.next("CodedCharSetId")?;
         let charset = self.charset(ccsid)?;
         let count = self.length("Count", Reason::CCF_CFSL_COUNT_ERROR)?;
         let at_count = self.field;
         let reason = Reason::CCF_CFSL_STRING_LENGTH_ERR;
         let length = self.length("StringLength", reason)?;
-        let all = count.checked_mul(length).filter(|all| *all <= more);
-        let all = all.ok_or_else(|| self.wrong(reason, range_of(length, 0, more / count.max(1))))?;
+        let all = count.checked_mul(length).filter(|all| *all <= variable_length);
+        let all = all.ok_or_else(|| {
+            self.error(reason, count_out_of_range(length, 0, variable_length / count.max(1)))
+        })?;
         // Some clients send zero-length strings. They consume no input, so limit their count to the
         // structure's length in bytes.
-        let most = Kind::STRING_LIST.fixed + more;
-        if length == 0 && count > most {
-            return Err(self.wrong_at(at_count, Reason::CCF_CFSL_COUNT_ERROR, range_of(count, 0, most)));
+        let max = Kind::STRING_LIST.fixed + variable_length;
+        if length == 0 && count > max {
+            return Err(self.error_at(
+                at_count,
+                Reason::CCF_CFSL_COUNT_ERROR,
+                count_out_of_range(count, 0, max),
+            ));
         }
-        let bytes = &self.bytes("Strings", more)?[..all];
+        let bytes = &self.bytes("Strings", variable_length)?[..all];
         let texts = match length {
             0 => vec![String::new(); count],
             _ => bytes.chunks_exact(length).map(|bytes| self.text(bytes, charset)).collect::<Result<_>>()?,
@@ -217,20 +236,20 @@ impl<'a> Decoder<'a> {
 
     fn operator(&mut self, reason: Reason) -> Result<Operator> {
         let operator: Operator = self.next("Operator")?;
-        self.ensure(operator.name().is_some(), reason, value(operator.0))?;
+        self.ensure(operator.name().is_some(), reason, unknown_value(operator.0))?;
         Ok(operator)
     }
 
     /// Resolves the CodedCharSetId field that was just read.
     fn charset(&self, ccsid: Ccsid) -> Result<(Charset, Ccsid)> {
-        charset_of(ccsid, self.reader.coding())
-            .ok_or_else(|| self.wrong(Reason::CCF_CCSID_ERROR, DecodeErrorKind::Text { ccsid }))
+        resolve_charset(ccsid, self.reader.coding())
+            .ok_or_else(|| self.error(Reason::CCF_CCSID_ERROR, DecodeErrorKind::Text { ccsid }))
     }
 
     /// Decodes the string that was just read, and trims trailing blanks and zeros.
     fn text(&self, bytes: &[u8], (charset, ccsid): (Charset, Ccsid)) -> Result<String> {
-        let text = decode_in(bytes, charset, ccsid)
-            .ok_or_else(|| self.wrong(Reason::CCF_CCSID_ERROR, DecodeErrorKind::Text { ccsid }))?;
+        let text = decode_with_charset(bytes, charset, ccsid)
+            .ok_or_else(|| self.error(Reason::CCF_CCSID_ERROR, DecodeErrorKind::Text { ccsid }))?;
         let length = text.trim_end_matches([' ', '\0']).len();
         Ok(match text {
             Cow::Borrowed(text) => text[..length].to_owned(),
@@ -244,36 +263,36 @@ impl<'a> Decoder<'a> {
     /// Reads a length or count, which must not be negative.
     fn length(&mut self, field: &'static str, reason: Reason) -> Result<usize> {
         let found: i32 = self.next(field)?;
-        usize::try_from(found).map_err(|_| self.wrong(reason, range(found, 0, i64::from(i32::MAX))))
+        usize::try_from(found).map_err(|_| self.error(reason, out_of_range(found, 0, i64::from(i32::MAX))))
     }
 
     fn next<T: Field>(&mut self, field: &'static str) -> Result<T> {
         self.field = (field, self.reader.position());
         let value = self.reader.field(self.structure, field);
-        value.map_err(|error| self.cut(error))
+        value.map_err(|error| self.truncation_error(error))
     }
 
     fn bytes(&mut self, field: &'static str, length: usize) -> Result<&'a [u8]> {
         self.field = (field, self.reader.position());
         let bytes = self.reader.take(self.structure, field, length);
-        bytes.map_err(|error| self.cut(error))
+        bytes.map_err(|error| self.truncation_error(error))
     }
 
     /// Returns the error for a message that ends inside a structure.
-    fn cut(&self, error: DecodeError) -> PcfError {
+    fn truncation_error(&self, error: DecodeError) -> PcfError {
         PcfError { reason: Reason::CCF_MSG_LENGTH_ERROR, parameter: self.parameter, error }
     }
 
-    fn ensure(&self, is_right: bool, reason: Reason, kind: DecodeErrorKind) -> Result<()> {
-        if is_right { Ok(()) } else { Err(self.wrong(reason, kind)) }
+    fn ensure(&self, condition: bool, reason: Reason, kind: DecodeErrorKind) -> Result<()> {
+        if condition { Ok(()) } else { Err(self.error(reason, kind)) }
     }
 
     /// Returns an error for the last field read.
-    fn wrong(&self, reason: Reason, kind: DecodeErrorKind) -> PcfError {
-        self.wrong_at(self.field, reason, kind)
+    fn error(&self, reason: Reason, kind: DecodeErrorKind) -> PcfError {
+        self.error_at(self.field, reason, kind)
     }
 
-    fn wrong_at(
+    fn error_at(
         &self,
         (field, offset): (&'static str, usize),
         reason: Reason,
@@ -286,23 +305,23 @@ impl<'a> Decoder<'a> {
 
 /// Returns the character set and effective CCSID of a string that declares `ccsid` in a message with
 /// `coding`, or `None` if it is unsupported.
-pub(super) fn charset_of(ccsid: Ccsid, coding: Coding) -> Option<(Charset, Ccsid)> {
+pub(super) fn resolve_charset(ccsid: Ccsid, coding: Coding) -> Option<(Charset, Ccsid)> {
     let ccsid = if ccsid == Ccsid::DEFAULT { coding.ccsid } else { ccsid };
     let encoding = match coding.order {
         ByteOrder::Big => Encoding::BIG,
         ByteOrder::Little => Encoding::LITTLE,
     };
-    Some((Charset::of(ccsid, encoding)?, ccsid))
+    Some((Charset::lookup(ccsid, encoding)?, ccsid))
 }
 
-fn value(found: i32) -> DecodeErrorKind {
+fn unknown_value(found: i32) -> DecodeErrorKind {
     DecodeErrorKind::Value { found }
 }
 
-fn range(found: i32, min: usize, max: i64) -> DecodeErrorKind {
+fn out_of_range(found: i32, min: usize, max: i64) -> DecodeErrorKind {
     DecodeErrorKind::Range { found: i64::from(found), min: min as i64, max }
 }
 
-fn range_of(found: usize, min: usize, max: usize) -> DecodeErrorKind {
+fn count_out_of_range(found: usize, min: usize, max: usize) -> DecodeErrorKind {
     DecodeErrorKind::Range { found: found as i64, min: min as i64, max: max as i64 }
 }

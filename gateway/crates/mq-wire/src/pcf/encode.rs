@@ -3,10 +3,10 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::decode::charset_of;
+use super::decode::resolve_charset;
 use super::kind::Kind;
 use super::{Header, Parameter, ParameterValue};
-use crate::ccsid::{Charset, encode_in};
+use crate::ccsid::{Charset, encode_with_charset};
 use crate::{Ccsid, Coding, Field};
 
 /// Encodes one message sequentially.
@@ -57,7 +57,7 @@ impl Encoder {
             }
             ParameterValue::Int64List(values) => self.numbers(values),
             ParameterValue::Text { text, ccsid } => self.text(text, *ccsid),
-            ParameterValue::TextList { texts, ccsid } => self.texts(texts, *ccsid),
+            ParameterValue::TextList { texts, ccsid } => self.string_list(texts, *ccsid),
             ParameterValue::Bytes(bytes) => self.string(bytes),
             // The members are separate structures, so StrucLength does not include them.
             ParameterValue::Group(members) => {
@@ -77,17 +77,17 @@ impl Encoder {
                 self.string(bytes);
             }
         }
-        if kind.has_more {
-            self.end(start);
+        if kind.has_variable_part {
+            self.finish_structure(start);
         }
     }
 
     /// Pads the structure that begins at `start` to a multiple of 4 bytes, and sets its StrucLength.
-    fn end(&mut self, start: usize) {
+    fn finish_structure(&mut self, start: usize) {
         let length = (self.out.len() - start).next_multiple_of(4);
         self.out.put_bytes(0, start + length - self.out.len());
         let mut field = BytesMut::with_capacity(4);
-        size(length).write(&mut field, self.coding);
+        length_to_i32(length).write(&mut field, self.coding);
         self.out[start + 4..start + 8].copy_from_slice(&field);
     }
 
@@ -97,18 +97,18 @@ impl Encoder {
     }
 
     fn text(&mut self, text: &str, ccsid: Ccsid) {
-        let set = self.set(ccsid);
-        self.put(&set.named);
-        self.string(&set.bytes(text));
+        let set = self.choose_charset(ccsid);
+        self.put(&set.declared);
+        self.string(&set.encode(text));
     }
 
-    fn texts(&mut self, texts: &[String], ccsid: Ccsid) {
-        let set = self.set(ccsid);
-        let texts: Vec<_> = texts.iter().map(|text| set.bytes(text)).collect();
-        let blank = set.bytes(" ");
+    fn string_list(&mut self, texts: &[String], ccsid: Ccsid) {
+        let set = self.choose_charset(ccsid);
+        let texts: Vec<_> = texts.iter().map(|text| set.encode(text)).collect();
+        let blank = set.encode(" ");
         // Use at least one blank for each string, so that the structure's length reflects the count.
         let longest = texts.iter().map(|text| text.len().max(blank.len())).max().unwrap_or_default();
-        self.put(&set.named);
+        self.put(&set.declared);
         self.length(texts.len());
         self.length(longest);
         for text in texts {
@@ -126,7 +126,7 @@ impl Encoder {
     }
 
     fn length(&mut self, length: usize) {
-        self.put(&size(length));
+        self.put(&length_to_i32(length));
     }
 
     fn put<T: Field>(&mut self, value: &T) {
@@ -135,25 +135,30 @@ impl Encoder {
 
     /// Chooses the character set for a string: `ccsid` if supported, otherwise the message's, otherwise
     /// UTF-8.
-    fn set(&self, ccsid: Ccsid) -> Set {
-        let known =
-            |named| charset_of(named, self.coding).map(|(charset, ccsid)| Set { named, ccsid, charset });
-        let utf_8 = Set { named: Ccsid::UTF_8, ccsid: Ccsid::UTF_8, charset: Charset::Utf8 };
+    fn choose_charset(&self, ccsid: Ccsid) -> StringCharset {
+        let known = |declared| {
+            resolve_charset(declared, self.coding).map(|(charset, ccsid)| StringCharset {
+                declared,
+                ccsid,
+                charset,
+            })
+        };
+        let utf_8 = StringCharset { declared: Ccsid::UTF_8, ccsid: Ccsid::UTF_8, charset: Charset::Utf8 };
         known(ccsid).or_else(|| known(Ccsid::DEFAULT)).unwrap_or(utf_8)
     }
 }
 
 /// A supported character set chosen for a string.
-struct Set {
+struct StringCharset {
     /// The value to write in CodedCharSetId, which may be [`Ccsid::DEFAULT`].
-    named: Ccsid,
+    declared: Ccsid,
     ccsid: Ccsid,
     charset: Charset,
 }
 
-impl Set {
-    fn bytes(&self, text: &str) -> Vec<u8> {
-        if let Some(bytes) = encode_in(text, self.charset, self.ccsid) {
+impl StringCharset {
+    fn encode(&self, text: &str) -> Vec<u8> {
+        if let Some(bytes) = encode_with_charset(text, self.charset, self.ccsid) {
             return bytes.into_owned();
         }
         let mut bytes = Vec::with_capacity(text.len());
@@ -183,6 +188,6 @@ fn kind_of(value: &ParameterValue) -> &'static Kind {
 }
 
 /// Converts a length to `i32`, saturating.
-fn size(length: usize) -> i32 {
+fn length_to_i32(length: usize) -> i32 {
     i32::try_from(length).unwrap_or(i32::MAX)
 }

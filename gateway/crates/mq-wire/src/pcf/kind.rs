@@ -49,31 +49,32 @@ pub(super) struct Kind {
     /// The length of the fixed part.
     pub(super) fixed: usize,
     /// Whether a variable part follows the fixed part.
-    pub(super) has_more: bool,
+    pub(super) has_variable_part: bool,
     /// The reason code for an invalid StrucLength.
     pub(super) length_error: Reason,
 }
 
 impl Kind {
     pub(super) const INTEGER: Self = Self::fixed(Type::INTEGER, "MQCFIN", 16, Reason::CCF_CFIN_LENGTH_ERROR);
-    pub(super) const STRING: Self = Self::more(Type::STRING, "MQCFST", 20, Reason::CCF_CFST_LENGTH_ERROR);
+    pub(super) const STRING: Self = Self::variable(Type::STRING, "MQCFST", 20, Reason::CCF_CFST_LENGTH_ERROR);
     pub(super) const INTEGER_LIST: Self =
-        Self::more(Type::INTEGER_LIST, "MQCFIL", 16, Reason::CCF_CFIL_LENGTH_ERROR);
+        Self::variable(Type::INTEGER_LIST, "MQCFIL", 16, Reason::CCF_CFIL_LENGTH_ERROR);
     pub(super) const STRING_LIST: Self =
-        Self::more(Type::STRING_LIST, "MQCFSL", 24, Reason::CCF_CFSL_LENGTH_ERROR);
-    pub(super) const BYTES: Self = Self::more(Type::BYTE_STRING, "MQCFBS", 16, Reason::CCF_CFBS_LENGTH_ERROR);
+        Self::variable(Type::STRING_LIST, "MQCFSL", 24, Reason::CCF_CFSL_LENGTH_ERROR);
+    pub(super) const BYTES: Self =
+        Self::variable(Type::BYTE_STRING, "MQCFBS", 16, Reason::CCF_CFBS_LENGTH_ERROR);
     pub(super) const INTEGER_FILTER: Self =
         Self::fixed(Type::INTEGER_FILTER, "MQCFIF", 20, Reason::CCF_CFIF_LENGTH_ERROR);
     pub(super) const STRING_FILTER: Self =
-        Self::more(Type::STRING_FILTER, "MQCFSF", 24, Reason::CCF_CFSF_LENGTH_ERROR);
+        Self::variable(Type::STRING_FILTER, "MQCFSF", 24, Reason::CCF_CFSF_LENGTH_ERROR);
     pub(super) const BYTES_FILTER: Self =
-        Self::more(Type::BYTE_STRING_FILTER, "MQCFBF", 20, Reason::CCF_CFBF_LENGTH_ERROR);
+        Self::variable(Type::BYTE_STRING_FILTER, "MQCFBF", 20, Reason::CCF_CFBF_LENGTH_ERROR);
     pub(super) const GROUP: Self = Self::fixed(Type::GROUP, "MQCFGR", 16, Reason::CCF_CFGR_LENGTH_ERROR);
     // The 64-bit types have no reason codes of their own, so they use the 32-bit ones.
     pub(super) const INTEGER64: Self =
         Self::fixed(Type::INTEGER64, "MQCFIN64", 24, Reason::CCF_CFIN_LENGTH_ERROR);
     pub(super) const INTEGER64_LIST: Self =
-        Self::more(Type::INTEGER64_LIST, "MQCFIL64", 16, Reason::CCF_CFIL_LENGTH_ERROR);
+        Self::variable(Type::INTEGER64_LIST, "MQCFIL64", 16, Reason::CCF_CFIL_LENGTH_ERROR);
 
     const ALL: &'static [Self] = &[
         Self::INTEGER,
@@ -95,10 +96,10 @@ impl Kind {
     }
 
     const fn fixed(of: Type, title: &'static str, fixed: usize, length_error: Reason) -> Self {
-        Self { of, title, fixed, has_more: false, length_error }
+        Self { of, title, fixed, has_variable_part: false, length_error }
     }
 
-    const fn more(of: Type, title: &'static str, fixed: usize, length_error: Reason) -> Self {
-        Self { of, title, fixed, has_more: true, length_error }
+    const fn variable(of: Type, title: &'static str, fixed: usize, length_error: Reason) -> Self {
+        Self { of, title, fixed, has_variable_part: true, length_error }
     }
 }

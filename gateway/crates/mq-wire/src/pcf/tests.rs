@@ -47,7 +47,7 @@ fn inquire_q_names() -> Message {
 }
 
 #[test]
-fn a_command_byte_by_byte() {
+fn command_matches_expected_bytes() {
     let big = b"\
         \0\0\0\x01\0\0\0\x24\0\0\0\x01\0\0\0\x12\0\0\0\x01\0\0\0\x01\0\0\0\0\0\0\0\0\0\0\0\x02\
         \0\0\0\x04\0\0\0\x1C\0\0\x07\xE0\0\0\0\0\0\0\0\x08ORDERS.*\
@@ -67,7 +67,7 @@ fn a_command_byte_by_byte() {
 }
 
 #[test]
-fn an_answer_byte_by_byte() {
+fn response_matches_expected_bytes() {
     // MQCFH: Type, StrucLength, Version, Command, MsgSeqNumber, Control, CompCode, Reason, ParameterCount.
     let header = [2, 36, 1, 18, 1, 1, 0, 0, 2].map(Word);
     // MQCFSL: Type, StrucLength, Parameter, CodedCharSetId, Count, StringLength.
@@ -76,18 +76,18 @@ fn an_answer_byte_by_byte() {
     // MQCFIL: Type, StrucLength, Parameter, Count, Values.
     let types = [5, 24, 1261, 2, 1, 6].map(Word);
     let tokens: Vec<_> = header.into_iter().chain(names).chain(text).chain(types).collect();
-    let answer = Header::response(CommandId::INQUIRE_Q_NAMES, CompCode::OK, Reason::NONE);
+    let response = Header::response(CommandId::INQUIRE_Q_NAMES, CompCode::OK, Reason::NONE);
     let texts = ["ORDERS.IN", "Q"].map(str::to_owned).to_vec();
     let value = ParameterValue::TextList { texts, ccsid: Ccsid::LATIN_1 };
     let parameters = vec![
         Parameter { id: ParameterId::CACF_Q_NAMES, value },
         Parameter::ints(ParameterId::IACF_Q_TYPES, [1, 6]),
     ];
-    check(&tokens, &Message { header: answer, parameters });
+    check(&tokens, &Message { header: response, parameters });
 }
 
 #[test]
-fn every_structure_byte_by_byte() {
+fn every_structure_matches_expected_bytes() {
     let header = [21, 36, 3, 165, 1, 1, 0, 0, 7].map(Word);
     // MQCFBS with 6 bytes; MQCFIF, MQCFSF and MQCFBF; an MQCFGR of MQCFIN64 and MQCFIL64; an empty MQCFGR;
     // MQCFIN.
@@ -150,7 +150,7 @@ fn every_structure_byte_by_byte() {
 }
 
 /// Builds a message whose only parameter is `structure`.
-fn one(structure: &[Token]) -> Vec<u8> {
+fn single_parameter_message(structure: &[Token]) -> Vec<u8> {
     let mut all = bytes(ByteOrder::Big, &[1, 36, 1, 13, 1, 1, 0, 0, 1].map(Word));
     all.extend(bytes(ByteOrder::Big, structure));
     all
@@ -161,15 +161,15 @@ fn words<const N: usize>(words: [u32; N]) -> Vec<Token> {
 }
 
 #[track_caller]
-fn check_error(bytes: &[u8], reason: Reason, place: (&str, &str, usize), parameter: Option<i32>) {
+fn check_error(bytes: &[u8], reason: Reason, location: (&str, &str, usize), parameter: Option<i32>) {
     let error = Message::decode(BIG, bytes).unwrap_err();
     let found = (error.error.structure, error.error.field, error.error.offset);
-    assert_eq!((error.reason(), found), (reason, place), "{error}");
+    assert_eq!((error.reason(), found), (reason, location), "{error}");
     assert_eq!(error.parameter, parameter.map(ParameterId), "{error}");
 }
 
 #[test]
-fn a_wrong_header_says_where() {
+fn invalid_header_reports_location() {
     let good = inquire_q_names().encode(BIG);
     let changed = |at: usize, value: i32| {
         let mut bytes = good.to_vec();
@@ -202,7 +202,7 @@ fn a_wrong_header_says_where() {
 }
 
 #[test]
-fn a_command_is_one_message_of_that_type() {
+fn decode_command_validates_header() {
     let check = |header: Header, reason| {
         let message = Message { header, ..inquire_q_names() };
         let error = Message::decode_command(BIG, &message.encode(BIG)).unwrap_err();
@@ -218,25 +218,32 @@ fn a_command_is_one_message_of_that_type() {
 }
 
 #[test]
-fn a_wrong_structure_says_where() {
+fn invalid_parameter_reports_location() {
     let check = |structure: &[Token], reason, title, field, offset: usize, parameter| {
-        check_error(&one(structure), reason, (title, field, 36 + offset), parameter);
+        check_error(&single_parameter_message(structure), reason, (title, field, 36 + offset), parameter);
     };
     check(&words([11, 16, 1, 1]), Reason::CCF_STRUCTURE_TYPE_ERROR, "parameter", "Type", 0, None);
     check(&words([1, 16, 1, 1]), Reason::CCF_STRUCTURE_TYPE_ERROR, "parameter", "Type", 0, None);
     // StrucLength is too small, too large, not a multiple of 4, or beyond the end of the input.
-    for (of, title, fixed, reason) in [
+    for (structure_type, title, fixed, reason) in [
         (3, "MQCFIN", 16, Reason::CCF_CFIN_LENGTH_ERROR),
         (13, "MQCFIF", 20, Reason::CCF_CFIF_LENGTH_ERROR),
         (20, "MQCFGR", 16, Reason::CCF_CFGR_LENGTH_ERROR),
         (23, "MQCFIN64", 24, Reason::CCF_CFIN_LENGTH_ERROR),
     ] {
         for length in [0, fixed - 4, fixed + 4, u32::MAX] {
-            check(&words([of, length, 1, 0, 0, 0, 0]), reason, title, "StrucLength", 4, None);
+            check(&words([structure_type, length, 1, 0, 0, 0, 0]), reason, title, "StrucLength", 4, None);
         }
-        check(&words([of, fixed, 1]), Reason::CCF_MSG_LENGTH_ERROR, title, "StrucLength", 4, None);
+        check(
+            &words([structure_type, fixed, 1]),
+            Reason::CCF_MSG_LENGTH_ERROR,
+            title,
+            "StrucLength",
+            4,
+            None,
+        );
     }
-    for (of, title, fixed, reason) in [
+    for (structure_type, title, fixed, reason) in [
         (4, "MQCFST", 20, Reason::CCF_CFST_LENGTH_ERROR),
         (5, "MQCFIL", 16, Reason::CCF_CFIL_LENGTH_ERROR),
         (6, "MQCFSL", 24, Reason::CCF_CFSL_LENGTH_ERROR),
@@ -246,11 +253,11 @@ fn a_wrong_structure_says_where() {
         (25, "MQCFIL64", 16, Reason::CCF_CFIL_LENGTH_ERROR),
     ] {
         for length in [0, fixed - 4, fixed + 1, fixed + 2, u32::MAX] {
-            check(&words([of, length, 1, 0, 0, 0, 0]), reason, title, "StrucLength", 4, None);
+            check(&words([structure_type, length, 1, 0, 0, 0, 0]), reason, title, "StrucLength", 4, None);
         }
         let (cut, far) = (Reason::CCF_MSG_LENGTH_ERROR, 0x7FFF_FFFC);
-        check(&words([of, fixed + 16, 1, 0, 0, 0, 0]), cut, title, "StrucLength", 4, None);
-        check(&words([of, far, 1, 0, 0, 0, 0]), cut, title, "StrucLength", 4, None);
+        check(&words([structure_type, fixed + 16, 1, 0, 0, 0, 0]), cut, title, "StrucLength", 4, None);
+        check(&words([structure_type, far, 1, 0, 0, 0, 0]), cut, title, "StrucLength", 4, None);
     }
     // Invalid lengths and counts within a structure.
     let too_long = Reason::CCF_CFST_STRING_LENGTH_ERR;
@@ -291,15 +298,25 @@ fn a_wrong_structure_says_where() {
 }
 
 #[test]
-fn members_of_a_group_are_counted() {
+fn group_member_count_is_validated() {
     let reason = Reason::CCF_CFGR_PARM_COUNT_ERROR;
     let group = |count| [Word(20), Word(16), Word(8001), Word(count), Word(3), Word(16), Word(2), Word(9)];
     for count in [2, u32::MAX, 0x7FFF_FFFF] {
-        check_error(&one(&group(count)), reason, ("MQCFGR", "ParameterCount", 48), Some(8001));
+        check_error(
+            &single_parameter_message(&group(count)),
+            reason,
+            ("MQCFGR", "ParameterCount", 48),
+            Some(8001),
+        );
     }
     // With a count of 0, the MQCFIN is trailing data.
-    check_error(&one(&group(0)), Reason::CCF_MSG_LENGTH_ERROR, ("MQCFH", "ParameterCount", 52), None);
-    let message = Message::decode(BIG, &one(&group(1))).unwrap();
+    check_error(
+        &single_parameter_message(&group(0)),
+        Reason::CCF_MSG_LENGTH_ERROR,
+        ("MQCFH", "ParameterCount", 52),
+        None,
+    );
+    let message = Message::decode(BIG, &single_parameter_message(&group(1))).unwrap();
     let member = Parameter::int(ParameterId(2), 9);
     assert_eq!(message.parameters, [Parameter::group(ParameterId::GACF_COMMAND_CONTEXT, [member])]);
 }
@@ -313,14 +330,14 @@ fn nesting_is_bounded() {
     };
     let deepest = nested(NESTING_MAX);
     assert_eq!(Message::decode(BIG, &deepest.encode(BIG)), Ok(deepest));
-    let place = ("MQCFGR", "ParameterCount", 36 + NESTING_MAX * 16 + 12);
+    let location = ("MQCFGR", "ParameterCount", 36 + NESTING_MAX * 16 + 12);
     let reason = Reason::CCF_CFGR_PARM_COUNT_ERROR;
-    check_error(&nested(NESTING_MAX + 1).encode(BIG), reason, place, Some(8002));
-    check_error(&nested(100).encode(BIG), reason, place, Some(8002));
+    check_error(&nested(NESTING_MAX + 1).encode(BIG), reason, location, Some(8002));
+    check_error(&nested(100).encode(BIG), reason, location, Some(8002));
 }
 
 #[test]
-fn text_has_the_character_set_it_names() {
+fn strings_use_their_declared_ccsid() {
     let check = |ccsid: i32, coding: Coding, text: &str, string: &[u8]| {
         let value = ParameterValue::Text { text: text.to_owned(), ccsid: Ccsid(ccsid) };
         let parameters = vec![Parameter { id: ParameterId::CACF_STRING_DATA, value }];
@@ -339,9 +356,10 @@ fn text_has_the_character_set_it_names() {
 }
 
 #[test]
-fn blanks_and_zeros_at_the_end_of_text_are_left_out() {
-    let text =
-        |structure: &[Token]| Message::decode(BIG, &one(structure)).unwrap().parameters[0].value.clone();
+fn trailing_blanks_and_zeros_are_trimmed() {
+    let text = |structure: &[Token]| {
+        Message::decode(BIG, &single_parameter_message(structure)).unwrap().parameters[0].value.clone()
+    };
     let read = |string: &'static [u8]| {
         let length = string.len() as u32;
         let mut tokens = words([4, 20 + length, 3035, 0, length]);
@@ -367,7 +385,7 @@ fn blanks_and_zeros_at_the_end_of_text_are_left_out() {
 }
 
 #[test]
-fn text_that_cannot_be_written_is_written_otherwise() {
+fn unencodable_text_uses_fallback() {
     let written = |text: &str, ccsid: i32, coding: Coding| {
         let value = ParameterValue::Text { text: text.to_owned(), ccsid: Ccsid(ccsid) };
         let parameters = vec![Parameter { id: ParameterId::CACF_STRING_DATA, value }];
@@ -383,21 +401,21 @@ fn text_that_cannot_be_written_is_written_otherwise() {
 }
 
 #[test]
-fn errors_read_as_sentences() {
+fn errors_display_location_and_reason() {
     let error = |bytes: &[u8]| Message::decode(BIG, bytes).unwrap_err().to_string();
     assert_eq!(
-        error(&one(&words([4, 24, 3035, 0, 5, 0]))),
+        error(&single_parameter_message(&words([4, 24, 3035, 0, 5, 0]))),
         "MQCFST.StringLength at offset 52: value 5 is not between 0 and 4, in parameter 3035 (MQCACF_STRING_DATA), \
          reason 3011 (MQRCCF_CFST_STRING_LENGTH_ERR)"
     );
     assert_eq!(
-        error(&one(&words([11, 16, 1, 1]))),
+        error(&single_parameter_message(&words([11, 16, 1, 1]))),
         "parameter.Type at offset 36: unknown value 11, reason 3013 (MQRCCF_STRUCTURE_TYPE_ERROR)"
     );
 }
 
 #[test]
-fn numbers_have_names() {
+fn codes_display_their_names() {
     assert_eq!(CommandId::INQUIRE_Q_MGR_STATUS.to_string(), "161 (MQCMD_INQUIRE_Q_MGR_STATUS)");
     assert_eq!(ParameterId::CACF_Q_NAMES.to_string(), "3011 (MQCACF_Q_NAMES)");
     assert_eq!(ParameterId::from(Selector::CA_Q_NAME), ParameterId::CA_Q_NAME);
@@ -409,7 +427,7 @@ fn numbers_have_names() {
 }
 
 #[test]
-fn numbers_are_unique() {
+fn codes_are_unique() {
     fn check<T: Ord + std::fmt::Debug>(all: &[T]) {
         let once: std::collections::BTreeSet<_> = all.iter().collect();
         let names: std::collections::BTreeSet<_> = all.iter().map(|code| format!("{code:?}")).collect();
@@ -426,14 +444,14 @@ fn numbers_are_unique() {
 }
 
 /// Returns the sample message that contains every parameter type, which is a few hundred bytes long.
-fn everything(coding: Coding) -> Bytes {
+fn full_sample(coding: Coding) -> Bytes {
     crate::samples::commands().into_iter().next_back().unwrap().encode(coding)
 }
 
 #[test]
-fn every_cut_and_every_changed_byte_is_refused_or_harmless() {
+fn truncation_and_corruption_are_handled_safely() {
     for coding in [BIG, LITTLE, EBCDIC] {
-        let good = everything(coding);
+        let good = full_sample(coding);
         for length in 0..good.len() {
             assert!(Message::decode(coding, &good[..length]).is_err(), "cut at {length}");
         }
@@ -451,16 +469,16 @@ fn every_cut_and_every_changed_byte_is_refused_or_harmless() {
 }
 
 #[test]
-fn every_length_counts() {
+fn corrupt_lengths_never_panic() {
     // Overwrite every word, and so every length and count, with both slightly and wildly invalid values.
     for coding in [BIG, LITTLE] {
-        let good = everything(coding);
+        let good = full_sample(coding);
         for at in (0..good.len()).step_by(4) {
-            for wrong in [-1, 0, 1, 2, 3, 5, 12, 17, 36, 40, 1 << 16, i32::MAX - 3, i32::MAX, i32::MIN] {
+            for invalid in [-1, 0, 1, 2, 3, 5, 12, 17, 36, 40, 1 << 16, i32::MAX - 3, i32::MAX, i32::MIN] {
                 let mut bytes = good.to_vec();
                 bytes[at..at + 4].copy_from_slice(&match coding.order {
-                    ByteOrder::Big => wrong.to_be_bytes(),
-                    ByteOrder::Little => wrong.to_le_bytes(),
+                    ByteOrder::Big => invalid.to_be_bytes(),
+                    ByteOrder::Little => invalid.to_le_bytes(),
                 });
                 crate::fuzz::commands(&bytes);
             }
@@ -513,26 +531,25 @@ fn message() -> impl Strategy<Value = Message> {
     let nested = parameter(leaf()).prop_recursive(5, 40, 4, |inner| {
         parameter(prop::collection::vec(inner, 0..4).prop_map(ParameterValue::Group))
     });
-    let of = prop::sample::select(vec![1, 2, 7, 16, 21, 22, 26, 999]).prop_map(Type);
-    let header =
-        (of, 1..=3, any::<[i32; 4]>(), any::<bool>()).prop_map(|(message_type, version, codes, last)| {
-            Header {
-                message_type,
-                version,
-                command: CommandId(codes[0]),
-                msg_seq_number: codes[1],
-                control: if last { Control::Last } else { Control::NotLast },
-                comp_code: CompCode(codes[2]),
-                reason: Reason(codes[3]),
-            }
-        });
+    let structure_type = prop::sample::select(vec![1, 2, 7, 16, 21, 22, 26, 999]).prop_map(Type);
+    let header = (structure_type, 1..=3, any::<[i32; 4]>(), any::<bool>()).prop_map(
+        |(message_type, version, codes, last)| Header {
+            message_type,
+            version,
+            command: CommandId(codes[0]),
+            msg_seq_number: codes[1],
+            control: if last { Control::Last } else { Control::NotLast },
+            comp_code: CompCode(codes[2]),
+            reason: Reason(codes[3]),
+        },
+    );
     (header, prop::collection::vec(nested, 0..6))
         .prop_map(|(header, parameters)| Message { header, parameters })
 }
 
 proptest! {
     #[test]
-    fn what_is_written_is_read(message in message(), coding in 0..3_usize) {
+    fn messages_round_trip(message in message(), coding in 0..3_usize) {
         let coding = [BIG, LITTLE, EBCDIC][coding];
         let bytes = message.encode(coding);
         prop_assert!(bytes.len().is_multiple_of(4));
@@ -540,7 +557,7 @@ proptest! {
     }
 
     #[test]
-    fn any_cut_is_refused(message in message(), cut in any::<prop::sample::Index>()) {
+    fn rejects_any_truncation(message in message(), cut in any::<prop::sample::Index>()) {
         let bytes = message.encode(LITTLE);
         let length = cut.index(bytes.len());
         let error = Message::decode(LITTLE, &bytes[..length]).unwrap_err();
@@ -554,8 +571,8 @@ proptest! {
         changes in prop::collection::vec((any::<prop::sample::Index>(), -2..60_i32), 1..4),
     ) {
         let mut bytes = message.encode(BIG).to_vec();
-        for (place, value) in changes {
-            let at = 4 * place.index(bytes.len() / 4);
+        for (location, value) in changes {
+            let at = 4 * location.index(bytes.len() / 4);
             bytes[at..at + 4].copy_from_slice(&value.to_be_bytes());
         }
         crate::fuzz::commands(&bytes);
@@ -563,7 +580,7 @@ proptest! {
 }
 
 #[test]
-fn time_and_memory_follow_the_bytes() {
+fn decoding_cost_is_bounded_by_input() {
     // First, groups that claim a huge number of members. Then a valid group with many members.
     let mut claims = bytes(ByteOrder::Big, &[1, 36, 3, 2, 1, 1, 0, 0, 0x7FFF_FFFF].map(Word));
     for at in 0..60_000_u32 {

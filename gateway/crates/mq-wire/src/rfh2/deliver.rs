@@ -3,9 +3,9 @@
 
 use bytes::Bytes;
 
-use super::properties::has_compatible;
+use super::properties::has_compat_property;
 use super::without_properties;
-use crate::{Described, GetOptions, Reason};
+use crate::{DataDescription, GetOptions, Reason};
 
 /// How MQGET returns message properties. This is the queue's PROPCTL attribute (MQPROP_*).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
@@ -78,40 +78,40 @@ pub fn deliver(
     control: PropertyControl,
     options: GetOptions,
     has_handle: bool,
-    of: Described,
+    description: DataDescription,
     data: &Bytes,
-) -> Result<(Described, Bytes), Reason> {
+) -> Result<(DataDescription, Bytes), Reason> {
     let control = control.for_get(options, has_handle)?;
-    let as_it_is = match control {
+    let keep_properties = match control {
         PropertyControl::None => false,
-        PropertyControl::Compatibility => has_compatible(of, data),
+        PropertyControl::Compatibility => has_compat_property(description, data),
         _ => true,
     };
-    Ok(if as_it_is { (of, data.clone()) } else { without_properties(of, data) })
+    Ok(if keep_properties { (description, data.clone()) } else { without_properties(description, data) })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Ccsid, Encoding, FormatName, Properties, PropertyValue, rfh2_of};
+    use crate::{Ccsid, Encoding, FormatName, Properties, PropertyValue, prepend_properties};
 
-    const TEXT: Described =
-        Described { format: FormatName::STRING, encoding: Encoding::LITTLE, ccsid: Ccsid::LATIN_1 };
+    const TEXT: DataDescription =
+        DataDescription { format: FormatName::STRING, encoding: Encoding::LITTLE, ccsid: Ccsid::LATIN_1 };
 
     /// Builds a message with one property called `name`.
-    fn message(name: &str) -> (Described, Bytes) {
+    fn message(name: &str) -> (DataDescription, Bytes) {
         let mut properties = Properties::default();
         properties.set(name, PropertyValue::Int32(5)).unwrap();
-        rfh2_of(&properties, TEXT, &Bytes::from_static(b"body"))
+        prepend_properties(&properties, TEXT, &Bytes::from_static(b"body"))
     }
 
     #[test]
-    fn each_control_with_each_option() {
+    fn propctl_and_options_select_properties() {
         use GetOptions as G;
         use PropertyControl::{All, Compatibility, ForceMqrfh2, None, V6Compatibility};
         let plain = (TEXT, Bytes::from_static(b"body"));
         // The last two columns show whether a property in `usr`, and one in a custom folder, is delivered.
-        for (control, options, has_handle, usr, own) in [
+        for (control, options, has_handle, usr, custom) in [
             (Compatibility, G::empty(), false, true, false),
             (None, G::empty(), false, false, false),
             (All, G::empty(), false, true, true),
@@ -125,27 +125,29 @@ mod tests {
             (None, G::PROPERTIES_IN_HANDLE, true, true, true),
             (None, G::empty(), true, true, true),
         ] {
-            for (name, is_there) in [("size", usr), ("app.size", own)] {
-                let (of, data) = message(name);
-                let found = deliver(control, options | G::WAIT | G::CONVERT, has_handle, of, &data).unwrap();
-                let expected = if is_there { (of, data) } else { plain.clone() };
+            for (name, is_delivered) in [("size", usr), ("app.size", custom)] {
+                let (description, data) = message(name);
+                let found =
+                    deliver(control, options | G::WAIT | G::CONVERT, has_handle, description, &data).unwrap();
+                let expected = if is_delivered { (description, data) } else { plain.clone() };
                 assert_eq!(found, expected, "{control:?} {options:?} {has_handle} {name}");
             }
         }
     }
 
     #[test]
-    fn options_that_exclude_each_other() {
-        let (of, data) = message("a");
-        let refused =
-            |options, has_handle| deliver(PropertyControl::All, options, has_handle, of, &data).unwrap_err();
+    fn rejects_invalid_property_options() {
+        let (description, data) = message("a");
+        let refused = |options, has_handle| {
+            deliver(PropertyControl::All, options, has_handle, description, &data).unwrap_err()
+        };
         let two = GetOptions::NO_PROPERTIES | GetOptions::PROPERTIES_COMPATIBILITY;
         assert_eq!(refused(two, false), Reason::OPTIONS_ERROR);
         assert_eq!(refused(GetOptions::PROPERTIES_IN_HANDLE, false), Reason::HMSG_ERROR);
     }
 
     #[test]
-    fn numbers_of_controls() {
+    fn property_control_values_round_trip() {
         for value in 0..5 {
             assert_eq!(PropertyControl::of(value).map(PropertyControl::value), Some(value));
         }

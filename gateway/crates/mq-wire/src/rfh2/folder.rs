@@ -11,7 +11,7 @@ use super::PropertyValue;
 
 /// The folders that always contain properties, regardless of their attributes (see "Property names" in the
 /// IBM MQ reference). The publish/subscribe command folders `psc` and `pscr` are not among them.
-const KNOWN: &[&str] =
+const PROPERTY_FOLDERS: &[&str] =
     &["mcd", "jms", "usr", "mqext", "mq", "mq_usr", "mqema", "mqps", "mqtt", "sib", "sib_usr", "sib_context"];
 
 /// The maximum nesting depth of elements. Property names have far fewer parts in practice.
@@ -23,7 +23,7 @@ const NAME_BYTES_MAX: usize = 4095;
 /// The maximum total length of a folder's property names, as a multiple of the length of its text. A group's
 /// name appears once in the text but is repeated in every member's name, so without a limit a small message
 /// could use a lot of memory.
-const NAMES_PER_TEXT_MAX: usize = 8;
+const NAME_EXPANSION_MAX: usize = 8;
 
 /// A parsed MQRFH2 folder.
 #[derive(Debug, Clone, PartialEq)]
@@ -74,26 +74,26 @@ impl Folder {
     /// Parses the text of a folder. Leading and trailing blanks and zeros are ignored as padding.
     pub fn parse(text: &str) -> Result<Self, FolderError> {
         let mut properties = Vec::new();
-        let head = walk(text, &mut |open, value| {
+        let summary = walk(text, &mut |open, value| {
             let names: Vec<_> = open.iter().map(|element| element.name).collect();
             let (folder, path) = names.split_first().map_or(("", &[][..]), |(folder, path)| (*folder, path));
             properties.push(Property { folder: folder.to_owned(), name: path.join("."), value });
         })?;
-        Ok(Self { name: head.name.to_owned(), is_properties: head.is_properties, properties })
+        Ok(Self { name: summary.name.to_owned(), is_properties: summary.is_properties, properties })
     }
 
     /// Serializes the folder `name`, using only the `properties` that belong to it.
     pub(super) fn write(name: &str, properties: &[Property]) -> String {
         let mut text = format!("<{name}");
-        let of_it = || properties.iter().filter(|property| property.folder == name);
-        if of_it().any(|property| property.value == PropertyValue::Null) {
+        let members = || properties.iter().filter(|property| property.folder == name);
+        if members().any(|property| property.value == PropertyValue::Null) {
             text += " xmlns:xsi='http://www.w3.org/2001/XMLSchema-instance'";
         }
-        if !KNOWN.contains(&name) {
+        if !PROPERTY_FOLDERS.contains(&name) {
             text += " content='properties'";
         }
         text.push('>');
-        for property in of_it() {
+        for property in members() {
             let parts: Vec<_> = property.name.split('.').collect();
             let Some((last, groups)) = parts.split_last() else { continue };
             groups.iter().for_each(|group| text += &format!("<{group}>"));
@@ -108,14 +108,14 @@ impl Folder {
 
 /// A summary of a folder, without its properties.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Head<'a> {
+pub(super) struct FolderSummary<'a> {
     pub(super) name: &'a str,
     pub(super) is_properties: bool,
     /// Whether the folder has at least one property.
     pub(super) has_any: bool,
 }
 
-impl<'a> Head<'a> {
+impl<'a> FolderSummary<'a> {
     /// Validates the whole folder and returns its summary.
     pub(super) fn parse(text: &'a str) -> Result<Self, FolderError> {
         walk(text, &mut |_, _| ())
@@ -127,7 +127,7 @@ impl<'a> Head<'a> {
 fn walk<'a>(
     text: &'a str,
     each: &mut dyn FnMut(&[Element<'a>], PropertyValue),
-) -> Result<Head<'a>, FolderError> {
+) -> Result<FolderSummary<'a>, FolderError> {
     let is_padding = |character: char| character.is_ascii_whitespace() || character == '\0';
     let xml = text.trim_start_matches(is_padding);
     let start = text.len() - xml.len();
@@ -136,7 +136,7 @@ fn walk<'a>(
     }
     let mut reader = Reader::from_str(xml);
     reader.config_mut().expand_empty_elements = true;
-    let (mut open, mut names_left) = (Vec::<Element<'a>>::new(), NAMES_PER_TEXT_MAX * text.len());
+    let (mut open, mut names_left) = (Vec::<Element<'a>>::new(), NAME_EXPANSION_MAX * text.len());
     let mut has_any = false;
     loop {
         let offset = start + reader.buffer_position() as usize;
@@ -157,7 +157,7 @@ fn walk<'a>(
                 element.text.push(resolve(&reference).ok_or(error("unknown reference"))?);
             }
             (Event::End(_), Some(&mut Element { name, has_properties, .. })) => {
-                if let Some(value) = value_of(&open, &mut names_left).map_err(error)? {
+                if let Some(value) = leaf_value(&open, &mut names_left).map_err(error)? {
                     has_any = true;
                     each(&open, value);
                 }
@@ -167,9 +167,9 @@ fn walk<'a>(
                     if !text.get(offset..).unwrap_or_default().chars().all(is_padding) {
                         return Err(FolderError { offset, problem: "data after the folder" });
                     }
-                    return Ok(Head {
+                    return Ok(FolderSummary {
                         name,
-                        is_properties: has_properties || KNOWN.contains(&name),
+                        is_properties: has_properties || PROPERTY_FOLDERS.contains(&name),
                         has_any,
                     });
                 }
@@ -181,12 +181,12 @@ fn walk<'a>(
 }
 
 /// Returns the value of the innermost open element, or `None` for the root or a group.
-fn value_of(open: &[Element<'_>], names_left: &mut usize) -> Result<Option<PropertyValue>, &'static str> {
-    let Some((element, around)) = open.split_last() else { return Ok(None) };
+fn leaf_value(open: &[Element<'_>], names_left: &mut usize) -> Result<Option<PropertyValue>, &'static str> {
+    let Some((element, ancestors)) = open.split_last() else { return Ok(None) };
     if element.has_elements && !element.text.trim().is_empty() {
         return Err("text mixed with elements");
     }
-    if element.has_elements || around.is_empty() {
+    if element.has_elements || ancestors.is_empty() {
         return Ok(None);
     }
     let name_bytes = open.iter().skip(1).map(|element| element.name.len() + 1).sum::<usize>() - 1;
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn folders_as_clients_write_them() {
+    fn parses_typical_client_folders() {
         check("<mcd><Msd>jms_text</Msd></mcd>  ", "mcd", true, &[("Msd", string("jms_text"))]);
         check(
             "<jms><Dst>queue:///Q1</Dst><Tms>1700000000000</Tms><Dlv>2</Dlv></jms> ",
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_folder_says_where() {
+    fn invalid_folder_reports_offset() {
         for (text, offset) in [
             ("", 0),
             ("text", 0),
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn names_take_no_more_memory_than_the_text_warrants() {
+    fn rejects_excessive_name_expansion() {
         let problem = |text: String| Folder::parse(&text).map_err(|error| error.problem);
         let group = |name: usize, members: usize| {
             let (name, members) = ("g".repeat(name), "<a/>".repeat(members));

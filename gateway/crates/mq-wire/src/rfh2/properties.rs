@@ -2,9 +2,9 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::folder::Head;
+use super::folder::FolderSummary;
 use super::{Folder, Mqrfh2, Property, PropertyValue};
-use crate::{Ccsid, Coding, Described, Encoding, FormatName, Reader, Reason, Writer};
+use crate::{Ccsid, Coding, DataDescription, Encoding, FormatName, Reader, Reason, Writer};
 
 /// A message's properties, in the order in which they appear in it.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -105,9 +105,9 @@ pub fn check_property_name(name: &str) -> Result<(), PropertyNameError> {
     }
     for part in name.split('.') {
         let first = part.chars().next().ok_or(PropertyNameError::Empty)?;
-        let wrong = |character: &char| !character.is_alphanumeric() && !matches!(character, '_' | '$');
+        let is_invalid = |character: &char| !character.is_alphanumeric() && !matches!(character, '_' | '$');
         if let Some(found) =
-            Some(first).filter(|first| first.is_numeric()).or_else(|| part.chars().find(wrong))
+            Some(first).filter(|first| first.is_numeric()).or_else(|| part.chars().find(is_invalid))
         {
             return Err(PropertyNameError::Character { found });
         }
@@ -115,30 +115,30 @@ pub fn check_property_name(name: &str) -> Result<(), PropertyNameError> {
     if KEYWORDS.iter().any(|keyword| keyword.eq_ignore_ascii_case(name)) {
         return Err(PropertyNameError::Keyword);
     }
-    let is_of_mq = name.get(..2).is_some_and(|start| start.eq_ignore_ascii_case("mq"));
-    if is_of_mq || name.strip_prefix("usr.").unwrap_or(name).starts_with("JMS") {
+    let has_mq_prefix = name.get(..2).is_some_and(|start| start.eq_ignore_ascii_case("mq"));
+    if has_mq_prefix || name.strip_prefix("usr.").unwrap_or(name).starts_with("JMS") {
         return Err(PropertyNameError::Reserved);
     }
     Ok(())
 }
 
 /// Returns the total length of the leading MQRFH2 headers that contain only properties.
-pub fn properties_length(of: Described, data: &[u8]) -> usize {
-    behind_properties(of, data).1
+pub fn properties_length(description: DataDescription, data: &[u8]) -> usize {
+    skip_properties(description, data).1
 }
 
 /// Returns the description and offset of the data after the leading MQRFH2 headers that contain only
 /// properties.
-pub fn behind_properties(of: Described, data: &[u8]) -> (Described, usize) {
-    let Chain { links, next, .. } = chain(of, data);
-    let whole = links.iter().take_while(|link| link.is_properties());
+pub fn skip_properties(description: DataDescription, data: &[u8]) -> (DataDescription, usize) {
+    let HeaderChain { links, next, .. } = parse_chain(description, data);
+    let whole = links.iter().take_while(|link| link.has_only_properties());
     let (count, length) = whole.fold((0, 0), |(count, length), link| (count + 1, length + link.length));
     (links.get(count).map_or(next, |link| link.described), length)
 }
 
 /// Returns the properties in the leading MQRFH2 headers.
-pub fn properties_of(of: Described, data: &[u8]) -> Properties {
-    let links = chain(of, data).links;
+pub fn parse_properties(description: DataDescription, data: &[u8]) -> Properties {
+    let links = parse_chain(description, data).links;
     let texts = links.iter().flat_map(|link| link.header.folders.iter().zip(&link.folders));
     let texts = texts.filter(|(_, folder)| folder.is_some()).map(|(text, _)| text);
     Properties { list: texts.flat_map(|text| Folder::parse(text).ok()).flat_map(|f| f.properties).collect() }
@@ -146,19 +146,19 @@ pub fn properties_of(of: Described, data: &[u8]) -> Properties {
 
 /// Returns `true` if any property is in a folder that older applications expect in an MQRFH2: `mcd`, `jms`,
 /// `usr` or `mqext`.
-pub(super) fn has_compatible(of: Described, data: &[u8]) -> bool {
-    let mut folders = chain(of, data).links.into_iter().flat_map(|link| link.folders);
+pub(super) fn has_compat_property(description: DataDescription, data: &[u8]) -> bool {
+    let mut folders = parse_chain(description, data).links.into_iter().flat_map(|link| link.folders);
     folders.any(|folder| folder.is_some_and(|folder| folder.is_compatible))
 }
 
 /// Returns the message without its properties. An MQRFH2 that contains only properties is removed, and the
 /// others keep their remaining folders. A message without properties is not copied.
-pub fn without_properties(of: Described, data: &Bytes) -> (Described, Bytes) {
-    let Chain { links, next, length } = chain(of, data);
+pub fn without_properties(description: DataDescription, data: &Bytes) -> (DataDescription, Bytes) {
+    let HeaderChain { links, next, length } = parse_chain(description, data);
     if links.iter().all(|link| link.folders.iter().all(Option::is_none)) {
-        return (of, data.clone());
+        return (description, data.clone());
     }
-    let mut kept: Vec<_> = links.into_iter().filter(|link| !link.is_properties()).collect();
+    let mut kept: Vec<_> = links.into_iter().filter(|link| !link.has_only_properties()).collect();
     let Some(first) = kept.first().map(|link| link.described) else {
         return (next, data.slice(length..));
     };
@@ -169,7 +169,7 @@ pub fn without_properties(of: Described, data: &Bytes) -> (Described, Bytes) {
     for (link, following) in kept.iter_mut().zip(following) {
         let mut folders = link.folders.iter();
         link.header.folders.retain(|_| folders.next().is_none_or(Option::is_none));
-        describe(&mut link.header, following, link.described.ccsid);
+        set_description(&mut link.header, following, link.described.ccsid);
         let coding = Coding::of(link.described.encoding, link.described.ccsid);
         link.header.encode(&mut Writer::as_read(&mut out, coding));
     }
@@ -179,15 +179,23 @@ pub fn without_properties(of: Described, data: &Bytes) -> (Described, Bytes) {
 
 /// Returns the message with `properties` prepended in an MQRFH2, or unchanged if there are none. The header
 /// uses the native encoding, and the data's character set if that is valid for headers, otherwise UTF-8.
-pub fn rfh2_of(properties: &Properties, of: Described, data: &Bytes) -> (Described, Bytes) {
+pub fn prepend_properties(
+    properties: &Properties,
+    description: DataDescription,
+    data: &Bytes,
+) -> (DataDescription, Bytes) {
     if properties.is_empty() {
-        return (of, data.clone());
+        return (description, data.clone());
     }
-    let ccsid = if of.ccsid.is_known() && !of.ccsid.is_utf_16() { of.ccsid } else { Ccsid::UTF_8 };
-    let described = Described { format: FormatName::RF_HEADER_2, encoding: Encoding::NATIVE, ccsid };
+    let ccsid = if description.ccsid.is_known() && !description.ccsid.is_utf_16() {
+        description.ccsid
+    } else {
+        Ccsid::UTF_8
+    };
+    let described = DataDescription { format: FormatName::RF_HEADER_2, encoding: Encoding::NATIVE, ccsid };
     let mut header = Mqrfh2 { folders: properties.folders(), ..Mqrfh2::default() };
-    describe(&mut header, of, ccsid);
-    header.ccsid = of.ccsid;
+    set_description(&mut header, description, ccsid);
+    header.ccsid = description.ccsid;
     let mut out = BytesMut::with_capacity(Mqrfh2::LEAST + data.len());
     header.encode(&mut Writer::new(&mut out, Coding::of(described.encoding, ccsid)));
     out.extend_from_slice(data);
@@ -196,7 +204,7 @@ pub fn rfh2_of(properties: &Properties, of: Described, data: &Bytes) -> (Describ
 
 /// Updates `header`, whose own character set is `ccsid`, to describe `following`. Keeps MQCCSI_INHERIT if it
 /// is still correct.
-fn describe(header: &mut Mqrfh2, following: Described, ccsid: Ccsid) {
+fn set_description(header: &mut Mqrfh2, following: DataDescription, ccsid: Ccsid) {
     (header.format, header.encoding) = (following.format, following.encoding);
     if header.ccsid.0 != following.ccsid.0 && !(header.ccsid == Ccsid::INHERIT && following.ccsid == ccsid) {
         header.ccsid = following.ccsid;
@@ -207,46 +215,46 @@ fn describe(header: &mut Mqrfh2, following: Described, ccsid: Ccsid) {
 const HEADERS_MAX: usize = 256;
 
 /// The consecutive MQRFH2 headers at the start of a message.
-struct Chain {
-    links: Vec<Link>,
+struct HeaderChain {
+    links: Vec<ParsedHeader>,
     /// The description of the data after the headers, which starts at offset `length`.
-    next: Described,
+    next: DataDescription,
     length: usize,
 }
 
-struct Link {
+struct ParsedHeader {
     /// The format, encoding and character set of this header itself.
-    described: Described,
+    described: DataDescription,
     header: Mqrfh2,
     length: usize,
     /// One entry for each folder, which is `None` unless it is a valid property folder.
-    folders: Vec<Option<Holds>>,
+    folders: Vec<Option<PropertyFolder>>,
 }
 
 /// A folder that contains properties.
 #[derive(Clone, Copy)]
-struct Holds {
-    /// Whether it has a property that [`has_compatible`] counts.
+struct PropertyFolder {
+    /// Whether it has a property that [`has_compat_property`] counts.
     is_compatible: bool,
 }
 
-impl Holds {
-    fn of(text: &str) -> Option<Self> {
-        let head = Head::parse(text).ok().filter(|head| head.is_properties)?;
+impl PropertyFolder {
+    fn parse(text: &str) -> Option<Self> {
+        let head = FolderSummary::parse(text).ok().filter(|head| head.is_properties)?;
         Some(Self { is_compatible: head.has_any && matches!(head.name, "mcd" | "jms" | "usr" | "mqext") })
     }
 }
 
-impl Link {
-    fn is_properties(&self) -> bool {
+impl ParsedHeader {
+    fn has_only_properties(&self) -> bool {
         !self.folders.is_empty() && self.folders.iter().all(Option::is_some)
     }
 }
 
 /// Fails with reason 2421, as MQPUT does, if an `mcd`, `jms`, `usr` or `mqext` folder cannot be parsed.
-pub fn check_folders(of: Described, data: &[u8]) -> Result<(), Reason> {
+pub fn check_folders(description: DataDescription, data: &[u8]) -> Result<(), Reason> {
     const FOLDERS: [&str; 4] = ["mcd", "jms", "usr", "mqext"];
-    let links = chain(of, data).links;
+    let links = parse_chain(description, data).links;
     let mut texts = links.iter().flat_map(|link| &link.header.folders);
     let is_bad = |text: &String| {
         let name = text.trim_start().strip_prefix('<').unwrap_or_default();
@@ -257,8 +265,8 @@ pub fn check_folders(of: Described, data: &[u8]) -> Result<(), Reason> {
 }
 
 /// Parses the leading MQRFH2 headers. A header that cannot be decoded ends the chain and is treated as data.
-fn chain(of: Described, data: &[u8]) -> Chain {
-    let mut chain = Chain { links: Vec::new(), next: of, length: 0 };
+fn parse_chain(description: DataDescription, data: &[u8]) -> HeaderChain {
+    let mut chain = HeaderChain { links: Vec::new(), next: description, length: 0 };
     while chain.next.format == FormatName::RF_HEADER_2 && chain.links.len() < HEADERS_MAX {
         let described = chain.next;
         let rest = &data[chain.length..];
@@ -266,15 +274,20 @@ fn chain(of: Described, data: &[u8]) -> Chain {
         let mut reader = Reader::new(rest, Coding::of(described.encoding, ccsid));
         let Ok(header) = Mqrfh2::decode(&mut reader) else { break };
         let length = reader.position();
-        let folders = header.folders.iter().map(|text| Holds::of(text)).collect();
+        let folders = header.folders.iter().map(|text| PropertyFolder::parse(text)).collect();
         let inherits = matches!(header.ccsid, Ccsid::INHERIT | Ccsid::Q_MGR);
-        chain.next = Described {
+        chain.next = DataDescription {
             format: header.format,
             encoding: header.encoding,
             ccsid: if inherits { described.ccsid } else { header.ccsid },
         };
         chain.length += length;
-        chain.links.push(Link { described: Described { ccsid, ..described }, header, length, folders });
+        chain.links.push(ParsedHeader {
+            described: DataDescription { ccsid, ..described },
+            header,
+            length,
+            folders,
+        });
     }
     chain
 }

@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn values_of_each_type() {
+    fn parses_values_of_each_type() {
         check("", " a ", Some(PropertyValue::String(" a ".to_owned())));
         check("string", "", Some(PropertyValue::String(String::new())));
         check("boolean", "1", Some(PropertyValue::Boolean(true)));

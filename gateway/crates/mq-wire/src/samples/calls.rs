@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::structures::{gmo, md, od, pmo, sts};
-use super::{List, written};
+use super::{SampleCollector, encoded};
 use crate::{
     AccountingToken, ApplType, AttributesBody, Chars, CloseBody, CloseOptions, ConnectBody, ConnectOptions,
     ConnectOptionsPart, Fcno, Fopa, GetBody, GetReplyBody, InquireBody, Lpoo, MsgId, OpenBody, OpenOptions,
@@ -16,19 +16,19 @@ macro_rules! add {
         add!($list, $name, $ty, $value, |_| false);
     };
     ($list:expr, $name:literal, $ty:ty, $value:expr, $legal_at:expr) => {
-        $list.add_with_shorter(
+        $list.add_truncatable(
             $name,
             |writer| $value.encode(writer),
             |bytes, coding| {
                 let value = <$ty>::decode(&Bytes::copy_from_slice(bytes), coding)?;
-                Ok(written(coding, |writer| value.encode(writer)))
+                Ok(encoded(coding, |writer| value.encode(writer)))
             },
             $legal_at,
         );
     };
 }
 
-pub(super) fn add(list: &mut List<'_>) {
+pub(super) fn add(list: &mut SampleCollector<'_>) {
     add!(list, "MQCONN 112", ConnectBody, connect(None));
     add!(list, "MQCONN 120", ConnectBody, connect(Some(None)), |length| length == 112);
     let legal = |length| length == 112 || length == 120 || length >= 260;
@@ -53,16 +53,16 @@ pub(super) fn add(list: &mut List<'_>) {
         |writer| get_reply(6).encode(writer),
         |bytes, coding| {
             let value = GetReplyBody::decode(Reason::NONE, &Bytes::copy_from_slice(bytes), coding)?;
-            Ok(written(coding, |writer| value.encode(writer)))
+            Ok(encoded(coding, |writer| value.encode(writer)))
         },
     );
-    list.add_with_shorter(
+    list.add_truncatable(
         "MQGET_REPLY with a part",
         |writer| get_reply(100_000).encode(writer),
         |bytes, coding| {
             let body = Bytes::copy_from_slice(bytes);
             let value = GetReplyBody::decode(Reason::TRUNCATED_MSG_FAILED, &body, coding)?;
-            Ok(written(coding, |writer| value.encode(writer)))
+            Ok(encoded(coding, |writer| value.encode(writer)))
         },
         |length| length >= 324 + 112 + 4,
     );
@@ -90,8 +90,8 @@ pub(super) fn add(list: &mut List<'_>) {
 /// version and number of extra bytes.
 fn connect(options: Option<Option<(u32, usize)>>) -> ConnectBody {
     ConnectBody {
-        q_mgr_name: QMgrName(Chars::cut("QM1")),
-        appl_name: Chars::cut("demo.Main"),
+        q_mgr_name: QMgrName(Chars::truncated("QM1")),
+        appl_name: Chars::truncated("demo.Main"),
         appl_type: ApplType::JAVA,
         accounting_token: AccountingToken([1; 32]),
         options: options.map(|fcno| ConnectOptionsPart {

@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 
-use super::List;
+use super::SampleCollector;
 use crate::pcf::{
     CommandId, Control, Header, Message, Operator, Parameter, ParameterId, ParameterValue, Type,
 };
 use crate::{Ccsid, CompCode, Reason};
 
-pub(super) fn add(list: &mut List<'_>) {
+pub(super) fn add(list: &mut SampleCollector<'_>) {
     let names = ["PCF command", "PCF answer", "PCF event", "PCF with every structure"];
     for (name, message) in names.into_iter().zip(commands()) {
         let coding = list.coding;
@@ -32,7 +32,7 @@ pub fn commands() -> [Message; 4] {
             Parameter::ints(ParameterId::IACF_Q_ATTRS, [ParameterId::IACF_ALL.0]),
         ],
     };
-    let answer = Message {
+    let response = Message {
         header: Header {
             control: Control::NotLast,
             ..Header::response(CommandId::INQUIRE_Q_NAMES, CompCode::OK, Reason::NONE)
@@ -50,10 +50,10 @@ pub fn commands() -> [Message; 4] {
             Parameter::int(ParameterId::IA_HIGH_Q_DEPTH, 5_000),
         ],
     };
-    [command, answer, event, everything()]
+    [command, response, event, all_parameter_types()]
 }
 
-fn everything() -> Message {
+fn all_parameter_types() -> Message {
     let parameter = |id, value| Parameter { id, value };
     let blob = Bytes::from_static(&[1, 2, 3, 4, 5]);
     let inner = Parameter::group(ParameterId::GACF_MQMD, [Parameter::int(ParameterId::IACF_PRIORITY, 5)]);

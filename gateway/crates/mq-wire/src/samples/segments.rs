@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::{List, written};
+use super::{SampleCollector, encoded};
 use crate::{
     ApiHeader, Body, CapFlags1, CapFlags2, CapFlags3, ChannelName, Chars, Coding, CompCode, ConnAuth,
     DecodeError, DecodeErrorKind, InitialData, Luwid, Msh, Ping, QMgrName, Reader, Reason, Reset, Resync,
@@ -13,22 +13,22 @@ use crate::{
 /// The maximum length of a sample segment.
 const SEGMENT_BYTES_MAX: usize = 32_766;
 
-pub(super) fn add(list: &mut List<'_>) {
-    list.add_with_shorter(
+pub(super) fn add(list: &mut SampleCollector<'_>) {
+    list.add_truncatable(
         "ID",
         |writer| initial_data().encode(writer),
         |bytes, coding| {
             let value = InitialData::decode(&mut Reader::new(bytes, coding), bytes.len())?;
-            Ok(written(coding, |writer| value.encode(writer)))
+            Ok(encoded(coding, |writer| value.encode(writer)))
         },
         |length| length >= InitialData::LEAST,
     );
-    list.add_with_shorter(
+    list.add_truncatable(
         "UID",
         |writer| user_id().encode(writer),
         |bytes, coding| {
             let value = UserIdData::decode(&mut Reader::new(bytes, coding), bytes.len())?;
-            Ok(written(coding, |writer| value.encode(writer)))
+            Ok(encoded(coding, |writer| value.encode(writer)))
         },
         |length| length >= UserIdData::LEAST,
     );
@@ -37,7 +37,7 @@ pub(super) fn add(list: &mut List<'_>) {
         |writer| conn_auth(13).encode(writer),
         |bytes, coding| {
             let value = ConnAuth::decode(&mut Reader::new(bytes, coding), 13)?;
-            Ok(written(coding, |writer| value.encode(writer)))
+            Ok(encoded(coding, |writer| value.encode(writer)))
         },
     );
     list.add(
@@ -45,7 +45,7 @@ pub(super) fn add(list: &mut List<'_>) {
         |writer| conn_auth(17).encode(writer),
         |bytes, coding| {
             let value = ConnAuth::decode(&mut Reader::new(bytes, coding), 17)?;
-            Ok(written(coding, |writer| value.encode(writer)))
+            Ok(encoded(coding, |writer| value.encode(writer)))
         },
     );
     let statuses = [
@@ -56,12 +56,12 @@ pub(super) fn add(list: &mut List<'_>) {
         ),
     ];
     for (name, status) in statuses {
-        list.add_with_shorter(
+        list.add_truncatable(
             name,
             |writer| status.encode(writer),
             |bytes, coding| {
                 let status = Status::decode(&mut Reader::new(bytes, coding))?;
-                Ok(written(coding, |writer| Body::Status(status).encode(writer)))
+                Ok(encoded(coding, |writer| Body::Status(status).encode(writer)))
             },
             |length| length == 0,
         );
@@ -71,7 +71,7 @@ pub(super) fn add(list: &mut List<'_>) {
         |writer| socket_action().encode(writer),
         |bytes, coding| {
             let value = SocketAction::decode(&mut Reader::new(bytes, coding))?;
-            Ok(written(coding, |writer| value.encode(writer)))
+            Ok(encoded(coding, |writer| value.encode(writer)))
         },
     );
     list.add(
@@ -79,7 +79,7 @@ pub(super) fn add(list: &mut List<'_>) {
         |writer| msh().encode(writer),
         |bytes, coding| {
             let value = Msh::decode(&mut Reader::new(bytes, coding), Msh::WHOLE)?;
-            Ok(written(coding, |writer| value.encode(writer)))
+            Ok(encoded(coding, |writer| value.encode(writer)))
         },
     );
     list.add(
@@ -87,18 +87,18 @@ pub(super) fn add(list: &mut List<'_>) {
         |writer| Reset { sequence: 7 }.encode(writer),
         |bytes, coding| {
             let value = Reset::decode(&mut Reader::new(bytes, coding))?;
-            Ok(written(coding, |writer| Body::Reset(value).encode(writer)))
+            Ok(encoded(coding, |writer| Body::Reset(value).encode(writer)))
         },
     );
     for (name, resync) in
         [("RESYNC", Resync::Numbered(7)), ("RESYNC with its unit", Resync::Whole(Luwid([8; 8]), 7))]
     {
-        list.add_with_shorter(
+        list.add_truncatable(
             name,
             |writer| resync.encode(writer),
             |bytes, coding| {
                 let value = Resync::decode(&mut Reader::new(bytes, coding))?;
-                Ok(written(coding, |writer| Body::Resync(value).encode(writer)))
+                Ok(encoded(coding, |writer| Body::Resync(value).encode(writer)))
             },
             |length| length == 0,
         );
@@ -108,7 +108,7 @@ pub(super) fn add(list: &mut List<'_>) {
         |writer| Ping::new(Bytes::from_static(b"are you there?")).encode(writer),
         |bytes, coding| {
             let value = Ping::decode(&mut Reader::new(bytes, coding))?;
-            Ok(written(coding, |writer| Body::Ping(value).encode(writer)))
+            Ok(encoded(coding, |writer| Body::Ping(value).encode(writer)))
         },
     );
     list.add(
@@ -116,7 +116,7 @@ pub(super) fn add(list: &mut List<'_>) {
         |writer| api_header().encode(writer),
         |bytes, coding| {
             let value = ApiHeader::decode(&mut Reader::new(bytes, coding))?;
-            Ok(written(coding, |writer| value.encode(writer)))
+            Ok(encoded(coding, |writer| value.encode(writer)))
         },
     );
     for (name, kind, segment_type, body) in [
@@ -153,11 +153,11 @@ fn initial_data() -> InitialData {
         max_transmission_size: 32_748,
         max_msg_size: 104_857_600,
         seq_wrap_value: 999_999_999,
-        channel_name: ChannelName(Chars::cut("DEV.APP.SVRCONN")),
+        channel_name: ChannelName(Chars::truncated("DEV.APP.SVRCONN")),
         cap_flags_2: CapFlags2::XAREQUEST,
         ecap_flags_2: CapFlags2::SPIREQUEST,
         ccsid: 819,
-        q_mgr_name: QMgrName(Chars::cut("QM1")),
+        q_mgr_name: QMgrName(Chars::truncated("QM1")),
         heartbeat_interval: 300,
         efl_length: 0x8A,
         ssl_key_reset: 1,
@@ -166,8 +166,8 @@ fn initial_data() -> InitialData {
         process_id: 2,
         thread_id: 3,
         trace_id: 4,
-        product_id: Chars::cut("MQJB09040100"),
-        q_mgr_id: Chars::cut("QM1_2024"),
+        product_id: Chars::truncated("MQJB09040100"),
+        q_mgr_id: Chars::truncated("QM1_2024"),
         password_algorithms: [1, 0, 0xFFFF, 0xFFFF, 0xFFFF, 0xFFFF, 0xFFFF, 0xFFFF, 0xFFFF, 0xFFFF],
         random: [5; 12],
         tail: Bytes::from_static(b"newer"),
@@ -177,9 +177,9 @@ fn initial_data() -> InitialData {
 
 fn user_id() -> UserIdData {
     UserIdData {
-        user_id: Chars::cut("APP"),
-        password: Secret(Chars::cut("secret")),
-        long_user_id: Chars::cut("app"),
+        user_id: Chars::truncated("APP"),
+        password: Secret(Chars::truncated("secret")),
+        long_user_id: Chars::truncated("app"),
         sid_length: 28,
         sid_type: 1,
         sid: [6; 38],
@@ -223,7 +223,7 @@ fn header(kind: SegmentKind, segment_type: SegmentType, coding: Coding) -> Segme
 }
 
 fn segment(header: &SegmentHeader, body: &Body) -> Vec<u8> {
-    let body = written(header.coding(), |writer| body.encode(writer));
+    let body = encoded(header.coding(), |writer| body.encode(writer));
     let mut out = BytesMut::new();
     encode_segment(header, &body, &mut out);
     out.to_vec()

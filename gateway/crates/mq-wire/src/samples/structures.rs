@@ -1,6 +1,6 @@
 //! Samples of the structures that appear in messages and calls.
 
-use super::{List, written};
+use super::{SampleCollector, encoded};
 use crate::{
     AccountingToken, ApplType, Ccsid, Chars, CorrelId, Encoding, Feedback, FormatName, GetOptions, GroupId,
     MatchOptions, MessageFlags, Mqcharv, Mqdlh, Mqgmo, Mqmd, Mqmde, Mqod, Mqpmo, Mqrfh2, Mqsts, Mqtm, Mqxqh,
@@ -15,13 +15,13 @@ macro_rules! add {
             |writer| $value.encode(writer),
             |bytes, coding| {
                 let value = <$ty>::decode(&mut Reader::new(bytes, coding))?;
-                Ok(written(coding, |writer| value.encode(writer)))
+                Ok(encoded(coding, |writer| value.encode(writer)))
             },
         );
     };
 }
 
-pub(super) fn add(list: &mut List<'_>) {
+pub(super) fn add(list: &mut SampleCollector<'_>) {
     add!(list, "MQMD version 1", Mqmd, md(1));
     add!(list, "MQMD version 2", Mqmd, md(2));
     add!(list, "MQMDE", Mqmde, mde());
@@ -60,17 +60,17 @@ pub(super) fn md(version: i32) -> Mqmd {
         msg_id: MsgId([1; 24]),
         correl_id: CorrelId([2; 24]),
         backout_count: 3,
-        reply_to_q: QName(Chars::cut("REPLY.TO")),
-        reply_to_q_mgr: QMgrName(Chars::cut("QM2")),
-        user_identifier: Chars::cut("app"),
+        reply_to_q: QName(Chars::truncated("REPLY.TO")),
+        reply_to_q_mgr: QMgrName(Chars::truncated("QM2")),
+        user_identifier: Chars::truncated("app"),
         accounting_token: AccountingToken([4; 32]),
         // Padded with zeros, as some clients do.
         appl_identity_data: Chars::from_bytes([0; 32]),
         put_appl_type: ApplType::JAVA,
-        put_appl_name: Chars::cut("demo.Main"),
-        put_date: Chars::cut("20240131"),
-        put_time: Chars::cut("23595999"),
-        appl_origin_data: Chars::cut("ORIG"),
+        put_appl_name: Chars::truncated("demo.Main"),
+        put_date: Chars::truncated("20240131"),
+        put_time: Chars::truncated("23595999"),
+        appl_origin_data: Chars::truncated("ORIG"),
         group_id: GroupId([5; 24]),
         msg_seq_number: 6,
         offset: 1_000,
@@ -100,16 +100,16 @@ pub(super) fn od(version: i32) -> Mqod {
     Mqod {
         version,
         object_type: ObjectType::Q,
-        object_name: ObjectName(Chars::cut("DEV.QUEUE.1")),
-        object_q_mgr_name: QMgrName(Chars::cut("QM1")),
-        dynamic_q_name: ObjectName(Chars::cut("AMQ.*")),
-        alternate_user_id: Chars::cut("other"),
+        object_name: ObjectName(Chars::truncated("DEV.QUEUE.1")),
+        object_q_mgr_name: QMgrName(Chars::truncated("QM1")),
+        dynamic_q_name: ObjectName(Chars::truncated("AMQ.*")),
+        alternate_user_id: Chars::truncated("other"),
         known_dest_count: 1,
         unknown_dest_count: 2,
         invalid_dest_count: 3,
         alternate_security_id: [6; 40],
-        resolved_q_name: ObjectName(Chars::cut("DEV.QUEUE.2")),
-        resolved_q_mgr_name: QMgrName(Chars::cut("QM2")),
+        resolved_q_name: ObjectName(Chars::truncated("DEV.QUEUE.2")),
+        resolved_q_mgr_name: QMgrName(Chars::truncated("QM2")),
         object_string: string(400),
         selection_string: string(401),
         res_object_string: string(402),
@@ -126,8 +126,8 @@ pub(super) fn pmo(version: i32) -> Mqpmo {
         known_dest_count: 1,
         unknown_dest_count: 2,
         invalid_dest_count: 3,
-        resolved_q_name: QName(Chars::cut("DEV.QUEUE.2")),
-        resolved_q_mgr_name: QMgrName(Chars::cut("QM2")),
+        resolved_q_name: QName(Chars::truncated("DEV.QUEUE.2")),
+        resolved_q_mgr_name: QMgrName(Chars::truncated("QM2")),
         original_msg_handle: 5,
         new_msg_handle: 6,
         action: 1,
@@ -142,7 +142,7 @@ pub(super) fn gmo(version: i32) -> Mqgmo {
         wait_interval: 30_000,
         signal_1: 1,
         signal_2: 2,
-        resolved_q_name: QName(Chars::cut("DEV.QUEUE.2")),
+        resolved_q_name: QName(Chars::truncated("DEV.QUEUE.2")),
         match_options: MatchOptions::CORREL_ID,
         group_status: b'G',
         segment_status: b'S',
@@ -157,8 +157,8 @@ pub(super) fn gmo(version: i32) -> Mqgmo {
 
 fn xqh() -> Mqxqh {
     Mqxqh {
-        remote_q_name: QName(Chars::cut("ORDERS.IN")),
-        remote_q_mgr_name: QMgrName(Chars::cut("QM2")),
+        remote_q_name: QName(Chars::truncated("ORDERS.IN")),
+        remote_q_mgr_name: QMgrName(Chars::truncated("QM2")),
         msg_desc: md(1),
         ..Mqxqh::default()
     }
@@ -167,15 +167,15 @@ fn xqh() -> Mqxqh {
 fn dlh() -> Mqdlh {
     Mqdlh {
         reason: Reason::Q_FULL,
-        dest_q_name: QName(Chars::cut("ORDERS.IN")),
-        dest_q_mgr_name: QMgrName(Chars::cut("QM2")),
+        dest_q_name: QName(Chars::truncated("ORDERS.IN")),
+        dest_q_mgr_name: QMgrName(Chars::truncated("QM2")),
         encoding: Encoding::LITTLE,
         ccsid: Ccsid::LATIN_1,
         format: FormatName::STRING,
         put_appl_type: ApplType::QMGR,
-        put_appl_name: Chars::cut("gateway"),
-        put_date: Chars::cut("20240131"),
-        put_time: Chars::cut("23595999"),
+        put_appl_name: Chars::truncated("gateway"),
+        put_date: Chars::truncated("20240131"),
+        put_time: Chars::truncated("23595999"),
         ..Mqdlh::default()
     }
 }
@@ -198,13 +198,13 @@ fn rfh2(name_value_ccsid: Ccsid) -> Mqrfh2 {
 
 fn tm() -> Mqtm {
     Mqtm {
-        q_name: QName(Chars::cut("ORDERS.IN")),
-        process_name: Chars::cut("ORDERS"),
-        trigger_data: Chars::cut("data"),
+        q_name: QName(Chars::truncated("ORDERS.IN")),
+        process_name: Chars::truncated("ORDERS"),
+        trigger_data: Chars::truncated("data"),
         appl_type: ApplType::UNIX,
-        appl_id: Chars::cut("/opt/orders/bin/orders"),
-        env_data: Chars::cut("&"),
-        user_data: Chars::cut("user"),
+        appl_id: Chars::truncated("/opt/orders/bin/orders"),
+        env_data: Chars::truncated("&"),
+        user_data: Chars::truncated("user"),
         ..Mqtm::default()
     }
 }
@@ -217,10 +217,10 @@ pub(super) fn sts(version: i32) -> Mqsts {
         put_success_count: 1,
         put_warning_count: 2,
         put_failure_count: 3,
-        object_name: ObjectName(Chars::cut("DEV.QUEUE.1")),
-        object_q_mgr_name: QMgrName(Chars::cut("QM1")),
-        resolved_object_name: ObjectName(Chars::cut("DEV.QUEUE.2")),
-        resolved_q_mgr_name: QMgrName(Chars::cut("QM2")),
+        object_name: ObjectName(Chars::truncated("DEV.QUEUE.1")),
+        object_q_mgr_name: QMgrName(Chars::truncated("QM1")),
+        resolved_object_name: ObjectName(Chars::truncated("DEV.QUEUE.2")),
+        resolved_q_mgr_name: QMgrName(Chars::truncated("QM2")),
         object_string: string(400),
         sub_name: string(401),
         sub_options: 4,

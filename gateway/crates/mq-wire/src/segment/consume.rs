@@ -160,7 +160,7 @@ impl AsyncMessage {
         // The status field. Its bits are undocumented, so use the value that IBM MQ 9.1 sends.
         writer.field(&1_u16);
         let (mut name, length) = (BytesMut::new(), self.queue.trimmed().len());
-        writer.beside(&mut name).field(&self.queue);
+        writer.with_buffer(&mut name).field(&self.queue);
         writer.field(&(length as u8));
         writer.raw(&name[..length]);
         writer.raw(&[0; 3][..(3 + length).next_multiple_of(4) - (3 + length)]);

@@ -45,7 +45,7 @@ impl Reset {
     pub const LENGTH: usize = 8;
 
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        own_length(reader, RESET, &[Self::LENGTH])?;
+        read_length(reader, RESET, &[Self::LENGTH])?;
         Ok(Self { sequence: reader.field(RESET, "SequenceNumber")? })
     }
 
@@ -75,7 +75,7 @@ impl Resync {
         if reader.rest().is_empty() {
             return Ok(Self::Bare);
         }
-        match own_length(reader, RESYNC, &[8, 16])? {
+        match read_length(reader, RESYNC, &[8, 16])? {
             8 => Ok(Self::Numbered(reader.field(RESYNC, "SequenceNumber")?)),
             _ => {
                 let luwid = reader.field(RESYNC, "LUWID")?;
@@ -118,7 +118,7 @@ impl Ping {
     /// Decodes a ping, accepting a length prefix that either includes or excludes itself.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let left = reader.rest().len();
-        let length = own_length(reader, PING, &[left, left.saturating_sub(4)])? as u32;
+        let length = read_length(reader, PING, &[left, left.saturating_sub(4)])? as u32;
         let data = reader.take(PING, "Data", left - 4)?;
         Ok(Self { length, data: Bytes::copy_from_slice(data) })
     }
@@ -130,7 +130,11 @@ impl Ping {
 }
 
 /// Reads a structure's length prefix, which must be one of `allowed`.
-fn own_length(reader: &mut Reader<'_>, title: &'static str, allowed: &[usize]) -> Result<usize, DecodeError> {
+fn read_length(
+    reader: &mut Reader<'_>,
+    title: &'static str,
+    allowed: &[usize],
+) -> Result<usize, DecodeError> {
     let at_length = reader.clone();
     let found: u32 = reader.field(title, "Length")?;
     if allowed.contains(&(found as usize)) {

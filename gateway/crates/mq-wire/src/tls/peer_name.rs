@@ -46,8 +46,8 @@ struct Attribute {
     kind: String,
     /// The value in lower case, without its wildcards.
     value: String,
-    open_start: bool,
-    open_end: bool,
+    leading_wildcard: bool,
+    trailing_wildcard: bool,
 }
 
 impl PeerName {
@@ -72,8 +72,9 @@ impl PeerName {
     /// Returns a key that is greater for a more specific pattern. Attributes are compared in order of their
     /// types: an exact value ranks above a wildcard, and a longer value above a shorter one.
     pub fn specificity(&self) -> Vec<Vec<(bool, usize)>> {
-        let rank =
-            |attribute: &Attribute| (!attribute.open_start && !attribute.open_end, attribute.value.len());
+        let rank = |attribute: &Attribute| {
+            (!attribute.leading_wildcard && !attribute.trailing_wildcard, attribute.value.len())
+        };
         let of_kind =
             |kind| self.attributes.iter().filter(|attribute| attribute.kind == kind).map(rank).collect();
         TYPES.into_iter().map(of_kind).collect()
@@ -85,9 +86,9 @@ impl FromStr for PeerName {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let attributes = if text.trim() == "*" { Vec::new() } else { attributes(text)? };
-        for (index, Attribute { kind, value, open_start, .. }) in attributes.iter().enumerate() {
+        for (index, Attribute { kind, value, leading_wildcard, .. }) in attributes.iter().enumerate() {
             if kind == SERIAL_NUMBER
-                && (value.is_empty() && !open_start || value.contains(|c: char| !c.is_ascii_hexdigit()))
+                && (value.is_empty() && !leading_wildcard || value.contains(|c: char| !c.is_ascii_hexdigit()))
             {
                 return Err(PeerNameError(format!("{kind} is not a hexadecimal number such as C1:A2")));
             }
@@ -131,13 +132,18 @@ impl Attribute {
         if kind == SERIAL_NUMBER {
             value = value.strip_prefix("0x").unwrap_or(&value).replace([':', ' '], "");
         }
-        Ok(Self { kind, value, open_start: after_start.is_some(), open_end: before_end.is_some() })
+        Ok(Self {
+            kind,
+            value,
+            leading_wildcard: after_start.is_some(),
+            trailing_wildcard: before_end.is_some(),
+        })
     }
 
     fn matches(&self, value: &str) -> bool {
         let is_number = self.kind == SERIAL_NUMBER;
         let [wanted_digits, digits] = [&self.value, value].map(|number| number.trim_start_matches('0'));
-        match (self.open_start, self.open_end) {
+        match (self.leading_wildcard, self.trailing_wildcard) {
             (false, false) if is_number => digits == wanted_digits,
             (false, true) if is_number && !wanted_digits.is_empty() => digits.starts_with(wanted_digits),
             (false, false) => value == self.value,
@@ -213,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_cannot_pose_as_another() {
+    fn crafted_names_do_not_match() {
         let pattern: PeerName = "CN=admin".parse().unwrap();
         for name in [r"O=x\,CN=admin", "CN=admin,CN=guest", r"CN=\*", r"CN=admin\ ", ""] {
             assert!(!pattern.matches(name), "{name}");

@@ -22,7 +22,7 @@ fn check(fields: &[FieldInfo], expected: &[(&str, usize)]) {
 }
 
 #[test]
-fn structures_of_messages() {
+fn message_structure_offsets_are_correct() {
     check(
         Mqmd::FIELDS,
         &[("expiry", 16), ("ccsid", 28), ("msg_id", 48), ("correl_id", 72), ("reply_to_q", 100)],
@@ -38,7 +38,7 @@ fn structures_of_messages() {
 }
 
 #[test]
-fn structures_of_calls() {
+fn call_structure_offsets_are_correct() {
     check(Mqod::FIELDS, &[("alternate_user_id", 156), ("recs_present", 168), ("resolved_q_name", 240)]);
     check(Mqod::FIELDS, &[("object_string", 336), ("res_object_string", 376), ("resolved_type", 396)]);
     check(
@@ -55,7 +55,7 @@ fn structures_of_calls() {
 }
 
 #[test]
-fn structures_of_channel_start() {
+fn handshake_structure_offsets_are_correct() {
     check(
         InitialData::FIELDS,
         &[("max_msgs_per_batch", 10), ("max_transmission_size", 12), ("channel_name", 24)],

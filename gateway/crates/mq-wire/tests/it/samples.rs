@@ -4,13 +4,13 @@
 use bytes::{Bytes, BytesMut};
 use mq_wire::samples::{Sample, all_samples};
 use mq_wire::{
-    ByteOrder, Ccsid, Coding, Described, EbcdicNewline, Encoding, FormatName, Mqrfh2, Reason, Wanted, Writer,
-    convert_message, fuzz,
+    ByteOrder, Ccsid, Coding, ConvertOptions, DataDescription, EbcdicNewline, Encoding, FormatName, Mqrfh2,
+    Reason, Writer, convert_message, fuzz,
 };
 use proptest::prelude::*;
 
 #[test]
-fn every_sample_comes_back() {
+fn every_sample_round_trips() {
     let samples = all_samples();
     assert!(samples.len() > 150, "{} samples are too few", samples.len());
     for Sample { name, bytes, coding, decode, .. } in samples {
@@ -19,7 +19,7 @@ fn every_sample_comes_back() {
 }
 
 #[test]
-fn every_proper_prefix_is_refused_or_a_legal_shorter_version() {
+fn truncated_samples_are_rejected_unless_legal() {
     for Sample { name, bytes, coding, decode, legal_at } in all_samples() {
         for length in 0..bytes.len() {
             match decode(&bytes[..length], coding) {
@@ -38,7 +38,7 @@ fn every_proper_prefix_is_refused_or_a_legal_shorter_version() {
 }
 
 #[test]
-fn the_first_byte_decides_about_structures_with_an_identifier() {
+fn rejects_corrupt_structure_identifier() {
     for Sample { name, mut bytes, coding, decode, .. } in all_samples() {
         if !name.starts_with("MQ") && !["ID", "UID", "CAUT"].contains(&name) {
             continue;
@@ -53,38 +53,45 @@ fn the_first_byte_decides_about_structures_with_an_identifier() {
 }
 
 /// Returns options that convert to big-endian EBCDIC, or otherwise to little-endian Latin-1.
-fn wanted(ebcdic: bool) -> Wanted {
+fn options(ebcdic: bool) -> ConvertOptions {
     let (encoding, ccsid) =
         if ebcdic { (Encoding::BIG, Ccsid(500)) } else { (Encoding::LITTLE, Ccsid::LATIN_1) };
     let (q_mgr_ccsid, newline) = (Ccsid::LATIN_1, EbcdicNewline::Table);
-    Wanted { encoding, ccsid, q_mgr_ccsid, buffer_length: usize::MAX, accept_truncated: false, newline }
+    ConvertOptions {
+        encoding,
+        ccsid,
+        q_mgr_ccsid,
+        buffer_length: usize::MAX,
+        accept_truncated: false,
+        newline,
+    }
 }
 
 #[test]
-fn every_message_is_converted_and_comes_back() {
+fn every_message_conversion_round_trips() {
     for (format, coding, bytes) in fuzz::messages() {
         let ebcdic = coding.ccsid.is_ebcdic();
         let encoding = if coding.order == ByteOrder::Big { Encoding::BIG } else { Encoding::LITTLE };
-        let of = Described { format, encoding, ccsid: coding.ccsid };
-        let there = convert_message(of, &Bytes::from(bytes.clone()), &wanted(!ebcdic));
-        assert_eq!(there.warning, Reason::NONE, "{format} in {coding:?}");
-        let back = Wanted { encoding, ccsid: coding.ccsid, ..wanted(ebcdic) };
-        let back = convert_message(there.described, &there.data, &back);
+        let source = DataDescription { format, encoding, ccsid: coding.ccsid };
+        let converted = convert_message(source, &Bytes::from(bytes.clone()), &options(!ebcdic));
+        assert_eq!(converted.warning, Reason::NONE, "{format} in {coding:?}");
+        let back = ConvertOptions { encoding, ccsid: coding.ccsid, ..options(ebcdic) };
+        let back = convert_message(converted.described, &converted.data, &back);
         assert_eq!(
             (back.warning, back.described, &back.data[..]),
-            (Reason::NONE, of, &bytes[..]),
+            (Reason::NONE, source, &bytes[..]),
             "{format} in {coding:?}"
         );
     }
 }
 
 #[test]
-fn every_cut_of_a_message_is_refused_or_harmless() {
+fn converting_truncated_messages_never_panics() {
     for (format, _, bytes) in fuzz::messages() {
         for length in 0..bytes.len() {
-            fuzz::conversion_of(format, &bytes[..length]);
+            fuzz::conversion_with_format(format, &bytes[..length]);
         }
-        fuzz::conversion_of(format, &bytes);
+        fuzz::conversion_with_format(format, &bytes);
     }
 }
 
@@ -95,9 +102,9 @@ fn mutated() -> impl Strategy<Value = Vec<u8>> {
     (0..samples.len(), changes, any::<prop::sample::Index>(), prop::collection::vec(any::<u8>(), 0..8))
         .prop_map(move |(sample, changes, cut, more)| {
             let mut bytes = samples[sample].bytes.clone();
-            for (place, value) in changes {
-                let place = place.index(bytes.len());
-                bytes[place] = value;
+            for (index, value) in changes {
+                let index = index.index(bytes.len());
+                bytes[index] = value;
             }
             bytes.truncate(bytes.len() - cut.index(bytes.len()) / 2);
             bytes.extend(more);
@@ -117,9 +124,9 @@ fn chain() -> impl Strategy<Value = Vec<u8>> {
             bytes.truncate(if at == 0 { 0 } else { bytes.len() - 8 });
             bytes.extend(message);
         }
-        for (place, value) in changes {
-            let place = place.index(bytes.len());
-            bytes[place] = value;
+        for (index, value) in changes {
+            let index = index.index(bytes.len());
+            bytes[index] = value;
         }
         bytes
     })
@@ -203,19 +210,19 @@ proptest! {
     }
 
     #[test]
-    fn messages_of_any_headers_never_panic(bytes in chain()) {
+    fn arbitrary_header_chains_never_panic(bytes in chain()) {
         fuzz::conversion(&bytes);
         fuzz::properties(&bytes);
     }
 
     #[test]
-    fn folders_of_any_text_never_panic(bytes in folder()) {
+    fn arbitrary_folders_never_panic(bytes in folder()) {
         fuzz::properties(&bytes);
-        fuzz::conversion_of(FormatName::RF_HEADER_2, &bytes);
+        fuzz::conversion_with_format(FormatName::RF_HEADER_2, &bytes);
     }
 
     #[test]
-    fn segments_of_any_type_never_panic(bytes in segment()) {
+    fn arbitrary_segments_never_panic(bytes in segment()) {
         fuzz::segment(&bytes);
     }
 }

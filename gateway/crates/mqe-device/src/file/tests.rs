@@ -38,7 +38,7 @@ fn put(sequence: u64, payload: &[u8]) -> Entry {
 }
 
 /// Returns a typical sequence of a device's writes.
-fn life() -> Vec<Vec<Entry>> {
+fn sample_writes() -> Vec<Vec<Entry>> {
     let resuming = DeviceRecord::Resuming { incarnation: Incarnation(1), session: SessionId(9) };
     vec![
         vec![Entry::Record(resuming)],
@@ -66,61 +66,61 @@ async fn write_all(directory: &Path, writes: &[Vec<Entry>]) -> FileStore {
 }
 
 /// Returns the observable part of a `Content`, without its internal positions.
-fn seen(content: &Content) -> (mqe::device_end::DeviceState, Vec<crate::Kept>) {
+fn observable(content: &Content) -> (mqe::device_end::DeviceState, Vec<crate::StoredMessage>) {
     (content.state.clone(), content.unused().cloned().collect())
 }
 
 #[tokio::test]
-async fn what_was_written_is_there_again() {
+async fn writes_survive_reopen() {
     let directory = tempfile::tempdir().unwrap();
-    let store = write_all(directory.path(), &life()).await;
-    assert_eq!(*store.content(), content(&life()));
+    let store = write_all(directory.path(), &sample_writes()).await;
+    assert_eq!(*store.content(), content(&sample_writes()));
     drop(store);
     let store = FileStore::open(directory.path(), device()).unwrap();
-    assert_eq!(*store.content(), content(&life()));
+    assert_eq!(*store.content(), content(&sample_writes()));
     let unused: Vec<_> = store.content().unused().map(|kept| (kept.uid, kept.deliveries)).collect();
     assert_eq!(unused, [(uid(3), 3)]);
 }
 
 #[tokio::test]
-async fn a_file_that_is_cut_at_any_byte_holds_the_writes_before_it() {
+async fn truncated_file_keeps_complete_writes() {
     let directory = tempfile::tempdir().unwrap();
-    let life = life();
+    let history = sample_writes();
     // The offset at which each write ends.
-    let mut ends = vec![HEAD_BYTES];
+    let mut ends = vec![HEADER_BYTES];
     let mut store = FileStore::open(directory.path(), device()).unwrap();
-    for entries in &life {
+    for entries in &history {
         store.write(entries.clone()).await.unwrap();
         ends.push(store.length());
     }
     drop(store);
     let path = log_path(directory.path());
     let whole = fs::read(&path).unwrap();
-    for cut in HEAD_BYTES..=whole.len() {
+    for cut in HEADER_BYTES..=whole.len() {
         fs::write(&path, &whole[..cut]).unwrap();
         let writes = ends.iter().filter(|end| **end <= cut).count() - 1;
         let mut store = FileStore::open(directory.path(), device()).unwrap();
-        assert_eq!(*store.content(), content(&life[..writes]), "cut at {cut}");
+        assert_eq!(*store.content(), content(&history[..writes]), "cut at {cut}");
         assert_eq!(store.length(), ends[writes], "cut at {cut}");
         // The store accepts further writes after recovery.
         store.write(noted(99, b"later")).await.unwrap();
-        let then = seen(store.content());
+        let expected = observable(store.content());
         drop(store);
         let store = FileStore::open(directory.path(), device()).unwrap();
-        assert_eq!(seen(store.content()), then, "cut at {cut}");
+        assert_eq!(observable(store.content()), expected, "cut at {cut}");
     }
 }
 
 #[tokio::test]
-async fn damage_in_the_middle_is_no_torn_end() {
+async fn corruption_before_the_end_is_reported() {
     let directory = tempfile::tempdir().unwrap();
-    drop(write_all(directory.path(), &life()).await);
+    drop(write_all(directory.path(), &sample_writes()).await);
     let path = log_path(directory.path());
     let mut bytes = fs::read(&path).unwrap();
-    bytes[HEAD_BYTES + GROUP_HEAD_BYTES + 1] ^= 1;
+    bytes[HEADER_BYTES + GROUP_HEADER_BYTES + 1] ^= 1;
     fs::write(&path, &bytes).unwrap();
     let error = FileStore::open(directory.path(), device()).unwrap_err();
-    assert!(matches!(error, StateError::Damaged { offset: HEAD_BYTES, .. }), "{error}");
+    assert!(matches!(error, StateError::Damaged { offset: HEADER_BYTES, .. }), "{error}");
     // An invalid header is also reported as damage.
     fs::write(&path, b"something else").unwrap();
     let error = FileStore::open(directory.path(), device()).unwrap_err();
@@ -128,7 +128,7 @@ async fn damage_in_the_middle_is_no_torn_end() {
 }
 
 #[tokio::test]
-async fn one_owner_and_one_device() {
+async fn rejects_second_owner_and_other_device() {
     let directory = tempfile::tempdir().unwrap();
     let store = FileStore::open(directory.path(), device()).unwrap();
     let error = FileStore::open(directory.path(), device()).unwrap_err();
@@ -139,9 +139,9 @@ async fn one_owner_and_one_device() {
 }
 
 #[tokio::test]
-async fn a_file_that_grew_is_written_anew() {
+async fn large_file_is_compacted() {
     let directory = tempfile::tempdir().unwrap();
-    let mut store = write_all(directory.path(), &life()).await;
+    let mut store = write_all(directory.path(), &sample_writes()).await;
     let payload = vec![b'x'; 100_000];
     for number in 100..150 {
         store.write(noted(number, &payload)).await.unwrap();
@@ -152,17 +152,17 @@ async fn a_file_that_grew_is_written_anew() {
             .unwrap();
         assert!(store.length() <= COMPACT_BYTES_MIN + payload.len() + 1024, "{}", store.length());
     }
-    let then = seen(store.content());
+    let expected = observable(store.content());
     drop(store);
     let mut store = FileStore::open(directory.path(), device()).unwrap();
-    assert_eq!(seen(store.content()), then);
+    assert_eq!(observable(store.content()), expected);
     store.write(noted(200, b"more")).await.unwrap();
-    let then = seen(store.content());
+    let expected = observable(store.content());
     drop(store);
     // A crash during compaction leaves a partial new file, which must be ignored.
     fs::write(new_path(directory.path()), b"MQEDE").unwrap();
     let store = FileStore::open(directory.path(), device()).unwrap();
-    assert_eq!(seen(store.content()), then);
+    assert_eq!(observable(store.content()), expected);
 }
 
 fn entry() -> impl Strategy<Value = Vec<Entry>> {
@@ -178,9 +178,9 @@ fn entry() -> impl Strategy<Value = Vec<Entry>> {
 
 proptest! {
     #[test]
-    fn a_snapshot_says_the_same(writes in proptest::collection::vec(entry(), 0..40)) {
+    fn snapshot_rebuilds_same_content(writes in proptest::collection::vec(entry(), 0..40)) {
         let content = content(&writes);
-        prop_assert_eq!(seen(&self::content(&[content.snapshot()])), seen(&content));
+        prop_assert_eq!(observable(&self::content(&[content.snapshot()])), observable(&content));
     }
 
     #[test]

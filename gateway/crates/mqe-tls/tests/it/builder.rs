@@ -18,7 +18,7 @@ use crate::handshakes::connect;
 
 /// The side whose certificate is under test.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum End {
+pub(crate) enum Side {
     Client,
     Server,
 }
@@ -42,7 +42,7 @@ pub(crate) fn name(organization: &str, common_name: Option<DnValue>) -> Distingu
 
 /// Returns the parameters of a certificate for localhost that is not a CA. The top bit of its serial number
 /// is set.
-pub(crate) fn end(common_name: impl Into<DnValue>) -> CertificateParams {
+pub(crate) fn leaf(common_name: impl Into<DnValue>) -> CertificateParams {
     static SERIAL: AtomicU64 = AtomicU64::new(0x80_0000);
     let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
     params.distinguished_name = name("Example", Some(common_name.into()));
@@ -53,7 +53,7 @@ pub(crate) fn end(common_name: impl Into<DnValue>) -> CertificateParams {
 }
 
 pub(crate) fn ca(common_name: &str) -> CertificateParams {
-    with(end(common_name), |params| {
+    with(leaf(common_name), |params| {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.subject_alt_names.clear();
@@ -105,19 +105,19 @@ impl Cert {
 
     /// Removes the version and the extensions, which are the first and the last field.
     pub(crate) fn into_version_1(mut self, issuer: Option<&Self>) -> Self {
-        self.der = without_outer_fields(&self.der, &issuer.unwrap_or(&self).key);
+        self.der = resign_as_version_1(&self.der, &issuer.unwrap_or(&self).key);
         self
     }
 
-    pub(crate) fn list(&self, revoked: &[&Self]) -> String {
-        pem("X509 CRL", &self.list_until(days(30), revoked))
+    pub(crate) fn crl(&self, revoked: &[&Self]) -> String {
+        pem("X509 CRL", &self.crl_until(days(30), revoked))
     }
 
-    pub(crate) fn list_until(&self, next_update: OffsetDateTime, revoked: &[&Self]) -> Vec<u8> {
-        self.list_of(days(-5), next_update, revoked)
+    pub(crate) fn crl_until(&self, next_update: OffsetDateTime, revoked: &[&Self]) -> Vec<u8> {
+        self.crl_between(days(-5), next_update, revoked)
     }
 
-    pub(crate) fn list_of(
+    pub(crate) fn crl_between(
         &self,
         this_update: OffsetDateTime,
         next_update: OffsetDateTime,
@@ -157,7 +157,7 @@ pub(crate) fn sequence(fields: &[&[u8]]) -> Vec<u8> {
 }
 
 /// Converts a certificate or revocation list to version 1, and signs it again.
-pub(crate) fn without_outer_fields(signed: &[u8], key: &KeyPair) -> Vec<u8> {
+pub(crate) fn resign_as_version_1(signed: &[u8], key: &KeyPair) -> Vec<u8> {
     let outer = fields(signed);
     let inner = fields(outer[0]);
     let data = sequence(&inner[1..inner.len() - 1]);
@@ -192,7 +192,7 @@ impl Pki {
     }
 }
 
-impl End {
+impl Side {
     pub(crate) const BOTH: [Self; 2] = [Self::Client, Self::Server];
 
     pub(crate) fn pair(self, presenter: Files, verifier: Files) -> (Acceptor, Connector) {
@@ -208,7 +208,7 @@ impl End {
         Ok((verifier?, presenter?))
     }
 
-    pub(crate) async fn verdict(
+    pub(crate) async fn verify(
         self,
         pki: &Pki,
         chain: &[&Cert],

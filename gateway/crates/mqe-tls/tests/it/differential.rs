@@ -1,6 +1,6 @@
 //! Compares the results of real handshakes with `openssl verify`, on generated chains and revocation lists.
 //!
-//! The generator avoids the deliberate differences. `the_known_differences_still_hold` has an example of
+//! The generator avoids the deliberate differences. `known_openssl_differences_still_hold` has an example of
 //! each, and `gateway/docs/guide/certificates.md` explains them to operators.
 
 use std::collections::BTreeMap;
@@ -15,18 +15,18 @@ use rcgen::{
 };
 
 use crate::Pki;
-use crate::builder::{Cert, End, bundle, ca, days, end, expired, fields, name, openssl, pem, with};
+use crate::builder::{Cert, Side, bundle, ca, days, expired, fields, leaf, name, openssl, pem, with};
 
 /// Returns the verification results of this crate and of openssl.
-async fn verdicts(
+async fn verify_with_both(
     (pki, openssl): (&Pki, &Path),
-    end: End,
+    end: Side,
     [chain, trusted]: [&[&Cert]; 2],
     lists: &str,
     options: &str,
 ) -> [Result<(), String>; 2] {
-    let ours = end.verdict(pki, chain, trusted, lists).await;
-    let purpose = if end == End::Client { "sslclient" } else { "sslserver" };
+    let ours = end.verify(pki, chain, trusted, lists).await;
+    let purpose = if end == Side::Client { "sslclient" } else { "sslserver" };
     let lists = if lists.is_empty() { "" } else { "-CRLfile lists.pem" };
     pki.write("first.pem", bundle(&chain[..1]));
     let sent = if chain.len() > 1 { "-untrusted own.pem" } else { "" };
@@ -87,14 +87,14 @@ fn respelled(cert: &Cert, common_name: &str) -> Cert {
 
 async fn compare(tools: (&Pki, &Path), seed: u64) -> [Result<(), String>; 2] {
     let rng = &mut StdRng::seed_from_u64(seed);
-    let (side, length) = (End::BOTH[rng.random_range(0..2)], rng.random_range(1..=4));
+    let (side, length) = (Side::BOTH[rng.random_range(0..2)], rng.random_range(1..=4));
     // The CA file holds the chain from index `first` to `last`. Index 0 is the root.
     let first = if rng.random_bool(0.2) { rng.random_range(0..length) } else { 0 };
     let last =
         if first == 0 && rng.random_bool(0.5) { rng.random_range(0..length.max(2) - 1) } else { first };
     let (mut chain, mut is_respelled) = (Vec::<Cert>::new(), false);
     for index in 0..length {
-        let mut params = if index + 1 == length { end("end") } else { ca(&format!("ca {index}")) };
+        let mut params = if index + 1 == length { leaf("end") } else { ca(&format!("ca {index}")) };
         vary(rng, &mut params, (first..=last).contains(&index));
         let algorithms =
             [&rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_ECDSA_P384_SHA384, &rcgen::PKCS_ED25519];
@@ -109,9 +109,9 @@ async fn compare(tools: (&Pki, &Path), seed: u64) -> [Result<(), String>; 2] {
     }
     // openssl distinguishes two CAs with the same name only by their key identifiers.
     let has_key_id = chain[0].params.is_ca != IsCa::NoCa && fields(fields(&chain[0].der)[0]).len() > 6;
-    let namesake =
+    let same_name_ca =
         (first == 0 && length > 1 && has_key_id && rng.random_bool(0.3)).then(|| Cert::new(ca("ca 0"), None));
-    let stranger = Cert::new(ca("stranger"), None);
+    let unrelated = Cert::new(ca("stranger"), None);
     // A differently encoded issuer name matches only if that CA is in the CA file.
     let mut trusted: Vec<&Cert> =
         chain[first..=last].iter().filter(|_| rng.random_bool(0.97) || is_respelled).collect();
@@ -119,7 +119,7 @@ async fn compare(tools: (&Pki, &Path), seed: u64) -> [Result<(), String>; 2] {
     if is_partial && trusted.len() > 1 {
         trusted.truncate(1);
     }
-    trusted.extend(namesake.iter().chain([&stranger]));
+    trusted.extend(same_name_ca.iter().chain([&unrelated]));
     trusted.shuffle(rng);
     let is_pinned = first + 1 == length;
     let mut sent: Vec<&Cert> =
@@ -130,11 +130,11 @@ async fn compare(tools: (&Pki, &Path), seed: u64) -> [Result<(), String>; 2] {
     let mut lists = Vec::new();
     if !is_partial && length > 1 && rng.random_bool(0.6) {
         for (index, issuer) in chain[..length - 1].iter().enumerate() {
-            let issued = [Some(&chain[index + 1]), (index == 0).then_some(issuer), Some(&stranger)];
+            let issued = [Some(&chain[index + 1]), (index == 0).then_some(issuer), Some(&unrelated)];
             let revoked: Vec<_> = issued.into_iter().flatten().filter(|_| rng.random_bool(0.15)).collect();
-            lists.push(issuer.list(&revoked));
+            lists.push(issuer.crl(&revoked));
         }
-        lists.extend(namesake.iter().map(|namesake| namesake.list(&[&chain[1]])));
+        lists.extend(same_name_ca.iter().map(|same_name_ca| same_name_ca.crl(&[&chain[1]])));
         lists.shuffle(rng);
     }
     let options = match (is_partial, lists.is_empty()) {
@@ -142,7 +142,7 @@ async fn compare(tools: (&Pki, &Path), seed: u64) -> [Result<(), String>; 2] {
         (false, false) => "-crl_check_all",
         (false, true) => "",
     };
-    verdicts(tools, side, [&sent, &trusted], &lists.concat(), options).await
+    verify_with_both(tools, side, [&sent, &trusted], &lists.concat(), options).await
 }
 
 #[tokio::test]
@@ -152,9 +152,9 @@ async fn handshakes_agree_with_openssl() {
     let first: u64 = std::env::var("MQE_SEED").map_or(1, |seed| seed.parse().unwrap());
     let (pki, mut outcomes, mut differences) = (Pki::new(), BTreeMap::<_, u64>::new(), Vec::new());
     for seed in (0..count).map(|offset| first.wrapping_add(offset)) {
-        let [ours, theirs] = compare((&pki, &openssl), seed).await;
-        if ours.is_ok() != theirs.is_ok() {
-            differences.push(format!("MQE_SEED={seed}: here {ours:?}, openssl {theirs:?}"));
+        let [ours, reference] = compare((&pki, &openssl), seed).await;
+        if ours.is_ok() != reference.is_ok() {
+            differences.push(format!("MQE_SEED={seed}: here {ours:?}, openssl {reference:?}"));
         }
         *outcomes
             .entry(ours.err().map(|error| error.rsplit("; ").next().unwrap().to_owned()))
@@ -166,20 +166,21 @@ async fn handshakes_agree_with_openssl() {
 }
 
 #[tokio::test]
-async fn the_known_differences_still_hold() {
+async fn known_openssl_differences_still_hold() {
     let Some(openssl) = openssl() else { return };
     let pki = Pki::new();
     let check =
         async |why: &str, is_accepted_here: bool, certs: [&[&Cert]; 2], lists: &str, options: &str| {
-            let [ours, theirs] = verdicts((&pki, &openssl), End::Client, certs, lists, options).await;
+            let [ours, reference] =
+                verify_with_both((&pki, &openssl), Side::Client, certs, lists, options).await;
             assert!(
-                ours.is_ok() == is_accepted_here && theirs.is_ok() != is_accepted_here,
-                "{why}: {ours:?} {theirs:?}"
+                ours.is_ok() == is_accepted_here && reference.is_ok() != is_accepted_here,
+                "{why}: {ours:?} {reference:?}"
             );
         };
     let root = Cert::new(ca("root"), None);
     let issuing = root.issue(ca("issuing"));
-    let (direct, below) = (root.issue(end("end")), issuing.issue(end("end")));
+    let (direct, below) = (root.issue(leaf("end")), issuing.issue(leaf("end")));
     let all = "-crl_check_all";
 
     check("any entry is a trust point, as with -partial_chain", true, [&[&below], &[&issuing]], "", "").await;
@@ -192,27 +193,27 @@ async fn the_known_differences_still_hold() {
         "-partial_chain",
     )
     .await;
-    check("a CA needs no list", true, [&[&below, &issuing], &[&root]], &root.list(&[]), all).await;
-    let outdated = pem("X509 CRL", &root.list_until(days(-1), &[]));
+    check("a CA needs no list", true, [&[&below, &issuing], &[&root]], &root.crl(&[]), all).await;
+    let outdated = pem("X509 CRL", &root.crl_until(days(-1), &[]));
     check("a late list does not lock out a fleet", true, [&[&direct], &[&root]], &outdated, all).await;
     let narrow = root.reissue(with(ca("root"), |params| params.key_usages = vec![Usage::KeyCertSign]), None);
-    check("a list counts without cRLSign", true, [&[&direct], &[&narrow]], &root.list(&[]), all).await;
+    check("a list counts without cRLSign", true, [&[&direct], &[&narrow]], &root.crl(&[]), all).await;
     let hosts = constraints(true, GeneralSubtree::DnsName("example.test".to_owned()));
     let constrained = Cert::new(with(ca("root"), |params| params.name_constraints = hosts), None);
-    let dotted = constrained.issue(with(end("other.test"), |params| params.subject_alt_names.clear()));
+    let dotted = constrained.issue(with(leaf("other.test"), |params| params.subject_alt_names.clear()));
     check("a common name is not a host name", true, [&[&dotted], &[&constrained]], "", "").await;
 
-    let two = root.list(&[]) + &root.list(&[&direct]);
+    let two = root.crl(&[]) + &root.crl(&[&direct]);
     check("all lists of a CA count", false, [&[&direct], &[&root]], &two, all).await;
-    let (lists, partial) = (root.list(&[&issuing]) + &issuing.list(&[]), "-partial_chain -crl_check");
+    let (lists, partial) = (root.crl(&[&issuing]) + &issuing.crl(&[]), "-partial_chain -crl_check");
     check("a list counts without its CA", false, [&[&below], &[&issuing]], &lists, partial).await;
 
     // The remaining cases are limitations of webpki, which rejects what it cannot check.
-    let old = root.issue(end("end")).into_version_1(Some(&root));
+    let old = root.issue(leaf("end")).into_version_1(Some(&root));
     check("version 1", false, [&[&old], &[&root]], "", "").await;
     let authority = root.issue(with(ca("end"), |params| params.key_usages.clear()));
     check("a CA as the end's own certificate", false, [&[&authority], &[&root]], "", "").await;
-    let other_spelling = respelled(&issuing, "issuing").issue(end("end"));
+    let other_spelling = respelled(&issuing, "issuing").issue(leaf("end"));
     check("another spelling of a sent CA", false, [&[&other_spelling, &issuing], &[&root]], "", "").await;
     let subjects = constraints(true, GeneralSubtree::DirectoryName(name("Example", None)));
     let sent = issuing.reissue(with(ca("issuing"), |params| params.name_constraints = subjects), Some(&root));
@@ -220,28 +221,28 @@ async fn the_known_differences_still_hold() {
     let mail = constraints(true, GeneralSubtree::Rfc822Name("example.test".to_owned()));
     let constrained = root.reissue(with(ca("root"), |params| params.name_constraints = mail), None);
     let address = SanType::Rfc822Name("a@example.test".try_into().unwrap());
-    let with_mail = root.issue(with(end("end"), |params| params.subject_alt_names.push(address)));
+    let with_mail = root.issue(with(leaf("end"), |params| params.subject_alt_names.push(address)));
     check("a constraint on mail addresses or URIs", false, [&[&with_mail], &[&constrained]], "", "").await;
     let mut policies =
         CustomExtension::from_oid_content(&[2, 5, 29, 32], vec![0x30, 6, 0x30, 4, 6, 2, 0x88, 0x37]);
     policies.set_criticality(true);
-    let with_policy = root.issue(with(end("end"), |params| params.custom_extensions.push(policies)));
+    let with_policy = root.issue(with(leaf("end"), |params| params.custom_extensions.push(policies)));
     check("critical policies in a sent certificate", false, [&[&with_policy], &[&root]], "", "").await;
     for digest in ["sha1", "sha512"] {
         pki.write("root.pem", bundle(&[&root]) + &root.key.serialize_pem());
         pki.write(
             "end.pem",
             bundle(&[&direct.reissue(
-                with(end("end"), |params| params.use_authority_key_identifier_extension = false),
+                with(leaf("end"), |params| params.use_authority_key_identifier_extension = false),
                 None,
             )]),
         );
         pki.openssl(&openssl, &format!("x509 -in end.pem -CA root.pem -{digest} -outform DER -out end.der"))
             .unwrap();
-        let mut signed = direct.reissue(end("end"), None);
+        let mut signed = direct.reissue(leaf("end"), None);
         signed.der = std::fs::read(pki.folder.path().join("end.der")).unwrap();
         check(digest, false, [&[&signed], &[&root]], "", "").await;
-        let error = End::Client.verdict(&pki, &[&signed], &[&root], "").await.unwrap_err();
+        let error = Side::Client.verify(&pki, &[&signed], &[&root], "").await.unwrap_err();
         assert!(error.contains(&format!("ecdsa-with-{}, which is not", digest.to_uppercase())), "{error}");
     }
 }

@@ -9,7 +9,7 @@ fn load(files: Files) -> Result<Acceptor, String> {
 }
 
 #[test]
-fn one_pem_file_can_hold_the_chain_and_key_in_any_order() {
+fn combined_pem_loads_in_any_order() {
     let pki = Pki::new();
     let text = [pki.read("ca.pem"), "a comment\n".to_owned(), pki.read("server.key"), pki.read("server.pem")]
         .concat();
@@ -19,7 +19,7 @@ fn one_pem_file_can_hold_the_chain_and_key_in_any_order() {
 }
 
 #[test]
-fn a_bad_key_file_is_explained_without_quoting_it() {
+fn key_errors_do_not_quote_the_key() {
     let pki = Pki::new();
     let key = pki.read("server.key");
     for (name, content, expected) in [
@@ -41,14 +41,14 @@ fn a_bad_key_file_is_explained_without_quoting_it() {
 }
 
 #[test]
-fn an_oversized_chain_is_refused() {
+fn rejects_oversized_chain() {
     let pki = Pki::new();
     pki.write("server.pem", pki.read("server.pem") + &pki.read("ca.pem").repeat(200));
     assert!(load(pki.server).unwrap_err().contains("chain is larger than"));
 }
 
 #[test]
-fn a_revocation_list_must_be_signed_by_its_ca() {
+fn crl_must_be_signed_by_its_ca() {
     let (pki, other) = (Pki::new(), Pki::new());
     let error = load(pki.server.clone().with_crl(other.ca.revoke(&[]).unwrap())).unwrap_err();
     assert!(error.contains("not signed by the CA"), "{error}");
@@ -57,7 +57,7 @@ fn a_revocation_list_must_be_signed_by_its_ca() {
 }
 
 #[test]
-fn a_failed_reload_keeps_the_certificate_until_the_files_are_valid_again() {
+fn failed_reload_keeps_previous_certificate() {
     let pki = Pki::new();
     let acceptor = load(pki.server.clone()).unwrap();
     let before = acceptor.expiries();

@@ -4,12 +4,12 @@ use mqe_tls::Reload;
 use rcgen::KeyPair;
 
 use crate::Pki;
-use crate::builder::{Cert, End, bundle, ca, end, fields, openssl, pem, sequence};
+use crate::builder::{Cert, Side, bundle, ca, fields, leaf, openssl, pem, sequence};
 
 #[tokio::test]
-async fn joined_files_are_read_whole() {
+async fn concatenated_files_are_fully_read() {
     let (pki, other, root) = (Pki::new(), Cert::new(ca("other"), None), Cert::new(ca("root"), None));
-    let (own, first, second) = (root.issue(end("end")), bundle(&[&other]), bundle(&[&root]));
+    let (own, first, second) = (root.issue(leaf("end")), bundle(&[&other]), bundle(&[&root]));
     let commented: String = second.lines().map(|line| format!("# {line}\n")).collect();
     for (content, is_trusted) in [
         (format!("{}{second}", first.trim_end()).into_bytes(), true),
@@ -19,18 +19,18 @@ async fn joined_files_are_read_whole() {
         (format!("{first}{commented}").into_bytes(), false),
     ] {
         let verifier = pki.server.clone().with_ca(pki.write("joined", content));
-        let pair = End::Client.pair(pki.presenting(&[&own]), verifier);
-        assert_eq!(End::Client.connect(&pair).await.is_ok(), is_trusted);
+        let pair = Side::Client.pair(pki.presenting(&[&own]), verifier);
+        assert_eq!(Side::Client.connect(&pair).await.is_ok(), is_trusted);
         assert_eq!(pair.0.findings(), []);
     }
 }
 
 #[tokio::test]
-async fn an_elliptic_curve_key_needs_no_public_part() {
+async fn ec_key_loads_without_public_key() {
     let (pki, root) = (Pki::new(), Cert::new(ca("root"), None));
     for algorithm in [&rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_ECDSA_P384_SHA384] {
         let [own, other] = [(); 2]
-            .map(|()| Cert::with_key(end("end"), KeyPair::generate_for(algorithm).unwrap(), Some(&root)));
+            .map(|()| Cert::with_key(leaf("end"), KeyPair::generate_for(algorithm).unwrap(), Some(&root)));
         let pkcs8 = fields(own.key.serialized_der());
         let sec1 =
             sequence(&fields(&pkcs8[2][pkcs8[2].iter().position(|byte| *byte == 0x30).unwrap()..])[..2]);
@@ -40,8 +40,8 @@ async fn an_elliptic_curve_key_needs_no_public_part() {
         {
             let files = pki.presenting(&[&own]);
             pki.write("own.key", &key);
-            let pair = End::Server.pair(files, pki.trusting(&[&root], ""));
-            End::Server.connect(&pair).await.unwrap();
+            let pair = Side::Server.pair(files, pki.trusting(&[&root], ""));
+            Side::Server.connect(&pair).await.unwrap();
             pki.write("own.pem", bundle(&[&other]));
             assert!(pair.0.reload().unwrap_err().to_string().contains("does not match"));
         }
@@ -49,11 +49,11 @@ async fn an_elliptic_curve_key_needs_no_public_part() {
 }
 
 #[tokio::test]
-async fn bundles_and_keys_from_openssl_are_read() {
+async fn reads_openssl_bundles_and_keys() {
     let Some(openssl) = openssl() else { return };
     let (pki, root) = (Pki::new(), Cert::new(ca("root"), None));
     let issuing = root.issue(ca("issuing"));
-    let own = issuing.issue(end("end"));
+    let own = issuing.issue(leaf("end"));
     pki.write("chain.pem", bundle(&[&issuing, &own]));
     pki.write("root.pem", bundle(&[&root]));
     for (form, key_options) in [("PEM", "-param_enc explicit"), ("DER", "-conv_form compressed")] {
@@ -67,6 +67,6 @@ async fn bundles_and_keys_from_openssl_are_read() {
         }
         [presenter.cert, presenter.key, verifier.ca] =
             ["chain.p7b", "other.key", "root.p7b"].map(|name| Some(pki.folder.path().join(name)));
-        End::Server.connect(&End::Server.pair(presenter, verifier)).await.unwrap();
+        Side::Server.connect(&Side::Server.pair(presenter, verifier)).await.unwrap();
     }
 }

@@ -8,7 +8,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::Pki;
 
-const TIME: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn sockets() -> (TcpStream, TcpStream) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -16,7 +16,7 @@ async fn sockets() -> (TcpStream, TcpStream) {
     (listener.accept().await.unwrap().0, client)
 }
 
-fn ends(server: &Files, client: &Files) -> (Acceptor, Connector) {
+fn endpoints(server: &Files, client: &Files) -> (Acceptor, Connector) {
     (Acceptor::new(server.clone(), ClientAuth::Required).unwrap(), Connector::new(client.clone()).unwrap())
 }
 
@@ -27,12 +27,12 @@ pub(crate) async fn connect(
 ) -> [Result<Stream, String>; 2] {
     let (accepted, dialled) = sockets().await;
     let server = async {
-        let mut stream = acceptor.accept(accepted, TIME).await?;
+        let mut stream = acceptor.accept(accepted, TIMEOUT).await?;
         stream.write_u8(1).await?;
         Ok(stream)
     };
     let client = async {
-        let mut stream = connector.connect(dialled, host, TIME).await?;
+        let mut stream = connector.connect(dialled, host, TIMEOUT).await?;
         stream.read_u8().await?;
         Ok(stream)
     };
@@ -41,9 +41,9 @@ pub(crate) async fn connect(
 }
 
 #[tokio::test]
-async fn data_larger_than_the_socket_buffers_arrives_and_a_second_connection_resumes() {
+async fn transfers_large_data_and_resumes_session() {
     let pki = Pki::new();
-    let ends = ends(&pki.server, &pki.client);
+    let ends = endpoints(&pki.server, &pki.client);
     let data: Vec<u8> = (0..2_000_000_u32).flat_map(u32::to_le_bytes).collect();
     for is_resumed in [false, true] {
         let [mut server, mut client] = connect(&ends, "localhost").await.map(Result::unwrap);
@@ -60,7 +60,7 @@ async fn data_larger_than_the_socket_buffers_arrives_and_a_second_connection_res
 }
 
 #[tokio::test]
-async fn a_bad_certificate_is_explained_at_both_ends() {
+async fn both_sides_report_bad_certificate() {
     let (pki, other) = (Pki::new(), Pki::new());
     let (server, client) = (&pki.server, &pki.client);
     let expired = pki.ca.issue("old", "old", vec!["localhost".to_owned()], -1).unwrap();
@@ -78,7 +78,7 @@ async fn a_bad_certificate_is_explained_at_both_ends() {
         (&strict_server, client, "localhost", ["is revoked", "is revoked"]),
         (server, &strict_client, "localhost", ["is revoked", "is revoked"]),
     ] {
-        let errors = connect(&ends(server, client), host).await.map(Result::unwrap_err);
+        let errors = connect(&endpoints(server, client), host).await.map(Result::unwrap_err);
         assert!(
             errors[0].contains(expected[0]) && errors[1].contains(expected[1]),
             "{expected:?}: {errors:#?}"
@@ -87,12 +87,12 @@ async fn a_bad_certificate_is_explained_at_both_ends() {
 }
 
 #[tokio::test]
-async fn plain_text_and_silence_end_a_handshake() {
+async fn handshake_fails_on_plaintext_or_timeout() {
     let pki = Pki::new();
-    let (acceptor, connector) = ends(&pki.server, &pki.client);
+    let (acceptor, connector) = endpoints(&pki.server, &pki.client);
     let short = Duration::from_millis(50);
     for (sent, limit, expected) in [
-        (&b"HTTP/1.0 400 Bad Request\r\n"[..], TIME, TlsError::NotTls),
+        (&b"HTTP/1.0 400 Bad Request\r\n"[..], TIMEOUT, TlsError::NotTls),
         (b"\x16\x03", short, TlsError::TimedOut(short)),
     ] {
         let ((accepted, mut client), (mut server, dialled)) = (sockets().await, sockets().await);
@@ -104,22 +104,22 @@ async fn plain_text_and_silence_end_a_handshake() {
 }
 
 #[tokio::test]
-async fn skipping_the_host_name_check_does_not_skip_the_chain() {
+async fn chain_is_verified_without_host_name_check() {
     let (pki, other) = (Pki::new(), Pki::new());
     let mut server = Server::new("elsewhere.test");
     server.is_name_checked_by_caller = true;
     for (files, is_trusted) in [(pki.server.clone(), true), (other.server.with_ca(pki.ca.ca_file()), false)] {
-        let ((acceptor, connector), (accepted, dialled)) = (ends(&files, &pki.client), sockets().await);
+        let ((acceptor, connector), (accepted, dialled)) = (endpoints(&files, &pki.client), sockets().await);
         let (_, client) =
-            tokio::join!(acceptor.accept(accepted, TIME), connector.connect_to(dialled, &server, TIME));
+            tokio::join!(acceptor.accept(accepted, TIMEOUT), connector.connect_to(dialled, &server, TIMEOUT));
         assert_eq!(client.is_ok(), is_trusted);
     }
 }
 
 #[tokio::test]
-async fn a_new_revocation_list_closes_only_revoked_connections_and_ends_their_resumption() {
+async fn new_crl_closes_only_revoked_connections() {
     let pki = Pki::new();
-    let stolen = ends(&pki.server.clone().with_crl(pki.ca.revoke(&[]).unwrap()), &pki.client);
+    let stolen = endpoints(&pki.server.clone().with_crl(pki.ca.revoke(&[]).unwrap()), &pki.client);
     let kept = (stolen.0.clone(), Connector::new(pki.ca.client("kept").unwrap()).unwrap());
     let [mut revoked, _client] = connect(&stolen, "localhost").await.map(Result::unwrap);
     let [mut server, mut client] = connect(&kept, "localhost").await.map(Result::unwrap);

@@ -5,7 +5,7 @@ use mqe_tls::{Acceptor, ClientAuth, Files, Reload, Severity};
 use rcgen::ExtendedKeyUsagePurpose;
 
 use crate::Pki;
-use crate::builder::{Cert, End, bundle, ca, days, end, expired, openssl, pem, with, without_outer_fields};
+use crate::builder::{Cert, Side, bundle, ca, days, expired, leaf, openssl, pem, resign_as_version_1, with};
 
 fn start(files: &Files) -> Acceptor {
     Acceptor::new(files.clone(), ClientAuth::Optional).unwrap()
@@ -41,20 +41,23 @@ fn check(
 }
 
 #[test]
-fn an_unusable_certificate_never_replaces_one_that_works() {
+fn reload_rejects_unusable_certificate() {
     let (pki, root) = (Pki::new(), Cert::new(ca("root"), None));
     let issuing = root.issue(ca("issuing"));
-    let own = issuing.issue(end("end"));
+    let own = issuing.issue(leaf("end"));
     let files = pki.presenting(&[&own, &issuing]);
     let renewed = |params| own.reissue(params, Some(&issuing));
     let for_clients = |params: &mut rcgen::CertificateParams| {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     };
     for (chain, expected) in [
-        ([&renewed(expired(end("end"))), &issuing], "CN=end,O=Example expired on"),
-        ([&renewed(with(end("end"), |params| params.not_before = days(2))), &issuing], "is not valid before"),
-        ([&renewed(with(end("end"), for_clients)), &issuing], "serverAuth"),
-        ([&renewed(end("end")).into_version_1(Some(&issuing)), &issuing], "version 1"),
+        ([&renewed(expired(leaf("end"))), &issuing], "CN=end,O=Example expired on"),
+        (
+            [&renewed(with(leaf("end"), |params| params.not_before = days(2))), &issuing],
+            "is not valid before",
+        ),
+        ([&renewed(with(leaf("end"), for_clients)), &issuing], "serverAuth"),
+        ([&renewed(leaf("end")).into_version_1(Some(&issuing)), &issuing], "version 1"),
         (
             [&own, &issuing.reissue(expired(ca("issuing")), Some(&root))],
             "CN=issuing,O=Example, which expired",
@@ -64,34 +67,34 @@ fn an_unusable_certificate_never_replaces_one_that_works() {
         check(&pki, &files, ("own.pem", &bundle(&chain)), expected, Some(Severity::Fault));
     }
     check(&pki, &files, ("own.pem", &bundle(&[&own])), "no longer has the intermediate", None);
-    let nameless = renewed(with(end("end"), |params| params.subject_alt_names.clear()));
+    let nameless = renewed(with(leaf("end"), |params| params.subject_alt_names.clear()));
     check(&pki, &files, ("own.pem", &bundle(&[&nameless, &issuing])), "subject alternative names", None);
-    let of_next_ca = own.reissue(end("end"), Some(&root.issue(ca("next"))));
+    let of_next_ca = own.reissue(leaf("end"), Some(&root.issue(ca("next"))));
     check(&pki, &files, ("own.pem", &bundle(&[&of_next_ca])), "certificate of the new issuer", None);
-    let foreign = renewed(named("other.example.com"));
+    let foreign = renewed(leaf_for_host("other.example.com"));
     check(&pki, &files, ("own.pem", &bundle(&[&foreign, &issuing])), "such as localhost", None);
 }
 
-fn named(host: &str) -> rcgen::CertificateParams {
-    with(end("end"), |params| {
+fn leaf_for_host(host: &str) -> rcgen::CertificateParams {
+    with(leaf("end"), |params| {
         params.subject_alt_names = vec![rcgen::SanType::DnsName(host.try_into().unwrap())];
     })
 }
 
 #[test]
-fn a_renewal_may_use_a_wildcard_and_leave_the_old_certificate_in_the_file() {
+fn renewal_accepts_wildcard_and_leftover_certificate() {
     let (pki, root) = (Pki::new(), Cert::new(ca("root"), None));
-    let (own, old) = (root.issue(named("gate.example.com")), root.issue(expired(end("old"))));
+    let (own, old) = (root.issue(leaf_for_host("gate.example.com")), root.issue(expired(leaf("old"))));
     let running = start(&pki.presenting(&[&own, &root]));
     for host in ["*.example.com", "other.example.com"] {
-        pki.write("own.pem", bundle(&[&old, &own.reissue(named(host), Some(&root)), &root]));
+        pki.write("own.pem", bundle(&[&old, &own.reissue(leaf_for_host(host), Some(&root)), &root]));
         assert_eq!(running.reload(), Ok(true));
         assert!(running.expiries().iter().all(|one| !one.certificate.subject.contains("old")));
     }
 }
 
 #[test]
-fn a_self_signed_end_that_is_marked_as_a_ca_gets_a_note() {
+fn leaf_marked_as_ca_is_reported() {
     let (pki, root) = (Pki::new(), Cert::new(ca("root"), None));
     let device = Cert::new(with(ca("DEV1"), |params| params.key_usages.clear()), None);
     let findings = start(&pki.trusting(&[&root, &device], "")).findings();
@@ -102,32 +105,32 @@ fn a_self_signed_end_that_is_marked_as_a_ca_gets_a_note() {
 }
 
 #[tokio::test]
-async fn a_missing_or_older_list_readmits_nobody() {
+async fn missing_or_older_crl_keeps_revocations() {
     let (pki, one, two) = (Pki::new(), Cert::new(ca("one"), None), Cert::new(ca("two"), None));
-    let own = one.issue(end("end"));
-    let older = pem("X509 CRL", &one.list_of(days(-9), days(9), &[]));
-    let pair = End::Client.pair(pki.presenting(&[&own]), pki.trusting(&[&one, &two], &one.list(&[&own])));
-    for lists in [two.list(&[]), older] {
+    let own = one.issue(leaf("end"));
+    let older = pem("X509 CRL", &one.crl_between(days(-9), days(9), &[]));
+    let pair = Side::Client.pair(pki.presenting(&[&own]), pki.trusting(&[&one, &two], &one.crl(&[&own])));
+    for lists in [two.crl(&[]), older] {
         pki.write("lists.pem", lists);
         assert_eq!(pair.0.reload(), Ok(true));
-        assert!(End::Client.connect(&pair).await.unwrap_err().contains("is revoked"));
+        assert!(Side::Client.connect(&pair).await.unwrap_err().contains("is revoked"));
         assert_eq!(pair.0.findings()[0].severity, Severity::Warning);
     }
     // Only a newer list from the CA can undo a revocation.
-    pki.write("lists.pem", pem("X509 CRL", &one.list_of(days(-1), days(9), &[])));
+    pki.write("lists.pem", pem("X509 CRL", &one.crl_between(days(-1), days(9), &[])));
     assert_eq!((pair.0.reload(), pair.0.findings()), (Ok(true), Vec::new()));
-    assert!(End::Client.connect(&pair).await.is_ok());
+    assert!(Side::Client.connect(&pair).await.is_ok());
 }
 
 #[test]
-fn an_unusable_ca_never_replaces_one_that_works() {
+fn reload_rejects_unusable_ca() {
     let (pki, one, two) = (Pki::new(), Cert::new(ca("one"), None), Cert::new(ca("two"), None));
     let (files, old) = (pki.trusting(&[&one, &two], ""), Cert::new(expired(ca("two")), None));
     for (content, expected, at_start) in [
         (bundle(&[&old]), "CN=two,O=Example expired on", Some(Severity::Fault)),
         (bundle(&[&one, &old]), "CN=two,O=Example expired on", Some(Severity::Warning)),
-        (bundle(&[&one, &two.reissue(end("two"), None)]), "is not a CA", Some(Severity::Note)),
-        (bundle(&[&one.issue(end("end"))]), "no longer has a CA", None),
+        (bundle(&[&one, &two.reissue(leaf("two"), None)]), "is not a CA", Some(Severity::Note)),
+        (bundle(&[&one.issue(leaf("end"))]), "no longer has a CA", None),
     ] {
         check(&pki, &files, ("trusted.pem", &content), expected, at_start);
     }
@@ -140,7 +143,7 @@ fn an_unusable_ca_never_replaces_one_that_works() {
 }
 
 #[test]
-fn no_part_of_a_file_is_skipped_silently() {
+fn skipped_file_content_is_reported() {
     let (pki, one, two) = (Pki::new(), Cert::new(ca("one"), None), Cert::new(ca("two"), None));
     let (files, first, second) = (pki.trusting(&[&one], ""), bundle(&[&one]), bundle(&[&two]));
     for (rest, expected) in [
@@ -154,7 +157,7 @@ fn no_part_of_a_file_is_skipped_silently() {
         check(&pki, &files, ("trusted.pem", &(first.clone() + &rest)), expected, Some(Severity::Fault));
     }
     for (rest, expected) in
-        [(one.list(&[]), "crl_file"), (one.key.serialize_pem(), "key"), (pem("OTHER", &[1]), "line")]
+        [(one.crl(&[]), "crl_file"), (one.key.serialize_pem(), "key"), (pem("OTHER", &[1]), "line")]
     {
         pki.write("trusted.pem", first.clone() + &rest);
         assert!(start(&files).findings()[0].text.contains(expected), "{expected}");
@@ -162,10 +165,10 @@ fn no_part_of_a_file_is_skipped_silently() {
 }
 
 #[test]
-fn an_unusable_list_never_replaces_one_that_works() {
+fn reload_rejects_unusable_crl() {
     let (pki, root) = (Pki::new(), Cert::new(ca("root"), None));
-    let files = pki.trusting(&[&root], &root.list(&[]));
-    let old = pem("X509 CRL", &without_outer_fields(&root.list_until(days(9), &[]), &root.key));
+    let files = pki.trusting(&[&root], &root.crl(&[]));
+    let old = pem("X509 CRL", &resign_as_version_1(&root.crl_until(days(9), &[]), &root.key));
     check(&pki, &files, ("lists.pem", &old), "is version 1", None);
     let Some(openssl) = openssl() else { return };
     pki.write("root.pem", bundle(&[&root]) + &root.key.serialize_pem());
@@ -178,30 +181,30 @@ fn an_unusable_list_never_replaces_one_that_works() {
 }
 
 #[tokio::test]
-async fn a_revocation_does_not_wait_for_another_file() {
+async fn crl_applies_while_key_is_invalid() {
     let (pki, root) = (Pki::new(), Cert::new(ca("root"), None));
-    let own = root.issue(end("end"));
+    let own = root.issue(leaf("end"));
     for break_key in
         [|key: &std::path::Path| std::fs::write(key, ""), |key: &std::path::Path| std::fs::remove_file(key)]
     {
         let key = pki.ca.server(&[]).unwrap().key.unwrap();
-        let pair = End::Client.pair(pki.presenting(&[&own]), pki.trusting(&[&root], &root.list(&[])));
+        let pair = Side::Client.pair(pki.presenting(&[&own]), pki.trusting(&[&root], &root.crl(&[])));
         break_key(&key).unwrap();
-        assert!(pair.0.reload().is_err() && End::Client.connect(&pair).await.is_ok());
-        pki.write("lists.pem", root.list(&[&own]));
+        assert!(pair.0.reload().is_err() && Side::Client.connect(&pair).await.is_ok());
+        pki.write("lists.pem", root.crl(&[&own]));
         assert!(pair.0.reload().unwrap_err().to_string().contains("server.key"));
-        assert!(End::Client.connect(&pair).await.unwrap_err().contains("is revoked"));
+        assert!(Side::Client.connect(&pair).await.unwrap_err().contains("is revoked"));
     }
 }
 
 #[test]
-fn a_fault_that_is_already_in_use_does_not_block_a_reload() {
+fn existing_fault_does_not_block_reload() {
     let (pki, root) = (Pki::new(), Cert::new(ca("root"), None));
     for (own, expected) in
-        [(root.issue(expired(end("end"))), "expired on"), (root.issue(end("end")), "is revoked")]
+        [(root.issue(expired(leaf("end"))), "expired on"), (root.issue(leaf("end")), "is revoked")]
     {
-        let running = start(&pki.presenting(&[&own]).with_crl(pki.write("lists.pem", root.list(&[]))));
-        pki.write("lists.pem", root.list(&[&own]));
+        let running = start(&pki.presenting(&[&own]).with_crl(pki.write("lists.pem", root.crl(&[]))));
+        pki.write("lists.pem", root.crl(&[&own]));
         assert_eq!(running.reload(), Ok(true));
         assert!(running.findings()[0].text.contains(expected), "{:?}", running.findings());
     }

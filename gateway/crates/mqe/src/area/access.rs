@@ -117,7 +117,7 @@ impl Access {
 
 /// The access state of a device, as set by an operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Standing {
+pub struct AccessState {
     /// The credential with which the device authenticates.
     pub credential: Credential,
     /// Whether the device may connect, and whether new messages are accepted for it.
@@ -128,7 +128,7 @@ pub struct Standing {
 
 const WHAT: &str = "status of a device";
 
-impl Standing {
+impl AccessState {
     /// Encodes the access, the paused flag, the kind of credential, and the token digest if there is one.
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         out.extend([self.access as u8, u8::from(self.paused)]);
@@ -167,14 +167,14 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) -> Result<(), OnboardError> {
-        let (number, standing) = self.standing(device)?;
+        let (number, state) = self.access_state(device)?;
         let (credential, former) = (Credential::Token(token), self.former_tokens.get(&number).copied());
-        let kept = match standing.credential {
+        let kept = match state.credential {
             Credential::Token(old) if overlap => former.or(Some(old)).filter(|old| *old != token),
             _ => None,
         };
-        self.store_standing(number, Standing { credential, ..standing }, kept, batch);
-        if kept.is_none() && (standing.credential != credential || former.is_some()) {
+        self.store_access_state(number, AccessState { credential, ..state }, kept, batch);
+        if kept.is_none() && (state.credential != credential || former.is_some()) {
             self.disconnect(number, ErrorCode::NOT_AUTHENTICATED, "the device has a new token", out);
         }
         Ok(())
@@ -187,8 +187,13 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) -> Result<(), OnboardError> {
-        let (number, standing) = self.standing(device)?;
-        self.store_standing(number, Standing { credential: Credential::Revoked, ..standing }, None, batch);
+        let (number, state) = self.access_state(device)?;
+        self.store_access_state(
+            number,
+            AccessState { credential: Credential::Revoked, ..state },
+            None,
+            batch,
+        );
         self.disconnect(number, ErrorCode::NOT_AUTHENTICATED, "the credentials were revoked", out);
         Ok(())
     }
@@ -201,9 +206,9 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) -> Result<(), OnboardError> {
-        let (number, standing) = self.standing(device)?;
+        let (number, state) = self.access_state(device)?;
         let former = self.former_tokens.get(&number).copied();
-        self.store_standing(number, Standing { access, ..standing }, former, batch);
+        self.store_access_state(number, AccessState { access, ..state }, former, batch);
         if !access.may_connect() {
             self.disconnect(number, ErrorCode::DISABLED, "an operator has disabled the device", out);
         }
@@ -219,78 +224,78 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) -> Result<(), OnboardError> {
-        let (number, standing) = self.standing(device)?;
+        let (number, state) = self.access_state(device)?;
         let former = self.former_tokens.get(&number).copied();
-        self.store_standing(number, Standing { paused, ..standing }, former, batch);
-        if !self.serve_waiting(number, now, batch, out) {
+        self.store_access_state(number, AccessState { paused, ..state }, former, batch);
+        if !self.serve_waiting_get(number, now, batch, out) {
             self.wake(number, out);
         }
         Ok(())
     }
 
     /// Encodes a device's access state and previous token for a move.
-    pub fn export_standing(&self, number: u32) -> Vec<u8> {
+    pub fn export_access_state(&self, number: u32) -> Vec<u8> {
         let mut out = Vec::new();
-        self.devices.get(number).map(Device::standing).unwrap_or_default().write(&mut out);
+        self.devices.get(number).map(Device::access_state).unwrap_or_default().write(&mut out);
         out.extend(self.former_tokens.get(&number).iter().flat_map(|former| former.0));
         out
     }
 
-    /// Imports the output of [`Area::export_standing`] as part of `commit`.
-    pub fn import_standing(
+    /// Imports the output of [`Area::export_access_state`] as part of `commit`.
+    pub fn import_access_state(
         &mut self,
         number: u32,
         bytes: &[u8],
         commit: &mut Commit,
     ) -> Result<(), DecodeError> {
         let mut cursor = Cursor::new(bytes);
-        let mut standing = Standing::read(&mut cursor)?;
-        let former = (cursor.left() > 0).then(|| cursor.array(WHAT).map(TokenDigest)).transpose()?;
+        let mut state = AccessState::read(&mut cursor)?;
+        let former = (cursor.remaining() > 0).then(|| cursor.array(WHAT).map(TokenDigest)).transpose()?;
         cursor.finish(WHAT)?;
-        if standing.credential == Credential::None
+        if state.credential == Credential::None
             && let Some(device) = self.devices.get(number)
         {
             // Keep a local token or revocation, so that a move does not open the name to unauthenticated
             // logins.
-            standing.credential = device.standing().credential;
+            state.credential = device.access_state().credential;
         }
-        self.change_standing(number, standing, former, commit);
+        self.update_access_state(number, state, former, commit);
         Ok(())
     }
 
     /// Returns the number and access state of a device that this gateway serves.
-    pub fn standing(&self, device: &DeviceName) -> Result<(u32, Standing), OnboardError> {
-        let number = self.own_number(device)?;
+    pub fn access_state(&self, device: &DeviceName) -> Result<(u32, AccessState), OnboardError> {
+        let number = self.served_number(device)?;
         let found = self.devices.get(number).ok_or(OnboardError::Unknown { device: *device })?;
-        Ok((number, found.standing()))
+        Ok((number, found.access_state()))
     }
 
-    pub(super) fn store_standing(
+    pub(super) fn store_access_state(
         &mut self,
         number: u32,
-        standing: Standing,
+        state: AccessState,
         former: Option<TokenDigest>,
         batch: &mut Batch,
     ) {
         let mut commit = Commit::default();
-        self.change_standing(number, standing, former, &mut commit);
+        self.update_access_state(number, state, former, &mut commit);
         if let Some(device) = self.devices.get_mut(number) {
-            device.commit(commit, batch, &mut self.newest);
+            device.commit(commit, batch, &mut self.last_change);
         }
     }
 
-    fn change_standing(
+    fn update_access_state(
         &mut self,
         number: u32,
-        standing: Standing,
+        state: AccessState,
         former: Option<TokenDigest>,
         commit: &mut Commit,
     ) {
         let Some(device) = self.devices.get_mut(number) else { return };
-        self.standings_changed = None;
-        device.set_standing(standing);
-        device.set_record(commit);
-        self.retiring.set(number, standing.access.is_retiring());
+        self.last_access_change = None;
+        device.set_access_state(state);
+        device.save_record(commit);
+        self.retiring.set(number, state.access.is_retiring());
         if let Some(former) = former {
             self.former_tokens.insert(number, former);
             commit.set(keys::former_token(number), former.0.to_vec());
@@ -301,11 +306,11 @@ impl Area {
 
     /// Closes the device's connections, including authenticated ones that are still waiting for WELCOME.
     pub(super) fn disconnect(&mut self, number: u32, why: ErrorCode, text: &str, out: &mut Vec<AreaEffect>) {
-        let mut conns = self.cold.greeting(number);
+        let mut conns = self.offloaded.waiting_conns(number);
         conns.extend(self.devices.get(number).into_iter().flat_map(Device::links).map(|link| link.conn));
         for conn in conns {
             let frame = Frame::error(why, 0, text);
-            out.push(AreaEffect::Frame { conn, needs: Some(self.newest), request: RequestId(0), frame });
+            out.push(AreaEffect::Frame { conn, needs: Some(self.last_change), request: RequestId(0), frame });
             out.push(AreaEffect::Close { conn, why });
             self.closed(conn);
         }

@@ -103,7 +103,7 @@ impl Classes {
     }
 
     /// Returns the index in [`Self::named`] of the class with this address.
-    pub fn addressed(&self, address: &DeviceName) -> Option<usize> {
+    pub fn index_of_address(&self, address: &DeviceName) -> Option<usize> {
         let name = address.trimmed().strip_prefix(b"/")?;
         self.named.iter().position(|class| class.name.as_bytes() == name)
     }
@@ -120,7 +120,7 @@ mod tests {
     use super::matches;
 
     #[test]
-    fn patterns() {
+    fn matches_wildcard_patterns() {
         let check = |pattern: &str, name: &str| matches(pattern.as_bytes(), name.as_bytes());
         assert!(check("DEV*", "DEV00042"));
         assert!(check("DEV*", "DEV"));

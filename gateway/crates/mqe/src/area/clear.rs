@@ -11,7 +11,7 @@ use bytes::BufMut;
 use store::{Batch, Commit, Id};
 
 use super::counters::Counter;
-use super::history::Happened;
+use super::history::TraceEventKind;
 use super::queue::{Entry, SubQueue};
 use super::{Area, OnboardError, keys};
 use crate::DeviceName;
@@ -38,7 +38,7 @@ pub(super) struct Clearing {
     upto: Option<Id>,
     except: BTreeSet<Id>,
     /// The messages that remain to be deleted. Each purge command adds one queue.
-    rest: Vec<SubQueue>,
+    remaining: Vec<SubQueue>,
     bytes: u64,
 }
 
@@ -51,22 +51,22 @@ impl Clearing {
     /// Adds a recovered message to the purge.
     pub(super) fn insert(&mut self, entry: Entry) {
         self.bytes += u64::from(entry.length());
-        if self.rest.is_empty() {
-            self.rest.push(SubQueue::default());
+        if self.remaining.is_empty() {
+            self.remaining.push(SubQueue::default());
         }
-        self.rest[0].insert(entry);
+        self.remaining[0].insert(entry);
     }
 
     pub(super) fn len(&self) -> usize {
-        self.rest.iter().map(SubQueue::len).sum()
+        self.remaining.iter().map(SubQueue::len).sum()
     }
 
-    pub(super) fn rest(&self) -> &[SubQueue] {
-        &self.rest
+    pub(super) fn remaining(&self) -> &[SubQueue] {
+        &self.remaining
     }
 
-    pub(super) fn rest_mut(&mut self) -> &mut [SubQueue] {
-        &mut self.rest
+    pub(super) fn remaining_mut(&mut self) -> &mut [SubQueue] {
+        &mut self.remaining
     }
 
     /// Adds a reloaded message whose size is already included in `bytes`.
@@ -77,18 +77,18 @@ impl Clearing {
 
     /// Removes a message that is being completed for another reason.
     pub(super) fn remove(&mut self, id: Id) -> Option<Entry> {
-        let entry = self.rest.iter_mut().find_map(|rest| rest.remove(id))?;
+        let entry = self.remaining.iter_mut().find_map(|rest| rest.remove(id))?;
         self.bytes -= u64::from(entry.length());
         Some(entry)
     }
 
     fn pop(&mut self) -> Option<Entry> {
-        while let Some(rest) = self.rest.last_mut() {
+        while let Some(rest) = self.remaining.last_mut() {
             if let Some(entry) = rest.pop_first() {
                 self.bytes -= u64::from(entry.length());
                 return Some(entry);
             }
-            self.rest.pop();
+            self.remaining.pop();
         }
         None
     }
@@ -106,7 +106,7 @@ impl Clearing {
         const WHAT: &str = "purge";
         let mut cursor = Cursor::new(bytes);
         let mut clearing = Self { upto: Some(Id::from_u64(cursor.u64(WHAT)?)), ..Self::default() };
-        while cursor.left() > 0 {
+        while cursor.remaining() > 0 {
             clearing.except.insert(Id::from_u64(cursor.u64(WHAT)?));
         }
         Ok(clearing)
@@ -117,25 +117,27 @@ impl Area {
     /// Starts a purge of a device's waiting messages, which [`Area::handle_timeout`] carries out in steps.
     /// Messages that are in doubt or not yet committed are kept.
     pub fn clear(&mut self, device: &DeviceName, batch: &mut Batch) -> Result<Cleared, OnboardError> {
-        let (cleared, number) = (self.may_clear(device)?, self.settled_number(device)?);
+        let (cleared, number) = (self.may_clear(device)?, self.deletable_number(device)?);
         let except = self.kept_by_purge(number).map(|entry| entry.id).collect();
         let Some(found) = self.devices.get_mut(number) else { return Ok(cleared) };
-        let Some(last) = found.queue.last_id().max(self.cold.last_id(number)) else { return Ok(cleared) };
+        let Some(last) = found.queue.last_id().max(self.offloaded.last_id(number)) else {
+            return Ok(cleared);
+        };
         let before = found.queue.bytes();
         let queue = std::mem::take(&mut found.queue);
         found.bytes -= cleared.bytes;
-        self.index.left(found, before);
-        let clearing = found.live().clearing.get_or_insert_default();
+        self.index.on_dequeue(found, before);
+        let clearing = found.active().clearing.get_or_insert_default();
         // Messages left by an earlier purge are older and not among the exceptions, so they stay covered.
         (clearing.upto, clearing.except) = (clearing.upto.max(Some(last)), except);
-        clearing.rest.push(queue);
+        clearing.remaining.push(queue);
         clearing.bytes += cleared.bytes;
         let mut commit = Commit::default();
         commit.set(keys::clearing(number), clearing.to_bytes());
-        found.commit(commit, batch, &mut self.newest);
+        found.commit(commit, batch, &mut self.last_change);
         self.clearing.insert(number);
         // Offloaded entries are loaded first, and purged afterwards.
-        self.cold.clear(number);
+        self.offloaded.clear(number);
         self.set_timer(number);
         Ok(cleared)
     }
@@ -143,10 +145,10 @@ impl Area {
     /// Returns what [`Area::clear`] would do.
     #[doc(hidden)]
     pub fn may_clear(&self, device: &DeviceName) -> Result<Cleared, OnboardError> {
-        let number = self.settled_number(device)?;
+        let number = self.deletable_number(device)?;
         let found = self.devices.get(number).ok_or(OnboardError::Unknown { device: *device })?;
         let kept_bytes: u64 = self.kept_by_purge(number).map(|entry| u64::from(entry.length())).sum();
-        let messages = found.queue.len() + self.cold.waiting(number);
+        let messages = found.queue.len() + self.offloaded.waiting(number);
         let bytes = if messages == 0 { 0 } else { found.bytes - kept_bytes };
         Ok(Cleared { messages, bytes, kept: found.messages() - found.queue.len() })
     }
@@ -155,8 +157,8 @@ impl Area {
     fn kept_by_purge(&self, number: u32) -> impl Iterator<Item = &Entry> {
         let written = self.units.values().flat_map(|unit| &unit.stored);
         let written = written.filter(move |written| written.number == number).map(|written| &written.entry);
-        let live = self.devices.get(number).and_then(|device| device.live.as_deref());
-        written.chain(live.into_iter().flat_map(|live| live.doubt.values()).map(|doubt| &doubt.entry))
+        let live = self.devices.get(number).and_then(|device| device.active.as_deref());
+        written.chain(live.into_iter().flat_map(|live| live.in_doubt.values()).map(|doubt| &doubt.entry))
     }
 
     /// Purges one waiting message whose entry is in memory. Returns whether it was found.
@@ -166,19 +168,19 @@ impl Area {
         id: Id,
         batch: &mut Batch,
     ) -> Result<bool, OnboardError> {
-        let number = self.settled_number(device)?;
+        let number = self.deletable_number(device)?;
         let Some(found) = self.devices.get_mut(number) else { return Ok(false) };
         let Some(entry) = found.take(id, &mut self.index) else { return Ok(false) };
         let mut commit = Commit::default();
         self.bytes -= u64::from(entry.length());
-        self.history.ended(found.end(&entry, Counter::Purged, &mut commit));
-        found.commit(commit, batch, &mut self.newest);
-        self.rest(number);
+        self.history.record_completion(found.delete_message(&entry, Counter::Purged, &mut commit));
+        found.commit(commit, batch, &mut self.last_change);
+        self.shrink_if_idle(number);
         Ok(true)
     }
 
     /// Performs the next step of the purges in progress.
-    pub(super) fn clear_some(&mut self, batch: &mut Batch) {
+    pub(super) fn continue_purges(&mut self, batch: &mut Batch) {
         let mut left = STEP_MAX;
         while let Some(number) = self.clearing.first().copied()
             && left > 0
@@ -188,33 +190,33 @@ impl Area {
                 continue;
             };
             let mut commit = Commit::default();
-            let mut ended = 0;
-            let mut over = true;
-            if let Some(clearing) = &mut device.live().clearing {
-                while ended < left
+            let mut deleted = 0;
+            let mut is_done = true;
+            if let Some(clearing) = &mut device.active().clearing {
+                while deleted < left
                     && let Some(entry) = clearing.pop()
                 {
-                    commit.kill(entry.id, entry.place);
-                    self.history.note(number, entry.id, Happened::Ended(Counter::Purged, None));
+                    commit.delete(entry.id, entry.location);
+                    self.history.record(number, entry.id, TraceEventKind::Ended(Counter::Purged, None));
                     self.bytes -= u64::from(entry.length());
-                    ended += 1;
+                    deleted += 1;
                 }
-                over = clearing.len() == 0;
+                is_done = clearing.len() == 0;
             }
-            left -= ended;
-            if ended > 0 {
-                device.count(Counter::Purged, ended as u64);
+            left -= deleted;
+            if deleted > 0 {
+                device.count(Counter::Purged, deleted as u64);
             }
-            if over && self.cold.is_away(number) {
+            if is_done && self.offloaded.contains(number) {
                 // The purge continues once the offloaded entries are loaded.
                 self.clearing.remove(&number);
-            } else if over {
+            } else if is_done {
                 commit.remove(keys::clearing(number));
-                device.live().clearing = None;
+                device.active().clearing = None;
                 self.clearing.remove(&number);
             }
-            device.commit(commit, batch, &mut self.newest);
-            self.rest(number);
+            device.commit(commit, batch, &mut self.last_change);
+            self.shrink_if_idle(number);
         }
     }
 }

@@ -82,7 +82,7 @@ counters! {
 const COUNT: usize = Counter::ALL.len();
 
 /// The counters for a message's final outcome. Each message is counted in exactly one of them.
-const ENDS: &[Counter] = &[
+const OUTCOMES: &[Counter] = &[
     Counter::Displaced,
     Counter::Delivered,
     Counter::Expired,
@@ -106,8 +106,8 @@ impl Counters {
     }
 
     /// Derives the accepted count from the number of live messages and the final outcomes.
-    pub(super) fn with_live(mut self, live: u64) -> Self {
-        let ended: u64 = ENDS.iter().map(|counter| self.get(*counter)).sum();
+    pub(super) fn with_accepted(mut self, live: u64) -> Self {
+        let ended: u64 = OUTCOMES.iter().map(|counter| self.get(*counter)).sum();
         self.0[Counter::Accepted as usize] = live + ended;
         self
     }
@@ -124,18 +124,18 @@ pub(super) struct Counts {
     delivered: u32,
     put_taken: u32,
     /// The other nonzero counters, and any overflow of `delivered` and `put_taken`.
-    rare: Option<Box<Rare>>,
+    sparse: Option<Box<SparseCounts>>,
 }
 
 #[derive(Debug, Clone, Default)]
-struct Rare(Box<[(Counter, u64)]>);
+struct SparseCounts(Box<[(Counter, u64)]>);
 
 impl Counts {
     pub(super) fn get(&self) -> Counters {
         let mut counters = Counters::default();
         counters.0[Counter::Delivered as usize] = u64::from(self.delivered);
         counters.0[Counter::PutTaken as usize] = u64::from(self.put_taken);
-        for (counter, count) in self.rare.iter().flat_map(|rare| &rare.0) {
+        for (counter, count) in self.sparse.iter().flat_map(|rare| &rare.0) {
             counters.0[*counter as usize] += count;
         }
         counters
@@ -151,7 +151,7 @@ impl Counts {
         match (small, sum) {
             (Some(small), Some(sum)) => *small = sum,
             _ => {
-                let Rare(rare) = &mut **self.rare.get_or_insert_default();
+                let SparseCounts(rare) = &mut **self.sparse.get_or_insert_default();
                 match rare.iter_mut().find(|(other, _)| *other == counter) {
                     Some((_, sum)) => *sum += count,
                     None => *rare = [&rare[..], &[(counter, count)]].concat().into(),
@@ -186,7 +186,7 @@ impl Counts {
         let mut counts = Self::default();
         let mut cursor = Cursor::new(bytes);
         for counter in Counter::ALL {
-            if cursor.left() == 0 {
+            if cursor.remaining() == 0 {
                 break;
             }
             let mut value = 0;
@@ -208,18 +208,18 @@ impl Counts {
 
 /// The accumulated counters of devices whose records were deleted, so that every outcome stays counted.
 #[derive(Debug, Default)]
-pub(super) struct Forgotten {
+pub(super) struct OrphanCounters {
     pub(super) counts: Counts,
     /// The number of times that counts were transferred here from a device, or from an unknown name to its
     /// newly enrolled device.
     pub(super) moves: u64,
 }
 
-impl Forgotten {
+impl OrphanCounters {
     /// Takes over the counts of a device that `commit` deletes.
     pub(super) fn add(&mut self, counts: &Counts, commit: &mut Commit) {
         self.counts.add_all(counts);
-        commit.set(keys::FORGOTTEN, self.counts.to_bytes());
+        commit.set(keys::ORPHAN_COUNTERS, self.counts.to_bytes());
         self.moves += 1;
     }
 }
@@ -229,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_are_exact_whatever_their_size() {
+    fn large_counts_stay_exact() {
         assert_eq!(size_of::<Counts>(), 16);
         let mut counts = Counts::default();
         let mut expected = Counters::default();
@@ -249,21 +249,21 @@ mod tests {
             assert_eq!(Counts::from_bytes(&counts.to_bytes()).map(|counts| counts.get()), Some(expected));
         }
         let ended = 7 + far + u64::from(u32::MAX) * 8 + 300;
-        assert_eq!(counts.get().with_live(5).get(Counter::Accepted), ended + 5);
+        assert_eq!(counts.get().with_accepted(5).get(Counter::Accepted), ended + 5);
     }
 
     #[test]
-    fn usual_ones_need_no_block() {
+    fn common_counters_do_not_allocate() {
         let mut counts = Counts::default();
         counts.add(Counter::Delivered, 1_000_000);
         counts.add(Counter::PutTaken, 1_000_000);
-        assert!(counts.rare.is_none());
+        assert!(counts.sparse.is_none());
         let again = Counts::from_bytes(&counts.to_bytes()).unwrap();
-        assert!(again.rare.is_none());
+        assert!(again.sparse.is_none());
     }
 
     #[test]
-    fn what_was_taken_in_is_not_read() {
+    fn stored_accepted_count_is_ignored() {
         let mut old = vec![0x85, 0x01];
         old.extend([2; 10]);
         let counts = Counts::from_bytes(&old).unwrap().get();

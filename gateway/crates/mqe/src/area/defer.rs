@@ -23,25 +23,25 @@ const STEP_MAX: usize = 1_000;
 #[derive(Debug, Default)]
 pub(super) struct Delays {
     all: BTreeSet<(u32, Id)>,
-    ends: BTreeSet<(Instant, u32, Id)>,
+    deadlines: BTreeSet<(Instant, u32, Id)>,
 }
 
 impl Delays {
-    pub(super) fn holds(&self, number: u32, id: Id) -> bool {
+    pub(super) fn contains(&self, number: u32, id: Id) -> bool {
         self.all.contains(&(number, id))
     }
 
     /// Returns the number of the device's messages that a GET can retrieve now.
-    pub(super) fn ready(&self, device: &Device) -> usize {
-        let delayed = self.of(device.number).filter(|id| device.queue.find(*id).is_some()).count();
-        device.offered().saturating_sub(delayed)
+    pub(super) fn ready_count(&self, device: &Device) -> usize {
+        let delayed = self.ids_for(device.number).filter(|id| device.queue.find(*id).is_some()).count();
+        device.available_count().saturating_sub(delayed)
     }
 
-    pub(super) fn next_end(&self) -> Option<Instant> {
-        self.ends.first().map(|(at, ..)| *at)
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        self.deadlines.first().map(|(at, ..)| *at)
     }
 
-    fn of(&self, number: u32) -> impl Iterator<Item = Id> {
+    fn ids_for(&self, number: u32) -> impl Iterator<Item = Id> {
         self.all.range((number, Id::from_u64(0))..=(number, Id::from_u64(u64::MAX))).map(|(_, id)| *id)
     }
 }
@@ -57,8 +57,8 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) {
-        self.latest = now.instant;
-        let Some(number) = self.resumed_session(conn, request, out) else { return };
+        self.now = now.instant;
+        let Some(number) = self.require_resumed(conn, request, out) else { return };
         self.delay(number, uid, delay_ms);
         self.release(now, conn, request, uid, batch, out);
     }
@@ -66,35 +66,35 @@ impl Area {
     /// Sets the current time before a call that does not take it. Delays in a RESUME are measured from this
     /// time.
     pub fn set_time(&mut self, now: Now) {
-        self.latest = now.instant;
+        self.now = now.instant;
     }
 
     /// Starts the delay of an in-doubt message that is about to be requeued.
     pub(super) fn delay(&mut self, number: u32, uid: Uid, delay_ms: u32) {
-        let live = self.devices.get(number).and_then(|device| device.live.as_deref());
+        let live = self.devices.get(number).and_then(|device| device.active.as_deref());
         let is_in_doubt =
-            uid == self.uid(uid.id) && live.is_some_and(|live| live.doubt.contains_key(&uid.id));
+            uid == self.uid(uid.id) && live.is_some_and(|live| live.in_doubt.contains_key(&uid.id));
         if is_in_doubt
-            && self.delays.of(number).count() < DELAYS_MAX
+            && self.delays.ids_for(number).count() < DELAYS_MAX
             && self.delays.all.insert((number, uid.id))
         {
             let delay = Duration::from_millis(delay_ms.into()).min(DELAY_MAX);
-            self.delays.ends.insert((self.latest + delay, number, uid.id));
+            self.delays.deadlines.insert((self.now + delay, number, uid.id));
         }
     }
 
-    pub(super) fn end_delays(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<AreaEffect>) {
+    pub(super) fn expire_delays(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<AreaEffect>) {
         let mut devices = BTreeSet::new();
         for _ in 0..STEP_MAX {
-            if self.delays.next_end().is_none_or(|at| at > now.instant) {
+            if self.delays.next_deadline().is_none_or(|at| at > now.instant) {
                 break;
             }
-            let Some((_, number, id)) = self.delays.ends.pop_first() else { break };
+            let Some((_, number, id)) = self.delays.deadlines.pop_first() else { break };
             self.delays.all.remove(&(number, id));
             devices.insert(number);
         }
         for number in devices {
-            if !self.serve_waiting(number, now, batch, out) {
+            if !self.serve_waiting_get(number, now, batch, out) {
                 self.wake(number, out);
             }
         }

@@ -7,10 +7,10 @@ use store::{Batch, Commit};
 
 use super::counters::Counter;
 use super::device::{InDoubt, Link, WaitingGet};
+use super::history::TraceEventKind;
 use super::poison::is_suspect;
-use super::history::Happened;
 use super::queue::Entry;
-use super::settle::uid_of;
+use super::settle::uid_for;
 use super::{Area, AreaEffect, keys};
 use crate::frame::{Frame, MessageHead};
 use crate::{ConnId, Now, RequestId, Uid};
@@ -28,8 +28,8 @@ pub(super) struct Window {
 
 /// The result of serving a GET.
 #[derive(Debug, Clone, Copy, Default)]
-struct Given {
-    given: u32,
+struct GetResult {
+    sent: u32,
     /// Whether the search stopped at [`EXPIRED_MAX`], so that deliverable messages may remain and the device
     /// should ask again.
     more: bool,
@@ -49,13 +49,13 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) {
-        self.latest = now.instant;
-        let Some(number) = self.resumed_session(conn, request, out) else { return };
+        self.now = now.instant;
+        let Some(number) = self.require_resumed(conn, request, out) else { return };
         let wait = Duration::from_millis(wait_ms.min(self.settings.limits.wait_ms_max).into());
-        self.ask_for_window(number, now, Window { request, messages, bytes }, wait, batch, out);
+        self.request_window(number, now, Window { request, messages, bytes }, wait, batch, out);
     }
 
-    pub(super) fn ask_for_window(
+    pub(super) fn request_window(
         &mut self,
         number: u32,
         now: Now,
@@ -65,14 +65,14 @@ impl Area {
         out: &mut Vec<AreaEffect>,
     ) {
         // Only one GET waits at a time, so complete the previous one.
-        self.end_wait(number, out);
+        self.finish_waiting_get(number, out);
         let limits = &self.settings.limits;
         let messages = messages.clamp(1, limits.window_messages_max);
         let bytes = bytes.min(limits.window_bytes_max);
-        let Given { given, more } =
-            self.hand_out(number, now, Window { request, messages, bytes }, batch, out);
-        if given > 0 || more || wait.is_zero() {
-            self.push_end(number, request, given, out);
+        let GetResult { sent, more } =
+            self.deliver_window(number, now, Window { request, messages, bytes }, batch, out);
+        if sent > 0 || more || wait.is_zero() {
+            self.push_end(number, request, sent, out);
         } else if let Some(link) = self.devices.get_mut(number).and_then(|device| device.link_mut()) {
             link.get = Some(WaitingGet { request, messages, bytes, until: now.instant + wait });
         }
@@ -81,7 +81,7 @@ impl Area {
 
     /// Delivers the available messages to a waiting GET. Returns whether a GET was waiting and has been
     /// completed.
-    pub(super) fn serve_waiting(
+    pub(super) fn serve_waiting_get(
         &mut self,
         number: u32,
         now: Now,
@@ -94,57 +94,64 @@ impl Area {
             return false;
         };
         let window = Window { request, messages, bytes };
-        let Given { given, more } = self.hand_out(number, now, window, batch, out);
-        if given == 0 && !more {
+        let GetResult { sent, more } = self.deliver_window(number, now, window, batch, out);
+        if sent == 0 && !more {
             return false;
         }
         if let Some(link) = self.devices.get_mut(number).and_then(|device| device.link_mut()) {
             link.get = None;
         }
-        self.push_end(number, request, given, out);
+        self.push_end(number, request, sent, out);
         self.set_timer(number);
         true
     }
 
     /// Completes a waiting GET with no messages.
-    pub(super) fn end_wait(&mut self, number: u32, out: &mut Vec<AreaEffect>) {
+    pub(super) fn finish_waiting_get(&mut self, number: u32, out: &mut Vec<AreaEffect>) {
         let link = self.devices.get_mut(number).and_then(|device| device.link_mut());
         if let Some(get) = link.and_then(|link| link.get.take()) {
             self.push_end(number, get.request, 0, out);
         }
     }
 
-    fn hand_out(
+    fn deliver_window(
         &mut self,
         number: u32,
         now: Now,
         window: Window,
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
-    ) -> Given {
-        let device = self.devices.get(number).filter(|device| !device.standing().paused);
-        let Some(link) = device.and_then(|device| device.link()) else { return Given::default() };
+    ) -> GetResult {
+        let device = self.devices.get(number).filter(|device| !device.access_state().paused);
+        let Some(link) = device.and_then(|device| device.link()) else { return GetResult::default() };
         let (conn, is_hosted) = (link.conn, link.protocol.is_some());
-        let repeated = if is_hosted { self.repeat_slots(number, now, out) } else { 0 };
-        let room = self.room_in_doubt(number);
-        let Some(device) = self.devices.get_mut(number) else { return Given::default() };
+        let repeated = if is_hosted { self.resend_slots(number, now, out) } else { 0 };
+        let capacity = self.in_doubt_capacity(number);
+        let Some(device) = self.devices.get_mut(number) else { return GetResult::default() };
         let age_max = self.settings.classes.policy(&device.name).in_doubt_age_max;
-        let messages = window.messages.min(room);
+        let messages = window.messages.min(capacity);
         let waiting_bytes = device.queue.bytes();
         let mut commit = Commit::default();
         let mut given: Vec<Entry> = Vec::new();
         let (mut bytes, mut expired, mut raised) = (0u64, 0, false);
         while (given.len() as u32) < messages && expired < EXPIRED_MAX {
-            let Some(next) = device.queue.next(self.moves.ahead(number), |id| self.delays.holds(number, id))
+            let Some(next) =
+                device.queue.next(self.moves.transferred_ids(number), |id| self.delays.contains(number, id))
             else {
                 break;
             };
             if next.is_expired(now.wall_ms) {
                 let Some(entry) = device.queue.remove(next.id) else { break };
                 self.bytes -= u64::from(entry.length());
-                let debts = &mut self.debts;
-                let end = device.end_reported(&entry, Counter::Expired, now.instant, debts, &mut commit);
-                self.history.ended(end);
+                let pending_reports = &mut self.pending_reports;
+                let end = device.complete_message(
+                    &entry,
+                    Counter::Expired,
+                    now.instant,
+                    pending_reports,
+                    &mut commit,
+                );
+                self.history.record_completion(end);
                 expired += 1;
                 continue;
             }
@@ -153,32 +160,32 @@ impl Area {
                 break;
             }
             let Some(mut entry) = device.queue.remove(next.id) else { break };
-            entry.delivered();
+            entry.count_delivery();
             given.push(entry);
-            self.history.note(number, entry.id, Happened::HandedOut);
-            let live = device.live();
-            raised |= live.mark.raise(entry.priority, entry.id);
+            self.history.record(number, entry.id, TraceEventKind::HandedOut);
+            let active = device.active();
+            raised |= active.mark.raise(entry.priority, entry.id);
             // Update the time even if the mark already covers the message, because after a restart the
             // in-doubt age is measured from it.
-            raised |= live.mark.when_ms != now.wall_ms;
+            raised |= active.mark.when_ms != now.wall_ms;
             // MQTT allows a repeat only on a new connection.
             let sent = (!is_hosted).then_some(now.instant);
             let time_left =
                 self.attempts.get_mut(&(number, entry.id)).and_then(|attempts| attempts.time_left.take());
-            let overdue = age_max.map(|limit| now.instant + time_left.unwrap_or(limit));
-            live.doubt.insert(entry.id, InDoubt { entry, sent, overdue, rejected: None });
+            let deadline = age_max.map(|limit| now.instant + time_left.unwrap_or(limit));
+            active.in_doubt.insert(entry.id, InDoubt { entry, sent, deadline, rejected: None });
             if let Some(link) =
-                live.link.as_mut().filter(|_| is_suspect(&self.attempts, number, &entry, is_hosted))
+                active.link.as_mut().filter(|_| is_suspect(&self.attempts, number, &entry, is_hosted))
             {
                 link.suspect = Some(entry.id);
                 break;
             }
         }
-        self.index.left(device, waiting_bytes);
+        self.index.on_dequeue(device, waiting_bytes);
         if raised {
-            let live = device.live();
-            live.mark.when_ms = now.wall_ms;
-            commit.set(keys::mark(number), keys::mark_value(&live.mark));
+            let active = device.active();
+            active.mark.when_ms = now.wall_ms;
+            commit.set(keys::mark(number), keys::encode_mark(&active.mark));
         }
         let mut requests = vec![window.request; given.len()];
         if let Some(session) =
@@ -187,24 +194,26 @@ impl Area {
             requests = given.iter().map(|entry| session.add_slot(entry.id)).collect();
             session.save(number, &mut commit);
         }
-        device.commit(commit, batch, &mut self.newest);
-        let needs = device.newest();
+        device.commit(commit, batch, &mut self.last_change);
+        let needs = device.last_change();
         for (entry, request) in given.iter().zip(requests) {
             let head = message_head(self.uid(entry.id), entry, now);
-            let (id, place, bytes) = (entry.id, entry.place, entry.length());
+            let (id, place, bytes) = (entry.id, entry.location, entry.length());
             out.push(AreaEffect::Message { conn, needs, request, head, id, place, bytes });
         }
-        Given { given: repeated + given.len() as u32, more: expired == EXPIRED_MAX }
+        GetResult { sent: repeated + given.len() as u32, more: expired == EXPIRED_MAX }
     }
 
     /// Returns how many more messages the device's connection may have in doubt.
-    pub(super) fn room_in_doubt(&self, number: u32) -> u32 {
+    pub(super) fn in_doubt_capacity(&self, number: u32) -> u32 {
         let Some(device) = self.devices.get(number) else { return 0 };
-        let room = self.settings.in_doubt_max.saturating_sub(device.in_doubt() as u32);
+        let capacity = self.settings.in_doubt_max.saturating_sub(device.in_doubt() as u32);
         match device.link() {
             Some(link) if link.suspect.is_some_and(|id| device.is_unsettled(id)) => 0,
-            Some(Link { protocol: Some(protocol), .. }) => room.min(self.hosted_room(device, *protocol)),
-            _ => room,
+            Some(Link { protocol: Some(protocol), .. }) => {
+                capacity.min(self.hosted_capacity(device, *protocol))
+            }
+            _ => capacity,
         }
     }
 
@@ -213,18 +222,18 @@ impl Area {
     /// instead.
     pub(super) fn resend(&mut self, number: u32, now: Now, out: &mut Vec<AreaEffect>) {
         let Some(device) = self.devices.get_mut(number) else { return };
-        let (name, needs) = (device.name, device.newest());
+        let (name, needs) = (device.name, device.last_change());
         let conn = device.link().filter(|link| link.resumed).map(|link| link.conn);
         let limits = self.settings.limits;
         let (mut messages, mut bytes) = (0, 0u64);
-        let mut again = Vec::new();
-        for doubt in device.live().doubt.values_mut() {
+        let mut resends = Vec::new();
+        for doubt in device.active().in_doubt.values_mut() {
             if doubt.sent.is_none_or(|sent| sent + self.settings.resend_after > now.instant) {
                 continue;
             }
             if let Some(reason) = doubt.rejected {
                 doubt.sent = Some(now.instant);
-                let (uid, place) = (uid_of(&self.identities, doubt.entry.id), doubt.entry.place);
+                let (uid, place) = (uid_for(&self.identities, doubt.entry.id), doubt.entry.location);
                 out.push(AreaEffect::DeadLetter { device: name, uid, place, reason });
                 continue;
             }
@@ -239,21 +248,21 @@ impl Area {
             }
             messages += 1;
             doubt.sent = Some(now.instant);
-            doubt.entry.delivered();
-            again.push(doubt.entry);
-            self.history.note(number, doubt.entry.id, Happened::HandedOut);
+            doubt.entry.count_delivery();
+            resends.push(doubt.entry);
+            self.history.record(number, doubt.entry.id, TraceEventKind::HandedOut);
         }
         let Some(conn) = conn else { return };
-        if let Some(link) = device.link_mut().filter(|_| !again.is_empty()) {
+        if let Some(link) = device.link_mut().filter(|_| !resends.is_empty()) {
             // The connection stayed open despite the suspected message, so stop withholding the messages
             // after it.
             link.suspect = None;
         }
         // Resend in the original delivery order.
-        again.sort_by_key(|entry| (std::cmp::Reverse(entry.priority), entry.id));
-        for entry in &again {
+        resends.sort_by_key(|entry| (std::cmp::Reverse(entry.priority), entry.id));
+        for entry in &resends {
             let head = message_head(self.uid(entry.id), entry, now);
-            let (id, place, bytes) = (entry.id, entry.place, entry.length());
+            let (id, place, bytes) = (entry.id, entry.location, entry.length());
             out.push(AreaEffect::Message { conn, needs, request: RequestId(0), head, id, place, bytes });
         }
     }
@@ -261,10 +270,10 @@ impl Area {
     fn push_end(&self, number: u32, request: RequestId, given: u32, out: &mut Vec<AreaEffect>) {
         let Some(device) = self.devices.get(number) else { return };
         let Some(link) = device.link() else { return };
-        let waiting = u32::try_from(self.delays.ready(device)).unwrap_or(u32::MAX);
+        let waiting = u32::try_from(self.delays.ready_count(device)).unwrap_or(u32::MAX);
         let in_doubt = u32::try_from(device.in_doubt()).unwrap_or(u32::MAX);
         let frame = Frame::End { given, waiting, in_doubt };
-        out.push(AreaEffect::Frame { conn: link.conn, needs: Some(device.newest()), request, frame });
+        out.push(AreaEffect::Frame { conn: link.conn, needs: Some(device.last_change()), request, frame });
     }
 }
 

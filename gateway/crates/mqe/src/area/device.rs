@@ -7,16 +7,16 @@ use std::time::Instant;
 use mq_wire::Reason;
 use store::{Batch, Commit, Id, OwnerId, Position};
 
+use super::access::{Access, AccessState, Credential};
 use super::clear::Clearing;
 use super::counters::{Counter, Counters, Counts};
-use super::history::Ended;
+use super::history::Completion;
 use super::hosted::Protocol;
 use super::index::{Index, NEVER};
 use super::keys;
-use super::pending_reports::{Debts, Owed};
-use super::puts::PutMark;
+use super::pending_reports::{PendingReport, PendingReports};
+use super::puts::PutHistory;
 use super::queue::{Entry, SubQueue};
-use super::access::{Access, Credential, Standing};
 use crate::{ConnId, DeviceName, Incarnation, RequestId, Sequence, SessionId};
 
 /// The bit that is set in the owner id of a device, and clear in that of a queue.
@@ -38,11 +38,11 @@ pub(super) struct Device {
     pub(super) name: DeviceName,
     pub(super) number: u32,
     /// The highest incarnation ever issued.
-    pub(super) given: Incarnation,
+    pub(super) highest_incarnation: Incarnation,
     /// The incarnation that is currently active.
-    pub(super) in_force: Incarnation,
+    pub(super) active_incarnation: Incarnation,
     /// The number of messages in open units.
-    pub(super) unreal: u32,
+    pub(super) uncommitted: u32,
     /// The session of the last RESUME.
     pub(super) last_session: SessionId,
     /// The total size of the device's messages.
@@ -52,11 +52,11 @@ pub(super) struct Device {
     pub(super) access: Access,
     pub(super) queue: SubQueue,
     /// The put histories of the most recent incarnations, oldest first.
-    pub(super) puts: Box<[(Incarnation, PutMark)]>,
-    pub(super) live: Option<Box<Live>>,
+    pub(super) puts: Box<[(Incarnation, PutHistory)]>,
+    pub(super) active: Option<Box<ActiveState>>,
     /// The time at which the expiry sweep next visits the device, in seconds since the Unix epoch (see
     /// [`Index`]).
-    pub(super) due: u32,
+    pub(super) sweep_due_s: u32,
     pub(super) flags: Flags,
 }
 
@@ -70,7 +70,7 @@ impl Flags {
     /// An operator has allowed the next HELLO, regardless of its incarnation.
     pub(super) const RESET: Self = Self(2);
     /// The counters have changed since they were last stored.
-    pub(super) const COUNTED: Self = Self(4);
+    pub(super) const COUNTERS_DIRTY: Self = Self(4);
     /// The device was connected, or its entries were loaded, since the last eviction pass.
     pub(super) const RECENT: Self = Self(8);
     /// The record is a placeholder that holds the parked messages of an unknown device.
@@ -83,13 +83,13 @@ impl Flags {
     /// Derived from its role, and not stored.
     pub(super) const HELD: Self = Self(128);
 
-    pub(super) fn is(self, flag: Self) -> bool {
+    pub(super) fn contains(self, flag: Self) -> bool {
         self.0 & flag.0 != 0
     }
 
     /// Sets or clears a flag, and returns its previous value.
     pub(super) fn set(&mut self, flag: Self, on: bool) -> bool {
-        let was = self.is(flag);
+        let was = self.contains(flag);
         self.0 = if on { self.0 | flag.0 } else { self.0 & !flag.0 };
         was
     }
@@ -106,10 +106,10 @@ impl Flags {
 
 /// The state that only a connected or unsettled device needs.
 #[derive(Debug, Default)]
-pub(super) struct Live {
-    pub(super) doubt: BTreeMap<Id, InDoubt>,
-    pub(super) mark: Mark,
-    pub(super) tombs: BTreeSet<Id>,
+pub(super) struct ActiveState {
+    pub(super) in_doubt: BTreeMap<Id, InDoubt>,
+    pub(super) mark: DeliveryMark,
+    pub(super) tombstones: BTreeSet<Id>,
     /// The connection that messages are delivered to.
     pub(super) link: Option<Link>,
     /// A second connection, which can only put and settle. Exactly one of the two is HTTP.
@@ -118,7 +118,7 @@ pub(super) struct Live {
     pub(super) clearing: Option<Box<Clearing>>,
 }
 
-impl Live {
+impl ActiveState {
     /// Adds a connection, and returns the one that it replaces: HTTP replaces only HTTP.
     pub(super) fn attach(&mut self, link: Link) -> Option<Link> {
         let replaced = self.detach(|old| old.is_http() == link.is_http());
@@ -154,7 +154,7 @@ pub(super) struct InDoubt {
     /// When the message was last sent, or `None` if no resend timer is running, as after a restart.
     pub(super) sent: Option<Instant>,
     /// When the message reaches the in-doubt age limit and is forcibly removed.
-    pub(super) overdue: Option<Instant>,
+    pub(super) deadline: Option<Instant>,
     /// The reason, if the device has rejected the message and it is not on the dead-letter queue yet.
     pub(super) rejected: Option<Reason>,
 }
@@ -162,7 +162,7 @@ pub(super) struct InDoubt {
 /// The delivery mark: for each priority, the highest order key sent since the last RESUME, plus the time of
 /// the last delivery (exactly-once.md#gateway-to-device).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Mark {
+pub(super) struct DeliveryMark {
     pub(super) when_ms: u64,
     pub(super) orders: Vec<(u8, u64)>,
     /// Messages below the mark that were never sent, because their unit committed after a newer message was
@@ -170,7 +170,7 @@ pub(super) struct Mark {
     pub(super) except: BTreeSet<Id>,
 }
 
-impl Mark {
+impl DeliveryMark {
     pub(super) fn covers(&self, priority: u8, id: Id) -> bool {
         let below = self.orders.iter().any(|(p, order)| *p == priority && id.as_u64() <= *order);
         below && !self.except.contains(&id)
@@ -215,7 +215,7 @@ pub(super) struct Link {
     pub(super) put_waits: BTreeMap<Sequence, (RequestId, Instant)>,
     /// The journal position of the most recent change to the device. Responses such as "already gone" and
     /// "none" wait until it is durable (exactly-once.md#general-rules).
-    pub(super) newest: Position,
+    pub(super) last_change: Position,
 }
 
 impl Link {
@@ -238,9 +238,9 @@ impl Device {
         Self {
             name,
             number,
-            given: Incarnation(0),
-            in_force: Incarnation(0),
-            unreal: 0,
+            highest_incarnation: Incarnation(0),
+            active_incarnation: Incarnation(0),
+            uncommitted: 0,
             last_session: SessionId(0),
             bytes: 0,
             counts: Counts::default(),
@@ -248,85 +248,94 @@ impl Device {
             access: Access::Enabled,
             queue: SubQueue::default(),
             puts: Box::default(),
-            due: NEVER,
+            sweep_due_s: NEVER,
             flags: Flags::default(),
-            live: None,
+            active: None,
         }
     }
 
     /// Returns the active state, allocating it if necessary.
-    pub(super) fn live(&mut self) -> &mut Live {
-        self.live.get_or_insert_default()
+    pub(super) fn active(&mut self) -> &mut ActiveState {
+        self.active.get_or_insert_default()
     }
 
     pub(super) fn link(&self) -> Option<&Link> {
-        self.live.as_ref()?.link.as_ref()
+        self.active.as_ref()?.link.as_ref()
     }
 
     pub(super) fn link_mut(&mut self) -> Option<&mut Link> {
-        self.live.as_mut()?.link.as_mut()
+        self.active.as_mut()?.link.as_mut()
     }
 
     pub(super) fn links(&self) -> impl Iterator<Item = &Link> {
-        self.live.iter().flat_map(|live| live.link.iter().chain(live.second_link.as_deref()))
+        self.active.iter().flat_map(|active| active.link.iter().chain(active.second_link.as_deref()))
     }
 
     pub(super) fn links_mut(&mut self) -> impl Iterator<Item = &mut Link> {
-        self.live.iter_mut().flat_map(|live| live.link.iter_mut().chain(live.second_link.as_deref_mut()))
+        self.active
+            .iter_mut()
+            .flat_map(|active| active.link.iter_mut().chain(active.second_link.as_deref_mut()))
     }
 
-    pub(super) fn link_of(&self, conn: ConnId) -> Option<&Link> {
+    pub(super) fn link_for(&self, conn: ConnId) -> Option<&Link> {
         self.links().find(|link| link.conn == conn)
     }
 
-    pub(super) fn link_of_mut(&mut self, conn: ConnId) -> Option<&mut Link> {
+    pub(super) fn link_for_mut(&mut self, conn: ConnId) -> Option<&mut Link> {
         self.links_mut().find(|link| link.conn == conn)
     }
 
     /// Returns whether a message was sent to the device and is neither confirmed nor rejected.
     pub(super) fn is_unsettled(&self, id: Id) -> bool {
-        self.live.as_ref().and_then(|live| live.doubt.get(&id)).is_some_and(|doubt| doubt.rejected.is_none())
+        self.active
+            .as_ref()
+            .and_then(|active| active.in_doubt.get(&id))
+            .is_some_and(|doubt| doubt.rejected.is_none())
     }
 
     pub(super) fn in_doubt(&self) -> usize {
-        self.live.as_ref().map_or(0, |live| live.doubt.len())
+        self.active.as_ref().map_or(0, |active| active.in_doubt.len())
     }
 
-    pub(super) fn standing(&self) -> Standing {
-        Standing { credential: self.credential, access: self.access, paused: self.flags.is(Flags::PAUSED) }
+    pub(super) fn access_state(&self) -> AccessState {
+        AccessState {
+            credential: self.credential,
+            access: self.access,
+            paused: self.flags.contains(Flags::PAUSED),
+        }
     }
 
-    pub(super) fn set_standing(&mut self, standing: Standing) {
-        (self.credential, self.access) = (standing.credential, standing.access);
-        self.flags.set(Flags::PAUSED, standing.paused);
+    pub(super) fn set_access_state(&mut self, state: AccessState) {
+        (self.credential, self.access) = (state.credential, state.access);
+        self.flags.set(Flags::PAUSED, state.paused);
     }
 
     /// Returns whether this is an actual device, not a placeholder for parked messages or for a class.
     pub(super) fn is_known(&self) -> bool {
-        !self.flags.is(Flags::PARKED) && !self.name.is_class()
+        !self.flags.contains(Flags::PARKED) && !self.name.is_class()
     }
 
     /// Returns the number of waiting messages to announce to the device. This is 0 while it is paused,
     /// because it would otherwise request them endlessly.
-    pub(super) fn offered(&self) -> usize {
-        if self.standing().paused { 0 } else { self.queue.len() }
+    pub(super) fn available_count(&self) -> usize {
+        if self.access_state().paused { 0 } else { self.queue.len() }
     }
 
     /// Returns the number of messages that are waiting, in doubt or in open units.
     pub(super) fn messages(&self) -> usize {
-        self.queue.len() + self.in_doubt() + self.unreal as usize
+        self.queue.len() + self.in_doubt() + self.uncommitted as usize
     }
 
     /// Returns the number of invisible messages that a purge has yet to delete.
     pub(super) fn clearing(&self) -> usize {
-        let clearing = self.live.as_deref().and_then(|live| live.clearing.as_deref());
+        let clearing = self.active.as_deref().and_then(|active| active.clearing.as_deref());
         clearing.map_or(0, Clearing::len)
     }
 
     /// Finds a message that is waiting, or that a purge has yet to delete.
     pub(super) fn find(&self, id: Id) -> Option<Entry> {
         let clearing =
-            || self.live.as_deref()?.clearing.as_deref()?.rest().iter().find_map(|rest| rest.find(id));
+            || self.active.as_deref()?.clearing.as_deref()?.remaining().iter().find_map(|rest| rest.find(id));
         self.queue.find(id).or_else(clearing)
     }
 
@@ -334,49 +343,51 @@ impl Device {
     pub(super) fn take(&mut self, id: Id, index: &mut Index) -> Option<Entry> {
         let before = self.queue.bytes();
         if let Some(entry) = self.queue.remove(id) {
-            index.left(self, before);
+            index.on_dequeue(self, before);
             return Some(entry);
         }
-        let entry = self.live.as_deref_mut()?.clearing.as_deref_mut()?.remove(id)?;
+        let entry = self.active.as_deref_mut()?.clearing.as_deref_mut()?.remove(id)?;
         self.bytes += u64::from(entry.length());
         Some(entry)
     }
 
-    /// Returns the device's counters, given that `away` of its messages are offloaded.
-    pub(super) fn counters(&self, away: usize) -> Counters {
-        self.counts.get().with_live((self.queue.len() + self.in_doubt() + self.clearing() + away) as u64)
+    /// Returns the device's counters, given that `offloaded` of its messages are offloaded.
+    pub(super) fn counters(&self, offloaded: usize) -> Counters {
+        self.counts
+            .get()
+            .with_accepted((self.queue.len() + self.in_doubt() + self.clearing() + offloaded) as u64)
     }
 
     pub(super) fn count(&mut self, counter: Counter, count: u64) {
         self.counts.add(counter, count);
-        self.flags.set(Flags::COUNTED, true);
+        self.flags.set(Flags::COUNTERS_DIRTY, true);
     }
 
     /// Returns the position that must be durable before a response is sent to the device.
-    pub(super) fn newest(&self) -> Position {
-        self.links().map(|link| link.newest).max().unwrap_or_default()
+    pub(super) fn last_change(&self) -> Position {
+        self.links().map(|link| link.last_change).max().unwrap_or_default()
     }
 
     /// Records that the device's state changes at `position`.
-    pub(super) fn changed(&mut self, position: Position, newest: &mut Position) {
-        *newest = position.max(*newest);
+    pub(super) fn record_change(&mut self, position: Position, last_change: &mut Position) {
+        *last_change = position.max(*last_change);
         for link in self.links_mut() {
-            link.newest = position.max(link.newest);
+            link.last_change = position.max(link.last_change);
         }
     }
 
     /// Frees the active state if it is empty. Returns whether the device has a delivery mark that can be
     /// removed.
-    pub(super) fn rest(&mut self) -> bool {
-        let settled = self.live.as_ref().is_some_and(|live| {
-            live.doubt.is_empty()
-                && live.tombs.is_empty()
-                && live.link.is_none()
-                && live.mark.orders.is_empty()
-                && live.clearing.is_none()
+    pub(super) fn shrink_if_idle(&mut self) -> bool {
+        let settled = self.active.as_ref().is_some_and(|active| {
+            active.in_doubt.is_empty()
+                && active.tombstones.is_empty()
+                && active.link.is_none()
+                && active.mark.orders.is_empty()
+                && active.clearing.is_none()
         });
         if settled {
-            self.live = None;
+            self.active = None;
         }
         self.has_idle_mark()
     }
@@ -384,86 +395,107 @@ impl Device {
     /// Returns whether the device has a delivery mark that is obsolete, because it is disconnected and has
     /// nothing in doubt.
     pub(super) fn has_idle_mark(&self) -> bool {
-        let idle = |live: &Live| live.doubt.is_empty() && live.link.is_none() && !live.mark.orders.is_empty();
-        self.live.as_deref().is_some_and(idle)
+        let idle = |active: &ActiveState| {
+            active.in_doubt.is_empty() && active.link.is_none() && !active.mark.orders.is_empty()
+        };
+        self.active.as_deref().is_some_and(idle)
     }
 
     /// Inserts a message into the queue, in priority and id order.
-    pub(super) fn wait(&mut self, entry: Entry, index: &mut Index) {
+    pub(super) fn enqueue(&mut self, entry: Entry, index: &mut Index) {
         let before = self.queue.bytes();
-        index.entered(self, entry.expiry_ms);
+        index.on_enqueue(self, entry.expiry_ms);
         self.queue.insert(entry);
-        index.resized(before, &self.queue);
+        index.on_resize(before, &self.queue);
     }
 
     /// Deletes a message and counts its outcome. The caller must add the counters to the commit, once for all
     /// messages.
-    pub(super) fn end(&mut self, entry: &Entry, how: Counter, commit: &mut Commit) -> Ended {
-        commit.kill(entry.id, entry.place);
-        self.ended(entry, how, None)
-    }
-
-    /// Like [`Self::end`], but keeps the record for a pending report if the sender requested one for the
-    /// delivery or expiry.
-    pub(super) fn end_reported(
+    pub(super) fn delete_message(
         &mut self,
         entry: &Entry,
-        how: Counter,
-        now: Instant,
-        debts: &mut Debts,
+        outcome: Counter,
         commit: &mut Commit,
-    ) -> Ended {
-        match how {
-            Counter::Delivered if entry.reports() => {
-                self.end_owing(entry, how, Owed::Delivered, now, debts, commit)
-            }
-            Counter::Expired if entry.reports() => {
-                self.end_owing(entry, how, Owed::Expired, now, debts, commit)
-            }
-            _ => self.end(entry, how, commit),
+    ) -> Completion {
+        commit.delete(entry.id, entry.location);
+        self.count_outcome(entry, outcome, None)
+    }
+
+    /// Like [`Self::delete_message`], but keeps the record for a pending report if the sender requested one for the
+    /// delivery or expiry.
+    pub(super) fn complete_message(
+        &mut self,
+        entry: &Entry,
+        outcome: Counter,
+        now: Instant,
+        pending_reports: &mut PendingReports,
+        commit: &mut Commit,
+    ) -> Completion {
+        match outcome {
+            Counter::Delivered if entry.requests_report() => self.complete_with_report(
+                entry,
+                outcome,
+                PendingReport::Delivered,
+                now,
+                pending_reports,
+                commit,
+            ),
+            Counter::Expired if entry.requests_report() => self.complete_with_report(
+                entry,
+                outcome,
+                PendingReport::Expired,
+                now,
+                pending_reports,
+                commit,
+            ),
+            _ => self.delete_message(entry, outcome, commit),
         }
     }
 
     /// Counts a message's outcome, and keeps its record for a pending report or other follow-up action.
-    pub(super) fn end_owing(
+    pub(super) fn complete_with_report(
         &mut self,
         entry: &Entry,
-        how: Counter,
-        owed: Owed,
+        outcome: Counter,
+        report: PendingReport,
         now: Instant,
-        debts: &mut Debts,
+        pending_reports: &mut PendingReports,
         commit: &mut Commit,
-    ) -> Ended {
-        debts.add((entry.id, entry.place), self.name, owed, now, commit);
-        self.ended(entry, how, if let Owed::DeadLetter(reason) = owed { Some(reason) } else { None })
+    ) -> Completion {
+        pending_reports.add((entry.id, entry.location), self.name, report, now, commit);
+        self.count_outcome(
+            entry,
+            outcome,
+            if let PendingReport::DeadLetter(reason) = report { Some(reason) } else { None },
+        )
     }
 
-    fn ended(&mut self, entry: &Entry, how: Counter, reason: Option<Reason>) -> Ended {
+    fn count_outcome(&mut self, entry: &Entry, outcome: Counter, reason: Option<Reason>) -> Completion {
         self.bytes -= u64::from(entry.length());
-        self.count(how, 1);
-        Ended { number: self.number, id: entry.id, how, reason }
+        self.count(outcome, 1);
+        Completion { number: self.number, id: entry.id, outcome, reason }
     }
 
     /// Adds the commit to the batch, together with any changed counters. Later responses wait until it is
     /// durable.
-    pub(super) fn commit(&mut self, mut commit: Commit, batch: &mut Batch, newest: &mut Position) {
+    pub(super) fn commit(&mut self, mut commit: Commit, batch: &mut Batch, last_change: &mut Position) {
         self.commit_counters(&mut commit);
         if !commit.is_empty() {
-            self.changed(batch.position(), newest);
+            self.record_change(batch.position(), last_change);
             batch.commit(commit);
         }
     }
 
     /// Adds any changed counters to `commit`, which the caller must add to the batch immediately.
     pub(super) fn commit_counters(&mut self, commit: &mut Commit) {
-        if self.flags.set(Flags::COUNTED, false) {
+        if self.flags.set(Flags::COUNTERS_DIRTY, false) {
             commit.set(keys::counters(self.number), self.counts.to_bytes());
         }
     }
 
     /// Writes the device's record to `commit`.
-    pub(super) fn set_record(&self, commit: &mut Commit) {
-        commit.set(keys::device(&self.name), keys::device_value(self));
+    pub(super) fn save_record(&self, commit: &mut Commit) {
+        commit.set(keys::device(&self.name), keys::encode_device(self));
     }
 }
 
@@ -473,8 +505,8 @@ mod tests {
 
     /// An idle device may cost at most 300 bytes across the whole process, including its keys in the store.
     #[test]
-    fn an_idle_device_is_small() {
+    fn idle_device_is_small() {
         assert_eq!(size_of::<Option<Device>>(), 152);
-        assert_eq!(size_of::<(Incarnation, PutMark)>(), 24);
+        assert_eq!(size_of::<(Incarnation, PutHistory)>(), 24);
     }
 }

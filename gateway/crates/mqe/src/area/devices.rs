@@ -7,29 +7,29 @@ use std::collections::BTreeMap;
 
 use super::Classes;
 use super::device::Device;
-use super::usage::{Sums, Usage};
+use super::usage::{Usage, UsageTotals};
 use crate::DeviceName;
 
 /// The number of devices per chunk.
 const CHUNK: u32 = 32;
 /// The maximum number of devices in one page of the name index.
-const PIECE_MAX: usize = 256;
+const PAGE_MAX: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct Devices {
     /// The devices, keyed by `number / CHUNK`. Numbers are assigned sequentially, so chunks are nearly full.
     chunks: BTreeMap<u32, Box<[Option<Device>]>>,
-    names: Vec<Piece>,
+    names: Vec<NamePage>,
     count: usize,
-    /// The usage totals of all devices except `lent`.
-    pub(super) sums: Sums,
+    /// The usage totals of all devices except `borrowed`.
+    pub(super) totals: UsageTotals,
     /// The device that was last borrowed mutably, and so may have changed.
-    lent: Option<u32>,
+    borrowed: Option<u32>,
 }
 
 /// A page of the name index.
 #[derive(Debug)]
-struct Piece {
+struct NamePage {
     /// A lower bound for the names in this page.
     from: DeviceName,
     /// Device numbers, sorted by name. Never empty.
@@ -38,23 +38,23 @@ struct Piece {
 
 impl Devices {
     pub(super) fn new(classes: &Classes) -> Self {
-        Self { sums: Sums::new(classes), ..Self::default() }
+        Self { totals: UsageTotals::new(classes), ..Self::default() }
     }
 
     /// Recomputes the usage totals for a new set of classes. `evicted` returns the number of a device's
     /// offloaded entries.
     pub(super) fn regroup(&mut self, classes: &Classes, evicted: impl Fn(u32) -> usize) {
-        let mut sums = Sums::new(classes);
+        let mut sums = UsageTotals::new(classes);
         for device in self.starting_at(0) {
             sums.add(device);
             sums.evicted(&device.name, evicted(device.number));
         }
-        (self.sums, self.lent) = (sums, None);
+        (self.totals, self.borrowed) = (sums, None);
     }
 
     /// Returns the usage of one class, or of all devices if `class` is `None`.
     pub(super) fn usage(&self, class: Option<usize>) -> Usage {
-        self.sums.get(class, self.lent.and_then(|number| self.get(number)))
+        self.totals.get(class, self.borrowed.and_then(|number| self.get(number)))
     }
 
     pub(super) fn len(&self) -> usize {
@@ -66,32 +66,32 @@ impl Devices {
     }
 
     pub(super) fn get_mut(&mut self, number: u32) -> Option<&mut Device> {
-        if let Some(lent) = self.lent.take_if(|lent| *lent != number)
+        if let Some(borrowed) = self.borrowed.take_if(|borrowed| *borrowed != number)
             && let Some(Some(device)) =
-                self.chunks.get(&(lent / CHUNK)).map(|chunk| &chunk[(lent % CHUNK) as usize])
+                self.chunks.get(&(borrowed / CHUNK)).map(|chunk| &chunk[(borrowed % CHUNK) as usize])
         {
-            self.sums.add(device);
+            self.totals.add(device);
         }
         let device = self.chunks.get_mut(&(number / CHUNK))?.get_mut((number % CHUNK) as usize)?.as_mut()?;
-        if self.lent.replace(number).is_none() {
-            self.sums.take(device);
+        if self.borrowed.replace(number).is_none() {
+            self.totals.subtract(device);
         }
         Some(device)
     }
 
     /// Returns the number of the device with this name.
     pub(super) fn number(&self, name: &DeviceName) -> Option<u32> {
-        let (piece, at) = self.find(name).ok()?;
-        Some(self.names[piece].numbers[at])
+        let (page, at) = self.find(name).ok()?;
+        Some(self.names[page].numbers[at])
     }
 
     /// Adds a device whose name and number are new.
     pub(super) fn insert(&mut self, device: Device) {
         let (name, number) = (device.name, device.number);
-        self.sums.add(&device);
+        self.totals.add(&device);
         match self.find(&name) {
-            Ok((piece, at)) => self.names[piece].numbers[at] = number,
-            Err((piece, at)) => self.insert_name(name, number, piece, at),
+            Ok((page, at)) => self.names[page].numbers[at] = number,
+            Err((page, at)) => self.insert_name(name, number, page, at),
         }
         let chunk = self.chunks.entry(number / CHUNK).or_insert_with(|| (0..CHUNK).map(|_| None).collect());
         if chunk[(number % CHUNK) as usize].replace(device).is_none() {
@@ -100,13 +100,13 @@ impl Devices {
     }
 
     pub(super) fn remove(&mut self, number: u32) -> Option<Device> {
-        // `get_mut` subtracts the device from the totals, and clearing `lent` keeps it from being added back.
+        // `get_mut` subtracts the device from the totals, and clearing `borrowed` keeps it from being added back.
         let name = self.get_mut(number)?.name;
-        self.lent = None;
-        if let Ok((piece, at)) = self.find(&name) {
-            self.names[piece].numbers.remove(at);
-            if self.names[piece].numbers.is_empty() {
-                self.names.remove(piece);
+        self.borrowed = None;
+        if let Ok((page, at)) = self.find(&name) {
+            self.names[page].numbers.remove(at);
+            if self.names[page].numbers.is_empty() {
+                self.names.remove(page);
             }
         }
         let chunk = self.chunks.get_mut(&(number / CHUNK))?;
@@ -120,14 +120,13 @@ impl Devices {
 
     /// Iterates in name order over the devices whose names sort after `name`.
     pub(super) fn after(&self, name: Option<&DeviceName>) -> impl Iterator<Item = &Device> + use<'_> {
-        let (piece, at) = match name.map(|name| self.find(name)) {
+        let (page, at) = match name.map(|name| self.find(name)) {
             None => (0, 0),
-            Some(Ok((piece, at))) => (piece, at + 1),
+            Some(Ok((page, at))) => (page, at + 1),
             Some(Err(place)) => place,
         };
-        let first =
-            self.names.get(piece).map_or(&[][..], |piece| piece.numbers.get(at..).unwrap_or_default());
-        let rest = self.names.iter().skip(piece + 1).flat_map(|piece| piece.numbers.iter());
+        let first = self.names.get(page).map_or(&[][..], |page| page.numbers.get(at..).unwrap_or_default());
+        let rest = self.names.iter().skip(page + 1).flat_map(|page| page.numbers.iter());
         first.iter().chain(rest).filter_map(|number| self.get(*number))
     }
 
@@ -145,35 +144,36 @@ impl Devices {
 
     /// Returns the page and index of a name, or as the error, where it would be inserted.
     fn find(&self, name: &DeviceName) -> Result<(usize, usize), (usize, usize)> {
-        let piece = self.names.partition_point(|piece| piece.from <= *name).saturating_sub(1);
-        let numbers = self.names.get(piece).map_or(&[][..], |piece| &piece.numbers);
+        let page = self.names.partition_point(|page| page.from <= *name).saturating_sub(1);
+        let numbers = self.names.get(page).map_or(&[][..], |page| &page.numbers);
         let found = numbers.binary_search_by(|number| {
             // Every number in the name index refers to an existing device.
             self.get(*number).map_or(std::cmp::Ordering::Less, |device| device.name.cmp(name))
         });
-        found.map(|at| (piece, at)).map_err(|at| (piece, at))
+        found.map(|at| (page, at)).map_err(|at| (page, at))
     }
 
-    fn insert_name(&mut self, name: DeviceName, number: u32, mut piece: usize, mut at: usize) {
-        let last = piece + 1 >= self.names.len();
-        let full = self.names.get(piece).is_none_or(|found| found.numbers.len() >= PIECE_MAX);
-        if full && last && self.names.get(piece).is_none_or(|found| at == found.numbers.len()) {
+    fn insert_name(&mut self, name: DeviceName, number: u32, mut page: usize, mut at: usize) {
+        let last = page + 1 >= self.names.len();
+        let full = self.names.get(page).is_none_or(|found| found.numbers.len() >= PAGE_MAX);
+        if full && last && self.names.get(page).is_none_or(|found| at == found.numbers.len()) {
             // Start a new page instead of splitting, so that names inserted in order fill their pages
             // completely.
-            self.names.push(Piece { from: name, numbers: vec![number] });
+            self.names.push(NamePage { from: name, numbers: vec![number] });
             return;
         }
         if full {
-            let middle = PIECE_MAX / 2;
-            let behind = self.names[piece].numbers.split_off(middle);
-            self.names[piece].numbers.shrink_to_fit();
-            let from = behind.first().and_then(|number| self.get(*number)).map_or(name, |device| device.name);
-            self.names.insert(piece + 1, Piece { from, numbers: behind });
+            let middle = PAGE_MAX / 2;
+            let following = self.names[page].numbers.split_off(middle);
+            self.names[page].numbers.shrink_to_fit();
+            let from =
+                following.first().and_then(|number| self.get(*number)).map_or(name, |device| device.name);
+            self.names.insert(page + 1, NamePage { from, numbers: following });
             if at > middle {
-                (piece, at) = (piece + 1, at - middle);
+                (page, at) = (page + 1, at - middle);
             }
         }
-        let Piece { from, numbers } = &mut self.names[piece];
+        let NamePage { from, numbers } = &mut self.names[page];
         *from = (*from).min(name);
         if numbers.len() == numbers.capacity() {
             numbers.reserve_exact(1 + numbers.len() / 8);
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn names_and_numbers_are_found() {
+    fn finds_devices_by_name_and_number() {
         let (mut devices, mut expected) = (Devices::default(), BTreeMap::new());
         // Insert names in ascending, descending and mixed order, then remove every third one.
         let mixed = (0..3_000).map(|number| number * 7_919 % 3_000);
@@ -212,7 +212,7 @@ mod tests {
             expected.insert(name, number as u32);
         }
         check(&devices, &expected);
-        assert!(devices.names.iter().all(|piece| piece.numbers.len() <= PIECE_MAX));
+        assert!(devices.names.iter().all(|page| page.numbers.len() <= PAGE_MAX));
         for number in (0..6_000).filter(|number| number % 3 == 0) {
             let found = devices.number(&name(number)).unwrap();
             assert_eq!(devices.get(found).map(|device| device.name), Some(name(number)));
@@ -221,9 +221,13 @@ mod tests {
         }
         check(&devices, &expected);
         for after in [0, 1, 2, 2_999, 3_000, 5_999, 9_999] {
-            let behind = expected.range((std::ops::Bound::Excluded(name(after)), std::ops::Bound::Unbounded));
+            let following =
+                expected.range((std::ops::Bound::Excluded(name(after)), std::ops::Bound::Unbounded));
             assert!(
-                devices.after(Some(&name(after))).map(|device| device.name).eq(behind.map(|(name, _)| *name))
+                devices
+                    .after(Some(&name(after)))
+                    .map(|device| device.name)
+                    .eq(following.map(|(name, _)| *name))
             );
         }
         for number in expected.values() {
@@ -234,7 +238,7 @@ mod tests {
 
     /// Checks the memory cost per idle device, including allocator overhead.
     #[test]
-    fn an_idle_device_is_small() {
+    fn idle_device_is_small() {
         let mut devices = Devices::default();
         let count = 10_000;
         (0..count).for_each(|number| devices.insert(Device::new(name(number), number)));
@@ -242,8 +246,8 @@ mod tests {
         let chunk = block(CHUNK as usize * size_of::<Option<Device>>());
         // A B-tree node has eleven key and pointer slots, and may be only half full.
         let chunks = devices.chunks.len() * (chunk + 2 * (4 + 16 + 2));
-        let names: usize = devices.names.iter().map(|piece| block(piece.numbers.capacity() * 4)).sum();
-        let bytes = chunks + names + devices.names.capacity() * size_of::<Piece>();
+        let names: usize = devices.names.iter().map(|page| block(page.numbers.capacity() * 4)).sum();
+        let bytes = chunks + names + devices.names.capacity() * size_of::<NamePage>();
         assert!(bytes <= 161 * count as usize, "{}", bytes as f64 / f64::from(count));
     }
 }

@@ -7,7 +7,7 @@
 //! With `offload` enabled, the store's index holds the entries. Otherwise they are passed to the caller when
 //! they exceed the memory budget. The caller gets work from [`Area::poll_cold`]. It responds to
 //! [`ColdWork::Evict`] with [`Area::evicted`] or [`Area::not_evicted`], and to [`ColdWork::Load`] with
-//! [`Area::loaded`] or [`Area::lost`].
+//! [`Area::loaded`] or [`Area::load_failed`].
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -16,9 +16,9 @@ use bytes::Bytes;
 use store::{Batch, Id, RecoveredMessage, Summary};
 
 use super::device::{Device, Flags};
-use super::queue::{Entry, entries_from, entry_bytes};
-use super::recover::entry_of;
-use super::sessions::come_later;
+use super::queue::{Entry, decode_entries, encode_entries};
+use super::recover::recovered_entry;
+use super::sessions::refuse_temporarily;
 use super::{Area, AreaEffect, OnboardError};
 use crate::frame::Hello;
 use crate::{ConnId, DeviceName, Now, RequestId};
@@ -26,13 +26,13 @@ use crate::{ConnId, DeviceName, Now, RequestId};
 /// The maximum number of devices examined in one step.
 const STEP_MAX: usize = 1_000;
 /// The maximum number of evictions awaiting the caller's response.
-const LEAVING_MAX: usize = 1_000;
+const PENDING_EVICTIONS_MAX: usize = 1_000;
 /// The maximum total size of the evictions awaiting the caller's response.
-const LEAVING_BYTES_MAX: u64 = 64 << 20;
+const PENDING_BYTES_MAX: u64 = 64 << 20;
 /// The retry delay after a pass that found no device to evict.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The retry delay after the caller failed to store evicted entries.
-const REFUSED: Duration = Duration::from_secs(30);
+const FAILURE_DELAY: Duration = Duration::from_secs(30);
 
 /// The expiry sweep starts a load only while fewer than this many are outstanding, so that it does not delay
 /// logins.
@@ -54,7 +54,7 @@ pub enum ColdWork {
     /// Concatenate all parts in order and pass them to [`Area::loaded`], after which they can be discarded.
     ///
     /// If the parts are missing, rebuild the entries from the store with [`cold_entries`]. If the store has
-    /// lost them too, call [`Area::lost`].
+    /// lost them too, call [`Area::load_failed`].
     Load {
         /// The device's number.
         number: u32,
@@ -72,8 +72,8 @@ pub enum ColdWork {
 /// those of the [`ColdWork::Load`].
 pub fn cold_entries(messages: &[RecoveredMessage], last: Id, ended: &[Id]) -> Vec<u8> {
     let wanted = messages.iter().filter(|message| message.id <= last && !ended.contains(&message.id));
-    let entries: Vec<Entry> = wanted.map(entry_of).collect();
-    entry_bytes(entries.len(), entries.into_iter())
+    let entries: Vec<Entry> = wanted.map(recovered_entry).collect();
+    encode_entries(entries.len(), entries.into_iter())
 }
 
 /// The loaded index entries do not match the evicted ones.
@@ -88,16 +88,16 @@ pub struct ColdError {
 
 /// The offloaded queues, the evictions and loads in progress, and the logins that wait for them.
 #[derive(Debug)]
-pub(super) struct Cold {
-    away: BTreeMap<u32, Away>,
+pub(super) struct OffloadedQueues {
+    queues: BTreeMap<u32, OffloadedQueue>,
     /// Evictions awaiting the caller's response, at most one per device.
-    leaving: BTreeMap<u32, Leaving>,
-    leaving_bytes: u64,
+    evicting: BTreeMap<u32, PendingEviction>,
+    evicting_bytes: u64,
     work: VecDeque<ColdWork>,
     /// HELLOs that wait for their device's entries to be loaded, by device number.
     hellos: BTreeMap<u32, Vec<(ConnId, RequestId, Hello)>>,
     /// The device number of each connection in `hellos`.
-    greeted: BTreeMap<ConnId, u32>,
+    hello_conns: BTreeMap<ConnId, u32>,
     /// The number of outstanding loads.
     loading: usize,
     /// Devices that the expiry sweep must load, because an offloaded message has expired.
@@ -107,14 +107,14 @@ pub(super) struct Cold {
     /// The number of the next device to examine.
     cursor: u32,
     /// The number of devices examined since the last eviction.
-    fruitless: usize,
+    misses: usize,
     /// The earliest time for the next eviction step.
     next: Instant,
 }
 
 /// An eviction in progress. Its entries are still in memory.
 #[derive(Debug)]
-struct Leaving {
+struct PendingEviction {
     bytes: usize,
     /// The checksum of the entries, or `None` if the eviction was cancelled.
     checksum: Option<u32>,
@@ -122,54 +122,57 @@ struct Leaving {
 
 /// A summary of a device's entries that are not in memory.
 #[derive(Debug)]
-struct Away {
+struct OffloadedQueue {
     parts: u32,
     count: usize,
     first: Id,
     last: Id,
     /// The earliest expiry time among the entries.
-    next_ms: Option<u64>,
+    next_expiry_ms: Option<u64>,
     /// Whether the entries are being purged.
     clearing: bool,
     loading: bool,
 }
 
-impl Cold {
+impl OffloadedQueues {
     pub(super) fn new(now: Now) -> Self {
         Self {
-            away: BTreeMap::new(),
-            leaving: BTreeMap::new(),
-            leaving_bytes: 0,
+            queues: BTreeMap::new(),
+            evicting: BTreeMap::new(),
+            evicting_bytes: 0,
             work: VecDeque::new(),
             hellos: BTreeMap::new(),
-            greeted: BTreeMap::new(),
+            hello_conns: BTreeMap::new(),
             loading: 0,
             expired: BTreeSet::new(),
             deliveries: BTreeMap::new(),
             cursor: 0,
-            fruitless: 0,
+            misses: 0,
             next: now.instant,
         }
     }
 
     /// Returns whether a device has offloaded entries.
-    pub(super) fn is_away(&self, number: u32) -> bool {
-        self.away.contains_key(&number)
+    pub(super) fn contains(&self, number: u32) -> bool {
+        self.queues.contains_key(&number)
     }
 
     /// Returns whether a load of the device's entries is outstanding.
-    pub(super) fn is_coming(&self, number: u32) -> bool {
-        self.away.get(&number).is_some_and(|away| away.loading)
+    pub(super) fn is_loading(&self, number: u32) -> bool {
+        self.queues.get(&number).is_some_and(|offloaded| offloaded.loading)
     }
 
     /// Returns the number of a device's offloaded messages.
     pub(super) fn count(&self, number: u32) -> usize {
-        self.away.get(&number).map_or(0, |away| away.count)
+        self.queues.get(&number).map_or(0, |offloaded| offloaded.count)
     }
 
     /// Returns the number of offloaded messages, or 0 if they are being purged.
     pub(super) fn waiting(&self, number: u32) -> usize {
-        self.away.get(&number).filter(|away| !away.clearing).map_or(0, |away| away.count)
+        self.queues
+            .get(&number)
+            .filter(|offloaded| !offloaded.clearing)
+            .map_or(0, |offloaded| offloaded.count)
     }
 
     /// Returns the number of offloaded messages that are being purged.
@@ -179,18 +182,18 @@ impl Cold {
 
     /// Returns the lowest offloaded id, unless the messages are being purged.
     pub(super) fn first_id(&self, number: u32) -> Option<Id> {
-        self.away.get(&number).filter(|away| !away.clearing).map(|away| away.first)
+        self.queues.get(&number).filter(|offloaded| !offloaded.clearing).map(|offloaded| offloaded.first)
     }
 
     /// Returns the highest offloaded id, unless the messages are being purged.
     pub(super) fn last_id(&self, number: u32) -> Option<Id> {
-        self.away.get(&number).filter(|away| !away.clearing).map(|away| away.last)
+        self.queues.get(&number).filter(|offloaded| !offloaded.clearing).map(|offloaded| offloaded.last)
     }
 
     /// Returns the earliest expiry time of the offloaded messages. If it has passed, queues the device for
     /// loading and returns `None`.
-    pub(super) fn next_ms(&mut self, number: u32, wall_ms: u64) -> Option<u64> {
-        let next_ms = self.away.get(&number).filter(|away| !away.loading)?.next_ms?;
+    pub(super) fn poll_expiry(&mut self, number: u32, wall_ms: u64) -> Option<u64> {
+        let next_ms = self.queues.get(&number).filter(|offloaded| !offloaded.loading)?.next_expiry_ms?;
         if next_ms > wall_ms {
             return Some(next_ms);
         }
@@ -199,72 +202,87 @@ impl Cold {
     }
 
     /// Requests a load immediately if it was only queued for the expiry sweep.
-    pub(super) fn hurry(&mut self, number: u32) {
+    pub(super) fn expedite_load(&mut self, number: u32) {
         if self.expired.contains(&number) {
-            self.ask_for(number);
+            self.request_load(number);
         }
     }
 
     /// Registers an offloaded queue from a summary found during recovery.
-    pub(super) fn adopt(&mut self, number: u32, summary: &Summary) {
+    pub(super) fn recover(&mut self, number: u32, summary: &Summary) {
         let Summary { messages, first, last, next_expiry_ms, .. } = *summary;
         let (count, next_ms) = (messages as usize, (next_expiry_ms != 0).then_some(next_expiry_ms));
-        self.away
-            .insert(number, Away { parts: 0, count, first, last, next_ms, clearing: false, loading: false });
+        self.queues.insert(
+            number,
+            OffloadedQueue {
+                parts: 0,
+                count,
+                first,
+                last,
+                next_expiry_ms: next_ms,
+                clearing: false,
+                loading: false,
+            },
+        );
     }
 
     /// Returns a summary of a device's offloaded messages, whose total size is `bytes`.
     pub(super) fn summary(&self, number: u32, bytes: u64) -> Summary {
-        self.away.get(&number).map_or(Summary::EMPTY, |away| Summary {
-            messages: away.count as u64,
+        self.queues.get(&number).map_or(Summary::EMPTY, |offloaded| Summary {
+            messages: offloaded.count as u64,
             bytes,
-            first: away.first,
-            last: away.last,
-            next_expiry_ms: away.next_ms.unwrap_or(0),
+            first: offloaded.first,
+            last: offloaded.last,
+            next_expiry_ms: offloaded.next_expiry_ms.unwrap_or(0),
         })
     }
 
     fn take_hellos(&mut self, number: u32) -> Vec<(ConnId, RequestId, Hello)> {
         let hellos = self.hellos.remove(&number).unwrap_or_default();
         for (conn, ..) in &hellos {
-            self.greeted.remove(conn);
+            self.hello_conns.remove(conn);
         }
         hellos
     }
 
     /// Marks a device's offloaded messages as being purged, and requests their entries.
     pub(super) fn clear(&mut self, number: u32) {
-        if let Some(away) = self.away.get_mut(&number) {
-            away.clearing = true;
-            self.ask_for(number);
+        if let Some(offloaded) = self.queues.get_mut(&number) {
+            offloaded.clearing = true;
+            self.request_load(number);
         }
     }
 
     /// Returns whether this connection's HELLO is waiting for entries to be loaded.
-    pub(super) fn awaits(&self, conn: ConnId) -> bool {
-        self.greeted.contains_key(&conn)
+    pub(super) fn has_pending_hello(&self, conn: ConnId) -> bool {
+        self.hello_conns.contains_key(&conn)
     }
 
     /// Returns the connections whose HELLO is waiting for this device's entries.
-    pub(super) fn greeting(&self, number: u32) -> Vec<ConnId> {
+    pub(super) fn waiting_conns(&self, number: u32) -> Vec<ConnId> {
         self.hellos.get(&number).into_iter().flatten().map(|(conn, ..)| *conn).collect()
     }
 
     pub(super) fn closed(&mut self, conn: ConnId) {
-        if let Some(hellos) = self.greeted.remove(&conn).and_then(|number| self.hellos.get_mut(&number)) {
+        if let Some(hellos) = self.hello_conns.remove(&conn).and_then(|number| self.hellos.get_mut(&number)) {
             hellos.retain(|(other, ..)| *other != conn);
         }
     }
 
     /// Requests a load of the device's offloaded entries, unless one is outstanding.
-    pub(super) fn ask_for(&mut self, number: u32) {
-        if let Some(away) = self.away.get_mut(&number).filter(|away| !away.loading) {
-            away.loading = true;
+    pub(super) fn request_load(&mut self, number: u32) {
+        if let Some(offloaded) = self.queues.get_mut(&number).filter(|offloaded| !offloaded.loading) {
+            offloaded.loading = true;
             self.loading += 1;
             self.expired.remove(&number);
             // `poll_cold` fills in the completed messages.
             let ended = Vec::new();
-            self.work.push_back(ColdWork::Load { number, parts: away.parts, last: away.last, ended });
+            self.work.push_back(ColdWork::Load {
+                number,
+                parts: offloaded.parts,
+                last: offloaded.last,
+                ended,
+            });
         }
     }
 }
@@ -272,18 +290,18 @@ impl Cold {
 impl Area {
     /// Returns the next eviction or load. The caller must perform them in order.
     pub fn poll_cold(&mut self) -> Option<ColdWork> {
-        if self.cold.work.is_empty()
-            && self.cold.loading < SWEEP_LOADS_MAX
-            && (self.cold.loading == 0 || !self.is_over_budget())
-            && let Some(number) = self.cold.expired.pop_first()
+        if self.offloaded.work.is_empty()
+            && self.offloaded.loading < SWEEP_LOADS_MAX
+            && (self.offloaded.loading == 0 || !self.is_over_budget())
+            && let Some(number) = self.offloaded.expired.pop_first()
         {
-            self.cold.ask_for(number);
+            self.offloaded.request_load(number);
         }
-        let mut work = self.cold.work.pop_front();
+        let mut work = self.offloaded.work.pop_front();
         if let Some(ColdWork::Load { number, ended, .. }) = &mut work
             && let Some(device) = self.devices.get(*number)
         {
-            *ended = self.debts.of(&device.name);
+            *ended = self.pending_reports.for_device(&device.name);
         }
         work
     }
@@ -293,10 +311,13 @@ impl Area {
     /// Entries that changed in the meantime stay in memory. The stored part is then stale, and the next
     /// [`ColdWork::Evict`] replaces it.
     pub fn evicted(&mut self, number: u32) -> bool {
-        let Some(Leaving { bytes, checksum }) = self.cold.leaving.remove(&number) else { return false };
-        self.cold.leaving_bytes -= bytes as u64;
-        let coming = self.cold.is_coming(number);
-        let Some(device) = self.devices.get_mut(number).filter(|device| !coming && is_at_rest(device)) else {
+        let Some(PendingEviction { bytes, checksum }) = self.offloaded.evicting.remove(&number) else {
+            return false;
+        };
+        self.offloaded.evicting_bytes -= bytes as u64;
+        let is_loading = self.offloaded.is_loading(number);
+        let Some(device) = self.devices.get_mut(number).filter(|device| !is_loading && is_idle(device))
+        else {
             return false;
         };
         let entries = device.queue.to_bytes();
@@ -312,27 +333,36 @@ impl Area {
         let Some((first, last)) = device.queue.first_id().zip(device.queue.last_id()) else { return false };
         let queue = std::mem::take(&mut device.queue);
         let delivered = queue.iter().filter(|entry| entry.deliveries() > 0);
-        self.cold.deliveries.extend(delivered.map(|entry| ((number, entry.id), entry.deliveries())));
+        self.offloaded.deliveries.extend(delivered.map(|entry| ((number, entry.id), entry.deliveries())));
         // The device keeps its expiry index entry, so the sweep still visits it when its first message
         // expires.
-        self.index.resized(queue.bytes(), &device.queue);
+        self.index.on_resize(queue.bytes(), &device.queue);
         let name = device.name;
-        self.devices.sums.evicted(&name, queue.len());
-        let empty = Away { parts: 0, count: 0, first, last, next_ms: None, clearing: false, loading: false };
-        let away = self.cold.away.entry(number).or_insert(empty);
-        away.parts = away.parts.saturating_add(1);
-        away.count += queue.len();
-        away.last = away.last.max(last);
-        away.next_ms = [away.next_ms, queue.next_ms()].into_iter().flatten().min();
+        self.devices.totals.evicted(&name, queue.len());
+        let empty = OffloadedQueue {
+            parts: 0,
+            count: 0,
+            first,
+            last,
+            next_expiry_ms: None,
+            clearing: false,
+            loading: false,
+        };
+        let offloaded = self.offloaded.queues.entry(number).or_insert(empty);
+        offloaded.parts = offloaded.parts.saturating_add(1);
+        offloaded.count += queue.len();
+        offloaded.last = offloaded.last.max(last);
+        offloaded.next_expiry_ms =
+            [offloaded.next_expiry_ms, queue.next_expiry_ms()].into_iter().flatten().min();
         true
     }
 
     /// Reports that the caller could not store the evicted entries. They stay in memory, and eviction pauses
     /// for a while.
     pub fn not_evicted(&mut self, number: u32) {
-        if let Some(Leaving { bytes, .. }) = self.cold.leaving.remove(&number) {
-            self.cold.leaving_bytes -= bytes as u64;
-            self.cold.next = self.cold.next.max(self.latest + REFUSED);
+        if let Some(PendingEviction { bytes, .. }) = self.offloaded.evicting.remove(&number) {
+            self.offloaded.evicting_bytes -= bytes as u64;
+            self.offloaded.next = self.offloaded.next.max(self.now + FAILURE_DELAY);
         }
     }
 
@@ -345,40 +375,42 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) -> Result<(), ColdError> {
-        let Some(away) = self.cold.away.get(&number).filter(|away| away.loading) else { return Ok(()) };
-        let (count, clearing) = (away.count, away.clearing);
-        let has_expired = away.next_ms.is_some_and(|at_ms| at_ms <= self.history.now_ms);
-        let entries = entries_from(entries).filter(|entries| entries.len() == count);
+        let Some(offloaded) = self.offloaded.queues.get(&number).filter(|offloaded| offloaded.loading) else {
+            return Ok(());
+        };
+        let (count, clearing) = (offloaded.count, offloaded.clearing);
+        let has_expired = offloaded.next_expiry_ms.is_some_and(|at_ms| at_ms <= self.history.now_ms);
+        let entries = decode_entries(entries).filter(|entries| entries.len() == count);
         let Some(entries) = entries else { return Err(ColdError { number }) };
-        self.cold.away.remove(&number);
-        self.cold.loading -= 1;
+        self.offloaded.queues.remove(&number);
+        self.offloaded.loading -= 1;
         if has_expired && self.offload.is_some() {
-            self.hurry_sweep();
+            self.expedite_sweep();
         }
-        if let Some(leaving) = self.cold.leaving.get_mut(&number) {
+        if let Some(evicting) = self.offloaded.evicting.get_mut(&number) {
             // Cancel the pending eviction, because its part would follow the parts that were just loaded.
-            leaving.checksum = None;
+            evicting.checksum = None;
         }
         if let Some(device) = self.devices.get_mut(number) {
             device.flags.set(Flags::RECENT, true);
             self.index.note_resident(device);
             for entry in entries {
-                let deliveries = self.cold.deliveries.remove(&(number, entry.id));
+                let deliveries = self.offloaded.deliveries.remove(&(number, entry.id));
                 let entry = deliveries.map_or(entry, |deliveries| entry.with_deliveries(deliveries));
                 if clearing {
-                    device.live().clearing.get_or_insert_default().insert_counted(entry);
+                    device.active().clearing.get_or_insert_default().insert_counted(entry);
                 } else {
-                    device.wait(entry, &mut self.index);
+                    device.enqueue(entry, &mut self.index);
                 }
             }
             if clearing {
                 self.clearing.insert(number);
             }
             let name = device.name;
-            self.devices.sums.loaded(&name, count);
+            self.devices.totals.loaded(&name, count);
             self.displace(number, batch);
         }
-        for (conn, request, hello) in self.cold.take_hellos(number) {
+        for (conn, request, hello) in self.offloaded.take_hellos(number) {
             self.hello(conn, request, &hello, batch, out);
         }
         Ok(())
@@ -386,27 +418,30 @@ impl Area {
 
     /// Reports that the requested entries cannot be read. Waiting logins are asked to retry later. The
     /// messages stay offloaded, and are requested again when next needed.
-    pub fn lost(&mut self, number: u32, out: &mut Vec<AreaEffect>) {
-        let Some(away) = self.cold.away.get_mut(&number).filter(|away| away.loading) else { return };
-        away.loading = false;
-        self.cold.loading -= 1;
-        for (conn, request, _) in self.cold.take_hellos(number) {
-            come_later(conn, request, "the messages for the device cannot be read now", out);
+    pub fn load_failed(&mut self, number: u32, out: &mut Vec<AreaEffect>) {
+        let Some(offloaded) = self.offloaded.queues.get_mut(&number).filter(|offloaded| offloaded.loading)
+        else {
+            return;
+        };
+        offloaded.loading = false;
+        self.offloaded.loading -= 1;
+        for (conn, request, _) in self.offloaded.take_hellos(number) {
+            refuse_temporarily(conn, request, "the messages for the device cannot be read now", out);
         }
     }
 
     /// Returns whether all of a device's entries are in memory, and requests a load if they are not.
     pub fn warm(&mut self, device: &DeviceName) -> Result<bool, OnboardError> {
         let number = self.number(device)?;
-        self.cold.ask_for(number);
-        Ok(!self.cold.is_away(number))
+        self.offloaded.request_load(number);
+        Ok(!self.offloaded.contains(number))
     }
 
     /// Like [`Area::warm`], for an unknown device whose messages are parked. Returns `None` if it has none.
     pub fn warm_parked(&mut self, device: &DeviceName) -> Option<bool> {
         let number = self.devices.number(device).filter(|number| self.is_parked(*number))?;
-        self.cold.ask_for(number);
-        Some(!self.cold.is_away(number))
+        self.offloaded.request_load(number);
+        Some(!self.offloaded.contains(number))
     }
 
     /// Returns the approximate size of the index entries in memory, in bytes.
@@ -421,7 +456,7 @@ impl Area {
 
     /// Returns the number of devices with offloaded entries.
     pub fn evicted_devices(&self) -> usize {
-        self.cold.away.len()
+        self.offloaded.queues.len()
     }
 
     /// Queues the HELLO and requests a load if the device has offloaded entries. Returns whether the HELLO
@@ -433,52 +468,52 @@ impl Area {
         request: RequestId,
         hello: &Hello,
     ) -> bool {
-        let waits = self.cold.is_away(number);
+        let waits = self.offloaded.contains(number);
         if waits {
-            self.cold.ask_for(number);
-            self.cold.hellos.entry(number).or_default().push((conn, request, hello.clone()));
-            self.cold.greeted.insert(conn, number);
+            self.offloaded.request_load(number);
+            self.offloaded.hellos.entry(number).or_default().push((conn, request, hello.clone()));
+            self.offloaded.hello_conns.insert(conn, number);
         }
         waits
     }
 
     /// Returns when the next eviction step is due.
     pub(super) fn next_eviction(&self) -> Option<Instant> {
-        self.may_evict().then_some(self.cold.next)
+        self.may_evict().then_some(self.offloaded.next)
     }
 
     /// Evicts idle devices in round-robin order. A device that was active since the previous pass is skipped
     /// once.
-    pub(super) fn evict_some(&mut self, now: Now) {
-        if self.cold.next > now.instant {
+    pub(super) fn evict_idle_devices(&mut self, now: Now) {
+        if self.offloaded.next > now.instant {
             return;
         }
         for _ in 0..STEP_MAX {
             if !self.may_evict() {
                 break;
             }
-            if self.cold.fruitless > 2 * self.devices.len() {
-                self.cold.fruitless = 0;
-                self.cold.next = now.instant + AGAIN;
+            if self.offloaded.misses > 2 * self.devices.len() {
+                self.offloaded.misses = 0;
+                self.offloaded.next = now.instant + RETRY_DELAY;
                 return;
             }
-            self.cold.fruitless += 1;
-            let number = self.devices.starting_at(self.cold.cursor).next().map(|device| device.number);
-            self.cold.cursor = number.map_or(0, |number| number.saturating_add(1));
+            self.offloaded.misses += 1;
+            let number = self.devices.starting_at(self.offloaded.cursor).next().map(|device| device.number);
+            self.offloaded.cursor = number.map_or(0, |number| number.saturating_add(1));
             if let Some(number) = number {
                 self.evict(number);
             }
         }
-        self.cold.next = now.instant;
+        self.offloaded.next = now.instant;
     }
 
     fn evict(&mut self, number: u32) {
-        let cold = &mut self.cold;
+        let cold = &mut self.offloaded;
         let Some(device) = self.devices.get_mut(number) else { return };
-        let busy = cold.leaving.contains_key(&number) || cold.is_coming(number);
+        let busy = cold.evicting.contains_key(&number) || cold.is_loading(number);
         if busy
-            || self.moves.wanted.contains(&number)
-            || !can_leave(device)
+            || self.moves.pinned.contains(&number)
+            || !can_offload(device)
             || device.queue.is_empty()
             || device.flags.set(Flags::RECENT, false)
         {
@@ -486,30 +521,30 @@ impl Area {
         }
         let entries = device.queue.to_bytes();
         let (bytes, checksum) = (entries.len(), Some(crc32fast::hash(&entries)));
-        cold.leaving.insert(number, Leaving { bytes, checksum });
-        cold.leaving_bytes += bytes as u64;
-        cold.fruitless = 0;
-        let part = cold.away.get(&number).map_or(0, |away| away.parts);
+        cold.evicting.insert(number, PendingEviction { bytes, checksum });
+        cold.evicting_bytes += bytes as u64;
+        cold.misses = 0;
+        let part = cold.queues.get(&number).map_or(0, |offloaded| offloaded.parts);
         cold.work.push_back(ColdWork::Evict { number, part, entries: entries.into() });
     }
 
     /// Returns whether memory exceeds the budget even after the pending evictions, and the caller can accept
     /// another one.
     fn may_evict(&self) -> bool {
-        let Cold { leaving, leaving_bytes, .. } = &self.cold;
+        let OffloadedQueues { evicting, evicting_bytes, .. } = &self.offloaded;
         self.offload.is_none()
-            && self.index.bytes().saturating_sub(*leaving_bytes) > self.settings.index_bytes_max
-            && leaving.len() < LEAVING_MAX
-            && *leaving_bytes < LEAVING_BYTES_MAX
+            && self.index.bytes().saturating_sub(*evicting_bytes) > self.settings.index_bytes_max
+            && evicting.len() < PENDING_EVICTIONS_MAX
+            && *evicting_bytes < PENDING_BYTES_MAX
     }
 }
 
 /// Returns whether a device's entries may be offloaded.
-pub(super) fn can_leave(device: &Device) -> bool {
-    device.is_known() && !device.access.is_retiring() && is_at_rest(device)
+pub(super) fn can_offload(device: &Device) -> bool {
+    device.is_known() && !device.access.is_retiring() && is_idle(device)
 }
 
 /// Returns whether only new messages, expiry and purges can affect the device's entries.
-fn is_at_rest(device: &Device) -> bool {
-    device.live.is_none() && device.unreal == 0 && !device.flags.is(Flags::HELD)
+fn is_idle(device: &Device) -> bool {
+    device.active.is_none() && device.uncommitted == 0 && !device.flags.contains(Flags::HELD)
 }

@@ -13,14 +13,14 @@ use crate::Now;
 /// The maximum number of messages deleted, and of devices examined, in one step.
 const STEP_MAX: usize = 1_000;
 /// The maximum number of messages examined in one step.
-const LOOKS_MAX: usize = 100_000;
+const SCANNED_MESSAGES_MAX: usize = 100_000;
 /// The largest jump of the wall clock, relative to the monotonic clock, that does not pause expiry.
 const JUMP_MS: u64 = 60_000;
 /// How long expiry is paused after a clock jump.
 const JUMP_PAUSE: Duration = Duration::from_secs(600);
 /// The maximum interval between comparisons of the two clocks while any message can expire, so that a jump is
 /// detected promptly.
-const WATCH_EVERY: Duration = Duration::from_secs(60);
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The schedule of the expiry sweep, and the state for detecting clock jumps.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ pub(super) struct Sweep {
     paused_until: Option<Instant>,
     /// The number of devices examined.
     #[cfg(test)]
-    pub(super) looked: usize,
+    pub(super) examined: usize,
 }
 
 impl Sweep {
@@ -42,7 +42,7 @@ impl Sweep {
             last: now,
             paused_until: None,
             #[cfg(test)]
-            looked: 0,
+            examined: 0,
         }
     }
 }
@@ -51,14 +51,15 @@ impl Area {
     /// Returns when [`Area::handle_timeout`] should be called next.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let timer = self.timers.first().map(|(at, _)| *at);
-        let sweep = self.index.first_ms().map(|at_ms| self.next_sweep(at_ms));
-        let chores = self.has_chores().then_some(self.latest);
+        let sweep = self.index.first_due_ms().map(|at_ms| self.next_sweep(at_ms));
+        let chores = self.has_background_work().then_some(self.now);
         // While the sweep is paused, parked messages do not time out either.
         let paused_until = self.sweep.paused_until;
-        let parked = (!self.parked_numbers.is_empty()).then(|| self.parked.next_look());
+        let parked = (!self.parked_numbers.is_empty()).then(|| self.parked.next_check());
         let parked = parked.map(|at| paused_until.map_or(at, |until| at.max(until)));
-        let others = [self.next_eviction(), self.debts.next_due(), parked, self.retiring.next_look()];
-        [timer, sweep, chores, self.delays.next_end(), self.next_look_at_moves()]
+        let others =
+            [self.next_eviction(), self.pending_reports.next_due(), parked, self.retiring.next_check()];
+        [timer, sweep, chores, self.delays.next_deadline(), self.next_move_check()]
             .into_iter()
             .chain(others)
             .flatten()
@@ -67,7 +68,7 @@ impl Area {
 
     /// Runs the timers that are due, and one step of each background task.
     pub fn handle_timeout(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<AreaEffect>) {
-        self.latest = now.instant;
+        self.now = now.instant;
         let mut forced = 0;
         while let Some((at, number)) = self.timers.first().copied()
             && at <= now.instant
@@ -75,36 +76,37 @@ impl Area {
         {
             self.timers.remove(&(at, number));
             let Some(device) = self.devices.get_mut(number) else { continue };
-            if let Some(live) = &mut device.live {
-                live.timer = None;
+            if let Some(active) = &mut device.active {
+                active.timer = None;
             }
-            forced += self.force_overdue(number, now, batch);
+            forced += self.remove_overdue(number, now, batch);
             // A rejected message may have freed in-doubt capacity in `finish_reject`, which cannot add to the
             // batch.
-            self.serve_waiting(number, now, batch, out);
+            self.serve_waiting_get(number, now, batch, out);
             let Some(device) = self.devices.get(number) else { continue };
-            let over = device.link().and_then(|link| link.get).is_some_and(|get| get.until <= now.instant);
-            if over {
-                self.end_wait(number, out);
+            let has_timed_out =
+                device.link().and_then(|link| link.get).is_some_and(|get| get.until <= now.instant);
+            if has_timed_out {
+                self.finish_waiting_get(number, out);
             }
-            self.end_put_waits(number, now.instant, out);
+            self.expire_put_waits(number, now.instant, out);
             self.resend(number, now, out);
             self.set_timer_after(number, Some(now.instant));
         }
-        self.end_delays(now, batch, out);
+        self.expire_delays(now, batch, out);
         self.sweep(now, batch);
-        self.clear_some(batch);
-        self.displace_some(batch);
-        self.retire_some(now, batch, out);
+        self.continue_purges(batch);
+        self.continue_displacement(batch);
+        self.continue_removals(now, batch, out);
         self.begin_fan_outs(now, batch);
-        self.tidy_marks(batch);
-        self.save_session_ends(batch);
-        self.evict_some(now);
+        self.remove_idle_marks(batch);
+        self.save_disconnect_times(batch);
+        self.evict_idle_devices(now);
         if self.sweep.paused_until.is_none() {
-            self.look_at_parked(now, batch);
+            self.expire_parked(now, batch);
         }
-        self.look_at_moves(now, self.sweep.paused_until.is_none(), batch);
-        self.call_in(now.instant, out);
+        self.check_moves(now, self.sweep.paused_until.is_none(), batch);
+        self.emit_due_reports(now.instant, out);
     }
 
     /// Returns when the sweep resumes, if a clock jump has paused it.
@@ -113,8 +115,8 @@ impl Area {
     }
 
     /// Lets the sweep run now, for entries that were loaded after they expired.
-    pub(super) fn hurry_sweep(&mut self) {
-        self.sweep.next = self.sweep.next.min(self.latest);
+    pub(super) fn expedite_sweep(&mut self) {
+        self.sweep.next = self.sweep.next.min(self.now);
     }
 
     /// Resumes a paused sweep, after an operator has confirmed that the clock is correct.
@@ -123,52 +125,58 @@ impl Area {
     }
 
     /// Completes up to `max` of a device's expired messages, and returns how many there were.
-    pub(super) fn expire_some(&mut self, number: u32, max: usize, now: Now, batch: &mut Batch) -> usize {
+    pub(super) fn expire_messages(&mut self, number: u32, max: usize, now: Now, batch: &mut Batch) -> usize {
         let Some(device) = self.devices.get_mut(number) else { return 0 };
-        if device.flags.is(Flags::HELD) {
-            self.index.looked(device, None);
+        if device.flags.contains(Flags::HELD) {
+            self.index.reschedule(device, None);
             return 0;
         }
         let mut commit = Commit::default();
         let before = device.queue.bytes();
-        let Expired { entries, next_ms } = device.queue.take_expired(now.wall_ms, max);
-        self.index.resized(before, &device.queue);
+        let Expired { entries, next_expiry_ms } = device.queue.take_expired(now.wall_ms, max);
+        self.index.on_resize(before, &device.queue);
         for entry in &entries {
             self.bytes -= u64::from(entry.length());
-            let end = device.end_reported(entry, Counter::Expired, now.instant, &mut self.debts, &mut commit);
-            self.history.ended(end);
+            let end = device.complete_message(
+                entry,
+                Counter::Expired,
+                now.instant,
+                &mut self.pending_reports,
+                &mut commit,
+            );
+            self.history.record_completion(end);
         }
         for entry in &entries {
-            self.left_park(number, entry.id, &mut commit);
+            self.remove_from_park(number, entry.id, &mut commit);
         }
         let Some(device) = self.devices.get_mut(number) else { return 0 };
-        let away_ms = self.cold.next_ms(number, now.wall_ms);
-        self.index.looked(device, [next_ms, away_ms].into_iter().flatten().min());
-        device.commit(commit, batch, &mut self.newest);
+        let offloaded_ms = self.offloaded.poll_expiry(number, now.wall_ms);
+        self.index.reschedule(device, [next_expiry_ms, offloaded_ms].into_iter().flatten().min());
+        device.commit(commit, batch, &mut self.last_change);
         entries.len()
     }
 
     /// Runs one step of the expiry sweep. It visits only devices that may have an expired message, and
     /// examines only messages that can expire.
     fn sweep(&mut self, now: Now, batch: &mut Batch) {
-        self.watch_clock(now);
+        self.detect_clock_jump(now);
         if self.sweep.next > now.instant || self.sweep.paused_until.is_some() {
             return;
         }
         self.sweep.next = now.instant + self.settings.sweep_every;
-        let (mut ended, mut devices, mut looks) = (0, 0, 0);
-        while let Some(number) = self.index.first(now.wall_ms) {
-            if ended >= STEP_MAX || devices >= STEP_MAX || looks >= LOOKS_MAX {
+        let (mut ended, mut devices, mut scanned) = (0, 0, 0);
+        while let Some(number) = self.index.first_due(now.wall_ms) {
+            if ended >= STEP_MAX || devices >= STEP_MAX || scanned >= SCANNED_MESSAGES_MAX {
                 // More work remains, so continue in the next step.
                 self.sweep.next = now.instant;
                 return;
             }
             devices += 1;
-            looks += self.devices.get(number).map_or(0, |device| device.queue.expiring());
-            ended += self.expire_some(number, STEP_MAX - ended, now, batch);
+            scanned += self.devices.get(number).map_or(0, |device| device.queue.expiring());
+            ended += self.expire_messages(number, STEP_MAX - ended, now, batch);
             #[cfg(test)]
             {
-                self.sweep.looked += 1;
+                self.sweep.examined += 1;
             }
         }
     }
@@ -177,14 +185,14 @@ impl Area {
     /// `at_ms`.
     fn next_sweep(&self, at_ms: u64) -> Instant {
         let Sweep { next, last, paused_until, .. } = &self.sweep;
-        let watch = last.instant + WATCH_EVERY;
+        let watch = last.instant + CLOCK_CHECK_INTERVAL;
         // An expiry too distant for an `Instant` is checked again at the next clock comparison.
         let first = last.instant.checked_add(Duration::from_millis(at_ms.saturating_sub(last.wall_ms)));
         let first = first.map_or(watch, |first| first.max(*next));
         paused_until.map_or(first, |until| until.max(first)).min(watch.max(*next))
     }
 
-    fn watch_clock(&mut self, now: Now) {
+    fn detect_clock_jump(&mut self, now: Now) {
         let last = std::mem::replace(&mut self.sweep.last, now);
         let passed = u64::try_from(now.instant.saturating_duration_since(last.instant).as_millis());
         let expected = last.wall_ms.saturating_add(passed.unwrap_or(u64::MAX));
@@ -205,28 +213,28 @@ impl Area {
     /// Like [`Self::set_timer`], after the deadlines up to `handled` were processed. Work that is still due,
     /// such as a further window of resends, is scheduled slightly later.
     fn set_timer_after(&mut self, number: u32, handled: Option<Instant>) {
-        let (resend_after, has_room) = (self.settings.resend_after, self.room_in_doubt(number) > 0);
+        let (resend_after, has_capacity) = (self.settings.resend_after, self.in_doubt_capacity(number) > 0);
         let Some(device) = self.devices.get_mut(number) else { return };
-        let waiting = self.delays.ready(device) > 0;
-        let Some(live) = device.live.as_mut() else { return };
-        let servable = waiting && has_room;
-        let wait = live.link.as_ref().and_then(|link| link.get).map(|get| get.until);
-        let wait = wait.map(|until| if servable { until.min(self.latest) } else { until });
-        let resumed = live.link.as_ref().is_some_and(|link| link.resumed);
+        let waiting = self.delays.ready_count(device) > 0;
+        let Some(active) = device.active.as_mut() else { return };
+        let servable = waiting && has_capacity;
+        let wait = active.link.as_ref().and_then(|link| link.get).map(|get| get.until);
+        let wait = wait.map(|until| if servable { until.min(self.now) } else { until });
+        let resumed = active.link.as_ref().is_some_and(|link| link.resumed);
         // A dead letter is retried whether or not the device is connected.
-        let again = live.doubt.values().filter(|doubt| resumed || doubt.rejected.is_some());
-        let again = again.filter_map(|doubt| doubt.sent).min().map(|sent| sent + resend_after);
-        let links = live.link.iter().chain(live.second_link.as_deref());
+        let resend = active.in_doubt.values().filter(|doubt| resumed || doubt.rejected.is_some());
+        let resend = resend.filter_map(|doubt| doubt.sent).min().map(|sent| sent + resend_after);
+        let links = active.link.iter().chain(active.second_link.as_deref());
         let put = links.flat_map(|link| link.put_waits.values()).map(|(_, until)| *until).min();
-        let overdue = live.doubt.values().filter_map(|doubt| doubt.overdue).min();
-        let overdue = overdue.filter(|_| !device.flags.is(Flags::HELD));
-        let at = [wait, again, put, overdue].into_iter().flatten().min();
+        let overdue = active.in_doubt.values().filter_map(|doubt| doubt.deadline).min();
+        let overdue = overdue.filter(|_| !device.flags.contains(Flags::HELD));
+        let at = [wait, resend, put, overdue].into_iter().flatten().min();
         let at = at.map(|at| handled.map_or(at, |handled| at.max(handled + Duration::from_millis(1))));
-        if at != live.timer {
-            if let Some(old) = live.timer {
+        if at != active.timer {
+            if let Some(old) = active.timer {
                 self.timers.remove(&(old, number));
             }
-            live.timer = at;
+            active.timer = at;
             if let Some(at) = at {
                 self.timers.insert((at, number));
             }

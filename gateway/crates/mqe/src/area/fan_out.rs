@@ -3,7 +3,7 @@
 //! The original is accepted like any other message, into the queue of a hidden record under the class's
 //! address. A source therefore transfers one message, however large the class is.
 //!
-//! The oldest original of each class then becomes a pending action ([`Owed::Copies`]). The caller reads it
+//! The oldest original of each class then becomes a pending action ([`PendingReport::Copies`]). The caller reads it
 //! and calls [`Area::fan_out`] until all copies are made. Each step commits its copies in one unit with the
 //! name of the last member served, so that a crash neither skips a member nor gives it two copies.
 
@@ -15,8 +15,8 @@ use store::{Batch, Commit, Id, UnitId};
 
 use super::counters::Counter;
 use super::device::Flags;
-use super::history::Happened;
-use super::{Area, AreaEffect, Owed, Undelivered, Usage, keys};
+use super::history::TraceEventKind;
+use super::{Area, AreaEffect, PendingReport, Undelivered, Usage, keys};
 use crate::wire::Cursor;
 use crate::{DeviceMessage, DeviceName, Now};
 
@@ -32,7 +32,7 @@ pub(super) type FanOuts = BTreeMap<u32, Option<Progress>>;
 pub(super) struct Progress {
     id: Id,
     /// The first device number assigned after the copying began. Devices from this number on get no copy.
-    newer: u32,
+    first_excluded: u32,
     copies: u32,
     last: Option<DeviceName>,
 }
@@ -41,7 +41,7 @@ impl Progress {
     fn to_bytes(self) -> Vec<u8> {
         let mut out = Vec::new();
         out.put_u64(self.id.as_u64());
-        out.put_u32(self.newer);
+        out.put_u32(self.first_excluded);
         out.put_u32(self.copies);
         out.extend(self.last.iter().flat_map(DeviceName::trimmed));
         out
@@ -51,17 +51,17 @@ impl Progress {
         const WHAT: &str = "fan-out";
         let mut cursor = Cursor::new(bytes);
         let id = Id::from_u64(cursor.u64(WHAT).ok()?);
-        let (newer, copies) = (cursor.u32(WHAT).ok()?, cursor.u32(WHAT).ok()?);
+        let (first_excluded, copies) = (cursor.u32(WHAT).ok()?, cursor.u32(WHAT).ok()?);
         let last = match &bytes[cursor.position()..] {
             [] => None,
-            name => Some(DeviceName::stored(name)?),
+            name => Some(DeviceName::from_stored(name)?),
         };
-        Some(Self { id, newer, copies, last })
+        Some(Self { id, first_excluded, copies, last })
     }
 }
 
 impl Area {
-    /// Makes the next copies of a message in response to [`Owed::Copies`]. The effect is emitted again if
+    /// Makes the next copies of a message in response to [`PendingReport::Copies`]. The effect is emitted again if
     /// copies remain.
     pub fn fan_out(
         &mut self,
@@ -74,7 +74,7 @@ impl Area {
         let Some(number) = self.devices.number(&address) else { return };
         let progress = self.fan_outs.get(&number).copied().flatten();
         let Some(mut progress) = progress.filter(|progress| progress.id == id) else { return };
-        let class = self.classes().addressed(&address);
+        let class = self.classes().index_of_address(&address);
         let next = class.map(|class| self.next_members(class, &progress)).unwrap_or_default();
         let unit = batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
@@ -86,7 +86,7 @@ impl Area {
             }
             if let Some(member) = member {
                 let copy = copy_for(message, &address, &name);
-                let Some(length) = self.give_copy(now, (member, &name), &copy, unit, &mut commit, batch)
+                let Some(length) = self.write_copy(now, (member, &name), &copy, unit, &mut commit, batch)
                 else {
                     (more, waits) = (true, true);
                     break;
@@ -104,26 +104,31 @@ impl Area {
         }
         if waits {
             if bytes > 0 {
-                self.debts.restart_back_off(id);
+                self.pending_reports.restart_back_off(id);
             }
-            self.unpaid(id, now.instant);
+            self.report_failed(id, now.instant);
         } else if more {
-            self.debts.renew(id, Owed::Copies, now.instant, &mut commit);
+            self.pending_reports.renew(id, PendingReport::Copies, now.instant, &mut commit);
         } else if progress.copies > 0 && class.is_some() {
-            self.paid(id, &mut commit);
+            self.report_sent(id, &mut commit);
         } else if let Some(record) = self.devices.get_mut(number) {
             // The class has no members, or has been removed from the configuration.
-            self.debts.renew(id, Owed::DeadLetter(Reason::UNKNOWN_OBJECT_Q_MGR), now.instant, &mut commit);
+            self.pending_reports.renew(
+                id,
+                PendingReport::DeadLetter(Reason::UNKNOWN_OBJECT_Q_MGR),
+                now.instant,
+                &mut commit,
+            );
             record.count(Counter::DeadLettered, 1);
             record.commit_counters(&mut commit);
         }
         self.seal_unit(now, unit, &mut commit);
         self.commit(commit, batch);
-        self.unit_is_real(now, unit, batch, out);
+        self.on_commit(now, unit, batch, out);
     }
 
     /// Returns the number of messages to a class that have not been copied to all members yet.
-    pub fn fanning_out(&self, class: &str) -> usize {
+    pub fn pending_fan_outs(&self, class: &str) -> usize {
         let number = DeviceName::of_class(class).ok().and_then(|address| self.devices.number(&address));
         let Some(record) = number.and_then(|number| self.devices.get(number)) else { return 0 };
         record.queue.len() + usize::from(self.is_copying(record.number))
@@ -134,7 +139,7 @@ impl Area {
     #[doc(hidden)]
     pub fn blocked_fan_outs(&self) -> impl Iterator<Item = (DeviceName, u32)> {
         self.fan_outs.iter().filter_map(|(number, progress)| {
-            let progress = progress.filter(|progress| self.debts.is_delayed(progress.id))?;
+            let progress = progress.filter(|progress| self.pending_reports.is_delayed(progress.id))?;
             Some((self.devices.get(*number)?.name, progress.copies))
         })
     }
@@ -145,7 +150,7 @@ impl Area {
         address: DeviceName,
         batch: &mut Batch,
     ) -> Result<u32, Undelivered> {
-        self.classes().addressed(&address).ok_or(Undelivered::UnknownClass { address })?;
+        self.classes().index_of_address(&address).ok_or(Undelivered::UnknownClass { address })?;
         let number =
             self.devices.number(&address).unwrap_or_else(|| self.create_with(address, Flags::LISTED, batch));
         self.fan_outs.entry(number).or_default();
@@ -164,12 +169,18 @@ impl Area {
             let Some(record) = self.devices.get_mut(number) else { return };
             let (before, mut commit) = (record.queue.bytes(), Commit::default());
             let Some(entry) = record.queue.pop_first() else { return };
-            self.index.left(record, before);
+            self.index.on_dequeue(record, before);
             // No outcome is counted for the original, because each copy has its own.
             record.bytes -= u64::from(entry.length());
             self.bytes -= u64::from(entry.length());
-            self.debts.add((entry.id, entry.place), record.name, Owed::Copies, now.instant, &mut commit);
-            let progress = Progress { id: entry.id, newer: self.next_number, copies: 0, last: None };
+            self.pending_reports.add(
+                (entry.id, entry.location),
+                record.name,
+                PendingReport::Copies,
+                now.instant,
+                &mut commit,
+            );
+            let progress = Progress { id: entry.id, first_excluded: self.next_number, copies: 0, last: None };
             commit.set(keys::fan_out(number), progress.to_bytes());
             self.fan_outs.insert(number, Some(progress));
             self.commit(commit, batch);
@@ -179,7 +190,11 @@ impl Area {
     /// Returns whether a message is being copied. This checks for the pending action, because a salvaged
     /// store may have lost the original.
     fn is_copying(&self, number: u32) -> bool {
-        self.fan_outs.get(&number).copied().flatten().is_some_and(|progress| self.debts.has(progress.id))
+        self.fan_outs
+            .get(&number)
+            .copied()
+            .flatten()
+            .is_some_and(|progress| self.pending_reports.contains(progress.id))
     }
 
     /// Returns the next names that start with the literal prefix of the class's pattern, each with its device
@@ -194,7 +209,7 @@ impl Area {
             .take(STEP_DEVICES_MAX)
             .map(|device| {
                 let member = device.is_known()
-                    && device.number < progress.newer
+                    && device.number < progress.first_excluded
                     && !self.moves.role(device.number).is_elsewhere()
                     && !device.access.is_retiring()
                     && self.classes().index_of(&device.name) == Some(class);
@@ -207,7 +222,7 @@ impl Area {
     ///
     /// A copy that the member refuses is completed in the same unit, with a pending dead letter. Thus neither
     /// a full device nor a full dead-letter queue blocks the rest of the class.
-    fn give_copy(
+    fn write_copy(
         &mut self,
         now: Now,
         (number, name): (u32, &DeviceName),
@@ -223,28 +238,28 @@ impl Area {
             originals.messages += record.messages() as u64;
             originals.bytes += record.bytes;
         }
-        let fits = self.fits(name, copy);
+        let fits = self.check_message(name, copy);
         let envelope = fits.clone().unwrap_or_else(|_| copy.envelope());
         let length = envelope.len() + copy.payload.len();
-        let room = fits
-            .and_then(|_| self.total_room(length as u64, originals))
-            .and_then(|()| self.make_room(number, now, length as u64, *name, batch));
-        match room {
+        let capacity = fits
+            .and_then(|_| self.check_total_capacity(length as u64, originals))
+            .and_then(|()| self.ensure_capacity(number, now, length as u64, *name, batch));
+        match capacity {
             // A copy that has already expired is queued anyway, so that it expires normally and gets its
             // report.
-            Ok(()) => drop(self.enter(now, (number, name), copy, envelope, unit, batch)),
+            Ok(()) => drop(self.add_to_unit(now, (number, name), copy, envelope, unit, batch)),
             Err(refusal) if refusal.is_temporary() => return None,
             Err(refusal) => {
                 let entry = self.write_record(now, (number, name), copy, envelope, unit, batch);
-                self.history.note(
+                self.history.record(
                     number,
                     entry.id,
-                    Happened::Ended(Counter::DeadLettered, Happened::reason(refusal.reason())),
+                    TraceEventKind::Ended(Counter::DeadLettered, TraceEventKind::reason(refusal.reason())),
                 );
-                self.debts.add(
-                    (entry.id, entry.place),
+                self.pending_reports.add(
+                    (entry.id, entry.location),
                     *name,
-                    Owed::DeadLetter(refusal.reason()),
+                    PendingReport::DeadLetter(refusal.reason()),
                     now.instant,
                     commit,
                 );

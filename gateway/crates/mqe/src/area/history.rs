@@ -17,7 +17,7 @@ const TRACED_MAX: usize = 1_000;
 
 /// An event in the life of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Happened {
+pub enum TraceEventKind {
     /// The message was stored for its device.
     Stored,
     /// The message was parked for an unknown device.
@@ -34,7 +34,7 @@ pub enum Happened {
     Discarded(Option<NonZeroU16>),
 }
 
-impl Happened {
+impl TraceEventKind {
     /// Converts a reason code to the 16-bit form used in events, which fits all of MQ's codes.
     pub fn reason(reason: Reason) -> Option<NonZeroU16> {
         u16::try_from(reason.0).ok().and_then(NonZeroU16::new)
@@ -43,7 +43,7 @@ impl Happened {
 
 /// The key by which a message is traced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Sought {
+pub enum TraceKey {
     /// The message's id in the store.
     Id(Id),
     /// The message's uid, as the device sees it.
@@ -54,7 +54,7 @@ pub enum Sought {
 
 /// One event in the result of a trace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Traced {
+pub struct TraceEntry {
     /// The wall-clock time of the event, in milliseconds.
     pub at_ms: u64,
     /// The id of the message, or `None` if it was never stored for a device.
@@ -62,15 +62,15 @@ pub struct Traced {
     /// The device, or `None` if there was none or it has been removed.
     pub device: Option<DeviceName>,
     /// The kind of event.
-    pub happened: Happened,
+    pub happened: TraceEventKind,
 }
 
 /// The final outcome of a message, to be recorded in the history.
 #[must_use = "give it to `History::ended`, or `trace` will not know of it"]
-pub(super) struct Ended {
+pub(super) struct Completion {
     pub(super) number: u32,
     pub(super) id: Id,
-    pub(super) how: Counter,
+    pub(super) outcome: Counter,
     pub(super) reason: Option<Reason>,
 }
 
@@ -81,41 +81,41 @@ struct Event {
     /// The digest of the MsgId in a message's first event, and 0 in all others.
     tag: u64,
     number: u32,
-    happened: Happened,
+    kind: TraceEventKind,
 }
 
 const NO_ID: Id = Id::from_u64(0);
 
 impl Event {
     /// Encodes the event. The numeric values of kinds and counters are part of the stored format.
-    fn stored(self) -> StoredEvent {
-        let (kind, how, reason) = match self.happened {
-            Happened::Stored => (0, 0, None),
-            Happened::Parked => (1, 0, None),
-            Happened::Withdrawn => (2, 0, None),
-            Happened::HandedOut => (3, 0, None),
-            Happened::WaitsAgain => (4, 0, None),
-            Happened::Ended(how, reason) => (5, how as u64, reason),
-            Happened::Discarded(reason) => (6, 0, reason),
+    fn to_stored(self) -> StoredEvent {
+        let (kind, outcome, reason) = match self.kind {
+            TraceEventKind::Stored => (0, 0, None),
+            TraceEventKind::Parked => (1, 0, None),
+            TraceEventKind::Withdrawn => (2, 0, None),
+            TraceEventKind::HandedOut => (3, 0, None),
+            TraceEventKind::WaitsAgain => (4, 0, None),
+            TraceEventKind::Ended(outcome, reason) => (5, outcome as u64, reason),
+            TraceEventKind::Discarded(reason) => (6, 0, reason),
         };
         let what =
-            u64::from(self.number) << 32 | u64::from(reason.map_or(0, u16::from)) << 16 | how << 8 | kind;
+            u64::from(self.number) << 32 | u64::from(reason.map_or(0, u16::from)) << 16 | outcome << 8 | kind;
         [self.at_ms, self.id.as_u64(), self.tag, what]
     }
 
-    fn of_stored(&[at_ms, id, tag, what]: &StoredEvent) -> Option<Self> {
+    fn from_stored(&[at_ms, id, tag, what]: &StoredEvent) -> Option<Self> {
         let reason = NonZeroU16::new((what >> 16) as u16);
-        let happened = match what as u8 {
-            0 => Happened::Stored,
-            1 => Happened::Parked,
-            2 => Happened::Withdrawn,
-            3 => Happened::HandedOut,
-            4 => Happened::WaitsAgain,
-            5 => Happened::Ended(*Counter::ALL.get(usize::from((what >> 8) as u8))?, reason),
-            6 => Happened::Discarded(reason),
+        let kind = match what as u8 {
+            0 => TraceEventKind::Stored,
+            1 => TraceEventKind::Parked,
+            2 => TraceEventKind::Withdrawn,
+            3 => TraceEventKind::HandedOut,
+            4 => TraceEventKind::WaitsAgain,
+            5 => TraceEventKind::Ended(*Counter::ALL.get(usize::from((what >> 8) as u8))?, reason),
+            6 => TraceEventKind::Discarded(reason),
             _ => return None,
         };
-        Some(Self { at_ms, id: Id::from_u64(id), tag, number: (what >> 32) as u32, happened })
+        Some(Self { at_ms, id: Id::from_u64(id), tag, number: (what >> 32) as u32, kind })
     }
 }
 
@@ -127,20 +127,20 @@ pub struct HistorySearch {
     device: Option<u32>,
     found: VecDeque<Event>,
     /// Counts of all matching events, including those that `found` has dropped.
-    totals: Vec<(Happened, u64)>,
+    totals: Vec<(TraceEventKind, u64)>,
 }
 
 impl HistorySearch {
-    fn of(sought: Sought) -> Self {
-        match sought {
-            Sought::Id(id) | Sought::Uid(Uid { id, .. }) => Self { ids: [id].into(), ..Self::default() },
-            Sought::MsgId(msg_id) => Self { tag: Some(digest(&msg_id.0)), ..Self::default() },
+    fn for_key(key: TraceKey) -> Self {
+        match key {
+            TraceKey::Id(id) | TraceKey::Uid(Uid { id, .. }) => Self { ids: [id].into(), ..Self::default() },
+            TraceKey::MsgId(msg_id) => Self { tag: Some(digest(&msg_id.0)), ..Self::default() },
         }
     }
 
     /// Adds an event from [`Area::take_history`] to the results if it matches.
     pub fn offer(&mut self, event: &StoredEvent) {
-        Event::of_stored(event).into_iter().for_each(|event| self.consider(event));
+        Event::from_stored(event).into_iter().for_each(|event| self.consider(event));
     }
 
     fn consider(&mut self, event: Event) {
@@ -152,9 +152,9 @@ impl HistorySearch {
             || Some(event.number) == self.device
             || (event.id != NO_ID && self.ids.contains(&event.id))
         {
-            match self.totals.iter_mut().find(|(happened, _)| *happened == event.happened) {
+            match self.totals.iter_mut().find(|(happened, _)| *happened == event.kind) {
                 Some((_, count)) => *count += 1,
-                None => self.totals.push((event.happened, 1)),
+                None => self.totals.push((event.kind, 1)),
             }
             if self.found.len() == TRACED_MAX {
                 self.found.pop_front();
@@ -179,16 +179,16 @@ impl History {
         Self { events: VecDeque::new(), events_max, now_ms, since_ms: now_ms }
     }
 
-    pub(super) fn first(&mut self, number: u32, id: Id, msg_id: &MsgId, happened: Happened) {
-        self.push(Event { at_ms: self.now_ms, id, tag: digest(&msg_id.0), number, happened });
+    pub(super) fn record_first(&mut self, number: u32, id: Id, msg_id: &MsgId, kind: TraceEventKind) {
+        self.push(Event { at_ms: self.now_ms, id, tag: digest(&msg_id.0), number, kind });
     }
 
-    pub(super) fn note(&mut self, number: u32, id: Id, happened: Happened) {
-        self.push(Event { at_ms: self.now_ms, id, tag: 0, number, happened });
+    pub(super) fn record(&mut self, number: u32, id: Id, kind: TraceEventKind) {
+        self.push(Event { at_ms: self.now_ms, id, tag: 0, number, kind });
     }
 
-    pub(super) fn ended(&mut self, Ended { number, id, how, reason }: Ended) {
-        self.note(number, id, Happened::Ended(how, reason.and_then(Happened::reason)));
+    pub(super) fn record_completion(&mut self, Completion { number, id, outcome, reason }: Completion) {
+        self.record(number, id, TraceEventKind::Ended(outcome, reason.and_then(TraceEventKind::reason)));
     }
 
     fn push(&mut self, event: Event) {
@@ -213,26 +213,31 @@ impl Area {
     }
 
     /// Records the outcome of a message that was never stored for a device.
-    pub fn note_undelivered(&mut self, msg_id: &MsgId, happened: Happened) {
-        self.history.first(0, NO_ID, msg_id, happened);
+    pub fn note_undelivered(&mut self, msg_id: &MsgId, happened: TraceEventKind) {
+        self.history.record_first(0, NO_ID, msg_id, happened);
     }
 
     /// Records that a device's put was accepted, or refused with a reason code.
     pub fn note_put(&mut self, device: &DeviceName, msg_id: &MsgId, refused: Option<Reason>) {
-        let how = if refused.is_some() { Counter::PutRefused } else { Counter::PutTaken };
+        let outcome = if refused.is_some() { Counter::PutRefused } else { Counter::PutTaken };
         let number = self.devices.number(device).unwrap_or(0);
-        self.history.first(number, NO_ID, msg_id, Happened::Ended(how, refused.and_then(Happened::reason)));
+        self.history.record_first(
+            number,
+            NO_ID,
+            msg_id,
+            TraceEventKind::Ended(outcome, refused.and_then(TraceEventKind::reason)),
+        );
     }
 
     /// Returns the events of a message that are in the ring buffer, oldest first.
-    pub fn trace(&self, sought: Sought) -> Vec<Traced> {
-        self.finish_search(self.search_message(sought))
+    pub fn trace(&self, key: TraceKey) -> Vec<TraceEntry> {
+        self.finish_search(self.search_message(key))
     }
 
     /// Starts a search for the events of a message.
-    pub fn search_message(&self, sought: Sought) -> HistorySearch {
-        let is_foreign = matches!(sought, Sought::Uid(_)) && self.id_sought(sought).is_none();
-        if is_foreign { HistorySearch::default() } else { HistorySearch::of(sought) }
+    pub fn search_message(&self, key: TraceKey) -> HistorySearch {
+        let is_foreign = matches!(key, TraceKey::Uid(_)) && self.resolve_trace_key(key).is_none();
+        if is_foreign { HistorySearch::default() } else { HistorySearch::for_key(key) }
     }
 
     /// Starts a search for the events of a device, if it exists.
@@ -241,19 +246,22 @@ impl Area {
     }
 
     /// Adds the events in the ring buffer to a search, and returns its results, oldest first.
-    pub fn finish_search(&self, search: HistorySearch) -> Vec<Traced> {
+    pub fn finish_search(&self, search: HistorySearch) -> Vec<TraceEntry> {
         self.finish_search_with_totals(search).0
     }
 
     /// Like [`Area::finish_search`], and also counts all events of each kind, including those too old to be
     /// returned.
     #[doc(hidden)]
-    pub fn finish_search_with_totals(&self, search: HistorySearch) -> (Vec<Traced>, Vec<(Happened, u64)>) {
-        let traced = |Event { at_ms, id, number, happened, .. }| Traced {
+    pub fn finish_search_with_totals(
+        &self,
+        search: HistorySearch,
+    ) -> (Vec<TraceEntry>, Vec<(TraceEventKind, u64)>) {
+        let traced = |Event { at_ms, id, number, kind, .. }| TraceEntry {
             at_ms,
             id: (id != NO_ID).then_some(id),
             device: self.name_of(number),
-            happened,
+            happened: kind,
         };
         let HistorySearch { found, totals, .. } = self.history.search(search);
         (found.into_iter().map(traced).collect(), totals)
@@ -264,20 +272,20 @@ impl Area {
         if self.history.events.len() < count.min(self.history.events_max / 2) {
             return Vec::new();
         }
-        self.history.events.drain(..).map(Event::stored).collect()
+        self.history.events.drain(..).map(Event::to_stored).collect()
     }
 
     /// Returns the store id for a trace key, or `None` for a MsgId or for a uid from another store.
-    pub fn id_sought(&self, sought: Sought) -> Option<Id> {
-        match sought {
-            Sought::Id(id) => Some(id),
-            Sought::Uid(uid) => (self.uid(uid.id) == uid).then_some(uid.id),
-            Sought::MsgId(_) => None,
+    pub fn resolve_trace_key(&self, key: TraceKey) -> Option<Id> {
+        match key {
+            TraceKey::Id(id) => Some(id),
+            TraceKey::Uid(uid) => (self.uid(uid.id) == uid).then_some(uid.id),
+            TraceKey::MsgId(_) => None,
         }
     }
 
     /// Returns the time since which the history is complete, and the capacity of the ring buffer.
-    pub fn history_reach(&self) -> (u64, usize) {
+    pub fn history_coverage(&self) -> (u64, usize) {
         (self.history.since_ms, self.history.events_max)
     }
 }
@@ -287,47 +295,49 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_events_go_and_it_says_since_when_it_is_whole() {
+    fn full_ring_drops_oldest_events() {
         assert_eq!(size_of::<Event>(), 32);
         let (mut history, id, msg_id) = (History::new(3, 5), Id::new(1, 1), MsgId([7; 24]));
         history.now_ms = 10;
-        history.first(1, id, &msg_id, Happened::Stored);
-        history.first(1, Id::new(1, 2), &MsgId([8; 24]), Happened::Stored);
-        history.note(1, id, Happened::HandedOut);
+        history.record_first(1, id, &msg_id, TraceEventKind::Stored);
+        history.record_first(1, Id::new(1, 2), &MsgId([8; 24]), TraceEventKind::Stored);
+        history.record(1, id, TraceEventKind::HandedOut);
         assert_eq!(
-            (history.search(HistorySearch::of(Sought::MsgId(msg_id))).found.len(), history.since_ms),
+            (history.search(HistorySearch::for_key(TraceKey::MsgId(msg_id))).found.len(), history.since_ms),
             (2, 5)
         );
-        history.note(1, id, Happened::WaitsAgain);
+        history.record(1, id, TraceEventKind::WaitsAgain);
         assert_eq!(
             (
-                history.search(HistorySearch::of(Sought::Id(id))).found.len(),
+                history.search(HistorySearch::for_key(TraceKey::Id(id))).found.len(),
                 history.events.len(),
                 history.since_ms
             ),
             (2, 3, 10)
         );
         let mut none = History::new(0, 5);
-        none.note(1, id, Happened::HandedOut);
+        none.record(1, id, TraceEventKind::HandedOut);
         assert!(none.events.is_empty());
     }
 
     #[test]
-    fn every_kind_of_event_can_be_stored() {
+    fn every_event_kind_round_trips() {
         let reason = NonZeroU16::new(2_053);
         let plain = [
-            Happened::Stored,
-            Happened::Parked,
-            Happened::Withdrawn,
-            Happened::HandedOut,
-            Happened::WaitsAgain,
+            TraceEventKind::Stored,
+            TraceEventKind::Parked,
+            TraceEventKind::Withdrawn,
+            TraceEventKind::HandedOut,
+            TraceEventKind::WaitsAgain,
         ];
-        let ends = Counter::ALL.iter().map(|how| Happened::Ended(*how, reason));
-        for happened in
-            plain.into_iter().chain(ends).chain([Happened::Discarded(reason), Happened::Discarded(None)])
+        let ends = Counter::ALL.iter().map(|outcome| TraceEventKind::Ended(*outcome, reason));
+        for kind in plain
+            .into_iter()
+            .chain(ends)
+            .chain([TraceEventKind::Discarded(reason), TraceEventKind::Discarded(None)])
         {
-            let event = Event { at_ms: 5, id: Id::new(3, 4), tag: u64::MAX, number: u32::MAX, happened };
-            assert_eq!(Event::of_stored(&event.stored()), Some(event));
+            let event = Event { at_ms: 5, id: Id::new(3, 4), tag: u64::MAX, number: u32::MAX, kind };
+            assert_eq!(Event::from_stored(&event.to_stored()), Some(event));
         }
     }
 }

@@ -70,14 +70,14 @@ pub struct Joined {
     pub correlations: Vec<Bytes>,
     /// The sequence number for the next put.
     pub next_put: Sequence,
-    /// Whether wills of earlier connections must be put first; see [`Area::owed_wills`].
+    /// Whether wills of earlier connections must be put first; see [`Area::pending_wills`].
     #[doc(hidden)]
     pub owes_wills: bool,
 }
 
 /// The state of all hosted sessions.
 #[derive(Debug, Default)]
-pub(super) struct Hosted {
+pub(super) struct HostedSessions {
     pub(super) sessions: BTreeMap<u32, Session>,
     pub(super) wills: wills::Wills,
     /// The arguments of [`Area::introduce`], for each connection whose HELLO has no response yet.
@@ -87,9 +87,9 @@ pub(super) struct Hosted {
     pub(super) unsaved: BTreeSet<u32>,
 }
 
-impl Hosted {
+impl HostedSessions {
     /// Starts the expiry of the recovered sessions that were connected when the gateway stopped.
-    pub(super) fn started(&mut self, now_ms: u64) {
+    pub(super) fn start_expiry(&mut self, now_ms: u64) {
         for (number, session) in &mut self.sessions {
             if session.can_expire() && session.ended_ms.is_none() {
                 session.ended_ms = Some(now_ms);
@@ -122,7 +122,7 @@ impl Area {
     }
 
     /// Opens or resumes the session of a connection that has just become one of the device's links.
-    pub(super) fn join(&mut self, number: u32, conn: ConnId, join: Join, batch: &mut Batch) {
+    pub(super) fn open_hosted_session(&mut self, number: u32, conn: ConnId, join: Join, batch: &mut Batch) {
         let (mut commit, stored) = (Commit::default(), self.hosted.sessions.remove(&number));
         let (is_new, is_mqtt) = (stored.is_none(), join.protocol == Protocol::Mqtt);
         let mut session = stored.unwrap_or_default();
@@ -131,26 +131,26 @@ impl Area {
         let Some(device) = self.devices.get_mut(number) else { return };
         let was_native = device.last_session.0 > 0 && !session.has_mqtt;
         if is_mqtt && !session.has_mqtt {
-            device.given = Incarnation(device.given.0 + 1);
-            device.in_force = device.given;
-            device.set_record(&mut commit);
+            device.highest_incarnation = Incarnation(device.highest_incarnation.0 + 1);
+            device.active_incarnation = device.highest_incarnation;
+            device.save_record(&mut commit);
             if was_native {
                 let text =
                     "it changed from the native protocol to MQTT; its native store now needs `devices reset`";
-                self.notices.tell(device.name, NoticeKind::PossiblyBoth, text);
+                self.notices.push(device.name, NoticeKind::PossiblyBoth, text);
             }
-        } else if device.given == UNNUMBERED {
+        } else if device.highest_incarnation == UNNUMBERED {
             // A move treats a nonzero incarnation as evidence that the device has connected here.
-            device.given = Incarnation(1);
-            device.set_record(&mut commit);
+            device.highest_incarnation = Incarnation(1);
+            device.save_record(&mut commit);
         }
         if session.receiver.is_none() && (is_mqtt || !was_native) {
             session.receiver = Some(join.protocol);
         }
-        let incarnation = if is_mqtt { device.in_force } else { UNNUMBERED };
+        let incarnation = if is_mqtt { device.active_incarnation } else { UNNUMBERED };
         let last_put =
             device.puts.iter().find(|(of, _)| *of == incarnation).map_or(0, |(_, mark)| mark.high());
-        let Some(link) = device.link_of_mut(conn) else { return };
+        let Some(link) = device.link_for_mut(conn) else { return };
         (link.incarnation, link.resumed) = (incarnation, true);
         let will = WillId(number, link.session.0);
 
@@ -165,7 +165,8 @@ impl Area {
             }
             (session.has_mqtt, session.expiry_s, session.ended_ms) = (true, join.expiry_s, None);
             (session.window, session.qos) = (join.window, None);
-            owes_wills = self.hosted.wills.device_returned(number, resumed, self.history.now_ms, &mut commit);
+            owes_wills =
+                self.hosted.wills.device_reconnected(number, resumed, self.history.now_ms, &mut commit);
             if let Some((put, delay_s)) = join.will {
                 self.hosted.wills.add(will, put, delay_s, &mut commit);
             }
@@ -184,39 +185,39 @@ impl Area {
         self.hosted.joined.insert(conn, joined);
         self.hosted.sessions.insert(number, session);
         if let Some(device) = self.devices.get_mut(number) {
-            device.commit(commit, batch, &mut self.newest);
+            device.commit(commit, batch, &mut self.last_change);
         }
     }
 
     /// Returns whether there is no MQTT session to resume. The device must have no other MQTT connection.
     fn session_has_expired(&self, number: u32, session: &Session) -> bool {
         // After a move only the last-seen time is available, which is rounded down to seconds.
-        let ended_ms = session.ended_ms.or_else(|| self.seen.of(number)).unwrap_or(self.history.now_ms);
+        let ended_ms = session.ended_ms.or_else(|| self.last_seen.get(number)).unwrap_or(self.history.now_ms);
         let absent_s = self.history.now_ms.saturating_sub(ended_ms) / 1_000;
         session.expiry_s == 0 || absent_s > session.expiry_s.into()
     }
 
     /// Prepares the messages in flight for a new receiver, or with `discard` returns them to the queue.
     fn restore_slots(&mut self, number: u32, session: &mut Session, discard: bool, commit: &mut Commit) {
-        self.end_exhausted(number, commit);
+        self.dead_letter_exhausted(number, commit);
         self.check_slots(number, session, commit);
         if discard {
             session.slots.clear();
         }
-        self.return_unslotted(number, session, discard, commit);
-        self.forget_releases(number, usize::MAX, commit);
-        self.resumed_after_move(number, commit);
+        self.requeue_unslotted(number, session, discard, commit);
+        self.prune_attempts(number, usize::MAX, commit);
+        self.finish_resume_after_move(number, commit);
     }
 
     /// Prepares the slots for a new connection.
     fn check_slots(&mut self, number: u32, session: &mut Session, commit: &mut Commit) {
         // The messages of an abandoned move came back under new ids.
-        let local = self.local_names(number);
+        let local = self.local_uids(number);
         session.slots.retain_mut(|slot| {
             slot.id = local.get(&self.uid(slot.id)).map_or(slot.id, |uid| uid.id);
             if slot.qos == 0 {
                 // A QoS 0 message may already have been sent, and must never be sent twice.
-                self.end_unconfirmed(number, slot.id, commit);
+                self.delete_unconfirmed(number, slot.id, commit);
                 return false;
             }
             let has_ended = !self.is_in_doubt(number, slot.id);
@@ -228,39 +229,39 @@ impl Area {
     }
 
     /// Requeues the in-doubt messages that have no slot.
-    fn return_unslotted(&mut self, number: u32, session: &Session, is_new: bool, commit: &mut Commit) {
+    fn requeue_unslotted(&mut self, number: u32, session: &Session, is_new: bool, commit: &mut Commit) {
         let Some(device) = self.devices.get_mut(number) else { return };
         let has_slot = |id: &Id| session.slots.iter().any(|slot| slot.id == *id);
-        let live = device.live();
-        for id in live.tombs.extract_if(.., |id| !has_slot(id)) {
+        let live = device.active();
+        for id in live.tombstones.extract_if(.., |id| !has_slot(id)) {
             commit.remove(keys::tombstone(number, id));
         }
-        let undecided = live.doubt.extract_if(.., |id, doubt| doubt.rejected.is_none() && !has_slot(id));
+        let undecided = live.in_doubt.extract_if(.., |id, doubt| doubt.rejected.is_none() && !has_slot(id));
         let undecided: Vec<_> = undecided.collect();
         self.keep_time_in_doubt(number, &undecided, true);
-        self.wait_again(number, undecided, is_new);
+        self.requeue(number, undecided, is_new);
     }
 
     /// Deletes a message that was sent at QoS 0. It counts as delivered, but gets no report because the
     /// delivery is unconfirmed.
-    fn end_unconfirmed(&mut self, number: u32, id: Id, commit: &mut Commit) {
+    fn delete_unconfirmed(&mut self, number: u32, id: Id, commit: &mut Commit) {
         let Some(device) = self.devices.get_mut(number) else { return };
-        let Some(doubt) = device.live().doubt.remove(&id) else { return };
+        let Some(doubt) = device.active().in_doubt.remove(&id) else { return };
         self.bytes -= u64::from(doubt.entry.length());
-        self.history.ended(device.end(&doubt.entry, Counter::Delivered, commit));
+        self.history.record_completion(device.delete_message(&doubt.entry, Counter::Delivered, commit));
     }
 
     fn is_in_doubt(&self, number: u32, id: Id) -> bool {
-        let live = self.devices.get(number).and_then(|device| device.live.as_deref());
-        live.is_some_and(|live| live.doubt.contains_key(&id))
+        let live = self.devices.get(number).and_then(|device| device.active.as_deref());
+        live.is_some_and(|live| live.in_doubt.contains_key(&id))
     }
 
     fn known_uid(&self, number: u32, id: Id) -> Uid {
-        self.moves.known_as(number, self.uid(id))
+        self.moves.device_uid(number, self.uid(id))
     }
 
     /// Discards a device's hosted session, if it has one.
-    pub(super) fn end_hosted(&mut self, number: u32, commit: &mut Commit) {
+    pub(super) fn discard_hosted_session(&mut self, number: u32, commit: &mut Commit) {
         if let Some(mut session) = self.hosted.sessions.remove(&number) {
             session.clear(number, commit);
             session.correlations.keys().for_each(|serial| commit.remove(keys::correlation(number, *serial)));
@@ -269,7 +270,7 @@ impl Area {
     }
 
     /// Starts the session's expiry and the will's delay, if the closed connection was an MQTT one.
-    pub(super) fn link_lost(&mut self, number: u32, link: &Link) {
+    pub(super) fn on_link_closed(&mut self, number: u32, link: &Link) {
         let session = self.hosted.sessions.get_mut(&number);
         let Some(session) = session.filter(|_| link.protocol == Some(Protocol::Mqtt)) else { return };
         session.qos = None;
@@ -281,7 +282,7 @@ impl Area {
     }
 
     /// Stores when MQTT connections ended, so that a restart does not revive expired sessions.
-    pub(super) fn save_session_ends(&mut self, batch: &mut Batch) {
+    pub(super) fn save_disconnect_times(&mut self, batch: &mut Batch) {
         let mut commit = Commit::default();
         for number in std::iter::from_fn(|| self.hosted.unsaved.pop_first()).take(STEP_MAX) {
             if let Some(session) = self.hosted.sessions.get(&number) {

@@ -40,6 +40,9 @@ impl Area {
 
     fn bound_id(&self, number: u32) -> Option<DeviceId> {
         let device = self.devices.get(number)?;
-        self.ids.get(&number).copied().or_else(|| (device.given.0 > 0).then(|| device.name.into()))
+        self.ids
+            .get(&number)
+            .copied()
+            .or_else(|| (device.highest_incarnation.0 > 0).then(|| device.name.into()))
     }
 }

@@ -15,37 +15,37 @@ const STEP_MAX: usize = 1_000;
 
 impl Area {
     /// Returns whether there is background work that can run immediately.
-    pub(super) fn has_chores(&self) -> bool {
-        !self.resting.is_empty()
+    pub(super) fn has_background_work(&self) -> bool {
+        !self.idle_marks.is_empty()
             || !self.hosted.unsaved.is_empty()
             || !self.clearing.is_empty()
-            || !self.crowded.over.is_empty()
+            || !self.limit_state.over_limit.is_empty()
             || self.next_fan_out().is_some()
     }
 
     /// Frees a device's active state if it is idle, and schedules the removal of an obsolete delivery mark.
-    pub(super) fn rest(&mut self, number: u32) {
-        if self.devices.get_mut(number).is_some_and(Device::rest) {
-            self.resting.insert(number);
+    pub(super) fn shrink_if_idle(&mut self, number: u32) {
+        if self.devices.get_mut(number).is_some_and(Device::shrink_if_idle) {
+            self.idle_marks.insert(number);
         }
     }
 
     /// Adds a commit that is not specific to one device to the batch.
     pub(super) fn commit(&mut self, commit: Commit, batch: &mut Batch) {
         if !commit.is_empty() {
-            self.newest = batch.position();
+            self.last_change = batch.position();
             batch.commit(commit);
         }
     }
 
     /// Removes obsolete delivery marks.
-    pub(super) fn tidy_marks(&mut self, batch: &mut Batch) {
+    pub(super) fn remove_idle_marks(&mut self, batch: &mut Batch) {
         let mut commit = Commit::default();
-        while let Some(number) = self.resting.pop_first() {
+        while let Some(number) = self.idle_marks.pop_first() {
             // The device may have reconnected in the meantime.
             if let Some(device) = self.devices.get_mut(number).filter(|device| device.has_idle_mark()) {
-                device.live().mark = Default::default();
-                device.rest();
+                device.active().mark = Default::default();
+                device.shrink_if_idle();
                 commit.remove(keys::mark(number));
                 if commit.changes.len() >= STEP_MAX {
                     break;

@@ -12,7 +12,7 @@ use super::queue::SubQueue;
 pub(super) const NEVER: u32 = u32::MAX;
 
 /// The due time for expiries beyond the range of a `u32` in seconds (the year 2106). It is never reached.
-const FAR: u32 = NEVER - 1;
+const FAR_FUTURE: u32 = NEVER - 1;
 
 #[derive(Debug, Default)]
 pub(super) struct Index {
@@ -27,19 +27,19 @@ pub(super) struct Index {
 
 /// Returns the first whole second at which a message has expired.
 fn second(expiry_ms: u64) -> u32 {
-    u32::try_from(expiry_ms.div_ceil(1_000)).unwrap_or(FAR).min(FAR)
+    u32::try_from(expiry_ms.div_ceil(1_000)).unwrap_or(FAR_FUTURE).min(FAR_FUTURE)
 }
 
 impl Index {
     /// Returns the wall-clock time at which the first device is due, in milliseconds.
-    pub(super) fn first_ms(&self) -> Option<u64> {
+    pub(super) fn first_due_ms(&self) -> Option<u64> {
         self.due.first().map(|(second, _)| u64::from(*second) * 1_000)
     }
 
     /// Returns the first device in the schedule, if it is due.
-    pub(super) fn first(&self, wall_ms: u64) -> Option<u32> {
+    pub(super) fn first_due(&self, wall_ms: u64) -> Option<u32> {
         let (second, number) = self.due.first()?;
-        (*second < FAR && u64::from(*second) * 1_000 <= wall_ms).then_some(*number)
+        (*second < FAR_FUTURE && u64::from(*second) * 1_000 <= wall_ms).then_some(*number)
     }
 
     /// Returns the approximate memory use of all queues.
@@ -55,36 +55,36 @@ impl Index {
     }
 
     /// Updates the memory use after a change to a queue that previously used `before` bytes.
-    pub(super) fn resized(&mut self, before: u64, queue: &SubQueue) {
+    pub(super) fn on_resize(&mut self, before: u64, queue: &SubQueue) {
         self.bytes = self.bytes.saturating_sub(before) + queue.bytes();
     }
 
     /// Updates the schedule for a newly queued message. An `expiry_ms` of 0 means that it never expires.
-    pub(super) fn entered(&mut self, device: &mut Device, expiry_ms: u64) {
-        if expiry_ms != 0 && second(expiry_ms) < device.due {
+    pub(super) fn on_enqueue(&mut self, device: &mut Device, expiry_ms: u64) {
+        if expiry_ms != 0 && second(expiry_ms) < device.sweep_due_s {
             self.set(device, second(expiry_ms));
         }
     }
 
     /// Updates the memory use and schedule after messages were removed from a queue that previously used
     /// `before` bytes.
-    pub(super) fn left(&mut self, device: &mut Device, before: u64) {
-        self.resized(before, &device.queue);
-        if device.due != NEVER && device.queue.expiring() == 0 {
+    pub(super) fn on_dequeue(&mut self, device: &mut Device, before: u64) {
+        self.on_resize(before, &device.queue);
+        if device.sweep_due_s != NEVER && device.queue.expiring() == 0 {
             self.set(device, NEVER);
         }
     }
 
     /// Reschedules a device after a scan. `next_ms` is the earliest expiry among its remaining messages.
-    pub(super) fn looked(&mut self, device: &mut Device, next_ms: Option<u64>) {
+    pub(super) fn reschedule(&mut self, device: &mut Device, next_ms: Option<u64>) {
         self.set(device, next_ms.map_or(NEVER, second));
     }
 
     fn set(&mut self, device: &mut Device, second: u32) {
-        if device.due != NEVER {
-            self.due.remove(&(device.due, device.number));
+        if device.sweep_due_s != NEVER {
+            self.due.remove(&(device.sweep_due_s, device.number));
         }
-        device.due = second;
+        device.sweep_due_s = second;
         if second != NEVER {
             self.due.insert((second, device.number));
         }

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use mq_wire::{Reason, ReportOptions};
-use store::{Batch, Commit, Kill, NewMessage, UnitId};
+use store::{Batch, Commit, Deletion, NewMessage, UnitId};
 
 use super::counters::Counter;
 use super::device::owner;
-use super::history::Happened;
-use super::onboard::NoDevice;
+use super::history::TraceEventKind;
+use super::onboard::EnrolError;
 use super::queue::{Entry, LENGTH_MAX};
 use super::{Area, AreaEffect, NonPersistent, Usage, keys};
 use crate::frame::{Frame, HEAD_BYTES};
@@ -160,21 +160,21 @@ impl Undelivered {
 #[derive(Debug, Default)]
 pub(super) struct OpenUnit {
     /// The stored messages, in id order.
-    pub(super) stored: Vec<Written>,
+    pub(super) stored: Vec<UncommittedMessage>,
     /// The device number of each message that had already expired. Such messages are counted but not stored.
     expired: Vec<u32>,
 }
 
 /// A message in an open unit.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Written {
+pub(super) struct UncommittedMessage {
     pub(super) number: u32,
     pub(super) entry: Entry,
 }
 
 impl Area {
     /// Accepts a message for a device as part of `unit`. The record is written ahead, and stays invisible
-    /// until [`Area::unit_is_real`]. An unknown device is created if it may enrol automatically.
+    /// until [`Area::on_commit`]. An unknown device is created if it may enrol automatically.
     pub fn accept(
         &mut self,
         now: Now,
@@ -184,23 +184,27 @@ impl Area {
         batch: &mut Batch,
     ) -> Result<Accepted, Undelivered> {
         let device = *device;
-        let envelope = self.fits(&device, message)?;
+        let envelope = self.check_message(&device, message)?;
         if device.is_class() {
             let number = self.class_record(device, batch)?;
             return self.write_ahead(now, (number, &device), message, envelope, unit, batch);
         }
-        self.period.advance(now.instant);
-        let number = self.find_or_enrol(&device, batch).map_err(|no| match no {
-            NoDevice::Unknown | NoDevice::TooFast => Undelivered::UnknownDevice { device },
-            NoDevice::NoRoom => Undelivered::NoRoom { device },
+        self.login_period.advance(now.instant);
+        let number = self.find_or_enrol(&device, batch).map_err(|refusal| match refusal {
+            EnrolError::Unknown | EnrolError::RateLimited => Undelivered::UnknownDevice { device },
+            EnrolError::NoDiskSpace => Undelivered::NoRoom { device },
         })?;
         self.write_ahead(now, (number, &device), message, envelope, unit, batch)
     }
 
     /// Checks the disk space and the message's queue name and size, and returns its encoded envelope.
-    pub(super) fn fits(&self, device: &DeviceName, message: &DeviceMessage) -> Result<Bytes, Undelivered> {
+    pub(super) fn check_message(
+        &self,
+        device: &DeviceName,
+        message: &DeviceMessage,
+    ) -> Result<Bytes, Undelivered> {
         let device = *device;
-        if self.is_short() {
+        if self.is_low_on_disk() {
             // Check this first, because a permanent refusal needs disk space for its dead letter.
             return Err(Undelivered::NoRoom { device });
         }
@@ -210,8 +214,9 @@ impl Area {
         }
         let envelope = message.envelope();
         let bytes = envelope.len() + message.payload.len();
-        let frame_room = (self.settings.limits.frame_bytes_max as usize).saturating_sub(MESSAGE_HEAD_BYTES);
-        let max = frame_room.min(LENGTH_MAX as usize);
+        let frame_capacity =
+            (self.settings.limits.frame_bytes_max as usize).saturating_sub(MESSAGE_HEAD_BYTES);
+        let max = frame_capacity.min(LENGTH_MAX as usize);
         if message.payload.len() > self.settings.message_bytes_max as usize {
             return Err(Undelivered::TooBig { device, bytes, max: self.settings.message_bytes_max as usize });
         }
@@ -235,16 +240,16 @@ impl Area {
         let expiry_ms = message.expiry_ms.unwrap_or(0);
         if expiry_ms != 0 && expiry_ms <= now.wall_ms {
             self.units.entry(unit).or_default().expired.push(number);
-            self.note_undelivered(&message.descriptor.msg_id, Happened::Ended(Counter::Expired, None));
+            self.note_undelivered(&message.descriptor.msg_id, TraceEventKind::Ended(Counter::Expired, None));
             return Ok(Accepted::Expired);
         }
-        self.make_room(number, now, bytes as u64, *device, batch)?;
-        self.total_room(bytes as u64, Usage::default())?;
-        Ok(Accepted::Stored(self.enter(now, (number, device), message, envelope, unit, batch)))
+        self.ensure_capacity(number, now, bytes as u64, *device, batch)?;
+        self.check_total_capacity(bytes as u64, Usage::default())?;
+        Ok(Accepted::Stored(self.add_to_unit(now, (number, device), message, envelope, unit, batch)))
     }
 
     /// Adds a message that has passed the limit checks to an open unit.
-    pub(super) fn enter(
+    pub(super) fn add_to_unit(
         &mut self,
         now: Now,
         (number, device): (u32, &DeviceName),
@@ -255,12 +260,12 @@ impl Area {
     ) -> Uid {
         let entry = self.write_record(now, (number, device), message, envelope, unit, batch);
         if let Some(found) = self.devices.get_mut(number) {
-            found.unreal += 1;
+            found.uncommitted += 1;
             found.bytes += u64::from(entry.length());
         }
         self.bytes += u64::from(entry.length());
-        self.crowded.stored_bytes.iter_mut().for_each(|bytes| *bytes += u64::from(entry.length()));
-        self.units.entry(unit).or_default().stored.push(Written { number, entry });
+        self.limit_state.stored_bytes.iter_mut().for_each(|bytes| *bytes += u64::from(entry.length()));
+        self.units.entry(unit).or_default().stored.push(UncommittedMessage { number, entry });
         self.uid(entry.id)
     }
 
@@ -275,7 +280,7 @@ impl Area {
         batch: &mut Batch,
     ) -> Entry {
         let policy = self.classes().policy(device);
-        let (bytes, reports) = (envelope.len() + message.payload.len(), wants_reports(message));
+        let (bytes, reports) = (envelope.len() + message.payload.len(), requests_reports(message));
         // The age limit caps the expiry, like MQ's CAPEXPRY, so it needs no separate sweep.
         let aged_ms = policy.age_max.map(|age| now.wall_ms.saturating_add(age.as_millis() as u64));
         let expiry_ms =
@@ -295,10 +300,10 @@ impl Area {
             body: message.payload.clone(),
             file: message.file.clone().filter(|file| file.length() <= message.payload.len() as u64),
         });
-        self.arrivals.note(stored.id, now.wall_ms);
+        self.arrivals.record(stored.id, now.wall_ms);
         self.note_resident(number);
-        let happened = if self.is_parked(number) { Happened::Parked } else { Happened::Stored };
-        self.history.first(number, stored.id, &message.descriptor.msg_id, happened);
+        let event = if self.is_parked(number) { TraceEventKind::Parked } else { TraceEventKind::Stored };
+        self.history.record_first(number, stored.id, &message.descriptor.msg_id, event);
         Entry::new(stored.id, stored.place, priority, bytes as u32, expiry_ms, persistent)
             .with_reports(reports)
     }
@@ -320,12 +325,12 @@ impl Area {
         let Some(OpenUnit { stored, expired }) = self.units.get(&unit) else { return };
         self.arrivals.save(commit);
         let mut marks = BTreeSet::new();
-        for Written { number, entry } in stored {
-            let live = self.devices.get_mut(*number).and_then(|device| device.live.as_deref_mut());
-            if let Some(live) = live.filter(|live| live.mark.covers(entry.priority, entry.id)) {
+        for UncommittedMessage { number, entry } in stored {
+            let active = self.devices.get_mut(*number).and_then(|device| device.active.as_deref_mut());
+            if let Some(active) = active.filter(|active| active.mark.covers(entry.priority, entry.id)) {
                 // A newer message was sent while the unit was open. Exclude this one from the mark, so that
                 // it does not appear sent after a restart (exactly-once.md#gateway-to-device).
-                live.mark.except.insert(entry.id);
+                active.mark.except.insert(entry.id);
                 marks.insert(*number);
             }
             if self.parked_numbers.contains(number) {
@@ -334,8 +339,8 @@ impl Area {
             }
         }
         for number in marks {
-            if let Some(live) = self.devices.get(number).and_then(|device| device.live.as_deref()) {
-                commit.set(keys::mark(number), keys::mark_value(&live.mark));
+            if let Some(active) = self.devices.get(number).and_then(|device| device.active.as_deref()) {
+                commit.set(keys::mark(number), keys::encode_mark(&active.mark));
             }
         }
         for number in expired {
@@ -352,29 +357,29 @@ impl Area {
 
     /// Makes a unit's messages visible, and delivers them to waiting devices. Call it after the unit's commit
     /// was added to the batch.
-    pub fn unit_is_real(&mut self, now: Now, unit: UnitId, batch: &mut Batch, out: &mut Vec<AreaEffect>) {
+    pub fn on_commit(&mut self, now: Now, unit: UnitId, batch: &mut Batch, out: &mut Vec<AreaEffect>) {
         let Some(OpenUnit { stored, expired }) = self.units.remove(&unit) else { return };
         for number in expired {
             if let Some(device) = self.devices.get_mut(number) {
-                device.changed(batch.position(), &mut self.newest);
+                device.record_change(batch.position(), &mut self.last_change);
             }
         }
         // The affected devices, in order of first appearance.
         let mut touched: Vec<(u32, bool)> = Vec::new();
         let mut seen = BTreeSet::new();
-        for Written { number, entry } in stored {
+        for UncommittedMessage { number, entry } in stored {
             let Some(device) = self.devices.get_mut(number) else { continue };
-            device.changed(batch.position(), &mut self.newest);
+            device.record_change(batch.position(), &mut self.last_change);
             if seen.insert(number) {
-                touched.push((number, self.delays.ready(device) == 0));
+                touched.push((number, self.delays.ready_count(device) == 0));
             }
-            device.unreal -= 1;
-            device.wait(entry, &mut self.index);
+            device.uncommitted -= 1;
+            device.enqueue(entry, &mut self.index);
         }
         for (number, was_empty) in touched {
             self.displace(number, batch);
-            self.moves.arrived(number, now.instant);
-            if !self.serve_waiting(number, now, batch, out) && was_empty {
+            self.moves.schedule_forwarding(number, now.instant);
+            if !self.serve_waiting_get(number, now, batch, out) && was_empty {
                 self.wake(number, out);
             }
         }
@@ -382,26 +387,26 @@ impl Area {
 
     /// Rolls back a unit. Returns the deletions of its messages, which the caller needs to abort the unit in
     /// the store.
-    pub fn unit_dropped(&mut self, unit: UnitId) -> Vec<Kill> {
-        let mut kills = Vec::new();
-        for Written { number, entry } in self.units.remove(&unit).unwrap_or_default().stored {
+    pub fn on_rollback(&mut self, unit: UnitId) -> Vec<Deletion> {
+        let mut deletions = Vec::new();
+        for UncommittedMessage { number, entry } in self.units.remove(&unit).unwrap_or_default().stored {
             let Some(device) = self.devices.get_mut(number) else { continue };
-            device.unreal -= 1;
+            device.uncommitted -= 1;
             device.bytes -= u64::from(entry.length());
             self.bytes -= u64::from(entry.length());
-            self.history.note(number, entry.id, Happened::Withdrawn);
-            kills.push(Kill { id: entry.id, place: entry.place });
+            self.history.record(number, entry.id, TraceEventKind::Withdrawn);
+            deletions.push(Deletion { id: entry.id, place: entry.location });
         }
-        self.parked.recount();
-        kills
+        self.parked.invalidate_totals();
+        deletions
     }
 
     pub(super) fn wake(&mut self, number: u32, out: &mut Vec<AreaEffect>) {
         let Some(device) = self.devices.get(number) else { return };
         let Some(link) = device.link().filter(|link| link.resumed && link.get.is_none()) else { return };
-        let waiting = u32::try_from(self.delays.ready(device)).unwrap_or(u32::MAX);
+        let waiting = u32::try_from(self.delays.ready_count(device)).unwrap_or(u32::MAX);
         if waiting > 0 {
-            let (conn, needs) = (link.conn, Some(device.newest()));
+            let (conn, needs) = (link.conn, Some(device.last_change()));
             out.push(AreaEffect::Frame {
                 conn,
                 needs,
@@ -424,6 +429,6 @@ fn tags(message: &DeviceMessage, reports: bool) -> [u64; 2] {
 pub(super) const REPORTS_TAG: u64 = 1;
 
 /// Returns whether the message requests a report on its delivery or expiry.
-fn wants_reports(message: &DeviceMessage) -> bool {
+fn requests_reports(message: &DeviceMessage) -> bool {
     message.descriptor.report.intersects(ReportOptions::COD | ReportOptions::EXPIRATION)
 }

@@ -16,7 +16,7 @@
 //! | `dX` number | purge: highest covered id, then the ids that are kept |
 //! | `dO` id | pending report for a completed message: kind (1 byte), reason (4 bytes), device name |
 //! | `dK` number id | time at which the message was parked |
-//! | `dV` number | move state: role, peer gateway, move id, receipts (see `Stay`) |
+//! | `dV` number | move state: role, peer gateway, move id, receipts (see `MoveState`) |
 //! | `dW` number id | the uid by which the device may know a message that was in doubt when it moved here |
 //! | `dG` name | the moves that brought a since removed device here, kept for a month |
 //! | `dU` number | the device's id, if it differs from its name |
@@ -31,8 +31,8 @@
 use bytes::{Buf, BufMut};
 use store::Id;
 
-use super::device::{Device, Flags, Mark};
-use super::access::Standing;
+use super::access::AccessState;
+use super::device::{DeliveryMark, Device, Flags};
 use crate::wire::{Cursor, DecodeError};
 use crate::{DeviceId, DeviceName, Incarnation, SessionId, StoreIdentity};
 
@@ -43,14 +43,14 @@ pub(super) const FAN_OUT: &[u8] = b"dB";
 pub(super) const RELEASES: &[u8] = b"dH";
 pub(super) const MARK: &[u8] = b"dM";
 pub(super) const ARRIVAL: &[u8] = b"dS";
-pub(super) const SEEN: &[u8] = b"dL";
+pub(super) const LAST_SEEN: &[u8] = b"dL";
 pub(super) const COUNTERS: &[u8] = b"dC";
 pub(super) const PUTS: &[u8] = b"dP";
 pub(super) const TOMBSTONE: &[u8] = b"dT";
 pub(super) const CLEARING: &[u8] = b"dX";
-pub(super) const OWED: &[u8] = b"dO";
+pub(super) const PENDING_REPORT: &[u8] = b"dO";
 pub(super) const PARKED: &[u8] = b"dK";
-pub(super) const STAY: &[u8] = b"dV";
+pub(super) const MOVE_STATE: &[u8] = b"dV";
 pub(super) const ALIAS: &[u8] = b"dW";
 pub(super) const ENDED_MOVES: &[u8] = b"dG";
 pub(super) const ID: &[u8] = b"dU";
@@ -58,7 +58,7 @@ pub(super) const SESSION: &[u8] = b"dQ";
 pub(super) const CLAIM: &[u8] = b"dR";
 pub(super) const CORRELATION: &[u8] = b"dZ";
 pub(super) const WILL: &[u8] = b"dY";
-pub(super) const FORGOTTEN: &[u8] = b"dE";
+pub(super) const ORPHAN_COUNTERS: &[u8] = b"dE";
 pub(super) const IDENTITIES: &[u8] = b"dI";
 pub(super) const NEXT_NUMBER: &[u8] = b"dN";
 
@@ -100,8 +100,8 @@ pub(super) fn tombstone(number: u32, id: Id) -> Vec<u8> {
     [TOMBSTONE, &number.to_be_bytes(), &id.as_u64().to_be_bytes()].concat()
 }
 
-pub(super) fn stay(number: u32) -> Vec<u8> {
-    [STAY, &number.to_be_bytes()].concat()
+pub(super) fn move_state(number: u32) -> Vec<u8> {
+    [MOVE_STATE, &number.to_be_bytes()].concat()
 }
 
 pub(super) fn ended_moves(name: &DeviceName) -> Vec<u8> {
@@ -112,8 +112,8 @@ pub(super) fn alias(number: u32, id: Id) -> Vec<u8> {
     [ALIAS, &number.to_be_bytes(), &id.as_u64().to_be_bytes()].concat()
 }
 
-pub(super) fn owed(id: Id) -> Vec<u8> {
-    [OWED, &id.as_u64().to_be_bytes()].concat()
+pub(super) fn pending_report(id: Id) -> Vec<u8> {
+    [PENDING_REPORT, &id.as_u64().to_be_bytes()].concat()
 }
 
 pub(super) fn parked(number: u32, id: Id) -> Vec<u8> {
@@ -124,7 +124,7 @@ pub(super) fn id(number: u32) -> Vec<u8> {
     [ID, &number.to_be_bytes()].concat()
 }
 
-pub(super) fn id_from(value: &[u8]) -> Option<DeviceId> {
+pub(super) fn decode_id(value: &[u8]) -> Option<DeviceId> {
     std::str::from_utf8(value).ok()?.parse().ok()
 }
 
@@ -146,7 +146,7 @@ pub(super) fn will(number: u32, session: u64) -> Vec<u8> {
 
 /// Parses the part of a key after its two-letter prefix into the device number and the suffix, which is 0 if
 /// absent.
-pub(super) fn numbered(key: &[u8]) -> Option<(u32, u64)> {
+pub(super) fn parse_numbered(key: &[u8]) -> Option<(u32, u64)> {
     let mut rest = key.get(2..)?;
     let number = rest.try_get_u32().ok()?;
     let more = match rest.len() {
@@ -158,21 +158,21 @@ pub(super) fn numbered(key: &[u8]) -> Option<(u32, u64)> {
     Some((number, more))
 }
 
-pub(super) fn device_value(device: &Device) -> Vec<u8> {
+pub(super) fn encode_device(device: &Device) -> Vec<u8> {
     let mut out = Vec::with_capacity(22);
     out.put_u8(RECORD_VERSION);
     out.put_u32(device.number);
-    out.put_u32(device.given.0);
-    out.put_u32(device.in_force.0);
+    out.put_u32(device.highest_incarnation.0);
+    out.put_u32(device.active_incarnation.0);
     out.put_u64(device.last_session.0);
     out.put_u8(device.flags.to_byte());
-    if device.standing() != Standing::default() {
-        device.standing().write(&mut out);
+    if device.access_state() != AccessState::default() {
+        device.access_state().write(&mut out);
     }
     out
 }
 
-pub(super) fn device_from(name: DeviceName, value: &[u8]) -> Result<Device, DecodeError> {
+pub(super) fn decode_device(name: DeviceName, value: &[u8]) -> Result<Device, DecodeError> {
     const WHAT: &str = "device record";
     let mut cursor = Cursor::new(value);
     let version = cursor.u8(WHAT)?;
@@ -180,12 +180,12 @@ pub(super) fn device_from(name: DeviceName, value: &[u8]) -> Result<Device, Deco
         return Err(cursor.error(WHAT, crate::DecodeErrorKind::Code { found: version }));
     }
     let mut device = Device::new(name, cursor.u32(WHAT)?);
-    device.given = Incarnation(cursor.u32(WHAT)?);
-    device.in_force = Incarnation(cursor.u32(WHAT)?);
+    device.highest_incarnation = Incarnation(cursor.u32(WHAT)?);
+    device.active_incarnation = Incarnation(cursor.u32(WHAT)?);
     device.last_session = SessionId(cursor.u64(WHAT)?);
     device.flags = Flags::from_byte(cursor.u8(WHAT)?);
-    if cursor.left() > 0 {
-        device.set_standing(Standing::read(&mut cursor)?);
+    if cursor.remaining() > 0 {
+        device.set_access_state(AccessState::read(&mut cursor)?);
     }
     cursor.finish(WHAT)?;
     Ok(device)
@@ -194,7 +194,7 @@ pub(super) fn device_from(name: DeviceName, value: &[u8]) -> Result<Device, Deco
 /// The priority value that marks an exception in a stored delivery mark: a message that was never sent.
 const EXCEPT: u8 = 0xFF;
 
-pub(super) fn mark_value(mark: &Mark) -> Vec<u8> {
+pub(super) fn encode_mark(mark: &DeliveryMark) -> Vec<u8> {
     let mut out = Vec::with_capacity(8 + 9 * (mark.orders.len() + mark.except.len()));
     out.put_u64(mark.when_ms);
     for (priority, order) in &mark.orders {
@@ -208,11 +208,11 @@ pub(super) fn mark_value(mark: &Mark) -> Vec<u8> {
     out
 }
 
-pub(super) fn mark_from(value: &[u8]) -> Result<Mark, DecodeError> {
+pub(super) fn decode_mark(value: &[u8]) -> Result<DeliveryMark, DecodeError> {
     const WHAT: &str = "in-doubt mark";
     let mut cursor = Cursor::new(value);
-    let mut mark = Mark { when_ms: cursor.u64(WHAT)?, ..Mark::default() };
-    while cursor.left() > 0 {
+    let mut mark = DeliveryMark { when_ms: cursor.u64(WHAT)?, ..DeliveryMark::default() };
+    while cursor.remaining() > 0 {
         match (cursor.u8(WHAT)?, cursor.u64(WHAT)?) {
             (EXCEPT, id) => drop(mark.except.insert(Id::from_u64(id))),
             order => mark.orders.push(order),
@@ -221,15 +221,15 @@ pub(super) fn mark_from(value: &[u8]) -> Result<Mark, DecodeError> {
     Ok(mark)
 }
 
-pub(super) fn identities_value(identities: &[(u32, StoreIdentity)]) -> Vec<u8> {
+pub(super) fn encode_identities(identities: &[(u32, StoreIdentity)]) -> Vec<u8> {
     identities.iter().flat_map(|(start, identity)| [&start.to_be_bytes()[..], &identity.0].concat()).collect()
 }
 
-pub(super) fn identities_from(value: &[u8]) -> Result<Vec<(u32, StoreIdentity)>, DecodeError> {
+pub(super) fn decode_identities(value: &[u8]) -> Result<Vec<(u32, StoreIdentity)>, DecodeError> {
     const WHAT: &str = "store identities";
     let mut cursor = Cursor::new(value);
     let mut identities = Vec::new();
-    while cursor.left() > 0 {
+    while cursor.remaining() > 0 {
         identities.push((cursor.u32(WHAT)?, StoreIdentity(cursor.array(WHAT)?)));
     }
     Ok(identities)

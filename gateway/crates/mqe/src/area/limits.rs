@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use store::{Batch, Commit};
 
 use super::counters::Counter;
-use super::{Area, Class, Classes, NoticeKind, Owed, Policy, Role, Undelivered, Usage, WhenFull};
+use super::{Area, Class, Classes, NoticeKind, PendingReport, Policy, Role, Undelivered, Usage, WhenFull};
 use crate::{DeviceName, Now};
 
 /// The maximum number of messages removed in one step to free capacity.
@@ -20,11 +20,11 @@ const LOW_PERCENT: u64 = 20;
 
 /// Tracks the devices that are near or over their limits.
 #[derive(Debug, Default)]
-pub(super) struct Crowded {
+pub(super) struct LimitState {
     /// The last notice issued for each device, so that each change of state produces only one.
-    pub(super) told: BTreeMap<u32, NoticeKind>,
+    pub(super) last_notice: BTreeMap<u32, NoticeKind>,
     /// Devices that still have messages to displace.
-    pub(super) over: BTreeSet<u32>,
+    pub(super) over_limit: BTreeSet<u32>,
     /// An upper bound on the disk space that the devices' messages use, or `None` if no messages can share a
     /// body file.
     pub(super) stored_bytes: Option<u64>,
@@ -46,12 +46,12 @@ impl Area {
     /// batches.
     #[doc(hidden)]
     pub fn set_stored_bytes(&mut self, bytes: Option<u64>) {
-        self.crowded.stored_bytes = bytes;
+        self.limit_state.stored_bytes = bytes;
     }
 
     /// Checks that a device can accept a message of `bytes` bytes, removing expired messages if the policy
     /// allows. Counts the refusal if the device is disabled or full.
-    pub(super) fn make_room(
+    pub(super) fn ensure_capacity(
         &mut self,
         number: u32,
         now: Now,
@@ -72,23 +72,25 @@ impl Area {
         }
         let policy = self.classes().policy(&name);
         let mut full = self.device_full(number, bytes, &policy).or_else(|| self.class_full(number, bytes));
-        if full.is_some() && policy.when_full != WhenFull::Reject && self.has_expired(number, now) {
-            self.expire_some(number, STEP_MAX, now, batch);
+        if full.is_some() && policy.when_full != WhenFull::Reject && self.may_have_expired(number, now) {
+            self.expire_messages(number, STEP_MAX, now, batch);
             full = self.device_full(number, bytes, &policy).or_else(|| self.class_full(number, bytes));
         }
-        self.tell_level(number, bytes, &policy, full.as_ref());
+        self.report_queue_level(number, bytes, &policy, full.as_ref());
         let displaces =
             known && !role.is_held() && policy.when_full == WhenFull::DropOldest && bytes <= policy.bytes_max;
         if displaces {
             full = self.class_full(number, bytes);
         }
         if full.is_some() {
-            self.cold.hurry(number);
+            self.offloaded.expedite_load(number);
         }
         match full {
             None => {}
             // The entries that are being loaded may include expired messages, which would free capacity.
-            Some(_) if self.cold.is_coming(number) => return Err(Undelivered::NotInMemory { device: name }),
+            Some(_) if self.offloaded.is_loading(number) => {
+                return Err(Undelivered::NotInMemory { device: name });
+            }
             Some(refusal) => {
                 self.count_refusal(Some(number), Counter::RefusedFull, batch);
                 return Err(refusal);
@@ -97,14 +99,14 @@ impl Area {
         Ok(())
     }
 
-    /// Checks the gateway-wide limits for a message of `bytes` bytes, not counting the usage in `spared`.
-    pub(super) fn total_room(&self, bytes: u64, spared: Usage) -> Result<(), Undelivered> {
-        let held = self.bytes.min(self.crowded.stored_bytes.unwrap_or(u64::MAX));
-        if held.saturating_sub(spared.bytes).saturating_add(bytes) > self.settings.total_bytes_max {
+    /// Checks the gateway-wide limits for a message of `bytes` bytes, not counting the usage in `excluded`.
+    pub(super) fn check_total_capacity(&self, bytes: u64, excluded: Usage) -> Result<(), Undelivered> {
+        let held = self.bytes.min(self.limit_state.stored_bytes.unwrap_or(u64::MAX));
+        if held.saturating_sub(excluded.bytes).saturating_add(bytes) > self.settings.total_bytes_max {
             return Err(Undelivered::AllFull { bytes: held });
         }
         let messages = self.devices.usage(None).messages;
-        if messages - spared.messages >= self.settings.total_messages_max {
+        if messages - excluded.messages >= self.settings.total_messages_max {
             return Err(Undelivered::TooMany { messages });
         }
         Ok(())
@@ -121,52 +123,61 @@ impl Area {
         }
         let written =
             self.units.values().flat_map(|unit| &unit.stored).filter(|written| written.number == number);
-        let unreal: u64 =
-            written.take(device.unreal as usize).map(|written| u64::from(written.entry.length())).sum();
+        let uncommitted_bytes: u64 =
+            written.take(device.uncommitted as usize).map(|written| u64::from(written.entry.length())).sum();
         let (before, mut commit, mut ended) = (device.queue.bytes(), Commit::default(), 0);
-        while device.messages() - device.unreal as usize + self.cold.waiting(number)
+        while device.messages() - device.uncommitted as usize + self.offloaded.waiting(number)
             > policy.messages_max as usize
-            || device.bytes - unreal > policy.bytes_max
+            || device.bytes - uncommitted_bytes > policy.bytes_max
         {
-            if self.cold.is_away(number) {
+            if self.offloaded.contains(number) {
                 // Displacement continues once the entries are loaded.
-                return self.cold.ask_for(number);
+                return self.offloaded.request_load(number);
             }
             if ended == STEP_MAX {
-                self.crowded.over.insert(number);
+                self.limit_state.over_limit.insert(number);
                 break;
             }
-            let Some(entry) = device.queue.pop_least() else { break };
+            let Some(entry) = device.queue.pop_lowest_priority() else { break };
             self.bytes -= u64::from(entry.length());
             // Always record a pending report, because the entry does not show whether the message requests an
             // exception report.
-            let (how, debts) = (Counter::Displaced, &mut self.debts);
-            let end = device.end_owing(&entry, how, Owed::Displaced, self.latest, debts, &mut commit);
-            self.history.ended(end);
+            let (outcome, pending_reports) = (Counter::Displaced, &mut self.pending_reports);
+            let end = device.complete_with_report(
+                &entry,
+                outcome,
+                PendingReport::Displaced,
+                self.now,
+                pending_reports,
+                &mut commit,
+            );
+            self.history.record_completion(end);
             ended += 1;
         }
         if ended > 0 {
-            self.index.left(device, before);
-            device.commit(commit, batch, &mut self.newest);
+            self.index.on_dequeue(device, before);
+            device.commit(commit, batch, &mut self.last_change);
         }
     }
 
     /// Continues a displacement that did not finish in one step.
-    pub(super) fn displace_some(&mut self, batch: &mut Batch) {
-        if let Some(number) = self.crowded.over.pop_first() {
+    pub(super) fn continue_displacement(&mut self, batch: &mut Batch) {
+        if let Some(number) = self.limit_state.over_limit.pop_first() {
             self.displace(number, batch);
         }
     }
 
     /// Returns whether any of a device's messages may have expired. Without this check, every message for a
     /// full device would scan its whole queue.
-    fn has_expired(&self, number: u32, now: Now) -> bool {
-        self.devices.get(number).is_some_and(|device| u64::from(device.due) <= now.wall_ms.div_ceil(1_000))
+    fn may_have_expired(&self, number: u32, now: Now) -> bool {
+        self.devices
+            .get(number)
+            .is_some_and(|device| u64::from(device.sweep_due_s) <= now.wall_ms.div_ceil(1_000))
     }
 
     fn device_full(&self, number: u32, bytes: u64, policy: &Policy) -> Option<Undelivered> {
         let device = self.devices.get(number)?;
-        let messages = device.messages() + self.cold.waiting(number);
+        let messages = device.messages() + self.offloaded.waiting(number);
         let full = messages >= policy.messages_max as usize || device.bytes + bytes > policy.bytes_max;
         full.then_some(Undelivered::Full { device: device.name, messages, bytes: device.bytes })
     }
@@ -180,15 +191,15 @@ impl Area {
         full.then(|| Undelivered::ClassFull { class: class.name.clone(), messages, bytes })
     }
 
-    fn tell_level(&mut self, number: u32, more: u64, policy: &Policy, full: Option<&Undelivered>) {
+    fn report_queue_level(&mut self, number: u32, more: u64, policy: &Policy, full: Option<&Undelivered>) {
         let Some(device) = self.devices.get(number) else { return };
         let percent = |messages: usize, bytes: u64| {
             let of_messages = messages as u64 * 100 / u64::from(policy.messages_max.max(1));
             of_messages.max(bytes.saturating_mul(100) / policy.bytes_max.max(1))
         };
-        let messages = device.messages() + self.cold.waiting(number);
+        let messages = device.messages() + self.offloaded.waiting(number);
         let (before, after) = (percent(messages, device.bytes), percent(messages + 1, device.bytes + more));
-        let (kind, text) = match (self.crowded.told.get(&number), full) {
+        let (kind, text) = match (self.limit_state.last_notice.get(&number), full) {
             (None | Some(NoticeKind::QueueHigh), Some(full)) => (NoticeKind::QueueFull, full.to_string()),
             (None, None) if after >= HIGH_PERCENT => {
                 (NoticeKind::QueueHigh, format!("it has reached {after} % of its limit"))
@@ -199,9 +210,9 @@ impl Area {
             _ => return,
         };
         match kind {
-            NoticeKind::QueueLow => self.crowded.told.remove(&number),
-            _ => self.crowded.told.insert(number, kind),
+            NoticeKind::QueueLow => self.limit_state.last_notice.remove(&number),
+            _ => self.limit_state.last_notice.insert(number, kind),
         };
-        self.notices.tell(device.name, kind, text);
+        self.notices.push(device.name, kind, text);
     }
 }

@@ -12,11 +12,11 @@ use std::time::{Duration, Instant};
 use store::{Batch, Commit};
 
 use super::DeferredRefusals;
+use super::access::{AccessState, Credential, TOKEN_BYTES_MIN, TokenDigest};
 use super::classes::matches;
 use super::counters::Counter;
 use super::device::Device;
-use super::sessions::{come_later, spread_ms};
-use super::access::{Credential, Standing, TOKEN_BYTES_MIN, TokenDigest};
+use super::sessions::{jitter_ms, refuse_temporarily};
 use super::{Area, AreaEffect, NoticeKind, keys};
 use crate::frame::{ErrorCode, Frame, Hello};
 use crate::{ConnId, DeviceName, Now, RequestId};
@@ -67,7 +67,7 @@ type Origin = (Option<IpAddr>, Option<u32>);
 
 /// The login and enrolment counts for the current period.
 #[derive(Debug)]
-pub(super) struct Period {
+pub(super) struct LoginPeriod {
     until: Instant,
     recorded: BTreeMap<Origin, u32>,
     /// Failures by address only, because the response must not reveal which names have tokens.
@@ -75,7 +75,7 @@ pub(super) struct Period {
     pub(super) enrolments: u32,
 }
 
-impl Period {
+impl LoginPeriod {
     pub(super) fn new(now: Instant) -> Self {
         Self { until: now + PERIOD, recorded: BTreeMap::new(), failures: BTreeMap::new(), enrolments: 0 }
     }
@@ -89,13 +89,13 @@ impl Period {
 
 /// How a HELLO was authenticated.
 #[derive(Debug, Clone, Copy)]
-enum Proof {
+enum Authentication {
     /// The credentials are valid, and no state changes.
     Valid,
     /// The device used its newest token, which invalidates the previous one.
-    Newest,
+    NewestToken,
     /// The device used the enrolment key, and this becomes its token.
-    Enrols(TokenDigest),
+    EnrolmentKey(TokenDigest),
 }
 
 impl Area {
@@ -110,12 +110,12 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) -> bool {
-        self.period.advance(now.instant);
+        self.login_period.advance(now.instant);
         let known = self.number(&hello.device).ok();
-        let standing = known.and_then(|number| self.devices.get(number)).map(Device::standing);
-        let standing = standing.unwrap_or_default();
-        let origin = (caller.address.map(network), known.filter(|_| standing.credential != Credential::None));
-        let needs = Some(self.newest);
+        let state = known.and_then(|number| self.devices.get(number)).map(Device::access_state);
+        let state = state.unwrap_or_default();
+        let origin = (caller.address.map(network), known.filter(|_| state.credential != Credential::None));
+        let needs = Some(self.last_change);
         let mut refuse = |why, retry_after_ms, text: &str| {
             out.push(AreaEffect::Frame {
                 conn,
@@ -126,53 +126,63 @@ impl Area {
             out.push(AreaEffect::Close { conn, why });
             false
         };
-        let proof = match self.prove(hello, caller, known, standing.credential) {
+        let proof = match self.authenticate(hello, caller, known, state.credential) {
             Ok(proof) => proof,
             Err(why) => {
                 let limit = self.settings.logins.failures_per_minute_max;
-                if count_within(&mut self.period.recorded, origin, limit) {
+                if count_within(&mut self.login_period.recorded, origin, limit) {
                     self.count_refusal(known, Counter::LoginRefused, batch);
-                    self.notices.tell(
+                    self.notices.push(
                         hello.device,
                         NoticeKind::LoginRefused,
-                        format!("{why}{}", whence(caller)),
+                        format!("{why}{}", origin_suffix(caller)),
                     );
                 }
-                if !count_within(&mut self.period.failures, origin.0, limit) {
-                    let left_ms = self.period.until.duration_since(now.instant).as_millis() as u32;
-                    return refuse(ErrorCode::LATER, left_ms + spread_ms(conn), "too many failed logins");
+                if !count_within(&mut self.login_period.failures, origin.0, limit) {
+                    let left_ms = self.login_period.until.duration_since(now.instant).as_millis() as u32;
+                    return refuse(ErrorCode::LATER, left_ms + jitter_ms(conn), "too many failed logins");
                 }
                 // Only the operator sees the actual reason, because it would reveal which names exist.
                 return refuse(ErrorCode::NOT_AUTHENTICATED, 0, "the credentials are not valid");
             }
         };
-        if !standing.access.may_connect() {
+        if !state.access.may_connect() {
             return refuse(ErrorCode::DISABLED, 0, "an operator has disabled the device");
         }
         match (proof, known) {
-            (Proof::Newest, Some(number)) if self.former_tokens.contains_key(&number) => {
-                self.store_standing(number, standing, None, batch);
+            (Authentication::NewestToken, Some(number)) if self.former_tokens.contains_key(&number) => {
+                self.store_access_state(number, state, None, batch);
             }
             // A certificate admits a new device as the enrolment key does.
-            (Proof::Valid, None)
+            (Authentication::Valid, None)
                 if caller.certified.is_some()
                     && self.may_register(&hello.device)
-                    && self.has_place_for(&hello.device) =>
+                    && self.has_enrolment_slot(&hello.device) =>
             {
                 let Ok(_) = self.enrol(&hello.device, batch) else {
-                    come_later(conn, request, "the gateway is not accepting new devices at the moment", out);
+                    refuse_temporarily(
+                        conn,
+                        request,
+                        "the gateway is not accepting new devices at the moment",
+                        out,
+                    );
                     return false;
                 };
             }
-            (Proof::Enrols(token), _) => {
+            (Authentication::EnrolmentKey(token), _) => {
                 let Some(number) = known.or_else(|| self.enrol(&hello.device, batch).ok()) else {
-                    come_later(conn, request, "the gateway is not accepting new devices at the moment", out);
+                    refuse_temporarily(
+                        conn,
+                        request,
+                        "the gateway is not accepting new devices at the moment",
+                        out,
+                    );
                     return false;
                 };
-                let standing = Standing { credential: Credential::Token(token), ..standing };
-                self.store_standing(number, standing, None, batch);
-                let text = format!("it has set its token with the enrolment key{}", whence(caller));
-                self.notices.tell(hello.device, NoticeKind::Enrolled, text);
+                let state = AccessState { credential: Credential::Token(token), ..state };
+                self.store_access_state(number, state, None, batch);
+                let text = format!("it has set its token with the enrolment key{}", origin_suffix(caller));
+                self.notices.push(hello.device, NoticeKind::Enrolled, text);
             }
             _ => {}
         }
@@ -183,8 +193,8 @@ impl Area {
     #[doc(hidden)]
     pub fn accepts_credentials(&self, hello: &Hello, caller: Caller) -> bool {
         let known = self.number(&hello.device).ok();
-        let standing = known.and_then(|number| self.devices.get(number)).map(Device::standing);
-        self.prove(hello, caller, known, standing.unwrap_or_default().credential).is_ok()
+        let state = known.and_then(|number| self.devices.get(number)).map(Device::access_state);
+        self.authenticate(hello, caller, known, state.unwrap_or_default().credential).is_ok()
     }
 
     /// Returns whether every device needs a token, a certificate or the enrolment key.
@@ -197,26 +207,26 @@ impl Area {
         self.settings.logins.registering.iter().any(|pattern| matches(pattern.as_bytes(), name.trimmed()))
     }
 
-    fn prove(
+    fn authenticate(
         &self,
         hello: &Hello,
         caller: Caller,
         known: Option<u32>,
         credential: Credential,
-    ) -> Result<Proof, &'static str> {
+    ) -> Result<Authentication, &'static str> {
         let (key, token) = match hello.token.iter().position(|byte| *byte == b':') {
             Some(at) => (Some(&hello.token[..at]), &hello.token[at + 1..]),
             None => (None, &hello.token[..]),
         };
         match (credential, caller.certified, key) {
             (Credential::Revoked, ..) => Err("its credentials are revoked"),
-            (_, Some(name), _) if name == hello.device => Ok(Proof::Valid),
+            (_, Some(name), _) if name == hello.device => Ok(Authentication::Valid),
             (_, Some(_), _) => Err("the certificate belongs to another device"),
             (Credential::Token(_), ..) if token.is_empty() => Err("it sent no token"),
             (Credential::Token(newest), ..) => match TokenDigest::of(token) {
-                given if given == newest => Ok(Proof::Newest),
+                given if given == newest => Ok(Authentication::NewestToken),
                 given if known.and_then(|number| self.former_tokens.get(&number)) == Some(&given) => {
-                    Ok(Proof::Valid)
+                    Ok(Authentication::Valid)
                 }
                 _ => Err("the token is wrong"),
             },
@@ -232,12 +242,12 @@ impl Area {
                 if known.is_none() && !self.may_register(&hello.device) {
                     return Err("the name is not listed and matches no enrolment pattern");
                 }
-                if known.is_none() && !self.has_place_for(&hello.device) {
+                if known.is_none() && !self.has_enrolment_slot(&hello.device) {
                     return Err("the enrolment limit is reached, or the name is the gateway's");
                 }
-                Ok(Proof::Enrols(TokenDigest::of(token)))
+                Ok(Authentication::EnrolmentKey(TokenDigest::of(token)))
             }
-            _ if !self.settings.logins.require_token => Ok(Proof::Valid),
+            _ if !self.settings.logins.require_token => Ok(Authentication::Valid),
             _ if known.is_some() => Err("tokens are required, and it was not enrolled with one"),
             _ => Err("the device is not known"),
         }
@@ -272,11 +282,11 @@ impl Area {
             device.count(counter, 1);
             device.commit_counters(&mut commit);
         } else {
-            self.forgotten.counts.add(counter, 1);
-            commit.set(keys::FORGOTTEN, self.forgotten.counts.to_bytes());
+            self.orphan_counters.counts.add(counter, 1);
+            commit.set(keys::ORPHAN_COUNTERS, self.orphan_counters.counts.to_bytes());
         }
         // The reserve of a full disk is only for draining it. The next counter update stores this count too.
-        if !self.is_short() {
+        if !self.is_low_on_disk() {
             batch.commit(commit);
         }
     }
@@ -301,6 +311,6 @@ fn network(address: IpAddr) -> IpAddr {
     }
 }
 
-fn whence(caller: Caller) -> String {
+fn origin_suffix(caller: Caller) -> String {
     caller.address.map_or_else(String::new, |address| format!(" (from {address})"))
 }

@@ -13,10 +13,10 @@
 //! unreachable peers.
 
 mod flush;
-mod unreachable_peer;
 mod receive;
 mod send;
 mod state;
+mod unreachable_peer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -26,16 +26,16 @@ use mq_wire::QMgrName;
 use store::{Batch, Commit, Id};
 
 use super::device::Flags;
-use super::sessions::spread_ms;
+use super::sessions::jitter_ms;
 use super::{Area, AreaEffect, OnboardError, keys};
 use crate::frame::{ErrorCode, Frame};
-use crate::peer::{MoveId, list, put_list};
+use crate::peer::{MoveId, put_list, read_list};
 use crate::wire::Cursor;
 use crate::{ConnId, DecodeError, DeviceName, Now, RequestId, StoreIdentity, Uid};
 
-pub use unreachable_peer::AdoptError;
 pub use state::Role;
-use state::{Progress, Stay};
+use state::{MoveState, Progress};
+pub use unreachable_peer::AdoptError;
 
 /// The retry delay for a device that connects while it is being moved.
 const RETRY_MS: u32 = 500;
@@ -73,58 +73,58 @@ pub enum MoveError {
 /// The state of all current and past device moves.
 #[derive(Debug, Default)]
 pub(super) struct Moves {
-    stays: BTreeMap<u32, Box<Stay>>,
+    states: BTreeMap<u32, Box<MoveState>>,
     /// The uids by which devices may know the messages that were in doubt when they moved here. Kept until
     /// the device's next RESUME.
     aliases: BTreeMap<u32, BTreeMap<Id, Uid>>,
     /// For each peer, the devices that have a request to send, ordered by due time.
     due: BTreeMap<QMgrName, BTreeSet<(Instant, u32)>>,
     /// Devices whose entries a move has requested. They stay in memory until the move is retried.
-    pub(super) wanted: BTreeSet<u32>,
+    pub(super) pinned: BTreeSet<u32>,
     /// Completed moves of devices that have since been removed. The sending gateways may not have learned of
     /// the completion.
-    ended: BTreeMap<DeviceName, Vec<MoveId>>,
+    completed: BTreeMap<DeviceName, Vec<MoveId>>,
     /// The newest connection from each peer.
     links: BTreeMap<QMgrName, ConnId>,
-    watch: unreachable_peer::Watch,
+    monitor: unreachable_peer::MoveMonitor,
 }
 
 impl Moves {
     pub(super) fn role(&self, number: u32) -> Role {
-        self.stays.get(&number).map_or(Role::Home, |stay| stay.role)
+        self.states.get(&number).map_or(Role::Home, |state| state.role)
     }
 
     /// Returns the ids of the messages that moved with the device. They are delivered first, because those
     /// that waited here reached MQ later.
-    pub(super) fn ahead(&self, number: u32) -> &[RangeInclusive<Id>] {
-        self.stays.get(&number).map_or(&[], |stay| &stay.ahead)
+    pub(super) fn transferred_ids(&self, number: u32) -> &[RangeInclusive<Id>] {
+        self.states.get(&number).map_or(&[], |state| &state.transferred)
     }
 
     /// Returns whether the device was served from `store` before it moved here.
-    pub(super) fn came_from(&self, number: u32, store: StoreIdentity) -> bool {
-        self.stays.get(&number).is_some_and(|stay| stay.givers.contains(&store))
+    pub(super) fn was_served_by(&self, number: u32, store: StoreIdentity) -> bool {
+        self.states.get(&number).is_some_and(|state| state.previous_stores.contains(&store))
     }
 
     pub(super) fn session_offset(&self, number: u32) -> u64 {
-        self.stays.get(&number).map_or(0, |stay| stay.session_offset)
+        self.states.get(&number).map_or(0, |state| state.session_offset)
     }
 
     pub(super) fn tombstones(&self, number: u32) -> usize {
-        self.stays.get(&number).map_or(0, |stay| stay.tombstones.len())
+        self.states.get(&number).map_or(0, |state| state.tombstones.len())
     }
 
     /// Returns the uid by which the device knows a message of this store.
-    pub(super) fn known_as(&self, number: u32, uid: Uid) -> Uid {
+    pub(super) fn device_uid(&self, number: u32, uid: Uid) -> Uid {
         self.aliases.get(&number).and_then(|aliases| aliases.get(&uid.id)).copied().unwrap_or(uid)
     }
 
     pub(super) fn view(&self, number: u32) -> Option<MoveView> {
-        let stay = self.stays.get(&number).filter(|stay| stay.role != Role::Home)?;
-        Some(MoveView { role: stay.role, peer: stay.peer, trouble: stay.progress.trouble.clone() })
+        let state = self.states.get(&number).filter(|state| state.role != Role::Home)?;
+        Some(MoveView { role: state.role, peer: state.peer, trouble: state.progress.stall_reason.clone() })
     }
 
-    pub(super) fn recover_stay(&mut self, number: u32, value: &[u8]) -> Result<Role, DecodeError> {
-        self.stays.insert(number, Box::new(Stay::from_bytes(value)?));
+    pub(super) fn recover_state(&mut self, number: u32, value: &[u8]) -> Result<Role, DecodeError> {
+        self.states.insert(number, Box::new(MoveState::from_bytes(value)?));
         Ok(self.role(number))
     }
 
@@ -133,43 +133,48 @@ impl Moves {
         Ok(())
     }
 
-    pub(super) fn recover_ended(&mut self, device: DeviceName, value: &[u8]) -> Result<(), DecodeError> {
-        self.ended.insert(device, list(&mut Cursor::new(value), MoveId::read)?);
+    pub(super) fn recover_completed(&mut self, device: DeviceName, value: &[u8]) -> Result<(), DecodeError> {
+        self.completed.insert(device, read_list(&mut Cursor::new(value), MoveId::read)?);
         Ok(())
     }
 
     /// Removes the move state of a device that `commit` deletes, keeping only the ids of its completed moves.
-    pub(super) fn forget(&mut self, (number, device): (u32, &DeviceName), commit: &mut Commit) {
+    pub(super) fn remove_device(&mut self, (number, device): (u32, &DeviceName), commit: &mut Commit) {
         self.schedule(number, None);
-        self.keep_aliases(number, |_| false, commit);
-        let Some(stay) = self.stays.remove(&number) else { return };
-        commit.remove(keys::stay(number));
-        for id in stay.receipts.iter().map(|receipt| receipt.ended).filter(|id| *id != MoveId::default()) {
-            self.ended.entry(*device).or_default().push(id);
+        self.retain_aliases(number, |_| false, commit);
+        let Some(state) = self.states.remove(&number) else { return };
+        commit.remove(keys::move_state(number));
+        for id in
+            state.receipts.iter().map(|receipt| receipt.completed_move).filter(|id| *id != MoveId::default())
+        {
+            self.completed.entry(*device).or_default().push(id);
         }
-        if let Some(ended) = self.ended.get(device) {
-            store_ended(device, ended, commit);
+        if let Some(completed) = self.completed.get(device) {
+            save_completed(device, completed, commit);
         }
     }
 
     /// Schedules forwarding after new messages were queued for a device that has moved away.
-    pub(super) fn arrived(&mut self, number: u32, now: Instant) {
-        if self.stays.get(&number).is_some_and(|stay| stay.role == Role::Away && stay.progress.due.is_none())
+    pub(super) fn schedule_forwarding(&mut self, number: u32, now: Instant) {
+        if self
+            .states
+            .get(&number)
+            .is_some_and(|state| state.role == Role::Away && state.progress.due.is_none())
         {
             self.schedule(number, Some(now));
         }
     }
 
     fn schedule(&mut self, number: u32, at: Option<Instant>) {
-        let Some(stay) = self.stays.get_mut(&number) else { return };
-        let due = self.due.entry(stay.peer).or_default();
-        if let Some(before) = std::mem::replace(&mut stay.progress.due, at) {
+        let Some(state) = self.states.get_mut(&number) else { return };
+        let due = self.due.entry(state.peer).or_default();
+        if let Some(before) = std::mem::replace(&mut state.progress.due, at) {
             due.remove(&(before, number));
         }
         due.extend(at.map(|at| (at, number)));
     }
 
-    fn keep_aliases(&mut self, number: u32, keeps: impl Fn(&Id) -> bool, commit: &mut Commit) {
+    fn retain_aliases(&mut self, number: u32, keeps: impl Fn(&Id) -> bool, commit: &mut Commit) {
         let Some(aliases) = self.aliases.get_mut(&number) else { return };
         for (id, _) in aliases.extract_if(.., |id, _| !keeps(id)) {
             commit.remove(keys::alias(number, id));
@@ -180,10 +185,10 @@ impl Moves {
     }
 
     /// Initializes the device's move state for a new move.
-    fn open(&mut self, number: u32, peer: QMgrName, id: MoveId) {
+    fn begin(&mut self, number: u32, peer: QMgrName, id: MoveId) {
         self.schedule(number, None);
-        let stay = self.stays.entry(number).or_insert_with(|| Box::new(Stay::new(peer)));
-        (stay.peer, stay.id, stay.progress) = (peer, id, Progress::default());
+        let state = self.states.entry(number).or_insert_with(|| Box::new(MoveState::new(peer)));
+        (state.peer, state.id, state.progress) = (peer, id, Progress::default());
     }
 }
 
@@ -201,8 +206,8 @@ impl Area {
             return Ok(());
         }
         let number = self.number(device)?;
-        let last = self.moves.stays.get(&number).map(|stay| stay.id).unwrap_or_default();
-        self.moves.open(number, to, MoveId { ordered_ms: now.wall_ms, ..last.next() });
+        let last = self.moves.states.get(&number).map(|state| state.id).unwrap_or_default();
+        self.moves.begin(number, to, MoveId { ordered_ms: now.wall_ms, ..last.next() });
         self.set_role(now, number, Role::Leaving, Commit::default(), batch);
         Ok(())
     }
@@ -219,8 +224,8 @@ impl Area {
             Some(MoveView { role: Role::Leaving | Role::Frozen | Role::Away, peer, .. }) if peer == to => {
                 Ok(false)
             }
-            Some(MoveView { role, peer, .. }) => Err(moving(device, role, peer).into()),
-            None if self.standing(device)?.1.access.is_retiring() => Err(MoveError::Retiring(*device)),
+            Some(MoveView { role, peer, .. }) => Err(moving_error(device, role, peer).into()),
+            None if self.access_state(device)?.1.access.is_retiring() => Err(MoveError::Retiring(*device)),
             None => Ok(true),
         }
     }
@@ -251,7 +256,7 @@ impl Area {
     }
 
     /// Returns the devices whose move or forwarding is stalled.
-    pub fn troubled_moves(&self) -> impl Iterator<Item = (DeviceName, MoveView)> {
+    pub fn stalled_moves(&self) -> impl Iterator<Item = (DeviceName, MoveView)> {
         let sending = self.moves.due.values().flatten().map(|(_, number)| *number);
         let numbers = sending.chain(self.moves.unscheduled_arrivals());
         let views = numbers.filter_map(|number| self.name_of(number).zip(self.moves.view(number)));
@@ -259,49 +264,58 @@ impl Area {
     }
 
     /// Returns the number of a device that this gateway serves. Fails if it has moved or is held by a move.
-    pub(super) fn own_number(&self, device: &DeviceName) -> Result<u32, OnboardError> {
+    pub(super) fn served_number(&self, device: &DeviceName) -> Result<u32, OnboardError> {
         let number = self.number(device)?;
-        match self.moves.stays.get(&number).filter(|stay| stay.role.is_held()) {
-            Some(stay) => Err(moving(device, stay.role, stay.peer)),
+        match self.moves.states.get(&number).filter(|state| state.role.is_held()) {
+            Some(state) => Err(moving_error(device, state.role, state.peer)),
             None => Ok(number),
         }
     }
 
-    /// Like [`Self::own_number`], but also accepts a device that has moved away if no forwarded batch is
+    /// Like [`Self::served_number`], but also accepts a device that has moved away if no forwarded batch is
     /// unacknowledged. Its local messages can then be deleted safely.
-    pub(super) fn settled_number(&self, device: &DeviceName) -> Result<u32, OnboardError> {
+    pub(super) fn deletable_number(&self, device: &DeviceName) -> Result<u32, OnboardError> {
         let number = self.number(device)?;
-        match self.moves.stays.get(&number).filter(|stay| stay.role == Role::Away) {
-            Some(stay) if stay.progress.is_unanswered => {
-                Err(OnboardError::Forwarding { device: *device, peer: stay.peer })
+        match self.moves.states.get(&number).filter(|state| state.role == Role::Away) {
+            Some(state) if state.progress.has_unacked_batch => {
+                Err(OnboardError::Forwarding { device: *device, peer: state.peer })
             }
             Some(_) => Ok(number),
-            None => self.own_number(device),
+            None => self.served_number(device),
         }
     }
 
     /// Refuses or redirects the HELLO of a device that is being moved or has moved. Returns whether it did.
-    pub(super) fn turn_away(
+    pub(super) fn refuse_if_moving(
         &self,
         number: u32,
         (conn, request): (ConnId, RequestId),
         version: u16,
         out: &mut Vec<AreaEffect>,
     ) -> bool {
-        let Some(stay) = self.moves.stays.get(&number).filter(|stay| stay.role.is_held()) else {
+        let Some(state) = self.moves.states.get(&number).filter(|state| state.role.is_held()) else {
             return false;
         };
-        let mut say = |frame| out.push(AreaEffect::Frame { conn, needs: Some(self.newest), request, frame });
-        let (gateway, address) = (stay.peer, self.settings.peers.get(&stay.peer));
-        let why = if stay.role == Role::Away {
+        let mut send_frame =
+            |frame| out.push(AreaEffect::Frame { conn, needs: Some(self.last_change), request, frame });
+        let (gateway, address) = (state.peer, self.settings.peers.get(&state.peer));
+        let why = if state.role == Role::Away {
             if let Some(address) = address.filter(|_| version >= 2) {
-                say(Frame::Redirect { gateway, address: address.clone() });
+                send_frame(Frame::Redirect { gateway, address: address.clone() });
             }
             let at = address.map_or_else(String::new, |address| format!(" at {address}"));
-            say(Frame::error(ErrorCode::MOVED, 0, format!("the device was moved to gateway {gateway}{at}")));
+            send_frame(Frame::error(
+                ErrorCode::MOVED,
+                0,
+                format!("the device was moved to gateway {gateway}{at}"),
+            ));
             ErrorCode::MOVED
         } else {
-            say(Frame::error(ErrorCode::LATER, RETRY_MS + spread_ms(conn), "the device is being moved"));
+            send_frame(Frame::error(
+                ErrorCode::LATER,
+                RETRY_MS + jitter_ms(conn),
+                "the device is being moved",
+            ));
             ErrorCode::LATER
         };
         out.push(AreaEffect::Close { conn, why });
@@ -310,39 +324,40 @@ impl Area {
 
     /// Returns a map from the uids that a device knows from another gateway to the local uids of the same
     /// messages.
-    pub(super) fn local_names(&self, number: u32) -> BTreeMap<Uid, Uid> {
+    pub(super) fn local_uids(&self, number: u32) -> BTreeMap<Uid, Uid> {
         let aliases = self.moves.aliases.get(&number).into_iter().flatten();
         aliases.map(|(id, known)| (*known, self.uid(*id))).collect()
     }
 
     /// Cleans up the move state at the end of a RESUME, in which the device has reported on all of its
     /// messages from other gateways.
-    pub(super) fn resumed_after_move(&mut self, number: u32, commit: &mut Commit) {
-        let Some((stay, device)) = self.moves.stays.get_mut(&number).zip(self.devices.get_mut(number)) else {
+    pub(super) fn finish_resume_after_move(&mut self, number: u32, commit: &mut Commit) {
+        let Some((state, device)) = self.moves.states.get_mut(&number).zip(self.devices.get_mut(number))
+        else {
             return;
         };
-        let (late, ranges) = (std::mem::take(&mut stay.tombstones).len(), stay.ahead.len());
-        stay.ahead.retain(|ids| !send::oldest(device, ids, 1).is_empty());
+        let (late, ranges) = (std::mem::take(&mut state.tombstones).len(), state.transferred.len());
+        state.transferred.retain(|ids| !send::oldest_entries(device, ids, 1).is_empty());
         if late > 0 {
             device.count(super::Counter::Late, late as u64);
         }
-        if late > 0 || stay.ahead.len() < ranges {
-            commit.set(keys::stay(number), stay.to_bytes());
+        if late > 0 || state.transferred.len() < ranges {
+            commit.set(keys::move_state(number), state.to_bytes());
         }
         // Keep the aliases of rejected messages, because the response must use the uid that the device knows.
-        let doubt = &device.live().doubt;
-        self.moves.keep_aliases(number, |id| doubt.contains_key(id), commit);
+        let doubt = &device.active().in_doubt;
+        self.moves.retain_aliases(number, |id| doubt.contains_key(id), commit);
     }
 
     /// Resumes the moves after a restart. Any local message may be part of a batch whose response was lost.
     pub(super) fn resume_moves(&mut self, now: Now) {
-        for number in self.moves.stays.keys().copied().collect::<Vec<_>>() {
+        for number in self.moves.states.keys().copied().collect::<Vec<_>>() {
             if self.reschedule(now, number)
-                && let Some(stay) = self.moves.stays.get_mut(&number)
+                && let Some(state) = self.moves.states.get_mut(&number)
             {
-                stay.progress.is_unanswered = true;
-                let is_lost = !self.settings.peers.contains_key(&stay.peer);
-                stay.progress.trouble = is_lost.then(|| MoveError::UnknownPeer(stay.peer).to_string());
+                state.progress.has_unacked_batch = true;
+                let is_lost = !self.settings.peers.contains_key(&state.peer);
+                state.progress.stall_reason = is_lost.then(|| MoveError::UnknownPeer(state.peer).to_string());
             }
         }
     }
@@ -355,42 +370,43 @@ impl Area {
             .is_some_and(|device| !device.access.is_retiring() && device.queue.len() + device.in_doubt() > 0);
         let role = self.moves.role(number);
         let flushes =
-            self.moves.stays.get(&number).is_some_and(|stay| stay.progress.is_flushing(now.instant));
+            self.moves.states.get(&number).is_some_and(|state| state.progress.is_flushing(now.instant));
         let has_work = role.sends() && (role != Role::Away || forwards || flushes);
         self.moves.schedule(number, has_work.then_some(now.instant));
-        self.moves.watch.set_awaited(number, role.receives());
+        self.moves.monitor.set_awaited(number, role.receives());
         has_work
     }
 
     /// Sets a new role, and stores the move state in the same unit as `commit`.
     fn set_role(&mut self, now: Now, number: u32, role: Role, mut commit: Commit, batch: &mut Batch) {
-        let Some((stay, device)) = self.moves.stays.get_mut(&number).zip(self.devices.get_mut(number)) else {
+        let Some((state, device)) = self.moves.states.get_mut(&number).zip(self.devices.get_mut(number))
+        else {
             return;
         };
-        (stay.role, stay.progress.trouble) = (role, None);
-        commit.set(keys::stay(number), stay.to_bytes());
+        (state.role, state.progress.stall_reason) = (role, None);
+        commit.set(keys::move_state(number), state.to_bytes());
         if device.flags.set(Flags::HELD, role.is_held()) && !role.is_held() {
             // The expiry sweep skipped the device while it was held, so schedule it again.
-            self.index.looked(device, device.queue.next_ms());
+            self.index.reschedule(device, device.queue.next_expiry_ms());
         }
-        device.commit(commit, batch, &mut self.newest);
+        device.commit(commit, batch, &mut self.last_change);
         self.set_timer(number);
-        self.rest(number);
+        self.shrink_if_idle(number);
         self.reschedule(now, number);
     }
 }
 
-fn store_ended(device: &DeviceName, ended: &[MoveId], commit: &mut Commit) {
-    if ended.is_empty() {
+fn save_completed(device: &DeviceName, completed: &[MoveId], commit: &mut Commit) {
+    if completed.is_empty() {
         commit.remove(keys::ended_moves(device));
     } else {
         let mut value = Vec::new();
-        put_list(ended, &mut value, |id, out| id.write(out));
+        put_list(completed, &mut value, |id, out| id.write(out));
         commit.set(keys::ended_moves(device), value);
     }
 }
 
-fn moving(device: &DeviceName, role: Role, peer: QMgrName) -> OnboardError {
+fn moving_error(device: &DeviceName, role: Role, peer: QMgrName) -> OnboardError {
     match role {
         Role::Away => OnboardError::Moved { device: *device, peer },
         _ => OnboardError::Moving { device: *device, peer },
@@ -400,5 +416,5 @@ fn moving(device: &DeviceName, role: Role, peer: QMgrName) -> OnboardError {
 /// Returns whether an encoded move state holds back its device's messages. An unreadable state returns
 /// `false`, and makes recovery fail elsewhere.
 pub(super) fn is_held(stored: &[u8]) -> bool {
-    Stay::from_bytes(stored).is_ok_and(|stay| stay.role.is_held())
+    MoveState::from_bytes(stored).is_ok_and(|state| state.role.is_held())
 }

@@ -76,7 +76,7 @@ impl NoticeKind {
 pub(super) struct Notices(VecDeque<Notice>);
 
 impl Notices {
-    pub(super) fn tell(&mut self, device: DeviceName, kind: NoticeKind, text: impl Into<String>) {
+    pub(super) fn push(&mut self, device: DeviceName, kind: NoticeKind, text: impl Into<String>) {
         if self.0.len() < WAITING_MAX {
             self.0.push_back(Notice { device, kind, text: text.into() });
         }

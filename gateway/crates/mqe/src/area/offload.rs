@@ -1,7 +1,7 @@
 //! Offloads the queues of offline devices to the store's index (store.md#the-queue-index).
 //!
 //! The store already has every entry, so offloading only drops them from memory and gives the store a
-//! [`Summary`]. `cold` keeps the counts, and loads the entries again.
+//! [`Summary`]. `offloaded` keeps the counts, and loads the entries again.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -37,21 +37,21 @@ pub(super) struct Offload {
 /// them. These are the devices with messages in doubt, a purge, a move or a pending report, and those that
 /// are never offloaded.
 pub fn unsettled_owners(recovered: &Recovered) -> BTreeSet<OwnerId> {
-    let (mut numbers, mut debtors) = (BTreeSet::new(), BTreeSet::new());
+    let (mut numbers, mut reporting) = (BTreeSet::new(), BTreeSet::new());
     for (key, value) in &recovered.keyed {
-        let number = || keys::numbered(key).map(|(number, _)| number);
+        let number = || keys::parse_numbered(key).map(|(number, _)| number);
         match key.get(..2) {
             Some(keys::MARK | keys::CLEARING | keys::TOMBSTONE) => numbers.extend(number()),
-            Some(keys::STAY) if moving::is_held(value) => numbers.extend(number()),
-            Some(keys::OWED) => debtors.extend(value.get(5..)),
+            Some(keys::MOVE_STATE) if moving::is_held(value) => numbers.extend(number()),
+            Some(keys::PENDING_REPORT) => reporting.extend(value.get(5..)),
             _ => {}
         }
     }
     let devices =
         recovered.keyed.iter().filter_map(|(key, value)| Some((key.strip_prefix(keys::DEVICE)?, value)));
     let devices = devices.filter_map(|(name, value)| {
-        let device = keys::device_from(DeviceName::stored(name)?, value).ok()?;
-        (debtors.contains(name) || !super::evict::can_leave(&device)).then_some(device.number)
+        let device = keys::decode_device(DeviceName::from_stored(name)?, value).ok()?;
+        (reporting.contains(name) || !super::evict::can_offload(&device)).then_some(device.number)
     });
     numbers.into_iter().chain(devices).map(owner).collect()
 }
@@ -65,17 +65,17 @@ impl Area {
     /// From then on the area emits only [`super::ColdWork::Load`], and the caller must call
     /// [`Area::offload`].
     pub fn start_offloading(&mut self, summaries: Vec<(OwnerId, Summary)>) -> Result<(), RecoverError> {
-        self.offload = Some(Offload { next_round: self.latest + ROUND, older: Vec::new(), due: Vec::new() });
+        self.offload = Some(Offload { next_round: self.now + ROUND, older: Vec::new(), due: Vec::new() });
         for (owner, summary) in summaries {
             let Some(number) = number_of(owner) else { continue };
             let device =
                 self.devices.get_mut(number).ok_or(RecoverError::Orphan { id: summary.first, number })?;
             device.bytes += summary.bytes;
             self.bytes += summary.bytes;
-            self.index.entered(device, summary.next_expiry_ms);
+            self.index.on_enqueue(device, summary.next_expiry_ms);
             let name = device.name;
-            self.devices.sums.evicted(&name, summary.messages as usize);
-            self.cold.adopt(number, &summary);
+            self.devices.totals.evicted(&name, summary.messages as usize);
+            self.offloaded.recover(number, &summary);
         }
         Ok(())
     }
@@ -84,7 +84,7 @@ impl Area {
     pub fn next_offload(&self) -> Option<Instant> {
         let offload = self.offload.as_ref()?;
         match (offload.due.is_empty(), offload.older.is_empty() && self.index.residents.is_empty()) {
-            (false, _) => Some(self.latest),
+            (false, _) => Some(self.now),
             (true, true) => None,
             (true, false) if self.is_over_budget() => Some(offload.next_round - ROUND + SHORT_ROUND),
             (true, false) => Some(offload.next_round),
@@ -118,7 +118,7 @@ impl Area {
 
     /// Returns whether a load of the entries with this owner id is outstanding.
     pub fn is_loading(&self, owner: OwnerId) -> bool {
-        number_of(owner).is_some_and(|number| self.cold.is_coming(number))
+        number_of(owner).is_some_and(|number| self.offloaded.is_loading(number))
     }
 
     pub(super) fn note_resident(&mut self, number: u32) {
@@ -140,21 +140,22 @@ impl Area {
     ) -> u64 {
         let is_sweeping = self.sweep_paused_until().is_none();
         let Some(device) = self.devices.get_mut(number) else { return 0 };
-        let holds_nothing = device.messages() + device.clearing() == 0 && !self.cold.is_away(number);
+        let holds_nothing = device.messages() + device.clearing() == 0 && !self.offloaded.contains(number);
         // Keep expired messages in memory, because the sweep would only load them again.
-        let has_expired = || is_sweeping && device.queue.next_ms().is_some_and(|at_ms| at_ms <= now.wall_ms);
-        let can_leave = super::evict::can_leave(device)
-            && !self.cold.is_coming(number)
-            && !self.moves.wanted.contains(&number)
+        let has_expired =
+            || is_sweeping && device.queue.next_expiry_ms().is_some_and(|at_ms| at_ms <= now.wall_ms);
+        let is_eligible = super::evict::can_offload(device)
+            && !self.offloaded.is_loading(number)
+            && !self.moves.pinned.contains(&number)
             && (is_urgent || !(has_expired() || device.flags.set(Flags::RECENT, false)));
-        if !(holds_nothing || can_leave) || self.debts.is_owed_for(&device.name) {
+        if !(holds_nothing || is_eligible) || self.pending_reports.has_any_for(&device.name) {
             self.index.residents.push(number);
             return 0;
         }
         device.flags.set(Flags::RESIDENT, false);
         let (bytes, had_entries) = (device.bytes, !device.queue.is_empty());
         self.drop_entries(number);
-        offloaded(owner(number), self.cold.summary(number, bytes));
+        offloaded(owner(number), self.offloaded.summary(number, bytes));
         had_entries.into()
     }
 }

@@ -85,13 +85,13 @@ pub enum OnboardError {
 
 /// The reason why a device cannot be enrolled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum NoDevice {
+pub(super) enum EnrolError {
     /// The device is unknown and may not enrol automatically.
     Unknown,
     /// The disk is short of space.
-    NoRoom,
+    NoDiskSpace,
     /// The limit on enrolments per minute is reached.
-    TooFast,
+    RateLimited,
 }
 
 impl Area {
@@ -105,7 +105,7 @@ impl Area {
             Some(_) => return Err(OnboardError::Exists { device }),
             None => {}
         }
-        if self.is_short() {
+        if self.is_low_on_disk() {
             return Err(OnboardError::NoRoom { device });
         }
         self.create(device, true, batch);
@@ -119,13 +119,13 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) -> Result<(), OnboardError> {
-        let number = self.settled_number(device)?;
+        let number = self.deletable_number(device)?;
         let Some(found) = self.devices.get(number) else {
             return Err(OnboardError::Unknown { device: *device });
         };
         self.may_retire(device, Removal::Refuse, false)?;
         let mut commit = Commit::default();
-        self.forgotten.add(&found.counts, &mut commit);
+        self.orphan_counters.add(&found.counts, &mut commit);
         commit.remove(keys::device(device));
         commit.remove(keys::mark(number));
         commit.remove(keys::counters(number));
@@ -136,7 +136,7 @@ impl Area {
                 self.put_waits.remove(&entry);
             }
         }
-        for id in found.live.iter().flat_map(|live| &live.tombs) {
+        for id in found.active.iter().flat_map(|live| &live.tombstones) {
             commit.remove(keys::tombstone(number, *id));
         }
         // Store the next number so that this one is never reused, because old journal records still refer to
@@ -149,26 +149,26 @@ impl Area {
             out.push(AreaEffect::Close { conn, why: ErrorCode::UNKNOWN_DEVICE });
             self.links.remove(&conn);
         }
-        if let Some(at) = found.live.as_ref().and_then(|live| live.timer) {
+        if let Some(at) = found.active.as_ref().and_then(|live| live.timer) {
             self.timers.remove(&(at, number));
         }
-        if !found.flags.is(Flags::LISTED) {
+        if !found.flags.contains(Flags::LISTED) {
             self.enrolled -= 1;
         }
         if self.former_tokens.remove(&number).is_some() {
             commit.remove(keys::former_token(number));
         }
-        self.forget_releases(number, usize::MAX, &mut commit);
+        self.prune_attempts(number, usize::MAX, &mut commit);
         self.set_id(number, None, &mut commit);
-        self.end_hosted(number, &mut commit);
+        self.discard_hosted_session(number, &mut commit);
         self.hosted.wills.remove_all(number, &mut commit);
-        self.moves.forget((number, device), &mut commit);
+        self.moves.remove_device((number, device), &mut commit);
         self.retiring.set(number, false);
-        self.crowded.told.remove(&number);
-        self.notices.tell(*device, NoticeKind::Removed, "it has no messages left and was removed");
+        self.limit_state.last_notice.remove(&number);
+        self.notices.push(*device, NoticeKind::Removed, "it has no messages left and was removed");
         self.devices.remove(number);
-        self.seen.forget(number);
-        self.newest = batch.position();
+        self.last_seen.forget(number);
+        self.last_change = batch.position();
         batch.commit(commit);
         Ok(())
     }
@@ -176,12 +176,12 @@ impl Area {
     /// Accepts the device's next HELLO regardless of its incarnation, and assigns it a new one
     /// (exactly-once.md#gateway-to-device).
     pub fn reset_device(&mut self, device: &DeviceName, batch: &mut Batch) -> Result<(), OnboardError> {
-        let number = self.own_number(device)?;
+        let number = self.served_number(device)?;
         if let Some(found) = self.devices.get_mut(number) {
             found.flags.set(Flags::RESET, true);
             let mut commit = Commit::default();
-            found.set_record(&mut commit);
-            found.commit(commit, batch, &mut self.newest);
+            found.save_record(&mut commit);
+            found.commit(commit, batch, &mut self.last_change);
         }
         Ok(())
     }
@@ -208,39 +208,43 @@ impl Area {
         let onboarding = &self.settings.onboarding;
         let name = device.trimmed();
         let may = onboarding.patterns.iter().any(|pattern| matches(pattern.as_bytes(), name));
-        may && self.has_place_for(device)
+        may && self.has_enrolment_slot(device)
     }
 
     /// Returns whether the enrolment limit allows another device. The gateway's own name is never allowed,
     /// because messages for no device are parked under it.
-    pub(super) fn has_place_for(&self, device: &DeviceName) -> bool {
+    pub(super) fn has_enrolment_slot(&self, device: &DeviceName) -> bool {
         self.enrolled < self.settings.onboarding.devices_max
             && device.queue_manager() != self.settings.gateway
     }
 
     /// Returns the device's number, enrolling the device first if it is unknown and may enrol automatically.
-    pub(super) fn find_or_enrol(&mut self, device: &DeviceName, batch: &mut Batch) -> Result<u32, NoDevice> {
+    pub(super) fn find_or_enrol(
+        &mut self,
+        device: &DeviceName,
+        batch: &mut Batch,
+    ) -> Result<u32, EnrolError> {
         if let Ok(number) = self.number(device) {
             return Ok(number);
         }
         if !self.may_enrol(device) {
-            return Err(NoDevice::Unknown);
+            return Err(EnrolError::Unknown);
         }
         let number = self.enrol(device, batch)?;
-        self.notices.tell(*device, NoticeKind::Enrolled, "its name matches the onboarding pattern");
+        self.notices.push(*device, NoticeKind::Enrolled, "its name matches the onboarding pattern");
         Ok(number)
     }
 
     /// Enrols a device that is allowed to enrol, unless the disk space or the rate limit prevents it for now.
-    pub(super) fn enrol(&mut self, device: &DeviceName, batch: &mut Batch) -> Result<u32, NoDevice> {
-        if self.is_short() {
-            return Err(NoDevice::NoRoom);
+    pub(super) fn enrol(&mut self, device: &DeviceName, batch: &mut Batch) -> Result<u32, EnrolError> {
+        if self.is_low_on_disk() {
+            return Err(EnrolError::NoDiskSpace);
         }
-        if self.period.enrolments >= self.settings.logins.enrolments_per_minute_max {
+        if self.login_period.enrolments >= self.settings.logins.enrolments_per_minute_max {
             self.count_refusal(None, Counter::EnrolmentDelayed, batch);
-            return Err(NoDevice::TooFast);
+            return Err(EnrolError::RateLimited);
         }
-        self.period.enrolments += 1;
+        self.login_period.enrolments += 1;
         if let Some(number) = self.devices.number(device) {
             self.unpark(number, false, batch);
             return Ok(number);
@@ -272,8 +276,8 @@ impl Area {
         let mut device = Device::new(name, number);
         device.flags = flags;
         let mut commit = Commit::default();
-        device.set_record(&mut commit);
-        device.commit(commit, batch, &mut self.newest);
+        device.save_record(&mut commit);
+        device.commit(commit, batch, &mut self.last_change);
         self.devices.insert(device);
         number
     }

@@ -13,14 +13,14 @@ use store::{Batch, Commit, Id, UnitId};
 
 use super::counters::{Counter, Counters};
 use super::device::Flags;
-use super::pending_reports::Owed;
+use super::pending_reports::PendingReport;
 use super::{Accepted, Area, OnboardError, Undelivered, keys};
 use crate::{DeviceMessage, DeviceName, Now};
 
 /// The maximum number of messages removed in one step.
 const STEP_MAX: usize = 1_000;
 /// The interval between checks for messages that have been parked for too long.
-const LOOK_EVERY: Duration = Duration::from_secs(30);
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The size and time limits of the park area.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,7 +55,7 @@ pub struct ParkedView {
 
 /// The index of the parked messages.
 #[derive(Debug)]
-pub(super) struct Parked {
+pub(super) struct ParkIndex {
     /// The time at which each message was parked, by device number and id.
     devices: BTreeMap<u32, BTreeMap<Id, u64>>,
     /// The parked messages, in the order in which they time out.
@@ -63,12 +63,12 @@ pub(super) struct Parked {
     /// The cached number and size of the parked messages, or `None` if any message was removed since they
     /// were computed.
     totals: Option<(u64, u64)>,
-    next_look: Instant,
+    next_check: Instant,
 }
 
-impl Parked {
+impl ParkIndex {
     pub(super) fn new(now: Now) -> Self {
-        Self { devices: BTreeMap::new(), order: BTreeSet::new(), totals: None, next_look: now.instant }
+        Self { devices: BTreeMap::new(), order: BTreeSet::new(), totals: None, next_check: now.instant }
     }
 
     pub(super) fn add(&mut self, number: u32, id: Id, since_ms: u64) {
@@ -91,7 +91,7 @@ impl Parked {
     }
 
     /// Removes all of a device's messages from the index and deletes their keys. Returns their number.
-    fn take(&mut self, number: u32, commit: &mut Commit) -> usize {
+    fn remove_device(&mut self, number: u32, commit: &mut Commit) -> usize {
         self.totals = None;
         let messages = self.devices.remove(&number).unwrap_or_default();
         for (id, since_ms) in &messages {
@@ -102,12 +102,12 @@ impl Parked {
     }
 
     /// Invalidates the cached totals after uncommitted messages were rolled back.
-    pub(super) fn recount(&mut self) {
+    pub(super) fn invalidate_totals(&mut self) {
         self.totals = None;
     }
 
-    pub(super) fn next_look(&self) -> Instant {
-        self.next_look
+    pub(super) fn next_check(&self) -> Instant {
+        self.next_check
     }
 }
 
@@ -127,7 +127,7 @@ impl Area {
             Some(number) => Some(number),
             None => None,
         };
-        let envelope = self.fits(device, message)?;
+        let envelope = self.check_message(device, message)?;
         let ParkLimits { messages_max, bytes_max, .. } = self.settings.park;
         let bytes = (envelope.len() + message.payload.len()) as u64;
         let (messages, held) = self.parked.totals.unwrap_or_else(|| self.parked_totals());
@@ -155,7 +155,7 @@ impl Area {
     /// Returns the combined counters of unknown and removed devices. When an unknown device is enrolled, its
     /// counts move to its own counters.
     pub fn unknown_counters(&self) -> Counters {
-        let mut all = self.forgotten.counts.clone();
+        let mut all = self.orphan_counters.counts.clone();
         for record in self.fan_outs.keys().filter_map(|number| self.devices.get(*number)) {
             all.add_all(&record.counts);
         }
@@ -166,7 +166,7 @@ impl Area {
                 device.queue.len()
             })
             .sum();
-        all.get().with_live(waiting as u64)
+        all.get().with_accepted(waiting as u64)
     }
 
     /// Returns a summary for each device with parked messages, in order of device number.
@@ -199,21 +199,21 @@ impl Area {
     /// Purges a bounded number of a device's parked messages, and returns how many. Call it repeatedly to
     /// purge them all.
     pub fn park_purge(&mut self, device: &DeviceName, batch: &mut Batch) -> Result<u64, OnboardError> {
-        self.end_parked(device, None, batch)
+        self.drain_parked(device, None, batch)
     }
 
     /// Like [`Area::park_purge`], but each message is put again to its original destination. This is for
     /// messages parked under a name that no device can have.
-    pub fn park_again(
+    pub fn park_redrive(
         &mut self,
         now: Now,
         device: &DeviceName,
         batch: &mut Batch,
     ) -> Result<u64, OnboardError> {
-        self.end_parked(device, Some(now.instant), batch)
+        self.drain_parked(device, Some(now.instant), batch)
     }
 
-    fn end_parked(
+    fn drain_parked(
         &mut self,
         device: &DeviceName,
         again: Option<Instant>,
@@ -228,19 +228,28 @@ impl Area {
         {
             self.bytes -= u64::from(entry.length());
             match again {
-                None => self.history.ended(found.end(&entry, Counter::Purged, &mut commit)),
+                None => {
+                    self.history.record_completion(found.delete_message(&entry, Counter::Purged, &mut commit))
+                }
                 Some(now) => {
-                    let (how, debts) = (Counter::Returned, &mut self.debts);
-                    let end = found.end_owing(&entry, how, Owed::Again, now, debts, &mut commit);
-                    self.history.ended(end);
+                    let (outcome, pending_reports) = (Counter::Returned, &mut self.pending_reports);
+                    let end = found.complete_with_report(
+                        &entry,
+                        outcome,
+                        PendingReport::Again,
+                        now,
+                        pending_reports,
+                        &mut commit,
+                    );
+                    self.history.record_completion(end);
                 }
             }
             commit.remove(keys::parked(number, entry.id));
             self.parked.remove(number, entry.id);
             ended += 1;
         }
-        self.index.left(found, before);
-        found.commit(commit, batch, &mut self.newest);
+        self.index.on_dequeue(found, before);
+        found.commit(commit, batch, &mut self.last_change);
         Ok(ended)
     }
 
@@ -252,21 +261,21 @@ impl Area {
     /// Turns a placeholder record into a known device.
     pub(super) fn unpark(&mut self, number: u32, listed: bool, batch: &mut Batch) {
         let mut commit = Commit::default();
-        self.parked.take(number, &mut commit);
+        self.parked.remove_device(number, &mut commit);
         self.parked_numbers.remove(&number);
-        self.forgotten.moves += 1;
+        self.orphan_counters.moves += 1;
         if !listed {
             self.enrolled += 1;
         }
         let Some(device) = self.devices.get_mut(number) else { return };
         device.flags.set(Flags::PARKED, false);
         device.flags.set(Flags::LISTED, listed);
-        device.set_record(&mut commit);
-        device.commit(commit, batch, &mut self.newest);
+        device.save_record(&mut commit);
+        device.commit(commit, batch, &mut self.last_change);
     }
 
     /// Removes an expired message from the park index, if it was parked.
-    pub(super) fn left_park(&mut self, number: u32, id: Id, commit: &mut Commit) {
+    pub(super) fn remove_from_park(&mut self, number: u32, id: Id, commit: &mut Commit) {
         if self.parked_numbers.contains(&number) {
             commit.remove(keys::parked(number, id));
             self.parked.remove(number, id);
@@ -274,18 +283,18 @@ impl Area {
     }
 
     /// Dead-letters the messages that have been parked for too long, and deletes empty placeholder records.
-    pub(super) fn look_at_parked(&mut self, now: Now, batch: &mut Batch) {
-        if self.parked_numbers.is_empty() || self.parked.next_look > now.instant {
+    pub(super) fn expire_parked(&mut self, now: Now, batch: &mut Batch) {
+        if self.parked_numbers.is_empty() || self.parked.next_check > now.instant {
             return;
         }
-        self.parked.next_look = now.instant + LOOK_EVERY;
+        self.parked.next_check = now.instant + CHECK_INTERVAL;
         let time_ms = u64::try_from(self.settings.park.time_max.as_millis()).unwrap_or(u64::MAX);
         let mut ended = 0;
         while let Some((since_ms, number, id)) = self.parked.order.first().copied()
             && since_ms.saturating_add(time_ms) <= now.wall_ms
         {
             if ended == STEP_MAX {
-                self.parked.next_look = now.instant;
+                self.parked.next_check = now.instant;
                 return;
             }
             ended += 1;
@@ -293,29 +302,37 @@ impl Area {
             let Some(device) = self.devices.get_mut(number) else { continue };
             let before = device.queue.bytes();
             let Some(entry) = device.queue.remove(id) else { continue };
-            self.index.left(device, before);
+            self.index.on_dequeue(device, before);
             self.bytes -= u64::from(entry.length());
-            let (mut commit, owed) = (Commit::default(), Owed::DeadLetter(Reason::UNKNOWN_REMOTE_Q_MGR));
-            let how = Counter::DeadLettered;
-            let end = device.end_owing(&entry, how, owed, now.instant, &mut self.debts, &mut commit);
-            self.history.ended(end);
+            let (mut commit, report) =
+                (Commit::default(), PendingReport::DeadLetter(Reason::UNKNOWN_REMOTE_Q_MGR));
+            let outcome = Counter::DeadLettered;
+            let end = device.complete_with_report(
+                &entry,
+                outcome,
+                report,
+                now.instant,
+                &mut self.pending_reports,
+                &mut commit,
+            );
+            self.history.record_completion(end);
             commit.remove(keys::parked(number, id));
-            device.commit(commit, batch, &mut self.newest);
+            device.commit(commit, batch, &mut self.last_change);
         }
         let empty: Vec<u32> = self.parked_numbers.iter().copied().collect();
         for number in empty {
             let Some(device) = self.devices.get(number) else { continue };
-            if device.messages() > 0 || self.cold.is_away(number) {
+            if device.messages() > 0 || self.offloaded.contains(number) {
                 continue;
             }
             let mut commit = Commit::default();
-            self.forgotten.add(&device.counts, &mut commit);
+            self.orphan_counters.add(&device.counts, &mut commit);
             commit.remove(keys::device(&device.name));
             commit.remove(keys::counters(number));
             commit.set(keys::NEXT_NUMBER, self.next_number.to_be_bytes().to_vec());
-            self.parked.take(number, &mut commit);
+            self.parked.remove_device(number, &mut commit);
             self.parked_numbers.remove(&number);
-            self.crowded.told.remove(&number);
+            self.limit_state.last_notice.remove(&number);
             self.devices.remove(number);
             self.commit(commit, batch);
         }

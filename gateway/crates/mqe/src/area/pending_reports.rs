@@ -4,7 +4,7 @@
 //! The message is completed and counted in the same unit that records the pending action. Its record is kept
 //! until the caller has performed that action (exactly-once.md#device-to-mq).
 //!
-//! The caller reads the record, and calls [`Area::paid`] in the unit of the action, or [`Area::unpaid`] if
+//! The caller reads the record, and calls [`Area::report_sent`] in the unit of the action, or [`Area::report_failed`] if
 //! the action failed.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,21 +12,21 @@ use std::time::{Duration, Instant};
 
 use bytes::BufMut;
 use mq_wire::Reason;
-use store::{Commit, Id, Place};
+use store::{Commit, Id, Location};
 
 use super::{Area, AreaEffect, keys};
 use crate::wire::{Cursor, DecodeError};
 use crate::{DecodeErrorKind, DeviceName};
 
 /// The maximum number of pending reports that the caller is processing at once.
-const GIVEN_MAX: usize = 64;
-/// The initial retry delay for a failed report. It doubles with each failure, up to `LONGEST_WAIT`.
-const FIRST_WAIT: Duration = Duration::from_secs(5);
-const LONGEST_WAIT: Duration = Duration::from_secs(300);
+const IN_PROGRESS_MAX: usize = 64;
+/// The initial retry delay for a failed report. It doubles with each failure, up to `RETRY_DELAY_MAX`.
+const RETRY_DELAY_MIN: Duration = Duration::from_secs(5);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(300);
 
 /// The follow-up action that is pending for a completed message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Owed {
+pub enum PendingReport {
     /// The message was delivered. Send a COD report if it requests one.
     Delivered,
     /// The message expired. Send an expiry report if it requests one.
@@ -42,7 +42,7 @@ pub enum Owed {
     Copies,
 }
 
-impl Owed {
+impl PendingReport {
     fn to_parts(self) -> (u8, i32) {
         match self {
             Self::Delivered => (1, 0),
@@ -54,7 +54,7 @@ impl Owed {
         }
     }
 
-    fn of_parts(what: u8, reason: i32) -> Option<Self> {
+    fn from_parts(what: u8, reason: i32) -> Option<Self> {
         match what {
             1 => Some(Self::Delivered),
             2 => Some(Self::Expired),
@@ -68,11 +68,11 @@ impl Owed {
 }
 
 #[derive(Debug)]
-struct Debt {
+struct ReportEntry {
     device: DeviceName,
-    owed: Owed,
+    report: PendingReport,
     /// The location of the message, or `None` until recovery has found it.
-    place: Option<Place>,
+    location: Option<Location>,
     /// When the next attempt is due, or `None` while the caller is processing the report.
     due: Option<Instant>,
     tries: u32,
@@ -80,38 +80,38 @@ struct Debt {
 
 /// The set of all pending reports.
 #[derive(Debug, Default)]
-pub(super) struct Debts {
-    all: BTreeMap<Id, Debt>,
+pub(super) struct PendingReports {
+    all: BTreeMap<Id, ReportEntry>,
     /// The due times of the reports that the caller is not currently processing.
     due: BTreeSet<(Instant, Id)>,
     by_device: BTreeSet<(DeviceName, Id)>,
 }
 
-impl Debts {
+impl PendingReports {
     /// Records a pending report for a message that is completed in `commit`.
     pub(super) fn add(
         &mut self,
-        (id, place): (Id, Place),
+        (id, place): (Id, Location),
         device: DeviceName,
-        owed: Owed,
+        report: PendingReport,
         now: Instant,
         commit: &mut Commit,
     ) {
-        let (what, reason) = owed.to_parts();
+        let (what, reason) = report.to_parts();
         let mut value = Vec::with_capacity(5 + device.trimmed().len());
         value.put_u8(what);
         value.put_i32(reason);
         value.put_slice(device.trimmed());
-        commit.set(keys::owed(id), value);
-        self.all.insert(id, Debt { device, owed, place: Some(place), due: Some(now), tries: 0 });
+        commit.set(keys::pending_report(id), value);
+        self.all.insert(id, ReportEntry { device, report, location: Some(place), due: Some(now), tries: 0 });
         self.due.insert((now, id));
         self.by_device.insert((device, id));
     }
 
     /// Replaces the pending action for a message, and makes it due immediately.
-    pub(super) fn renew(&mut self, id: Id, owed: Owed, now: Instant, commit: &mut Commit) {
-        if let Some(Debt { device, place: Some(place), .. }) = self.remove(id) {
-            self.add((id, place), device, owed, now, commit);
+    pub(super) fn renew(&mut self, id: Id, report: PendingReport, now: Instant, commit: &mut Commit) {
+        if let Some(ReportEntry { device, location: Some(place), .. }) = self.remove(id) {
+            self.add((id, place), device, report, now, commit);
         }
     }
 
@@ -120,111 +120,114 @@ impl Debts {
         const WHAT: &str = "pending report";
         let mut cursor = Cursor::new(value);
         let (what, reason) = (cursor.u8(WHAT)?, cursor.u32(WHAT)? as i32);
-        let wrong = |kind| DecodeError { what: WHAT, offset: 0, kind };
-        let owed = Owed::of_parts(what, reason).ok_or(wrong(DecodeErrorKind::Code { found: what }))?;
-        let device = value.get(5..).and_then(DeviceName::stored);
-        let device = device.ok_or(wrong(DecodeErrorKind::Name))?;
-        self.all.insert(id, Debt { device, owed, place: None, due: Some(now), tries: 0 });
+        let error = |kind| DecodeError { what: WHAT, offset: 0, kind };
+        let report =
+            PendingReport::from_parts(what, reason).ok_or(error(DecodeErrorKind::Code { found: what }))?;
+        let device = value.get(5..).and_then(DeviceName::from_stored);
+        let device = device.ok_or(error(DecodeErrorKind::Name))?;
+        self.all.insert(id, ReportEntry { device, report, location: None, due: Some(now), tries: 0 });
         self.due.insert((now, id));
         self.by_device.insert((device, id));
         Ok(())
     }
 
     /// Sets the location of a message if it has a pending report, and returns whether it has.
-    pub(super) fn found(&mut self, id: Id, place: Place) -> bool {
-        let debt = self.all.get_mut(&id);
-        debt.map(|debt| debt.place = Some(place)).is_some()
+    pub(super) fn locate(&mut self, id: Id, place: Location) -> bool {
+        let entry = self.all.get_mut(&id);
+        entry.map(|entry| entry.location = Some(place)).is_some()
     }
 
     /// Discards the pending reports whose messages were not found during recovery.
-    pub(super) fn forget_lost(&mut self, commit: &mut Commit) {
+    pub(super) fn discard_missing(&mut self, commit: &mut Commit) {
         let lost: Vec<Id> =
-            self.all.iter().filter(|(_, debt)| debt.place.is_none()).map(|(id, _)| *id).collect();
+            self.all.iter().filter(|(_, entry)| entry.location.is_none()).map(|(id, _)| *id).collect();
         for id in lost {
             self.remove(id);
-            commit.remove(keys::owed(id));
+            commit.remove(keys::pending_report(id));
         }
     }
 
-    fn remove(&mut self, id: Id) -> Option<Debt> {
-        let debt = self.all.remove(&id)?;
-        self.by_device.remove(&(debt.device, id));
-        if let Some(at) = debt.due {
+    fn remove(&mut self, id: Id) -> Option<ReportEntry> {
+        let entry = self.all.remove(&id)?;
+        self.by_device.remove(&(entry.device, id));
+        if let Some(at) = entry.due {
             self.due.remove(&(at, id));
         }
-        Some(debt)
+        Some(entry)
     }
 
     /// Returns the ids of a device's messages that have a pending report.
-    pub(super) fn of(&self, device: &DeviceName) -> Vec<Id> {
-        self.ids_of(device).collect()
+    pub(super) fn for_device(&self, device: &DeviceName) -> Vec<Id> {
+        self.ids_for(device).collect()
     }
 
-    pub(super) fn is_owed_for(&self, device: &DeviceName) -> bool {
-        self.ids_of(device).next().is_some()
+    pub(super) fn has_any_for(&self, device: &DeviceName) -> bool {
+        self.ids_for(device).next().is_some()
     }
 
-    fn ids_of(&self, device: &DeviceName) -> impl Iterator<Item = Id> {
+    fn ids_for(&self, device: &DeviceName) -> impl Iterator<Item = Id> {
         let all = (*device, Id::from_u64(0))..=(*device, Id::from_u64(u64::MAX));
         self.by_device.range(all).map(|(_, id)| *id)
     }
 
-    pub(super) fn has(&self, id: Id) -> bool {
+    pub(super) fn contains(&self, id: Id) -> bool {
         self.all.contains_key(&id)
     }
 
     /// Returns whether an attempt has failed, so that the report is waiting for a retry.
     pub(super) fn is_delayed(&self, id: Id) -> bool {
-        self.all.get(&id).is_some_and(|debt| debt.tries > 0)
+        self.all.get(&id).is_some_and(|entry| entry.tries > 0)
     }
 
     pub(super) fn restart_back_off(&mut self, id: Id) {
-        self.all.entry(id).and_modify(|debt| debt.tries = 0);
+        self.all.entry(id).and_modify(|entry| entry.tries = 0);
     }
 
-    pub(super) fn set_place(&mut self, id: Id, place: Place) -> bool {
-        self.found(id, place)
+    pub(super) fn set_location(&mut self, id: Id, place: Location) -> bool {
+        self.locate(id, place)
     }
 
     pub(super) fn next_due(&self) -> Option<Instant> {
-        let given = self.all.len() - self.due.len();
-        self.due.first().map(|(at, _)| *at).filter(|_| given < GIVEN_MAX)
+        let in_progress = self.all.len() - self.due.len();
+        self.due.first().map(|(at, _)| *at).filter(|_| in_progress < IN_PROGRESS_MAX)
     }
 }
 
 impl Area {
     /// Returns the number of pending reports.
-    pub fn owed(&self) -> usize {
-        self.debts.all.len()
+    pub fn pending_report_count(&self) -> usize {
+        self.pending_reports.all.len()
     }
 
     /// Completes a pending report, and deletes its message in `commit`. Returns `false` if none is pending,
     /// in which case the caller must not perform the action.
-    pub fn paid(&mut self, id: Id, commit: &mut Commit) -> bool {
-        let Some(Debt { place: Some(place), .. }) = self.debts.remove(id) else { return false };
-        commit.kill(id, place);
-        commit.remove(keys::owed(id));
+    pub fn report_sent(&mut self, id: Id, commit: &mut Commit) -> bool {
+        let Some(ReportEntry { location: Some(place), .. }) = self.pending_reports.remove(id) else {
+            return false;
+        };
+        commit.delete(id, place);
+        commit.remove(keys::pending_report(id));
         true
     }
 
     /// Schedules a retry for a pending report that could not be sent.
-    pub fn unpaid(&mut self, id: Id, now: Instant) {
-        if let Some(debt) = self.debts.all.get_mut(&id).filter(|debt| debt.due.is_none()) {
-            let wait = FIRST_WAIT.saturating_mul(1 << debt.tries.min(10)).min(LONGEST_WAIT);
-            debt.tries += 1;
-            debt.due = Some(now + wait);
-            self.debts.due.insert((now + wait, id));
+    pub fn report_failed(&mut self, id: Id, now: Instant) {
+        if let Some(entry) = self.pending_reports.all.get_mut(&id).filter(|entry| entry.due.is_none()) {
+            let wait = RETRY_DELAY_MIN.saturating_mul(1 << entry.tries.min(10)).min(RETRY_DELAY_MAX);
+            entry.tries += 1;
+            entry.due = Some(now + wait);
+            self.pending_reports.due.insert((now + wait, id));
         }
     }
 
     /// Emits an effect for each pending report that is due.
-    pub(super) fn call_in(&mut self, now: Instant, out: &mut Vec<AreaEffect>) {
-        while self.debts.next_due().is_some_and(|at| at <= now) {
-            let Some((_, id)) = self.debts.due.pop_first() else { return };
-            let Some(debt) = self.debts.all.get_mut(&id) else { continue };
-            debt.due = None;
-            if let Debt { device, owed, place: Some(place), .. } = debt {
-                out.push(AreaEffect::Owes { id, place: *place, device: *device, owed: *owed });
+    pub(super) fn emit_due_reports(&mut self, now: Instant, out: &mut Vec<AreaEffect>) {
+        while self.pending_reports.next_due().is_some_and(|at| at <= now) {
+            let Some((_, id)) = self.pending_reports.due.pop_first() else { return };
+            let Some(entry) = self.pending_reports.all.get_mut(&id) else { continue };
+            entry.due = None;
+            if let ReportEntry { device, report, location: Some(place), .. } = entry {
+                out.push(AreaEffect::Owes { id, place: *place, device: *device, owed: *report });
             }
         }
     }

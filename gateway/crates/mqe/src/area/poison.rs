@@ -12,12 +12,12 @@ use store::{Batch, Commit, Id};
 use super::counters::Counter;
 use super::device::{Device, InDoubt};
 use super::queue::{DELIVERIES_MAX, Entry};
-use super::{Area, NoticeKind, Owed, keys};
+use super::{Area, NoticeKind, PendingReport, keys};
 use crate::{DeviceName, Now, Uid};
 
 /// The number of unacknowledged deliveries in a hosted session after which a message is suspected of being
 /// poison.
-const UNANSWERED_MAX: u8 = 2;
+const UNACKNOWLEDGED_MAX: u8 = 2;
 /// The failure count that marks a message as having reached the delivery limit.
 const EXHAUSTED: u8 = u8::MAX;
 
@@ -64,7 +64,7 @@ pub(super) fn is_suspect(
     failures > 0
         || is_suspected
         || entry.deliveries() == DELIVERIES_MAX
-        || (is_hosted && entry.deliveries().saturating_sub(releases) > UNANSWERED_MAX)
+        || (is_hosted && entry.deliveries().saturating_sub(releases) > UNACKNOWLEDGED_MAX)
 }
 
 impl Area {
@@ -72,10 +72,10 @@ impl Area {
     /// `limit` of them, the message becomes a dead letter instead of being delivered again.
     #[doc(hidden)]
     pub fn count_failed_delivery(&mut self, device: &DeviceName, uid: Uid, limit: u8, batch: &mut Batch) {
-        let Ok(number) = self.own_number(device) else { return };
-        let uid = self.local_names(number).get(&uid).copied().unwrap_or(uid);
-        let is_there = |device: &Device| device.is_unsettled(uid.id) || device.find(uid.id).is_some();
-        if limit == 0 || uid != self.uid(uid.id) || !self.devices.get(number).is_some_and(is_there) {
+        let Ok(number) = self.served_number(device) else { return };
+        let uid = self.local_uids(number).get(&uid).copied().unwrap_or(uid);
+        let has_message = |device: &Device| device.is_unsettled(uid.id) || device.find(uid.id).is_some();
+        if limit == 0 || uid != self.uid(uid.id) || !self.devices.get(number).is_some_and(has_message) {
             return;
         }
         let mut commit = Commit::default();
@@ -90,7 +90,7 @@ impl Area {
     /// alone.
     #[doc(hidden)]
     pub fn suspect(&mut self, device: &DeviceName, uids: &[Uid]) {
-        let Ok(number) = self.own_number(device) else { return };
+        let Ok(number) = self.served_number(device) else { return };
         for uid in uids {
             self.attempts.entry((number, uid.id)).or_default().is_suspected = true;
         }
@@ -100,7 +100,7 @@ impl Area {
     pub(super) fn keep_time_in_doubt(&mut self, number: u32, undecided: &[(Id, InDoubt)], is_hosted: bool) {
         for (id, doubt) in undecided {
             if is_suspect(&self.attempts, number, &doubt.entry, is_hosted) {
-                let time_left = doubt.overdue.map(|at| at.saturating_duration_since(self.latest));
+                let time_left = doubt.deadline.map(|at| at.saturating_duration_since(self.now));
                 self.attempts.entry((number, *id)).or_default().time_left = time_left;
             }
         }
@@ -108,11 +108,16 @@ impl Area {
 
     /// Dead-letters the messages that have reached the delivery limit. Call it only after the device has been
     /// able to settle them.
-    pub(super) fn end_exhausted(&mut self, number: u32, commit: &mut Commit) {
+    pub(super) fn dead_letter_exhausted(&mut self, number: u32, commit: &mut Commit) {
         let exhausted =
-            self.attempts.range(of_device(number)).filter(|(_, attempts)| attempts.failures == EXHAUSTED);
+            self.attempts.range(device_range(number)).filter(|(_, attempts)| attempts.failures == EXHAUSTED);
         for id in exhausted.map(|((_, id), _)| *id).collect::<Vec<_>>() {
-            self.end_poison(number, id, "was received but not acknowledged deliveries_max times", commit);
+            self.dead_letter_poison(
+                number,
+                id,
+                "was received but not acknowledged deliveries_max times",
+                commit,
+            );
         }
     }
 
@@ -133,10 +138,10 @@ impl Area {
                     Attempts { releases: count, was_released_online: is_online, ..Attempts::default() };
             });
         } else {
-            self.end_poison(number, id, &format!("was released {count} times"), commit);
+            self.dead_letter_poison(number, id, &format!("was released {count} times"), commit);
         }
         // Prune more than one entry per release, so that they do not accumulate on a long-lived connection.
-        self.forget_releases(number, 2, commit);
+        self.prune_attempts(number, 2, commit);
     }
 
     pub(super) fn change_attempts(
@@ -151,21 +156,28 @@ impl Area {
         commit.set(keys::releases(number, id), attempts.to_bytes());
     }
 
-    fn end_poison(&mut self, number: u32, id: Id, why: &str, commit: &mut Commit) {
+    fn dead_letter_poison(&mut self, number: u32, id: Id, why: &str, commit: &mut Commit) {
         let Some(device) = self.devices.get_mut(number).filter(|device| device.is_unsettled(id)) else {
             return;
         };
-        let Some(entry) = device.live().doubt.remove(&id).map(|doubt| doubt.entry) else { return };
+        let Some(entry) = device.active().in_doubt.remove(&id).map(|doubt| doubt.entry) else { return };
         self.bytes -= u64::from(entry.length());
-        let owed = Owed::DeadLetter(Reason::BACKOUT_THRESHOLD_REACHED);
-        let end = device.end_owing(&entry, Counter::DeadLettered, owed, self.latest, &mut self.debts, commit);
-        self.history.ended(end);
+        let report = PendingReport::DeadLetter(Reason::BACKOUT_THRESHOLD_REACHED);
+        let end = device.complete_with_report(
+            &entry,
+            Counter::DeadLettered,
+            report,
+            self.now,
+            &mut self.pending_reports,
+            commit,
+        );
+        self.history.record_completion(end);
         let text = format!("message {id} {why}; moving it to the dead-letter queue");
-        self.notices.tell(device.name, NoticeKind::Poison, text);
-        self.forget_release(number, id, commit);
+        self.notices.push(device.name, NoticeKind::Poison, text);
+        self.remove_attempts(number, id, commit);
     }
 
-    pub(super) fn forget_release(&mut self, number: u32, id: Id, commit: &mut Commit) {
+    pub(super) fn remove_attempts(&mut self, number: u32, id: Id, commit: &mut Commit) {
         if self.attempts.remove(&(number, id)).is_some() {
             commit.remove(keys::releases(number, id));
         }
@@ -173,22 +185,22 @@ impl Area {
 
     /// Examines up to `oldest` of a device's oldest attempt counts, and removes those whose message is gone.
     /// The device's entries must be in memory.
-    pub(super) fn forget_releases(&mut self, number: u32, oldest: usize, commit: &mut Commit) {
+    pub(super) fn prune_attempts(&mut self, number: u32, oldest: usize, commit: &mut Commit) {
         let Some(device) = self.devices.get(number) else { return };
-        let in_doubt = |id: &Id| device.live.as_ref().is_some_and(|live| live.doubt.contains_key(id));
-        let ids = self.attempts.range(of_device(number)).take(oldest).map(|((_, id), _)| *id);
+        let in_doubt = |id: &Id| device.active.as_ref().is_some_and(|live| live.in_doubt.contains_key(id));
+        let ids = self.attempts.range(device_range(number)).take(oldest).map(|((_, id), _)| *id);
         let ended: Vec<Id> = ids.filter(|id| !in_doubt(id) && device.find(*id).is_none()).collect();
         for id in ended {
-            self.forget_release(number, id, commit);
+            self.remove_attempts(number, id, commit);
         }
     }
 
     /// Removes the messages that have been in doubt for too long, and returns their number. They become dead
     /// letters, because the device may never have received them.
-    pub(super) fn force_overdue(&mut self, number: u32, now: Now, batch: &mut Batch) -> usize {
+    pub(super) fn remove_overdue(&mut self, number: u32, now: Now, batch: &mut Batch) -> usize {
         let Some(device) = self.devices.get(number) else { return 0 };
-        let doubts = device.live.iter().flat_map(|live| live.doubt.values());
-        let overdue = doubts.filter(|doubt| doubt.overdue.is_some_and(|at| at <= now.instant));
+        let doubts = device.active.iter().flat_map(|live| live.in_doubt.values());
+        let overdue = doubts.filter(|doubt| doubt.deadline.is_some_and(|at| at <= now.instant));
         let ids: Vec<Id> = overdue.map(|doubt| doubt.entry.id).collect();
         let Some(first) = ids.first() else { return 0 };
         let text = format!(
@@ -196,13 +208,13 @@ impl Area {
              although the device may also have them",
             ids.len()
         );
-        self.notices.tell(device.name, NoticeKind::Forced, text);
-        self.force_ends(number, &ids, true, now, batch)
+        self.notices.push(device.name, NoticeKind::Forced, text);
+        self.force_remove(number, &ids, true, now, batch)
     }
 
     /// Forcibly removes the in-doubt messages among `ids`, leaving a tombstone for each. Returns how many
     /// were removed.
-    pub(super) fn force_ends(
+    pub(super) fn force_remove(
         &mut self,
         number: u32,
         ids: &[Id],
@@ -213,35 +225,39 @@ impl Area {
         let Some(device) = self.devices.get_mut(number) else { return 0 };
         let (mut commit, mut ended) = (Commit::default(), 0);
         for id in ids {
-            let Some(doubt) = device.live().doubt.remove(id) else { continue };
-            device.live().tombs.insert(*id);
+            let Some(doubt) = device.active().in_doubt.remove(id) else { continue };
+            device.active().tombstones.insert(*id);
             commit.set(keys::tombstone(number, *id), now.wall_ms.to_be_bytes().to_vec());
             self.bytes -= u64::from(doubt.entry.length());
             if dead_letter {
                 // A distinct reason code warns the operator who re-drives the message that the device may
                 // already have it.
-                let owed = Owed::DeadLetter(doubt.rejected.unwrap_or(Reason::OUTCOME_PENDING));
-                let end = device.end_owing(
+                let report = PendingReport::DeadLetter(doubt.rejected.unwrap_or(Reason::OUTCOME_PENDING));
+                let end = device.complete_with_report(
                     &doubt.entry,
                     Counter::Forced,
-                    owed,
+                    report,
                     now.instant,
-                    &mut self.debts,
+                    &mut self.pending_reports,
                     &mut commit,
                 );
-                self.history.ended(end);
+                self.history.record_completion(end);
             } else {
-                self.history.ended(device.end(&doubt.entry, Counter::Forced, &mut commit));
+                self.history.record_completion(device.delete_message(
+                    &doubt.entry,
+                    Counter::Forced,
+                    &mut commit,
+                ));
             }
             ended += 1;
         }
-        device.commit(commit, batch, &mut self.newest);
+        device.commit(commit, batch, &mut self.last_change);
         self.set_timer(number);
-        self.rest(number);
+        self.shrink_if_idle(number);
         ended
     }
 }
 
-fn of_device(number: u32) -> RangeInclusive<(u32, Id)> {
+fn device_range(number: u32) -> RangeInclusive<(u32, Id)> {
     (number, Id::from_u64(0))..=(number, Id::from_u64(u64::MAX))
 }

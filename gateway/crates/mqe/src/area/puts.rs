@@ -16,12 +16,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use mq_wire::Reason;
-use store::{Batch, Commit, Id, Room};
+use store::{Batch, Commit, DiskSpace, Id};
 
 use super::counters::Counter;
 use super::device::Device;
 use super::hosted::UNNUMBERED;
-use super::sessions::spread_ms;
+use super::sessions::jitter_ms;
 use super::{Area, AreaEffect, Role, keys};
 use crate::frame::{ErrorCode, Frame, PutOutcome};
 use crate::wire::Cursor;
@@ -48,7 +48,7 @@ pub enum PutCheck {
 
 /// The reason why a put must not be added to its unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum PutGone {
+pub enum PutConflict {
     /// A newer session has replaced this one. The device will repeat the put.
     #[error("the put's session has ended")]
     Fenced,
@@ -60,7 +60,7 @@ pub enum PutGone {
 /// The outcome to record for a put.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Decision {
-    Taken,
+    Accepted,
     Refused(Reason),
     /// The outcome is determined when this outbox entry completes.
     WithEntry(Id),
@@ -77,16 +77,16 @@ pub(super) struct PutWait {
 /// The put history of one incarnation: the highest sequence number, and the numbers up to it that were not
 /// simply accepted.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct PutMark {
+pub(super) struct PutHistory {
     high: u64,
     /// The exceptions, of which there are almost always none.
-    odd: Option<Box<Odd>>,
+    exceptions: Option<Box<SequenceExceptions>>,
 }
 
 /// The sequence numbers that are missing, were permanently refused, or wait for an outbox entry. Only those
 /// within the credit window matter, because the device has received a response for all earlier ones.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-struct Odd {
+struct SequenceExceptions {
     gaps: BTreeSet<u64>,
     refused: BTreeMap<u64, Reason>,
     waits: BTreeMap<u64, Id>,
@@ -96,7 +96,7 @@ struct Odd {
 const WAITS: i32 = i32::MIN;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Look {
+enum PutStatus {
     New,
     Seen(PutOutcome),
     /// The put is in the outbox, and gets its response when the entry completes.
@@ -104,40 +104,42 @@ enum Look {
     TooOld,
 }
 
-impl PutMark {
+impl PutHistory {
     pub(super) fn high(&self) -> u64 {
         self.high
     }
 
-    fn look(&self, sequence: Sequence) -> Look {
+    fn lookup(&self, sequence: Sequence) -> PutStatus {
         let Sequence(sequence) = sequence;
         if sequence > self.high {
-            return Look::New;
+            return PutStatus::New;
         }
         if sequence == 0 || self.high - sequence >= CREDIT_MAX {
-            return Look::TooOld;
+            return PutStatus::TooOld;
         }
-        let Some(Odd { gaps, refused, waits }) = self.odd.as_deref() else {
-            return Look::Seen(PutOutcome::Taken);
+        let Some(SequenceExceptions { gaps, refused, waits }) = self.exceptions.as_deref() else {
+            return PutStatus::Seen(PutOutcome::Taken);
         };
         if gaps.contains(&sequence) {
-            return Look::New;
+            return PutStatus::New;
         }
         if waits.contains_key(&sequence) {
-            return Look::Waits;
+            return PutStatus::Waits;
         }
-        Look::Seen(refused.get(&sequence).map_or(PutOutcome::Taken, |reason| PutOutcome::Refused(*reason)))
+        PutStatus::Seen(
+            refused.get(&sequence).map_or(PutOutcome::Taken, |reason| PutOutcome::Refused(*reason)),
+        )
     }
 
     fn record(&mut self, sequence: Sequence, decision: Decision) {
         let Sequence(sequence) = sequence;
-        let Self { high, odd } = self;
+        let Self { high, exceptions } = self;
         let next = Some(sequence) == high.checked_add(1);
-        if next && odd.is_none() && decision == Decision::Taken {
+        if next && exceptions.is_none() && decision == Decision::Accepted {
             *high = sequence;
             return;
         }
-        let Odd { gaps, refused, waits } = &mut **odd.get_or_insert_default();
+        let SequenceExceptions { gaps, refused, waits } = &mut **exceptions.get_or_insert_default();
         if sequence > *high {
             let first = (*high + 1).max(sequence.saturating_sub(CREDIT_MAX - 1));
             gaps.extend(first..sequence);
@@ -146,7 +148,7 @@ impl PutMark {
             gaps.remove(&sequence);
         }
         match decision {
-            Decision::Taken => {}
+            Decision::Accepted => {}
             Decision::Refused(reason) => drop(refused.insert(sequence, reason)),
             Decision::WithEntry(id) => drop(waits.insert(sequence, id)),
         }
@@ -154,39 +156,44 @@ impl PutMark {
         *gaps = gaps.split_off(&kept);
         *refused = refused.split_off(&kept);
         *waits = waits.split_off(&kept);
-        self.tidy();
+        self.drop_empty_exceptions();
     }
 
     /// Records the outcome of a put whose outbox entry has completed. Returns `false` if the put was not
     /// waiting for that entry.
-    fn entry_ended(&mut self, sequence: u64, id: Id, refused_for: Option<Reason>) -> bool {
-        let Some(odd) = self.odd.as_deref_mut() else { return false };
-        if odd.waits.get(&sequence) != Some(&id) {
+    fn complete_entry(&mut self, sequence: u64, id: Id, refused_for: Option<Reason>) -> bool {
+        let Some(exceptions) = self.exceptions.as_deref_mut() else { return false };
+        if exceptions.waits.get(&sequence) != Some(&id) {
             return false;
         }
-        odd.waits.remove(&sequence);
+        exceptions.waits.remove(&sequence);
         if let Some(reason) = refused_for {
-            odd.refused.insert(sequence, reason);
+            exceptions.refused.insert(sequence, reason);
         }
-        self.tidy();
+        self.drop_empty_exceptions();
         true
     }
 
     /// Returns the sequence number and outbox entry of each waiting put.
     pub(super) fn waits(&self) -> impl Iterator<Item = (u64, Id)> {
-        self.odd.iter().flat_map(|odd| odd.waits.iter()).map(|(sequence, id)| (*sequence, *id))
+        self.exceptions
+            .iter()
+            .flat_map(|exceptions| exceptions.waits.iter())
+            .map(|(sequence, id)| (*sequence, *id))
     }
 
-    fn tidy(&mut self) {
-        let is_plain = |odd: &Odd| odd.gaps.is_empty() && odd.refused.is_empty() && odd.waits.is_empty();
-        if self.odd.as_deref().is_some_and(is_plain) {
-            self.odd = None;
+    fn drop_empty_exceptions(&mut self) {
+        let is_plain = |exceptions: &SequenceExceptions| {
+            exceptions.gaps.is_empty() && exceptions.refused.is_empty() && exceptions.waits.is_empty()
+        };
+        if self.exceptions.as_deref().is_some_and(is_plain) {
+            self.exceptions = None;
         }
     }
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {
-        let none = Odd::default();
-        let Odd { gaps, refused, waits } = self.odd.as_deref().unwrap_or(&none);
+        let none = SequenceExceptions::default();
+        let SequenceExceptions { gaps, refused, waits } = self.exceptions.as_deref().unwrap_or(&none);
         let mut out = self.high.to_be_bytes().to_vec();
         out.extend((gaps.len() as u16).to_be_bytes());
         out.extend(gaps.iter().flat_map(|gap| ((self.high - gap) as u16).to_be_bytes()));
@@ -206,21 +213,21 @@ impl PutMark {
         const WHAT: &str = "put mark";
         let mut cursor = Cursor::new(bytes);
         let high = cursor.u64(WHAT)?;
-        let mut odd = Odd::default();
+        let mut exceptions = SequenceExceptions::default();
         for _ in 0..cursor.u16(WHAT)? {
             let below = u64::from(cursor.u16(WHAT)?);
-            odd.gaps.insert(high.saturating_sub(below));
+            exceptions.gaps.insert(high.saturating_sub(below));
         }
-        while cursor.left() > 0 {
+        while cursor.remaining() > 0 {
             let sequence = high.saturating_sub(cursor.u16(WHAT)?.into());
             match cursor.array(WHAT).map(i32::from_be_bytes)? {
-                WAITS => drop(odd.waits.insert(sequence, Id::from_u64(cursor.u64(WHAT)?))),
-                reason => drop(odd.refused.insert(sequence, Reason(reason))),
+                WAITS => drop(exceptions.waits.insert(sequence, Id::from_u64(cursor.u64(WHAT)?))),
+                reason => drop(exceptions.refused.insert(sequence, Reason(reason))),
             }
         }
-        let mut mark = Self { high, odd: Some(Box::new(odd)) };
-        mark.tidy();
-        Ok(mark)
+        let mut history = Self { high, exceptions: Some(Box::new(exceptions)) };
+        history.drop_empty_exceptions();
+        Ok(history)
     }
 }
 
@@ -233,11 +240,11 @@ impl Area {
         sequence: Sequence,
         out: &mut Vec<AreaEffect>,
     ) -> PutCheck {
-        let Some(number) = self.resumed_session(conn, request, out) else { return PutCheck::Done };
+        let Some(number) = self.require_resumed(conn, request, out) else { return PutCheck::Done };
         let credit = self.settings.limits.put_credit.min(CREDIT_MAX as u32);
         let Some(device) = self.devices.get_mut(number) else { return PutCheck::Done };
-        let (name, newest) = (device.name, device.newest());
-        let Some(link) = device.link_of(conn) else { return PutCheck::Done };
+        let (name, newest) = (device.name, device.last_change());
+        let Some(link) = device.link_for(conn) else { return PutCheck::Done };
         let (busy, in_flight, incarnation) = (link.busy, link.puts_in_flight, link.incarnation);
         // A put that is already waiting on this connection counts only once against the credit.
         let repeated = link.put_waits.contains_key(&sequence);
@@ -246,40 +253,48 @@ impl Area {
             out.push(AreaEffect::Frame { conn, needs: None, request, frame });
             return PutCheck::Done;
         }
-        let seen = look(&device.puts, incarnation, sequence);
+        let seen = lookup(&device.puts, incarnation, sequence);
         match seen {
-            Look::New | Look::Waits if in_flight >= credit && !repeated => {
-                self.end(conn, request, ErrorCode::CREDIT, "more puts than the credit allows", out);
+            PutStatus::New | PutStatus::Waits if in_flight >= credit && !repeated => {
+                self.close_with_error(
+                    conn,
+                    request,
+                    ErrorCode::CREDIT,
+                    "more puts than the credit allows",
+                    out,
+                );
                 return PutCheck::Done;
             }
-            Look::TooOld => {
+            PutStatus::TooOld => {
                 let text = "a sequence number older than the put history";
-                self.end(conn, request, ErrorCode::SEQUENCE, text, out);
+                self.close_with_error(conn, request, ErrorCode::SEQUENCE, text, out);
                 return PutCheck::Done;
             }
-            Look::New if self.room == Room::Short || self.moves.role(number) == Role::Leaving => {
+            PutStatus::New
+                if self.disk_space == DiskSpace::Short || self.moves.role(number) == Role::Leaving =>
+            {
                 // Respond as `put_busy` would: record no outcome, and block later puts until this one is
                 // repeated.
-                let retry_ms = BUSY_RETRY_MS + spread_ms(conn);
+                let retry_ms = BUSY_RETRY_MS + jitter_ms(conn);
                 let frame = Frame::PutAnswer(sequence, PutOutcome::Busy(retry_ms));
                 out.push(AreaEffect::Frame { conn, needs: None, request, frame });
-                if let Some(link) = device.link_of_mut(conn) {
+                if let Some(link) = device.link_for_mut(conn) {
                     link.busy = Some(sequence);
                 }
                 return PutCheck::Done;
             }
-            Look::Seen(outcome) => {
+            PutStatus::Seen(outcome) => {
                 let frame = Frame::PutAnswer(sequence, outcome);
                 out.push(AreaEffect::Frame { conn, needs: Some(newest), request, frame });
             }
-            Look::New | Look::Waits => {}
+            PutStatus::New | PutStatus::Waits => {}
         }
         let check = match seen {
-            Look::New => PutCheck::New(name),
-            Look::Waits => PutCheck::Waits,
-            Look::Seen(_) | Look::TooOld => PutCheck::Done,
+            PutStatus::New => PutCheck::New(name),
+            PutStatus::Waits => PutCheck::Waits,
+            PutStatus::Seen(_) | PutStatus::TooOld => PutCheck::Done,
         };
-        if let Some(link) = device.link_of_mut(conn) {
+        if let Some(link) = device.link_for_mut(conn) {
             if busy == Some(sequence) {
                 link.busy = None;
             }
@@ -295,8 +310,8 @@ impl Area {
         conn: ConnId,
         sequence: Sequence,
         commit: &mut Commit,
-    ) -> Result<(), PutGone> {
-        self.decide(conn, sequence, Decision::Taken, commit)
+    ) -> Result<(), PutConflict> {
+        self.record_decision(conn, sequence, Decision::Accepted, commit)
     }
 
     /// Like [`Area::put_in_unit`], for a put whose response waits for an outbox entry that is created in the
@@ -307,8 +322,8 @@ impl Area {
         sequence: Sequence,
         entry: Id,
         commit: &mut Commit,
-    ) -> Result<(), PutGone> {
-        self.decide(conn, sequence, Decision::WithEntry(entry), commit)
+    ) -> Result<(), PutConflict> {
+        self.record_decision(conn, sequence, Decision::WithEntry(entry), commit)
     }
 
     /// Defers the response to a recorded put until its outbox entry completes. After the maximum wait for a
@@ -316,7 +331,7 @@ impl Area {
     pub fn put_waits(&mut self, now: Now, conn: ConnId, request: RequestId, sequence: Sequence) {
         let until = now.instant + Duration::from_millis(self.settings.limits.wait_ms_max.into());
         let Some(number) = self.links.get(&conn).copied() else { return };
-        let Some(link) = self.devices.get_mut(number).and_then(|device| device.link_of_mut(conn)) else {
+        let Some(link) = self.devices.get_mut(number).and_then(|device| device.link_for_mut(conn)) else {
             return;
         };
         link.put_waits.insert(sequence, (request, until));
@@ -340,14 +355,15 @@ impl Area {
                 continue;
             };
             let Some(device) = self.devices.get_mut(number) else { continue };
-            let mark = device.puts.iter_mut().find(|(of, _)| *of == incarnation).map(|(_, mark)| mark);
-            if !mark.is_some_and(|mark| mark.entry_ended(sequence, *entry, refused)) {
+            let history =
+                device.puts.iter_mut().find(|(of, _)| *of == incarnation).map(|(_, history)| history);
+            if !history.is_some_and(|history| history.complete_entry(sequence, *entry, refused)) {
                 continue;
             }
             device.count(if refused.is_some() { Counter::PutRefused } else { Counter::PutTaken }, 1);
-            device.changed(batch.position(), &mut self.newest);
+            device.record_change(batch.position(), &mut self.last_change);
             touched.insert((number, incarnation));
-            let needs = Some(device.newest());
+            let needs = Some(device.last_change());
             let outcome = refused.map_or(PutOutcome::Taken, PutOutcome::Refused);
             let sequence = Sequence(sequence);
             let Some(link) = device.links_mut().find(|link| link.incarnation == incarnation) else {
@@ -361,8 +377,8 @@ impl Area {
         }
         for (number, incarnation) in touched {
             let Some(device) = self.devices.get_mut(number) else { continue };
-            if let Some((_, mark)) = device.puts.iter().find(|(of, _)| *of == incarnation) {
-                commit.set(keys::puts(number, incarnation), mark.to_bytes());
+            if let Some((_, history)) = device.puts.iter().find(|(of, _)| *of == incarnation) {
+                commit.set(keys::puts(number, incarnation), history.to_bytes());
             }
             device.commit_counters(commit);
             self.set_timer(number);
@@ -392,7 +408,7 @@ impl Area {
 
     /// Responds BUSY to all waiting puts of a connection once one of them has timed out, because the device
     /// then repeats all later puts too.
-    pub(super) fn end_put_waits(&mut self, number: u32, now: Instant, out: &mut Vec<AreaEffect>) {
+    pub(super) fn expire_put_waits(&mut self, number: u32, now: Instant, out: &mut Vec<AreaEffect>) {
         let links = self.devices.get_mut(number).into_iter().flat_map(Device::links_mut);
         for link in links.filter(|link| link.put_waits.values().any(|(_, until)| *until <= now)) {
             let waits = std::mem::take(&mut link.put_waits);
@@ -401,14 +417,14 @@ impl Area {
             let lowest = waits.first_key_value().map(|(sequence, _)| *sequence);
             link.busy = [link.busy, lowest].into_iter().flatten().min();
             for (sequence, (request, _)) in waits {
-                let frame = Frame::PutAnswer(sequence, PutOutcome::Busy(BUSY_RETRY_MS + spread_ms(conn)));
+                let frame = Frame::PutAnswer(sequence, PutOutcome::Busy(BUSY_RETRY_MS + jitter_ms(conn)));
                 out.push(AreaEffect::Frame { conn, needs: None, request, frame });
             }
         }
     }
 
     /// Sends the response to a put whose unit was added to the batch, or whose outcome came from
-    /// [`PutGone::Seen`].
+    /// [`PutConflict::Seen`].
     pub fn put_answer(
         &mut self,
         conn: ConnId,
@@ -423,10 +439,10 @@ impl Area {
             return;
         };
         if !batch.is_empty() {
-            device.changed(batch.position(), &mut self.newest);
+            device.record_change(batch.position(), &mut self.last_change);
         }
-        let needs = Some(device.newest());
-        if let Some(link) = device.link_of_mut(conn) {
+        let needs = Some(device.last_change());
+        if let Some(link) = device.link_for_mut(conn) {
             link.puts_in_flight = link.puts_in_flight.saturating_sub(1);
         }
         out.push(AreaEffect::Frame { conn, needs, request, frame: Frame::PutAnswer(sequence, outcome) });
@@ -443,10 +459,10 @@ impl Area {
         out: &mut Vec<AreaEffect>,
     ) {
         let mut commit = Commit::default();
-        let outcome = match self.decide(conn, sequence, Decision::Refused(reason), &mut commit) {
+        let outcome = match self.record_decision(conn, sequence, Decision::Refused(reason), &mut commit) {
             Ok(()) => PutOutcome::Refused(reason),
-            Err(PutGone::Seen(outcome)) => outcome,
-            Err(PutGone::Fenced) => return,
+            Err(PutConflict::Seen(outcome)) => outcome,
+            Err(PutConflict::Fenced) => return,
         };
         batch.commit(commit);
         self.put_answer(conn, request, sequence, outcome, batch, out);
@@ -465,11 +481,11 @@ impl Area {
         let Some(device) = self.links.get(&conn).and_then(|number| self.devices.get_mut(*number)) else {
             return;
         };
-        let Some(incarnation) = device.link_of(conn).map(|link| link.incarnation) else { return };
-        let (seen, newest) = (look(&device.puts, incarnation, sequence), device.newest());
-        let Some(link) = device.link_of_mut(conn) else { return };
+        let Some(incarnation) = device.link_for(conn).map(|link| link.incarnation) else { return };
+        let (seen, newest) = (lookup(&device.puts, incarnation, sequence), device.last_change());
+        let Some(link) = device.link_for_mut(conn) else { return };
         link.puts_in_flight = link.puts_in_flight.saturating_sub(1);
-        if let Look::Seen(outcome) = seen {
+        if let PutStatus::Seen(outcome) = seen {
             // The put already has an outcome. Blocking later puts until it is repeated would block them for
             // ever.
             let frame = Frame::PutAnswer(sequence, outcome);
@@ -486,10 +502,10 @@ impl Area {
     #[doc(hidden)]
     pub fn withdraw_put(&mut self, conn: ConnId, sequence: Sequence) -> Option<bool> {
         let device = self.devices.get_mut(*self.links.get(&conn)?)?;
-        let link = device.link_of_mut(conn)?;
+        let link = device.link_for_mut(conn)?;
         link.busy.take_if(|busy| *busy == sequence);
         let incarnation = link.incarnation;
-        Some(look(&device.puts, incarnation, sequence) == Look::New)
+        Some(lookup(&device.puts, incarnation, sequence) == PutStatus::New)
     }
 
     /// Counts puts that the put history does not record, in the unit of this commit.
@@ -500,74 +516,74 @@ impl Area {
         };
         device.count(counter, count);
         // The reserve of a full disk is only for draining it. The next counter update stores this count too.
-        if self.room != Room::Short {
+        if self.disk_space != DiskSpace::Short {
             let key = keys::counters(device.number);
             commit.changes.retain(|change| change.key != key);
             device.commit_counters(commit);
         }
     }
 
-    fn decide(
+    fn record_decision(
         &mut self,
         conn: ConnId,
         sequence: Sequence,
         decision: Decision,
         commit: &mut Commit,
-    ) -> Result<(), PutGone> {
+    ) -> Result<(), PutConflict> {
         let Some(device) = self.links.get(&conn).and_then(|number| self.devices.get_mut(*number)) else {
-            return Err(PutGone::Fenced);
+            return Err(PutConflict::Fenced);
         };
-        let Some(link) = device.link_of(conn) else { return Err(PutGone::Fenced) };
+        let Some(link) = device.link_for(conn) else { return Err(PutConflict::Fenced) };
         // An earlier put got BUSY while this one was in the exits, so this one must wait to preserve the
         // order.
         if link.busy.is_some_and(|busy| sequence > busy) {
-            return Err(PutGone::Seen(PutOutcome::Busy(BUSY_RETRY_MS)));
+            return Err(PutConflict::Seen(PutOutcome::Busy(BUSY_RETRY_MS)));
         }
         let incarnation = link.incarnation;
-        match look(&device.puts, incarnation, sequence) {
-            Look::New => {}
-            Look::Seen(outcome) => return Err(PutGone::Seen(outcome)),
+        match lookup(&device.puts, incarnation, sequence) {
+            PutStatus::New => {}
+            PutStatus::Seen(outcome) => return Err(PutConflict::Seen(outcome)),
             // Respond BUSY. When the device repeats the put, `put_arrived` finds that it is waiting.
-            Look::Waits => {
-                if let Some(link) = device.link_of_mut(conn) {
+            PutStatus::Waits => {
+                if let Some(link) = device.link_for_mut(conn) {
                     link.busy = Some(sequence);
                 }
-                return Err(PutGone::Seen(PutOutcome::Busy(BUSY_RETRY_MS)));
+                return Err(PutConflict::Seen(PutOutcome::Busy(BUSY_RETRY_MS)));
             }
-            Look::TooOld => return Err(PutGone::Fenced),
+            PutStatus::TooOld => return Err(PutConflict::Fenced),
         }
-        if self.room == Room::Short {
-            if let Some(link) = device.link_of_mut(conn) {
+        if self.disk_space == DiskSpace::Short {
+            if let Some(link) = device.link_for_mut(conn) {
                 link.busy = Some(sequence);
             }
-            return Err(PutGone::Seen(PutOutcome::Busy(BUSY_RETRY_MS + spread_ms(conn))));
+            return Err(PutConflict::Seen(PutOutcome::Busy(BUSY_RETRY_MS + jitter_ms(conn))));
         }
         if !device.puts.iter().any(|(of, _)| *of == incarnation) {
             let mut puts = std::mem::take(&mut device.puts).into_vec();
-            puts.push((incarnation, PutMark::default()));
+            puts.push((incarnation, PutHistory::default()));
             puts.sort_by_key(|(of, _)| *of);
             // Drop the oldest histories, but never one that is in use. HTTP uses two of its own.
             let numbered =
                 self.hosted.sessions.get(&device.number).map_or(UNNUMBERED, |session| session.sequenced);
-            let in_use = [incarnation, device.in_force, numbered, UNNUMBERED];
+            let in_use = [incarnation, device.active_incarnation, numbered, UNNUMBERED];
             let surplus = puts.len().saturating_sub(INCARNATIONS_MAX);
-            for (of, mark) in puts.extract_if(.., |(of, _)| !in_use.contains(of)).take(surplus) {
+            for (of, history) in puts.extract_if(.., |(of, _)| !in_use.contains(of)).take(surplus) {
                 commit.remove(keys::puts(device.number, of));
-                for (_, id) in mark.waits() {
+                for (_, id) in history.waits() {
                     self.put_waits.remove(&id);
                 }
             }
             device.puts = puts.into_boxed_slice();
         }
-        if let Some((_, mark)) = device.puts.iter_mut().find(|(of, _)| *of == incarnation) {
-            mark.record(sequence, decision);
-            commit.set(keys::puts(device.number, incarnation), mark.to_bytes());
+        if let Some((_, history)) = device.puts.iter_mut().find(|(of, _)| *of == incarnation) {
+            history.record(sequence, decision);
+            commit.set(keys::puts(device.number, incarnation), history.to_bytes());
         }
         if decision == Decision::Refused(Reason::NOT_AUTHORIZED) {
             device.count(Counter::PutNotAuthorized, 1);
         }
         match decision {
-            Decision::Taken => device.count(Counter::PutTaken, 1),
+            Decision::Accepted => device.count(Counter::PutTaken, 1),
             Decision::Refused(_) => device.count(Counter::PutRefused, 1),
             // The put is counted when its outbox entry completes.
             Decision::WithEntry(id) => {
@@ -580,11 +596,11 @@ impl Area {
     }
 }
 
-fn look(puts: &[(Incarnation, PutMark)], incarnation: Incarnation, sequence: Sequence) -> Look {
+fn lookup(puts: &[(Incarnation, PutHistory)], incarnation: Incarnation, sequence: Sequence) -> PutStatus {
     match puts.iter().find(|(of, _)| *of == incarnation) {
-        Some((_, mark)) => mark.look(sequence),
-        None if sequence.0 == 0 => Look::TooOld,
-        None => Look::New,
+        Some((_, history)) => history.lookup(sequence),
+        None if sequence.0 == 0 => PutStatus::TooOld,
+        None => PutStatus::New,
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
 use bytes::{Buf, BufMut};
-use store::{Id, Place};
+use store::{Id, Location};
 
 /// The maximum message length that an entry can represent in its 27 bits.
 pub(super) const LENGTH_MAX: u32 = (1 << 27) - 1;
@@ -16,7 +16,7 @@ const DELIVERIES_SHIFT: u32 = 29;
 /// The value at which the delivery count saturates.
 pub(super) const DELIVERIES_MAX: u8 = 7;
 /// The number of entries up to which removing them individually is cheaper than a pass over the lane.
-const FEW: usize = 8;
+const SINGLE_REMOVALS_MAX: usize = 8;
 
 /// The index entry of a stored message. Its id is also its order key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub(super) struct Entry {
     pub(super) id: Id,
     /// The expiry time, or 0 if the message never expires.
     pub(super) expiry_ms: u64,
-    pub(super) place: Place,
+    pub(super) location: Location,
     /// From the lowest bit: the length (27 bits), the persistence flag, the report flag, and the delivery
     /// count (3 bits).
     packed: u32,
@@ -34,14 +34,14 @@ pub(super) struct Entry {
 impl Entry {
     pub(super) fn new(
         id: Id,
-        place: Place,
+        location: Location,
         priority: u8,
         length: u32,
         expiry_ms: u64,
         persistent: bool,
     ) -> Self {
         let persistent = if persistent { PERSISTENT } else { 0 };
-        Self { id, expiry_ms, place, packed: length.min(LENGTH_MAX) | persistent, priority }
+        Self { id, expiry_ms, location, packed: length.min(LENGTH_MAX) | persistent, priority }
     }
 
     /// Sets whether the sender requested a delivery or expiry report.
@@ -50,7 +50,7 @@ impl Entry {
         self
     }
 
-    pub(super) fn reports(&self) -> bool {
+    pub(super) fn requests_report(&self) -> bool {
         self.packed & REPORTS != 0
     }
 
@@ -66,7 +66,7 @@ impl Entry {
         (self.packed >> DELIVERIES_SHIFT) as u8
     }
 
-    pub(super) fn delivered(&mut self) {
+    pub(super) fn count_delivery(&mut self) {
         if self.deliveries() < DELIVERIES_MAX {
             self.packed += 1 << DELIVERIES_SHIFT;
         }
@@ -87,7 +87,7 @@ impl Entry {
 #[derive(Debug, Clone, Copy)]
 struct Slot {
     id: Id,
-    place: Place,
+    location: Location,
     packed: u32,
 }
 
@@ -103,7 +103,7 @@ impl Lane {
         self.slots.range(first..).take_while(|slot| slot.id <= *ids.end())
     }
 
-    fn at(&self, id: Id) -> Option<usize> {
+    fn position(&self, id: Id) -> Option<usize> {
         self.slots.binary_search_by_key(&id, |slot| slot.id).ok()
     }
 }
@@ -115,7 +115,7 @@ impl Lane {
     clippy::box_collection,
     reason = "what few devices have takes a pointer of all the others, not a list's head"
 )]
-struct Waiting {
+struct Lanes {
     /// The lane with the highest priority. Never empty.
     first: Lane,
     /// The other lanes, in descending order of priority. None is empty.
@@ -126,20 +126,20 @@ struct Waiting {
 
 /// A device's queue of waiting messages.
 #[derive(Debug, Default)]
-pub(super) struct SubQueue(Option<Box<Waiting>>);
+pub(super) struct SubQueue(Option<Box<Lanes>>);
 
 /// The size of an encoded entry in the derived index.
 const ENTRY_BYTES: usize = 8 + 8 + 12 + 4 + 1;
 
 /// Encodes `count` entries consecutively.
-pub(super) fn entry_bytes(count: usize, entries: impl Iterator<Item = Entry>) -> Vec<u8> {
+pub(super) fn encode_entries(count: usize, entries: impl Iterator<Item = Entry>) -> Vec<u8> {
     let mut out = Vec::with_capacity(count * ENTRY_BYTES);
-    for Entry { id, expiry_ms, place, packed, priority } in entries {
+    for Entry { id, expiry_ms, location, packed, priority } in entries {
         out.put_u64(id.as_u64());
         out.put_u64(expiry_ms);
-        out.put_u32(place.segment);
-        out.put_u32(place.offset);
-        out.put_u32(place.record);
+        out.put_u32(location.segment);
+        out.put_u32(location.offset);
+        out.put_u32(location.record);
         out.put_u32(packed);
         out.put_u8(priority);
     }
@@ -148,15 +148,16 @@ pub(super) fn entry_bytes(count: usize, entries: impl Iterator<Item = Entry>) ->
 
 /// Decodes the output of [`SubQueue::to_bytes`], or several such outputs concatenated. Returns `None` if the
 /// length is invalid.
-pub(super) fn entries_from(mut bytes: &[u8]) -> Option<Vec<Entry>> {
+pub(super) fn decode_entries(mut bytes: &[u8]) -> Option<Vec<Entry>> {
     let count = bytes.len() / ENTRY_BYTES;
     if !bytes.len().is_multiple_of(ENTRY_BYTES) {
         return None;
     }
     let mut entry = || {
         let (id, expiry_ms) = (Id::from_u64(bytes.get_u64()), bytes.get_u64());
-        let place = Place { segment: bytes.get_u32(), offset: bytes.get_u32(), record: bytes.get_u32() };
-        Entry { id, expiry_ms, place, packed: bytes.get_u32(), priority: bytes.get_u8() }
+        let location =
+            Location { segment: bytes.get_u32(), offset: bytes.get_u32(), record: bytes.get_u32() };
+        Entry { id, expiry_ms, location, packed: bytes.get_u32(), priority: bytes.get_u8() }
     };
     Some((0..count).map(|_| entry()).collect())
 }
@@ -167,7 +168,7 @@ pub(super) struct Expired {
     pub(super) entries: Vec<Entry>,
     /// The earliest expiry among the remaining messages. It has already passed if the limit left expired
     /// messages in the queue.
-    pub(super) next_ms: Option<u64>,
+    pub(super) next_expiry_ms: Option<u64>,
 }
 
 impl SubQueue {
@@ -186,13 +187,13 @@ impl SubQueue {
     }
 
     /// Returns the earliest expiry time in the queue.
-    pub(super) fn next_ms(&self) -> Option<u64> {
+    pub(super) fn next_expiry_ms(&self) -> Option<u64> {
         self.expiries()?.iter().map(|(_, expiry_ms)| *expiry_ms).min()
     }
 
     /// Encodes all entries for the derived index.
     pub(super) fn to_bytes(&self) -> Vec<u8> {
-        entry_bytes(self.len(), self.iter())
+        encode_entries(self.len(), self.iter())
     }
 
     /// Returns the number of messages that have an expiry time.
@@ -217,11 +218,13 @@ impl SubQueue {
 
     /// Like [`Self::insert`], but reserves space for `count` entries, including this one.
     pub(super) fn insert_expecting(&mut self, entry: Entry, count: usize) {
-        let Entry { id, expiry_ms, place, packed, priority } = entry;
+        let Entry { id, expiry_ms, location, packed, priority } = entry;
         let lane = Lane { slots: VecDeque::new(), priority };
         let waiting =
-            self.0.get_or_insert_with(|| Box::new(Waiting { first: lane, more: None, expiries: None }));
-        insert_in_order(&mut waiting.lane(priority).slots, Slot { id, place, packed }, count, |slot| slot.id);
+            self.0.get_or_insert_with(|| Box::new(Lanes { first: lane, more: None, expiries: None }));
+        insert_in_order(&mut waiting.lane(priority).slots, Slot { id, location, packed }, count, |slot| {
+            slot.id
+        });
         if expiry_ms != 0 {
             let expiries = waiting.expiries.get_or_insert_default();
             insert_in_order(expiries, (id, expiry_ms), 1, |(id, _)| *id);
@@ -230,7 +233,7 @@ impl SubQueue {
 
     /// Returns the message at the head of the queue.
     pub(super) fn first(&self) -> Option<Entry> {
-        let Waiting { first, .. } = self.0.as_deref()?;
+        let Lanes { first, .. } = self.0.as_deref()?;
         first.slots.front().map(|slot| self.entry(first.priority, slot))
     }
 
@@ -244,7 +247,11 @@ impl SubQueue {
     }
 
     /// Returns the first `max` entries within `ids` for each priority.
-    pub(super) fn firsts_within(&self, ids: &RangeInclusive<Id>, max: usize) -> impl Iterator<Item = Entry> {
+    pub(super) fn first_entries_within(
+        &self,
+        ids: &RangeInclusive<Id>,
+        max: usize,
+    ) -> impl Iterator<Item = Entry> {
         self.lanes()
             .flat_map(move |lane| lane.within(ids).take(max).map(|slot| self.entry(lane.priority, slot)))
     }
@@ -252,13 +259,13 @@ impl SubQueue {
     pub(super) fn pop_first(&mut self) -> Option<Entry> {
         let waiting = self.0.as_deref_mut()?;
         let slot = waiting.first.slots.pop_front()?;
-        let entry = waiting.leave(waiting.first.priority, slot);
-        self.tidy();
+        let entry = waiting.take_entry(waiting.first.priority, slot);
+        self.compact();
         Some(entry)
     }
 
     /// Removes the oldest message of the lowest priority, among those that were never sent.
-    pub(super) fn pop_least(&mut self) -> Option<Entry> {
+    pub(super) fn pop_lowest_priority(&mut self) -> Option<Entry> {
         let fresh = |lane: &Lane| {
             lane.slots.iter().find(|slot| slot.packed >> DELIVERIES_SHIFT == 0).map(|slot| slot.id)
         };
@@ -268,25 +275,27 @@ impl SubQueue {
 
     /// Finds a message by id.
     pub(super) fn find(&self, id: Id) -> Option<Entry> {
-        self.lanes().find_map(|lane| lane.at(id).map(|at| self.entry(lane.priority, &lane.slots[at])))
+        self.lanes().find_map(|lane| lane.position(id).map(|at| self.entry(lane.priority, &lane.slots[at])))
     }
 
     /// Updates the location of a message, and returns whether it was found.
-    pub(super) fn set_place(&mut self, priority: u8, id: Id, place: Place) -> bool {
+    pub(super) fn set_location(&mut self, priority: u8, id: Id, location: Location) -> bool {
         let lane = self.lanes_mut().find(|lane| lane.priority == priority);
-        let Some((lane, at)) = lane.and_then(|lane| lane.at(id).map(|at| (lane, at))) else { return false };
-        lane.slots[at].place = place;
+        let Some((lane, at)) = lane.and_then(|lane| lane.position(id).map(|at| (lane, at))) else {
+            return false;
+        };
+        lane.slots[at].location = location;
         true
     }
 
     pub(super) fn remove(&mut self, id: Id) -> Option<Entry> {
         let found = self.lanes_mut().find_map(|lane| {
-            let at = lane.at(id)?;
+            let at = lane.position(id)?;
             lane.slots.remove(at).map(|slot| (lane.priority, slot))
         });
         let (priority, slot) = found?;
-        let entry = self.0.as_deref_mut()?.leave(priority, slot);
-        self.tidy();
+        let entry = self.0.as_deref_mut()?.take_entry(priority, slot);
+        self.compact();
         Some(entry)
     }
 
@@ -295,25 +304,25 @@ impl SubQueue {
         let Some(waiting) = self.0.as_deref_mut() else { return Expired::default() };
         let Some(expiries) = waiting.expiries.as_deref_mut() else { return Expired::default() };
         let mut due: Vec<(Id, u64)> = Vec::new();
-        let mut next_ms: Option<u64> = None;
+        let mut next_expiry_ms: Option<u64> = None;
         expiries.retain(|(id, expiry_ms)| {
             let take = *expiry_ms <= wall_ms && due.len() < max;
             if take {
                 due.push((*id, *expiry_ms));
             } else {
-                next_ms = Some(next_ms.map_or(*expiry_ms, |next| next.min(*expiry_ms)));
+                next_expiry_ms = Some(next_expiry_ms.map_or(*expiry_ms, |next| next.min(*expiry_ms)));
             }
             !take
         });
         let entry = |priority, slot: &Slot, expiry_ms| {
-            let Slot { id, place, packed } = *slot;
-            Entry { id, expiry_ms, place, packed, priority }
+            let Slot { id, location, packed } = *slot;
+            Entry { id, expiry_ms, location, packed, priority }
         };
         let mut entries = Vec::with_capacity(due.len());
-        if due.len() <= FEW {
+        if due.len() <= SINGLE_REMOVALS_MAX {
             for (id, expiry_ms) in &due {
                 entries.extend(self.lanes_mut().find_map(|lane| {
-                    let slot = lane.at(*id).and_then(|at| lane.slots.remove(at))?;
+                    let slot = lane.position(*id).and_then(|at| lane.slots.remove(at))?;
                     Some(entry(lane.priority, &slot, *expiry_ms))
                 }));
             }
@@ -328,9 +337,9 @@ impl SubQueue {
             }
         }
         if !due.is_empty() {
-            self.tidy();
+            self.compact();
         }
-        Expired { entries, next_ms }
+        Expired { entries, next_expiry_ms }
     }
 
     /// Iterates over the entries in delivery order.
@@ -354,7 +363,7 @@ impl SubQueue {
 
     fn lanes_mut(&mut self) -> impl Iterator<Item = &mut Lane> {
         self.0.iter_mut().flat_map(|waiting| {
-            let Waiting { first, more, .. } = waiting.as_mut();
+            let Lanes { first, more, .. } = waiting.as_mut();
             std::iter::once(first).chain(more.iter_mut().flat_map(|more| more.iter_mut()))
         })
     }
@@ -364,16 +373,16 @@ impl SubQueue {
     }
 
     fn entry(&self, priority: u8, slot: &Slot) -> Entry {
-        let Slot { id, place, packed } = *slot;
+        let Slot { id, location, packed } = *slot;
         let expiry_ms = self.expiries().and_then(|expiries| {
-            let at = place_of_expiry(expiries, id)?;
+            let at = expiry_position(expiries, id)?;
             Some(expiries[at].1)
         });
-        Entry { id, expiry_ms: expiry_ms.unwrap_or(0), place, packed, priority }
+        Entry { id, expiry_ms: expiry_ms.unwrap_or(0), location, packed, priority }
     }
 
     /// Removes empty lanes, and shrinks buffers that are mostly unused.
-    fn tidy(&mut self) {
+    fn compact(&mut self) {
         let Some(waiting) = self.0.as_deref_mut() else { return };
         if let Some(more) = &mut waiting.more {
             more.retain(|lane| !lane.slots.is_empty());
@@ -388,14 +397,14 @@ impl SubQueue {
             self.0 = None;
             return;
         }
-        shrink_when_long(&mut waiting.first.slots);
+        shrink_if_sparse(&mut waiting.first.slots);
         waiting
             .more
             .iter_mut()
             .flat_map(|more| more.iter_mut())
-            .for_each(|lane| shrink_when_long(&mut lane.slots));
+            .for_each(|lane| shrink_if_sparse(&mut lane.slots));
         if let Some(expiries) = &mut waiting.expiries {
-            shrink_when_long(expiries);
+            shrink_if_sparse(expiries);
         }
         if waiting.expiries.as_ref().is_some_and(|expiries| expiries.is_empty()) {
             waiting.expiries = None;
@@ -403,7 +412,7 @@ impl SubQueue {
     }
 }
 
-impl Waiting {
+impl Lanes {
     /// Returns the lane for a priority, creating it if necessary.
     fn lane(&mut self, priority: u8) -> &mut Lane {
         if priority == self.first.priority {
@@ -429,18 +438,18 @@ impl Waiting {
 
     /// Converts a slot that was removed from its lane into an entry, and removes its expiry time from the
     /// list.
-    fn leave(&mut self, priority: u8, slot: Slot) -> Entry {
-        let Slot { id, place, packed } = slot;
+    fn take_entry(&mut self, priority: u8, slot: Slot) -> Entry {
+        let Slot { id, location, packed } = slot;
         let expiry_ms = self.expiries.as_deref_mut().and_then(|expiries| {
-            let at = place_of_expiry(expiries, id)?;
+            let at = expiry_position(expiries, id)?;
             expiries.remove(at).map(|(_, expiry_ms)| expiry_ms)
         });
-        Entry { id, expiry_ms: expiry_ms.unwrap_or(0), place, packed, priority }
+        Entry { id, expiry_ms: expiry_ms.unwrap_or(0), location, packed, priority }
     }
 }
 
 /// Returns the index of a message's expiry time, which is almost always the first.
-fn place_of_expiry(expiries: &VecDeque<(Id, u64)>, id: Id) -> Option<usize> {
+fn expiry_position(expiries: &VecDeque<(Id, u64)>, id: Id) -> Option<usize> {
     if expiries.front().is_some_and(|(first, _)| *first == id) {
         return Some(0);
     }
@@ -452,15 +461,15 @@ fn insert_in_order<T>(all: &mut VecDeque<T>, one: T, count: usize, id: impl Fn(&
         // Grow by an eighth, because doubling could waste as much memory as the entries use.
         all.reserve_exact(count.max(1 + all.len() / 8));
     }
-    let behind = all.partition_point(|other| id(other) < id(&one));
-    if behind == all.len() {
+    let position = all.partition_point(|other| id(other) < id(&one));
+    if position == all.len() {
         all.push_back(one);
     } else {
-        all.insert(behind, one);
+        all.insert(position, one);
     }
 }
 
-fn shrink_when_long<T>(all: &mut VecDeque<T>) {
+fn shrink_if_sparse<T>(all: &mut VecDeque<T>) {
     if all.capacity() > 64 && all.len() < all.capacity() / 4 {
         all.shrink_to(all.len() * 2);
     }

@@ -4,28 +4,28 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use store::{Batch, Commit, Id, Position, PreparedUnit, Recovered, RecoveredMessage, Room};
+use store::{Batch, Commit, DiskSpace, Id, Position, PreparedUnit, Recovered, RecoveredMessage};
 
+use super::access::TokenDigest;
 use super::clear::Clearing;
-use super::evict::Cold;
-use super::counters::{Counter, Counts, Forgotten};
+use super::counters::{Counter, Counts, OrphanCounters};
 use super::defer::Delays;
 use super::device::{Flags, InDoubt, number_of};
 use super::devices::Devices;
+use super::evict::OffloadedQueues;
 use super::expire::Sweep;
 use super::fan_out::Progress;
-use super::poison::Attempts;
-use super::history::{Happened, History};
-use super::hosted::{Hosted, WillId};
+use super::history::{History, TraceEventKind};
+use super::hosted::{HostedSessions, WillId};
 use super::index::Index;
-use super::intake::{REPORTS_TAG, Written};
-use super::login::Period;
-use super::pending_reports::Debts;
-use super::park::Parked;
-use super::puts::{CREDIT_MAX, PutMark, PutWait};
+use super::intake::{REPORTS_TAG, UncommittedMessage};
+use super::login::LoginPeriod;
+use super::park::ParkIndex;
+use super::pending_reports::PendingReports;
+use super::poison::Attempts;
+use super::puts::{CREDIT_MAX, PutHistory, PutWait};
 use super::queue::Entry;
-use super::retire::Retiring;
-use super::access::TokenDigest;
+use super::retire::PendingRemovals;
 use super::{Area, AreaSettings, NonPersistent, keys};
 use crate::{DecodeError, DeviceName, Incarnation, Now};
 
@@ -57,11 +57,11 @@ pub enum RecoverError {
 }
 
 /// The maximum number of non-persistent messages discarded in one commit.
-const LOST_MAX: usize = 1_000;
+const DISCARD_BATCH_MAX: usize = 1_000;
 
 /// A batch of non-persistent messages that recovery discards.
 #[derive(Debug, Default)]
-struct Lost {
+struct DiscardedMessages {
     commit: Commit,
     devices: BTreeSet<u32>,
 }
@@ -81,43 +81,43 @@ impl Area {
         let mut area = Self {
             history: History::new(settings.history_events_max, now.wall_ms),
             arrivals: Default::default(),
-            seen: Default::default(),
+            last_seen: Default::default(),
             devices: Devices::new(&settings.classes),
             settings,
             identities: Vec::new(),
             next_number: 1,
             enrolled: 0,
-            period: Period::new(now.instant),
+            login_period: LoginPeriod::new(now.instant),
             former_tokens: BTreeMap::new(),
             ids: BTreeMap::new(),
-            hosted: Hosted::default(),
-            retiring: Retiring::new(now.instant),
-            crowded: Default::default(),
+            hosted: HostedSessions::default(),
+            retiring: PendingRemovals::new(now.instant),
+            limit_state: Default::default(),
             attempts: BTreeMap::new(),
             fan_outs: BTreeMap::new(),
             notices: Default::default(),
             links: BTreeMap::new(),
             units: BTreeMap::new(),
             timers: BTreeSet::new(),
-            sessions_given: 0,
-            room: Room::Enough,
+            sessions_issued: 0,
+            disk_space: DiskSpace::Enough,
             bytes: 0,
-            newest: Position::default(),
-            standings_changed: None,
+            last_change: Position::default(),
+            last_access_change: None,
             index: Index::default(),
-            latest: now.instant,
+            now: now.instant,
             sweep: Sweep::new(now, sweep_every),
-            resting: BTreeSet::new(),
+            idle_marks: BTreeSet::new(),
             clearing: BTreeSet::new(),
-            cold: Cold::new(now),
+            offloaded: OffloadedQueues::new(now),
             offload: None,
             delays: Delays::default(),
             moves: Default::default(),
-            debts: Debts::default(),
+            pending_reports: PendingReports::default(),
             put_waits: BTreeMap::new(),
-            parked: Parked::new(now),
+            parked: ParkIndex::new(now),
             parked_numbers: BTreeSet::new(),
-            forgotten: Forgotten::default(),
+            orphan_counters: OrphanCounters::default(),
             deferred_refusals: None,
         };
         let ours = || recovered.keyed.iter().filter(|(key, _)| key.first() == Some(&keys::AREA));
@@ -127,13 +127,13 @@ impl Area {
         for (key, value) in ours().filter(|(key, _)| !key.starts_with(keys::DEVICE)) {
             area.recover_key(key, value, now)?;
         }
-        area.hosted.started(now.wall_ms);
+        area.hosted.start_expiry(now.wall_ms);
         area.recover_messages(&recovered.messages, now, batch)?;
         area.adopt_prepared(&recovered.prepared);
         let mut commit = Commit::default();
-        area.debts.forget_lost(&mut commit);
+        area.pending_reports.discard_missing(&mut commit);
         area.commit(commit, batch);
-        area.note_identity(batch);
+        area.record_identity(batch);
         area.resume_moves(now);
         Ok(area)
     }
@@ -146,83 +146,89 @@ impl Area {
     ) -> Result<(), RecoverError> {
         let lose = self.settings.non_persistent == NonPersistent::Lost;
         // First count each device's messages, so that its queue is allocated once. No unit is open yet, so
-        // `unreal` can hold the count.
+        // `uncommitted` can hold the count.
         for message in messages {
             let Some(number) = number_of(message.owner) else { continue };
             self.note_resident(number);
-            if self.debts.found(message.id, message.place) {
+            if self.pending_reports.locate(message.id, message.place) {
                 continue;
             }
             let Some(device) = self.devices.get_mut(number) else {
                 return Err(RecoverError::Orphan { id: message.id, number });
             };
-            device.unreal += 1;
+            device.uncommitted += 1;
         }
-        let mut lost = Lost::default();
-        let mut doubting = BTreeSet::new();
+        let mut lost = DiscardedMessages::default();
+        let mut in_doubt_devices = BTreeSet::new();
         for message in messages {
-            let Some(number) = number_of(message.owner).filter(|_| !self.debts.has(message.id)) else {
+            let Some(number) =
+                number_of(message.owner).filter(|_| !self.pending_reports.contains(message.id))
+            else {
                 continue;
             };
             let Some(device) = self.devices.get_mut(number) else { continue };
-            let count = std::mem::take(&mut device.unreal) as usize;
-            device.unreal = count.saturating_sub(1) as u32;
-            let live = device.live.as_deref_mut();
-            let live = live.filter(|live| live.mark.covers(message.priority, message.id));
-            if lose && !message.persistent && !device.flags.is(Flags::HELD) {
-                if let Some(live) = live {
-                    live.tombs.insert(message.id);
+            let count = std::mem::take(&mut device.uncommitted) as usize;
+            device.uncommitted = count.saturating_sub(1) as u32;
+            let active = device.active.as_deref_mut();
+            let active = active.filter(|active| active.mark.covers(message.priority, message.id));
+            if lose && !message.persistent && !device.flags.contains(Flags::HELD) {
+                if let Some(active) = active {
+                    active.tombstones.insert(message.id);
                     let key = keys::tombstone(number, message.id);
                     lost.commit.set(key, now.wall_ms.to_be_bytes().to_vec());
                 }
                 device.count(Counter::LostNonPersistent, 1);
-                self.history.note(number, message.id, Happened::Ended(Counter::LostNonPersistent, None));
-                lost.commit.kill(message.id, message.place);
+                self.history.record(
+                    number,
+                    message.id,
+                    TraceEventKind::Ended(Counter::LostNonPersistent, None),
+                );
+                lost.commit.delete(message.id, message.place);
                 if self.parked.remove(number, message.id) {
                     lost.commit.remove(keys::parked(number, message.id));
                 }
                 lost.devices.insert(number);
-                if lost.commit.kills.len() >= LOST_MAX {
-                    self.lose(std::mem::take(&mut lost), batch);
+                if lost.commit.kills.len() >= DISCARD_BATCH_MAX {
+                    self.commit_discarded(std::mem::take(&mut lost), batch);
                 }
                 continue;
             }
-            let mut entry = entry_of(message);
+            let mut entry = recovered_entry(message);
             self.bytes += u64::from(entry.length());
-            let clearing = device.live.as_deref_mut().and_then(|live| live.clearing.as_deref_mut());
+            let clearing = device.active.as_deref_mut().and_then(|active| active.clearing.as_deref_mut());
             if let Some(clearing) = clearing.filter(|clearing| clearing.covers(message.id)) {
                 // Ignore the delivery mark, because the message was waiting when the purge began.
                 clearing.insert(entry);
                 continue;
             }
-            let live = device.live.as_deref_mut();
-            let live = live.filter(|live| live.mark.covers(message.priority, message.id));
+            let active = device.active.as_deref_mut();
+            let active = active.filter(|active| active.mark.covers(message.priority, message.id));
             device.bytes += u64::from(entry.length());
-            if let Some(live) = live {
+            if let Some(active) = active {
                 // The exact delivery count is unknown, but one is enough to flag the next delivery as a
                 // resend.
-                entry.delivered();
+                entry.count_delivery();
                 // The mark records only the time of the last delivery, so the age limit may apply late, but
                 // never early.
-                let age = Duration::from_millis(now.wall_ms.saturating_sub(live.mark.when_ms));
+                let age = Duration::from_millis(now.wall_ms.saturating_sub(active.mark.when_ms));
                 let limit = self.settings.classes.policy(&device.name).in_doubt_age_max;
-                let overdue = limit.map(|limit| now.instant + limit.saturating_sub(age));
-                doubting.insert(number);
-                live.doubt.insert(message.id, InDoubt { entry, sent: None, overdue, rejected: None });
+                let deadline = limit.map(|limit| now.instant + limit.saturating_sub(age));
+                in_doubt_devices.insert(number);
+                active.in_doubt.insert(message.id, InDoubt { entry, sent: None, deadline, rejected: None });
             } else {
-                self.index.entered(device, entry.expiry_ms);
+                self.index.on_enqueue(device, entry.expiry_ms);
                 device.queue.insert_expecting(entry, count);
             }
         }
-        self.lose(lost, batch);
-        for number in doubting {
+        self.commit_discarded(lost, batch);
+        for number in in_doubt_devices {
             self.set_timer(number);
         }
         for device in self.devices.iter_mut() {
             device.queue.shrink();
-            self.index.resized(0, &device.queue);
-            if device.rest() {
-                self.resting.insert(device.number);
+            self.index.on_resize(0, &device.queue);
+            if device.shrink_if_idle() {
+                self.idle_marks.insert(device.number);
             }
         }
         Ok(())
@@ -235,25 +241,25 @@ impl Area {
                 let Some(number) = number_of(message.owner) else { continue };
                 let Some(device) = self.devices.get_mut(number) else { continue };
                 self.index.note_resident(device);
-                let entry = entry_of(message);
-                device.unreal += 1;
+                let entry = recovered_entry(message);
+                device.uncommitted += 1;
                 device.bytes += u64::from(entry.length());
                 self.bytes += u64::from(entry.length());
-                self.units.entry(*unit).or_default().stored.push(Written { number, entry });
+                self.units.entry(*unit).or_default().stored.push(UncommittedMessage { number, entry });
             }
         }
     }
 
     fn recover_device(&mut self, key: &[u8], value: &[u8]) -> Result<(), RecoverError> {
-        let name = DeviceName::stored(&key[keys::DEVICE.len()..]);
+        let name = DeviceName::from_stored(&key[keys::DEVICE.len()..]);
         let name = name.ok_or_else(|| RecoverError::Key { key: key.to_vec() })?;
-        let device = keys::device_from(name, value)
+        let device = keys::decode_device(name, value)
             .map_err(|error| RecoverError::Value { key: key.to_vec(), error })?;
         let number = device.number;
-        if device.flags.is(Flags::PARKED) {
+        if device.flags.contains(Flags::PARKED) {
             self.parked_numbers.insert(number);
         } else {
-            self.enrolled += u32::from(!device.flags.is(Flags::LISTED));
+            self.enrolled += u32::from(!device.flags.contains(Flags::LISTED));
         }
         if name.is_class() {
             self.fan_outs.insert(number, None);
@@ -269,35 +275,35 @@ impl Area {
         let unknown = || RecoverError::Key { key: key.to_vec() };
         match key.get(..2) {
             Some(keys::IDENTITIES) => {
-                self.identities = keys::identities_from(value).map_err(unreadable)?;
+                self.identities = keys::decode_identities(value).map_err(unreadable)?;
                 return Ok(());
             }
             Some(keys::ARRIVAL) => return self.arrivals.recover(key, value).ok_or_else(unknown),
-            Some(keys::SEEN) => return self.seen.recover(key, value).ok_or_else(unknown),
+            Some(keys::LAST_SEEN) => return self.last_seen.recover(key, value).ok_or_else(unknown),
             Some(keys::NEXT_NUMBER) => {
                 let number = value.try_into().map(u32::from_be_bytes).map_err(|_| unknown())?;
                 self.next_number = self.next_number.max(number);
                 return Ok(());
             }
             Some(keys::ENDED_MOVES) => {
-                let device = DeviceName::stored(&key[2..]).ok_or_else(unknown)?;
-                return self.moves.recover_ended(device, value).map_err(unreadable);
+                let device = DeviceName::from_stored(&key[2..]).ok_or_else(unknown)?;
+                return self.moves.recover_completed(device, value).map_err(unreadable);
             }
-            Some(keys::FORGOTTEN) => {
-                self.forgotten.counts = Counts::from_bytes(value).ok_or_else(unknown)?;
+            Some(keys::ORPHAN_COUNTERS) => {
+                self.orphan_counters.counts = Counts::from_bytes(value).ok_or_else(unknown)?;
                 return Ok(());
             }
-            Some(keys::OWED) => {
+            Some(keys::PENDING_REPORT) => {
                 let id = key.get(2..).and_then(|id| id.try_into().ok()).map(u64::from_be_bytes);
                 let id = id.map(Id::from_u64).ok_or_else(unknown)?;
-                return self.debts.recover(id, value, now.instant).map_err(unreadable);
+                return self.pending_reports.recover(id, value, now.instant).map_err(unreadable);
             }
             _ => {}
         }
-        let (number, more) = keys::numbered(key).ok_or_else(unknown)?;
+        let (number, more) = keys::parse_numbered(key).ok_or_else(unknown)?;
         let device = self.devices.get_mut(number).ok_or_else(unknown)?;
         match key.get(..2) {
-            Some(keys::MARK) => device.live().mark = keys::mark_from(value).map_err(unreadable)?,
+            Some(keys::MARK) => device.active().mark = keys::decode_mark(value).map_err(unreadable)?,
             Some(keys::FORMER_TOKEN) => {
                 self.former_tokens.insert(number, value.try_into().map(TokenDigest).map_err(|_| unknown())?);
             }
@@ -308,8 +314,8 @@ impl Area {
                 self.attempts
                     .insert((number, Id::from_u64(more)), Attempts::from_bytes(value).ok_or_else(unknown)?);
             }
-            Some(keys::STAY) => {
-                let role = self.moves.recover_stay(number, value).map_err(unreadable)?;
+            Some(keys::MOVE_STATE) => {
+                let role = self.moves.recover_state(number, value).map_err(unreadable)?;
                 device.flags.set(Flags::HELD, role.is_held());
             }
             Some(keys::ALIAS) => {
@@ -320,7 +326,7 @@ impl Area {
             }
             Some(keys::PUTS) => {
                 let incarnation = u32::try_from(more).map_err(|_| unknown())?;
-                let mark = PutMark::from_bytes(value).map_err(unreadable)?;
+                let mark = PutHistory::from_bytes(value).map_err(unreadable)?;
                 let incarnation = Incarnation(incarnation);
                 self.put_waits.extend(
                     mark.waits()
@@ -333,14 +339,14 @@ impl Area {
             }
             Some(keys::CLEARING) => {
                 let clearing = Clearing::from_bytes(value).map_err(unreadable)?;
-                device.live().clearing = Some(Box::new(clearing));
+                device.active().clearing = Some(Box::new(clearing));
                 self.clearing.insert(number);
             }
             Some(keys::PARKED) => {
                 let since_ms = value.try_into().map(u64::from_be_bytes).map_err(|_| unknown())?;
                 self.parked.add(number, Id::from_u64(more), since_ms);
             }
-            Some(keys::ID) => _ = self.ids.insert(number, keys::id_from(value).ok_or_else(unknown)?),
+            Some(keys::ID) => _ = self.ids.insert(number, keys::decode_id(value).ok_or_else(unknown)?),
             Some(keys::SESSION | keys::CLAIM | keys::CORRELATION) => {
                 let session = self.hosted.sessions.entry(number).or_default();
                 session.recover(key, more, value).map_err(unreadable)?;
@@ -349,7 +355,7 @@ impl Area {
                 self.hosted.wills.recover(WillId(number, more), value, now.wall_ms).ok_or_else(unknown)?;
             }
             Some(keys::TOMBSTONE) => {
-                device.live().tombs.insert(Id::from_u64(more));
+                device.active().tombstones.insert(Id::from_u64(more));
             }
             _ => return Err(unknown()),
         }
@@ -358,8 +364,8 @@ impl Area {
 
     /// Commits the deletions, counters and tombstones for the non-persistent messages that recovery
     /// discarded.
-    fn lose(&mut self, lost: Lost, batch: &mut Batch) {
-        let Lost { mut commit, devices } = lost;
+    fn commit_discarded(&mut self, lost: DiscardedMessages, batch: &mut Batch) {
+        let DiscardedMessages { mut commit, devices } = lost;
         for number in devices {
             if let Some(device) = self.devices.get_mut(number) {
                 device.commit_counters(&mut commit);
@@ -370,20 +376,20 @@ impl Area {
 
     /// Records the store's identity if it has changed. A restored or copied store gets a new one, but its
     /// existing messages keep the old one.
-    fn note_identity(&mut self, batch: &mut Batch) {
+    fn record_identity(&mut self, batch: &mut Batch) {
         let identity = self.settings.identity;
         if self.identities.last().is_none_or(|(_, last)| *last != identity) {
             let from = if self.identities.is_empty() { 0 } else { batch.start() };
             self.identities.push((from, identity));
             let mut commit = Commit::default();
-            commit.set(keys::IDENTITIES, keys::identities_value(&self.identities));
+            commit.set(keys::IDENTITIES, keys::encode_identities(&self.identities));
             self.commit(commit, batch);
         }
     }
 }
 
 /// Builds the index entry for a recovered message.
-pub(super) fn entry_of(message: &RecoveredMessage) -> Entry {
+pub(super) fn recovered_entry(message: &RecoveredMessage) -> Entry {
     let length = message.envelope_length.saturating_add(message.body_length);
     let RecoveredMessage { id, place, priority, expiry_ms, persistent, .. } = *message;
     let reports = message.tags[1] & REPORTS_TAG != 0;

@@ -13,34 +13,37 @@ impl Area {
     /// Call it during a turn, and never between a method that takes a `Commit` and adding that commit to the
     /// batch.
     pub fn moved(&mut self, moved: &Moved) -> bool {
-        if self.debts.set_place(moved.id, moved.to) {
+        if self.pending_reports.set_location(moved.id, moved.to) {
             return true;
         }
         let number = number_of(moved.owner);
         let Some(device) = number.and_then(|number| self.devices.get_mut(number)) else { return true };
-        if device.queue.set_place(moved.priority, moved.id, moved.to) {
+        if device.queue.set_location(moved.priority, moved.id, moved.to) {
             return true;
         }
-        let clearing = device.live.as_deref_mut().and_then(|live| live.clearing.as_deref_mut());
+        let clearing = device.active.as_deref_mut().and_then(|live| live.clearing.as_deref_mut());
         if clearing.is_some_and(|clearing| {
-            clearing.rest_mut().iter_mut().any(|rest| rest.set_place(moved.priority, moved.id, moved.to))
+            clearing
+                .remaining_mut()
+                .iter_mut()
+                .any(|rest| rest.set_location(moved.priority, moved.id, moved.to))
         }) {
             return true;
         }
-        if let Some(doubt) = device.live.as_mut().and_then(|live| live.doubt.get_mut(&moved.id)) {
-            doubt.entry.place = moved.to;
+        if let Some(doubt) = device.active.as_mut().and_then(|live| live.in_doubt.get_mut(&moved.id)) {
+            doubt.entry.location = moved.to;
             return true;
         }
-        if device.unreal > 0 {
+        if device.uncommitted > 0 {
             // A linear search is fine, because few units are open at once.
             for unit in self.units.values_mut() {
                 if let Ok(at) = unit.stored.binary_search_by_key(&moved.id, |written| written.entry.id) {
-                    unit.stored[at].entry.place = moved.to;
+                    unit.stored[at].entry.location = moved.to;
                     return true;
                 }
             }
         }
         // Offloaded entries still refer to the old location.
-        !number.is_some_and(|number| self.cold.is_away(number))
+        !number.is_some_and(|number| self.offloaded.contains(number))
     }
 }

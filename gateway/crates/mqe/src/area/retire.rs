@@ -9,13 +9,13 @@ use store::{Batch, Commit};
 
 use super::counters::Counter;
 use super::device::Device;
-use super::{Access, Area, AreaEffect, OnboardError, Owed, Role, Standing};
+use super::{Access, AccessState, Area, AreaEffect, OnboardError, PendingReport, Role};
 use crate::{DeviceName, Now};
 
 /// The maximum combined number of messages removed and devices examined in one step.
 const STEP_MAX: usize = 1_000;
 /// The interval between checks of removals that wait for the device, an open unit or offloaded entries.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The handling of a device's messages when it is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,13 +32,13 @@ pub enum Removal {
 
 /// Devices that are being removed.
 #[derive(Debug)]
-pub(super) struct Retiring {
+pub(super) struct PendingRemovals {
     numbers: BTreeSet<u32>,
     cursor: u32,
     next: Instant,
 }
 
-impl Retiring {
+impl PendingRemovals {
     pub(super) fn new(now: Instant) -> Self {
         Self { numbers: BTreeSet::new(), cursor: 0, next: now }
     }
@@ -51,7 +51,7 @@ impl Retiring {
         }
     }
 
-    pub(super) fn next_look(&self) -> Option<Instant> {
+    pub(super) fn next_check(&self) -> Option<Instant> {
         (!self.numbers.is_empty()).then_some(self.next)
     }
 }
@@ -71,11 +71,11 @@ impl Area {
         let Some(access) = self.may_retire(device, how, force)? else {
             return self.remove_device(device, batch, out).map(|()| true);
         };
-        let number = self.settled_number(device)?;
+        let number = self.deletable_number(device)?;
         if self.moves.role(number) == Role::Away {
             // The messages that were not forwarded to the other gateway are removed here.
-            let standing = self.devices.get(number).map(Device::standing).unwrap_or_default();
-            self.store_standing(number, Standing { access, ..standing }, None, batch);
+            let state = self.devices.get(number).map(Device::access_state).unwrap_or_default();
+            self.store_access_state(number, AccessState { access, ..state }, None, batch);
         } else {
             self.set_access(device, access, batch, out)?;
         }
@@ -91,15 +91,15 @@ impl Area {
         how: Removal,
         force: bool,
     ) -> Result<Option<Access>, OnboardError> {
-        let (number, device) = (self.settled_number(device)?, *device);
+        let (number, device) = (self.deletable_number(device)?, *device);
         let found = self.devices.get(number).ok_or(OnboardError::Unknown { device })?;
-        let (standing, in_doubt) = (found.standing(), found.in_doubt());
-        let messages = found.messages() + found.clearing() + self.cold.count(number);
+        let (state, in_doubt) = (found.access_state(), found.in_doubt());
+        let messages = found.messages() + found.clearing() + self.offloaded.count(number);
         match (how, self.moves.view(number).filter(|view| view.role == Role::Away)) {
             _ if messages == 0 => Ok(None),
             (Removal::Refuse, _) => Err(OnboardError::HasMessages { device, messages }),
             (Removal::Drain, Some(away)) => Err(OnboardError::Moved { device, peer: away.peer }),
-            (Removal::Drain, None) if standing.paused || !standing.access.may_connect() => {
+            (Removal::Drain, None) if state.paused || !state.access.may_connect() => {
                 Err(OnboardError::CannotDrain { device })
             }
             (Removal::Drain, None) => Ok(Some(Access::Draining)),
@@ -110,8 +110,8 @@ impl Area {
     }
 
     /// Performs the next step of the removals in progress.
-    pub(super) fn retire_some(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<AreaEffect>) {
-        if self.retiring.next_look().is_none_or(|at| at > now.instant) {
+    pub(super) fn continue_removals(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<AreaEffect>) {
+        if self.retiring.next_check().is_none_or(|at| at > now.instant) {
             return;
         }
         let mut left = STEP_MAX;
@@ -122,7 +122,7 @@ impl Area {
             }
             self.retiring.cursor = number + 1;
         }
-        (self.retiring.cursor, self.retiring.next) = (0, now.instant + LOOK_EVERY);
+        (self.retiring.cursor, self.retiring.next) = (0, now.instant + CHECK_INTERVAL);
     }
 
     /// Removes up to `max` messages, and the device itself if none remain. Returns the number of messages
@@ -138,16 +138,16 @@ impl Area {
         let Some(device) = self.devices.get_mut(number) else { return 0 };
         let (name, access, mut ended) = (device.name, device.access, 0);
         if access != Access::Draining {
-            if self.cold.is_away(number) {
+            if self.offloaded.contains(number) {
                 // Load the offloaded messages first, because they are the oldest and dead letters must keep
                 // their order.
-                self.cold.ask_for(number);
+                self.offloaded.request_load(number);
                 return 0;
             }
             let returns = access == Access::Returning;
-            let doubts: Vec<_> =
-                device.live.iter().flat_map(|live| live.doubt.keys().copied()).take(max).collect();
-            ended = self.force_ends(number, &doubts, returns, now, batch);
+            let in_doubt_ids: Vec<_> =
+                device.active.iter().flat_map(|live| live.in_doubt.keys().copied()).take(max).collect();
+            ended = self.force_remove(number, &in_doubt_ids, returns, now, batch);
             let Some(device) = self.devices.get_mut(number) else { return ended };
             let (before, mut commit) = (device.queue.bytes(), Commit::default());
             while ended < max
@@ -155,23 +155,27 @@ impl Area {
             {
                 self.bytes -= u64::from(entry.length());
                 if returns {
-                    let owed = Owed::DeadLetter(Reason::Q_DELETED);
-                    let end = device.end_owing(
+                    let report = PendingReport::DeadLetter(Reason::Q_DELETED);
+                    let end = device.complete_with_report(
                         &entry,
                         Counter::Returned,
-                        owed,
+                        report,
                         now.instant,
-                        &mut self.debts,
+                        &mut self.pending_reports,
                         &mut commit,
                     );
-                    self.history.ended(end);
+                    self.history.record_completion(end);
                 } else {
-                    self.history.ended(device.end(&entry, Counter::Purged, &mut commit));
+                    self.history.record_completion(device.delete_message(
+                        &entry,
+                        Counter::Purged,
+                        &mut commit,
+                    ));
                 }
                 ended += 1;
             }
-            self.index.left(device, before);
-            device.commit(commit, batch, &mut self.newest);
+            self.index.on_dequeue(device, before);
+            device.commit(commit, batch, &mut self.last_change);
         }
         // This fails while the device has messages. The next check tries again.
         let _ = self.remove_device(&name, batch, out);

@@ -7,8 +7,8 @@ use store::{Batch, Commit, Id, Position};
 
 use super::counters::Counter;
 use super::device::{Flags, InDoubt, Link};
-use super::history::Happened;
-use super::onboard::NoDevice;
+use super::history::TraceEventKind;
+use super::onboard::EnrolError;
 use super::{Area, AreaEffect, Credential, NoticeKind, keys};
 use crate::frame::{ErrorCode, Frame, Hello, Refusal, RejectOutcome, VERSION, VERSION_MIN, Welcome};
 use crate::{ConnId, Incarnation, RequestId, SessionId, Uid};
@@ -18,10 +18,10 @@ use crate::{ConnId, Incarnation, RequestId, SessionId, Uid};
 const SESSION_BITS: u32 = 40;
 
 /// The retry delay for a login that was refused temporarily.
-const LATER_MS: u32 = 10_000;
+const RETRY_LATER_MS: u32 = 10_000;
 
 /// Returns up to a second of jitter, so that devices do not all retry at once.
-pub(super) fn spread_ms(conn: ConnId) -> u32 {
+pub(super) fn jitter_ms(conn: ConnId) -> u32 {
     (conn.0 % 1_000) as u32
 }
 
@@ -42,25 +42,25 @@ impl Area {
             );
             return refuse(conn, request, ErrorCode::VERSION, text, out);
         };
-        if self.links.contains_key(&conn) || self.cold.awaits(conn) {
+        if self.links.contains_key(&conn) || self.offloaded.has_pending_hello(conn) {
             let text = "a second HELLO on one connection";
             return refuse(conn, request, ErrorCode::PROTOCOL, text, out);
         }
         let number = match self.find_or_enrol(&hello.device, batch) {
             Ok(number) => number,
-            Err(NoDevice::Unknown) => {
+            Err(EnrolError::Unknown) => {
                 let text = format!("device {} is not known here", hello.device);
                 return refuse(conn, request, ErrorCode::UNKNOWN_DEVICE, text, out);
             }
-            Err(NoDevice::TooFast) => {
-                return come_later(conn, request, "too many new devices in one minute", out);
+            Err(EnrolError::RateLimited) => {
+                return refuse_temporarily(conn, request, "too many new devices in one minute", out);
             }
-            Err(NoDevice::NoRoom) => {
+            Err(EnrolError::NoDiskSpace) => {
                 let text = "the gateway has no disk space for a new device";
-                return come_later(conn, request, text, out);
+                return refuse_temporarily(conn, request, text, out);
             }
         };
-        if self.turn_away(number, (conn, request), version, out)
+        if self.refuse_if_moving(number, (conn, request), version, out)
             || self.wait_for_entries(number, conn, request, hello)
         {
             return;
@@ -70,41 +70,62 @@ impl Area {
             let text = format!("the id {id} has the MQ name {}, which belongs to another id", hello.device);
             return refuse(conn, request, ErrorCode::UNKNOWN_DEVICE, text, out);
         }
-        self.sessions_given += 1;
+        self.sessions_issued += 1;
         let session =
             SessionId(self.highest_session(batch).saturating_add(self.moves.session_offset(number)));
         let Some(device) = self.devices.get_mut(number) else { return };
 
         let is_ours = hello.giver.is_none_or(|giver| {
-            self.identities.iter().any(|(_, own)| *own == giver) || self.moves.came_from(number, giver)
+            self.identities.iter().any(|(_, own)| *own == giver) || self.moves.was_served_by(number, giver)
         });
         // The device was removed and enrolled again, or the store was restored from before its first contact.
         // It has no active incarnation, so its store cannot be a stale copy. Its token shows that the
         // operator consents.
         let is_forgotten = is_ours
-            && device.in_force.0 == 0
-            && hello.incarnation > device.given
-            && matches!(device.standing().credential, Credential::Token(_));
-        let known = hello.incarnation.0 != 0 && !device.flags.is(Flags::RESET) && !is_forgotten;
+            && device.active_incarnation.0 == 0
+            && hello.incarnation > device.highest_incarnation
+            && matches!(device.access_state().credential, Credential::Token(_));
+        let known = hello.incarnation.0 != 0 && !device.flags.contains(Flags::RESET) && !is_forgotten;
         if known {
             if !is_ours {
                 let text = "another gateway assigned the incarnation of the device's store and has not moved the device here";
-                return refuse_when(Some(self.newest), conn, request, ErrorCode::INCARNATION, text, out);
+                return refuse_after_durable(
+                    Some(self.last_change),
+                    conn,
+                    request,
+                    ErrorCode::INCARNATION,
+                    text,
+                    out,
+                );
             }
-            let (low, high) = (device.in_force, device.given);
+            let (low, high) = (device.active_incarnation, device.highest_incarnation);
             if hello.incarnation < low || hello.incarnation > high {
                 let text = format!(
                     "the gateway does not know this device state, which may have been replaced by a newer one: its incarnation is {}, not {low} to {high}",
                     hello.incarnation
                 );
-                return refuse_when(Some(self.newest), conn, request, ErrorCode::INCARNATION, text, out);
+                return refuse_after_durable(
+                    Some(self.last_change),
+                    conn,
+                    request,
+                    ErrorCode::INCARNATION,
+                    text,
+                    out,
+                );
             }
             if hello.last_session < device.last_session {
                 let text = format!(
                     "the device's store is a copy or was restored: it last resumed in session {}, session {} is recorded",
                     hello.last_session, device.last_session
                 );
-                return refuse_when(Some(self.newest), conn, request, ErrorCode::INCARNATION, text, out);
+                return refuse_after_durable(
+                    Some(self.last_change),
+                    conn,
+                    request,
+                    ErrorCode::INCARNATION,
+                    text,
+                    out,
+                );
             }
         }
         let incarnation = if known || join.is_some() {
@@ -112,23 +133,24 @@ impl Area {
         } else {
             // Reserve a new incarnation. It is durable before WELCOME is sent, and the first RESUME activates
             // it.
-            device.given = Incarnation(device.given.0 + 1);
+            device.highest_incarnation = Incarnation(device.highest_incarnation.0 + 1);
             device.flags.set(Flags::RESET, false);
             let mut commit = Commit::default();
-            device.set_record(&mut commit);
-            device.commit(commit, batch, &mut self.newest);
-            device.given
+            device.save_record(&mut commit);
+            device.commit(commit, batch, &mut self.last_change);
+            device.highest_incarnation
         };
 
         // Use the latest change to any device, which also covers this device's changes in earlier sessions or
         // before a restart.
-        let newest = self.newest;
+        let last_change = self.last_change;
         // For a returning device, WELCOME depends only on its access state, so it need not wait for other
         // devices' writes.
         let is_routine = known && self.moves.view(number).is_none();
-        let mut needs = Some(if is_routine { *self.standings_changed.get_or_insert(newest) } else { newest });
+        let mut needs =
+            Some(if is_routine { *self.last_access_change.get_or_insert(last_change) } else { last_change });
         let protocol = join.as_ref().map(|join| join.protocol);
-        let old = device.live().attach(Link {
+        let old = device.active().attach(Link {
             conn,
             session,
             incarnation,
@@ -139,23 +161,23 @@ impl Area {
             busy: None,
             puts_in_flight: 0,
             put_waits: BTreeMap::new(),
-            newest,
+            last_change,
         });
-        let waiting = u32::try_from(device.offered()).unwrap_or(u32::MAX);
+        let waiting = u32::try_from(device.available_count()).unwrap_or(u32::MAX);
         if let Some(old) = old {
             device.count(Counter::Takeover, 1);
-            device.commit(Commit::default(), batch, &mut self.newest);
+            device.commit(Commit::default(), batch, &mut self.last_change);
             self.links.remove(&old.conn);
             let text = "a newer connection of this device took over";
             fence(old.conn, RequestId(0), text, out);
-            self.link_lost(number, &old);
+            self.on_link_closed(number, &old);
         }
         if let Some(join) = join {
-            self.join(number, conn, *join, batch);
-            needs = Some(self.newest);
+            self.open_hosted_session(number, conn, *join, batch);
+            needs = Some(self.last_change);
         }
         self.links.insert(conn, number);
-        self.seen.note(number, self.history.now_ms);
+        self.last_seen.record(number, self.history.now_ms);
         let frame = Frame::Welcome(Welcome {
             version,
             gateway: self.settings.gateway,
@@ -184,37 +206,37 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) {
-        let Some(number) = self.newest_session(conn, request, out) else { return };
+        let Some(number) = self.require_session(conn, request, out) else { return };
         let Some(device) = self.devices.get_mut(number) else { return };
-        let Some(link) = device.link_of(conn) else { return };
+        let Some(link) = device.link_for(conn) else { return };
         if link.resumed {
             // Messages sent since the first RESUME may still be in transit, so they cannot be requeued on
             // this connection.
             let text = "a second RESUME on one connection";
-            return self.end(conn, request, ErrorCode::PROTOCOL, text, out);
+            return self.close_with_error(conn, request, ErrorCode::PROTOCOL, text, out);
         }
         let (incarnation, session) = (link.incarnation, link.session);
-        if incarnation < device.in_force {
+        if incarnation < device.active_incarnation {
             let text = "a newer incarnation of the device is active";
-            return self.end(conn, request, ErrorCode::INCARNATION, text, out);
+            return self.close_with_error(conn, request, ErrorCode::INCARNATION, text, out);
         }
-        if let Some(link) = device.link_of_mut(conn) {
+        if let Some(link) = device.link_for_mut(conn) {
             link.resumed = true;
         }
         let mut commit = Commit::default();
-        let is_new_store = incarnation != device.in_force;
-        (device.in_force, device.last_session) = (incarnation, session);
-        device.set_record(&mut commit);
+        let is_new_store = incarnation != device.active_incarnation;
+        (device.active_incarnation, device.last_session) = (incarnation, session);
+        device.save_record(&mut commit);
 
-        let local = self.local_names(number);
+        let local = self.local_uids(number);
         let mut ended = 0;
         for uid in stored {
             ended += u32::from(self.settle(number, local.get(uid).unwrap_or(uid), &mut commit));
         }
-        self.forget_releases(number, usize::MAX, &mut commit);
+        self.prune_attempts(number, usize::MAX, &mut commit);
         // Process refusals before the mark is cleared, because the mark shows which of the messages were
         // sent.
-        let mut letters = Vec::new();
+        let mut rejection_effects = Vec::new();
         for (named, refusal) in refused {
             let uid = local.get(named).unwrap_or(named);
             if let Refusal::Deferred(delay_ms) = refusal {
@@ -224,54 +246,55 @@ impl Area {
                 self.count_release(number, uid.id, false, &mut commit);
             }
             if let Refusal::Rejected(reason) = refusal
-                && !self.begin_reject(number, uid, *reason, &mut commit, &mut letters)
+                && !self.begin_reject(number, uid, *reason, &mut commit, &mut rejection_effects)
             {
                 let frame = Frame::Rejected(*named, RejectOutcome::Gone);
                 let needs = Some(batch.position());
-                letters.push(AreaEffect::Frame { conn, needs, request: RequestId(0), frame });
+                rejection_effects.push(AreaEffect::Frame { conn, needs, request: RequestId(0), frame });
             }
         }
 
-        self.end_exhausted(number, &mut commit);
+        self.dead_letter_exhausted(number, &mut commit);
         let had_slots = self.yield_to_native(number, &mut commit);
 
         let Some(device) = self.devices.get_mut(number) else { return };
-        let live = device.live();
-        let tombs = std::mem::take(&mut live.tombs);
+        let active = device.active();
+        let tombstones = std::mem::take(&mut active.tombstones);
         let (rejected, undecided): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut live.doubt).into_iter().partition(|(_, doubt)| doubt.rejected.is_some());
-        live.doubt = rejected.into_iter().collect();
-        let had_mark = !std::mem::take(&mut live.mark.orders).is_empty();
-        live.mark.except.clear();
+            std::mem::take(&mut active.in_doubt).into_iter().partition(|(_, doubt)| doubt.rejected.is_some());
+        active.in_doubt = rejected.into_iter().collect();
+        let had_mark = !std::mem::take(&mut active.mark.orders).is_empty();
+        active.mark.except.clear();
         // Rejected messages stay in doubt until they are dead-lettered, even after a crash.
-        let still: Vec<_> = live.doubt.iter().map(|(id, doubt)| (doubt.entry.priority, *id)).collect();
-        for (priority, id) in still {
-            live.mark.raise(priority, id);
+        let remaining: Vec<_> =
+            active.in_doubt.iter().map(|(id, doubt)| (doubt.entry.priority, *id)).collect();
+        for (priority, id) in remaining {
+            active.mark.raise(priority, id);
         }
-        if !live.mark.orders.is_empty() {
-            commit.set(keys::mark(number), keys::mark_value(&live.mark));
+        if !active.mark.orders.is_empty() {
+            commit.set(keys::mark(number), keys::encode_mark(&active.mark));
         } else if had_mark {
             commit.remove(keys::mark(number));
         }
-        for id in &tombs {
+        for id in &tombstones {
             commit.remove(keys::tombstone(number, *id));
         }
-        if !tombs.is_empty() {
-            device.count(Counter::Late, tombs.len() as u64);
+        if !tombstones.is_empty() {
+            device.count(Counter::Late, tombstones.len() as u64);
         }
         self.keep_time_in_doubt(number, &undecided, false);
-        self.wait_again(number, undecided, is_new_store || had_slots);
-        self.resumed_after_move(number, &mut commit);
+        self.requeue(number, undecided, is_new_store || had_slots);
+        self.finish_resume_after_move(number, &mut commit);
         let Some(device) = self.devices.get_mut(number) else { return };
-        device.commit(commit, batch, &mut self.newest);
-        let needs = Some(device.newest());
+        device.commit(commit, batch, &mut self.last_change);
+        let needs = Some(device.last_change());
         out.push(AreaEffect::Frame { conn, needs, request, frame: Frame::Resumed { ended } });
-        out.append(&mut letters);
+        out.append(&mut rejection_effects);
         self.set_timer(number);
     }
 
     /// Requeues messages that were in doubt, and reports them if the device's previous store may have them.
-    pub(super) fn wait_again(&mut self, number: u32, undecided: Vec<(Id, InDoubt)>, is_new_store: bool) {
+    pub(super) fn requeue(&mut self, number: u32, undecided: Vec<(Id, InDoubt)>, is_new_store: bool) {
         let Some(device) = self.devices.get_mut(number) else { return };
         if is_new_store && !undecided.is_empty() {
             device.count(Counter::PossiblyBoth, undecided.len() as u64);
@@ -280,39 +303,39 @@ impl Area {
                 "it connected with a new store; the previous store may also have these messages: {}",
                 ids.join(" ")
             );
-            self.notices.tell(device.name, NoticeKind::PossiblyBoth, text);
+            self.notices.push(device.name, NoticeKind::PossiblyBoth, text);
         }
         for (_, doubt) in undecided {
-            device.wait(doubt.entry, &mut self.index);
-            self.history.note(number, doubt.entry.id, Happened::WaitsAgain);
+            device.enqueue(doubt.entry, &mut self.index);
+            self.history.record(number, doubt.entry.id, TraceEventKind::WaitsAgain);
         }
     }
 
     /// Handles a closed connection. The messages sent on it stay in doubt.
     pub fn closed(&mut self, conn: ConnId) {
-        self.cold.closed(conn);
+        self.offloaded.closed(conn);
         self.hosted.introduced.remove(&conn);
         self.hosted.joined.remove(&conn);
         let Some(number) = self.links.remove(&conn) else { return };
-        self.seen.note(number, self.history.now_ms);
+        self.last_seen.record(number, self.history.now_ms);
         let Some(device) = self.devices.get_mut(number) else { return };
-        if let Some(link) = device.live().detach(|link| link.conn == conn) {
+        if let Some(link) = device.active().detach(|link| link.conn == conn) {
             device.flags.set(Flags::RECENT, true);
-            self.link_lost(number, &link);
+            self.on_link_closed(number, &link);
         }
         self.set_timer(number);
-        self.rest(number);
+        self.shrink_if_idle(number);
     }
 
     /// Returns an upper bound for the session numbers that this store has issued, not counting the offsets
     /// from moves.
     pub(super) fn highest_session(&self, batch: &Batch) -> u64 {
-        (u64::from(batch.start()) << SESSION_BITS) | self.sessions_given
+        (u64::from(batch.start()) << SESSION_BITS) | self.sessions_issued
     }
 
     /// Returns the device number if this connection holds a current session. Otherwise responds that it is
     /// fenced.
-    pub(super) fn newest_session(
+    pub(super) fn require_session(
         &self,
         conn: ConnId,
         request: RequestId,
@@ -325,16 +348,16 @@ impl Area {
         number
     }
 
-    /// Like [`Self::newest_session`], but also requires that RESUME was applied, as GET, PUT and the other
+    /// Like [`Self::require_session`], but also requires that RESUME was applied, as GET, PUT and the other
     /// requests do.
-    pub(super) fn resumed_session(
+    pub(super) fn require_resumed(
         &self,
         conn: ConnId,
         request: RequestId,
         out: &mut Vec<AreaEffect>,
     ) -> Option<u32> {
-        let number = self.newest_session(conn, request, out)?;
-        let resumed = self.devices.get(number)?.link_of(conn).is_some_and(|link| link.resumed);
+        let number = self.require_session(conn, request, out)?;
+        let resumed = self.devices.get(number)?.link_for(conn).is_some_and(|link| link.resumed);
         if !resumed {
             let frame = Frame::error(ErrorCode::NOT_RESUMED, 0, "RESUME comes first");
             out.push(AreaEffect::Frame { conn, needs: None, request, frame });
@@ -343,7 +366,7 @@ impl Area {
     }
 
     /// Closes a connection with an error, and ends its session.
-    pub(super) fn end(
+    pub(super) fn close_with_error(
         &mut self,
         conn: ConnId,
         request: RequestId,
@@ -367,23 +390,23 @@ fn refuse(
     text: impl Into<String>,
     out: &mut Vec<AreaEffect>,
 ) {
-    refuse_when(None, conn, request, code, text, out);
+    refuse_after_durable(None, conn, request, code, text, out);
 }
 
 /// Refuses a valid login temporarily, with a retry delay, and closes the connection.
-pub(super) fn come_later(
+pub(super) fn refuse_temporarily(
     conn: ConnId,
     request: RequestId,
     text: impl Into<String>,
     out: &mut Vec<AreaEffect>,
 ) {
-    let frame = Frame::error(ErrorCode::LATER, LATER_MS + spread_ms(conn), text);
+    let frame = Frame::error(ErrorCode::LATER, RETRY_LATER_MS + jitter_ms(conn), text);
     out.push(AreaEffect::Frame { conn, needs: None, request, frame });
     out.push(AreaEffect::Close { conn, why: ErrorCode::LATER });
 }
 
 /// Sends an error once `needs` is durable, and closes the connection.
-fn refuse_when(
+fn refuse_after_durable(
     needs: Option<Position>,
     conn: ConnId,
     request: RequestId,

@@ -6,7 +6,7 @@ use store::{Batch, Commit, Id};
 
 use super::counters::Counter;
 use super::device::InDoubt;
-use super::history::{Ended, Happened};
+use super::history::{Completion, TraceEventKind};
 use super::queue::Entry;
 use super::{Area, AreaEffect, OnboardError, keys};
 use crate::frame::{Frame, RejectOutcome};
@@ -24,16 +24,16 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) {
-        self.latest = now.instant;
-        let Some(number) = self.resumed_session(conn, request, out) else { return };
+        self.now = now.instant;
+        let Some(number) = self.require_resumed(conn, request, out) else { return };
         let mut commit = Commit::default();
         let ended = uids.iter().map(|uid| u32::from(self.settle(number, uid, &mut commit))).sum();
         let Some(device) = self.devices.get_mut(number) else { return };
-        device.commit(commit, batch, &mut self.newest);
-        let needs = Some(device.newest());
+        device.commit(commit, batch, &mut self.last_change);
+        let needs = Some(device.last_change());
         out.push(AreaEffect::Frame { conn, needs, request, frame: Frame::Confirmed { ended } });
         // The confirms may have freed capacity for a waiting GET.
-        self.serve_waiting(number, now, batch, out);
+        self.serve_waiting_get(number, now, batch, out);
         self.set_timer(number);
     }
 
@@ -48,17 +48,17 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) {
-        let Some(number) = self.resumed_session(conn, request, out) else { return };
+        let Some(number) = self.require_resumed(conn, request, out) else { return };
         let mut commit = Commit::default();
-        let mut letters = Vec::new();
-        let begun = self.begin_reject(number, &uid, reason, &mut commit, &mut letters);
+        let mut dead_letters = Vec::new();
+        let begun = self.begin_reject(number, &uid, reason, &mut commit, &mut dead_letters);
         let Some(device) = self.devices.get_mut(number) else { return };
-        device.commit(commit, batch, &mut self.newest);
+        device.commit(commit, batch, &mut self.last_change);
         if !begun {
             let frame = Frame::Rejected(uid, RejectOutcome::Gone);
-            out.push(AreaEffect::Frame { conn, needs: Some(device.newest()), request, frame });
+            out.push(AreaEffect::Frame { conn, needs: Some(device.last_change()), request, frame });
         }
-        out.append(&mut letters);
+        out.append(&mut dead_letters);
         self.set_timer(number);
     }
 
@@ -75,24 +75,26 @@ impl Area {
     ) -> bool {
         let Some(number) = self.devices.number(device) else { return false };
         let Some(device) = self.devices.get_mut(number) else { return false };
-        let Some(live) = &mut device.live else { return false };
-        if live.doubt.get(&uid.id).is_none_or(|found| found.rejected.is_none()) {
+        let Some(live) = &mut device.active else { return false };
+        if live.in_doubt.get(&uid.id).is_none_or(|found| found.rejected.is_none()) {
             return false;
         }
-        let Some(found) = live.doubt.remove(&uid.id) else { return false };
+        let Some(found) = live.in_doubt.remove(&uid.id) else { return false };
         self.bytes -= u64::from(found.entry.length());
-        self.history
-            .ended(Ended { reason: found.rejected, ..device.end(&found.entry, Counter::Rejected, commit) });
+        self.history.record_completion(Completion {
+            reason: found.rejected,
+            ..device.delete_message(&found.entry, Counter::Rejected, commit)
+        });
         device.commit_counters(commit);
-        device.changed(batch.position(), &mut self.newest);
+        device.record_change(batch.position(), &mut self.last_change);
         for link in device.links().filter(|link| link.resumed) {
-            let (conn, needs) = (link.conn, Some(device.newest()));
-            let frame = Frame::Rejected(self.moves.known_as(number, uid), RejectOutcome::DeadLettered);
+            let (conn, needs) = (link.conn, Some(device.last_change()));
+            let frame = Frame::Rejected(self.moves.device_uid(number, uid), RejectOutcome::DeadLettered);
             out.push(AreaEffect::Frame { conn, needs, request: RequestId(0), frame });
         }
         // The timer serves a GET that waits for the freed capacity, once the commit is in the batch.
         self.set_timer(number);
-        self.rest(number);
+        self.shrink_if_idle(number);
         true
     }
 
@@ -107,28 +109,28 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) {
-        let Some(number) = self.resumed_session(conn, request, out) else { return };
+        let Some(number) = self.require_resumed(conn, request, out) else { return };
         let mut commit = Commit::default();
-        self.take_back(number, uid, &mut commit);
+        self.requeue_released(number, uid, &mut commit);
         let Some(device) = self.devices.get_mut(number) else { return };
-        device.commit(commit, batch, &mut self.newest);
-        let needs = Some(device.newest());
+        device.commit(commit, batch, &mut self.last_change);
+        let needs = Some(device.last_change());
         out.push(AreaEffect::Frame { conn, needs, request, frame: Frame::Released(uid) });
-        self.serve_waiting(number, now, batch, out);
+        self.serve_waiting_get(number, now, batch, out);
     }
 
     /// Requeues a message that the device has released, unless it has reached the poison limit.
-    pub(super) fn take_back(&mut self, number: u32, uid: Uid, commit: &mut Commit) {
-        if self.is_old_word(number, &uid, commit) {
+    pub(super) fn requeue_released(&mut self, number: u32, uid: Uid, commit: &mut Commit) {
+        if self.handle_stale_uid(number, &uid, commit) {
             return;
         }
         self.count_release(number, uid.id, true, commit);
         if let Some(device) = self.devices.get_mut(number)
-            && device.live().doubt.get(&uid.id).is_some_and(|doubt| doubt.rejected.is_none())
-            && let Some(InDoubt { entry, .. }) = device.live().doubt.remove(&uid.id)
+            && device.active().in_doubt.get(&uid.id).is_some_and(|doubt| doubt.rejected.is_none())
+            && let Some(InDoubt { entry, .. }) = device.active().in_doubt.remove(&uid.id)
         {
-            device.wait(entry, &mut self.index);
-            self.history.note(number, entry.id, Happened::WaitsAgain);
+            device.enqueue(entry, &mut self.index);
+            self.history.record(number, entry.id, TraceEventKind::WaitsAgain);
         }
     }
 
@@ -141,21 +143,21 @@ impl Area {
         uid: Uid,
         batch: &mut Batch,
     ) -> Result<bool, OnboardError> {
-        let number = self.own_number(device)?;
-        Ok(self.force_ends(number, &[uid.id], false, now, batch) > 0)
+        let number = self.served_number(device)?;
+        Ok(self.force_remove(number, &[uid.id], false, now, batch) > 0)
     }
 
     /// Completes a message that the device has stored durably. Returns whether there was such a message.
     pub(super) fn settle(&mut self, number: u32, uid: &Uid, commit: &mut Commit) -> bool {
-        if self.is_old_word(number, uid, commit) {
+        if self.handle_stale_uid(number, uid, commit) {
             return false;
         }
         let Some(device) = self.devices.get_mut(number) else { return false };
-        let entry = if let Some(doubt) = device.live().doubt.remove(&uid.id) {
+        let entry = if let Some(doubt) = device.active().in_doubt.remove(&uid.id) {
             doubt.entry
         } else {
             let Some(Entry { priority, .. }) = device.find(uid.id) else { return false };
-            if !device.live().mark.covers(priority, uid.id) {
+            if !device.active().mark.covers(priority, uid.id) {
                 // The message was never sent, so the uid must refer to another store's message with the same
                 // id.
                 device.count(Counter::Strange, 1);
@@ -165,9 +167,10 @@ impl Area {
             entry
         };
         self.bytes -= u64::from(entry.length());
-        let end = device.end_reported(&entry, Counter::Delivered, self.latest, &mut self.debts, commit);
-        self.history.ended(end);
-        self.forget_release(number, uid.id, commit);
+        let end =
+            device.complete_message(&entry, Counter::Delivered, self.now, &mut self.pending_reports, commit);
+        self.history.record_completion(end);
+        self.remove_attempts(number, uid.id, commit);
         true
     }
 
@@ -178,52 +181,55 @@ impl Area {
         uid: &Uid,
         reason: Reason,
         commit: &mut Commit,
-        letters: &mut Vec<AreaEffect>,
+        dead_letters: &mut Vec<AreaEffect>,
     ) -> bool {
-        if self.is_old_word(number, uid, commit) {
+        if self.handle_stale_uid(number, uid, commit) {
             return false;
         }
         let Some(device) = self.devices.get_mut(number) else { return false };
-        if !device.live().doubt.contains_key(&uid.id) {
+        if !device.active().in_doubt.contains_key(&uid.id) {
             let Some(Entry { priority, .. }) = device.find(uid.id) else { return false };
-            if !device.live().mark.covers(priority, uid.id) {
+            if !device.active().mark.covers(priority, uid.id) {
                 device.count(Counter::Strange, 1);
                 return false;
             }
             let Some(entry) = device.take(uid.id, &mut self.index) else { return false };
-            device.live().doubt.insert(uid.id, InDoubt { entry, sent: None, overdue: None, rejected: None });
+            device
+                .active()
+                .in_doubt
+                .insert(uid.id, InDoubt { entry, sent: None, deadline: None, rejected: None });
         }
         let name = device.name;
-        if let Some(doubt) = device.live().doubt.get_mut(&uid.id) {
+        if let Some(doubt) = device.active().in_doubt.get_mut(&uid.id) {
             // Do this even for a repeated rejection, because the first dead letter may have failed. If it
             // succeeded, the second finds the message gone.
             doubt.rejected = Some(reason);
-            doubt.sent = Some(self.latest);
-            let place = doubt.entry.place;
-            letters.push(AreaEffect::DeadLetter { device: name, uid: *uid, place, reason });
+            doubt.sent = Some(self.now);
+            let place = doubt.entry.location;
+            dead_letters.push(AreaEffect::DeadLetter { device: name, uid: *uid, place, reason });
         }
         true
     }
 
     /// Returns the uid of a message.
     pub(super) fn uid(&self, id: Id) -> Uid {
-        uid_of(&self.identities, id)
+        uid_for(&self.identities, id)
     }
 
     /// Returns whether a uid refers to another store's message or to a forcibly removed one. Such a uid is
     /// counted, but deletes nothing (exactly-once.md#general-rules).
-    fn is_old_word(&mut self, number: u32, uid: &Uid, commit: &mut Commit) -> bool {
+    fn handle_stale_uid(&mut self, number: u32, uid: &Uid, commit: &mut Commit) -> bool {
         let is_ours = *uid == self.uid(uid.id);
         let Some(device) = self.devices.get_mut(number) else { return true };
         if !is_ours {
             // A message that was completed at the device's previous gateway is expected to be absent, so it
             // is not counted.
-            if !self.moves.came_from(number, uid.store) {
+            if !self.moves.was_served_by(number, uid.store) {
                 device.count(Counter::Strange, 1);
             }
             return true;
         }
-        if device.live().tombs.remove(&uid.id) {
+        if device.active().tombstones.remove(&uid.id) {
             commit.remove(keys::tombstone(number, uid.id));
             device.count(Counter::Late, 1);
             return true;
@@ -234,7 +240,7 @@ impl Area {
 
 /// Returns the uid of a message: the store identity under which it was accepted, and its id. The first
 /// identity applies from the first start, so every id has one.
-pub(super) fn uid_of(identities: &[(u32, StoreIdentity)], id: Id) -> Uid {
+pub(super) fn uid_for(identities: &[(u32, StoreIdentity)], id: Id) -> Uid {
     let at = identities.partition_point(|(start, _)| *start <= id.start());
     let found = at.checked_sub(1).and_then(|at| identities.get(at));
     Uid { store: found.map(|(_, store)| *store).unwrap_or_default(), id }
@@ -252,7 +258,7 @@ mod tests {
 
     /// Finishing a rejection that does not exist must not allocate the active state of an idle device.
     #[test]
-    fn a_refusal_that_is_not_there_costs_an_idle_device_nothing() {
+    fn unknown_rejection_keeps_device_idle() {
         let settings = AreaSettings::new(QMgrName::new("GATE1").unwrap(), StoreIdentity::default());
         let mut batch = Batch::detached(1);
         let now = Now { wall_ms: 1, instant: Instant::now() };
@@ -262,6 +268,6 @@ mod tests {
         let number = area.number(&name).unwrap();
         let (uid, mut commit) = (area.uid(Id::new(1, 1)), Commit::default());
         assert!(!area.finish_reject(&name, uid, &mut commit, &batch, &mut Vec::new()));
-        assert!(area.devices.get(number).unwrap().live.is_none());
+        assert!(area.devices.get(number).unwrap().active.is_none());
     }
 }

@@ -23,13 +23,13 @@ impl Usage {
     fn of(device: &Device) -> Self {
         let messages = (device.messages() + device.clearing()) as u64;
         Self {
-            devices: u64::from(device.is_known() && !device.flags.is(Flags::HELD)),
+            devices: u64::from(device.is_known() && !device.flags.contains(Flags::HELD)),
             messages,
             bytes: device.bytes,
         }
     }
 
-    fn with(self, other: Self, change: fn(u64, u64) -> u64) -> Self {
+    fn combine(self, other: Self, change: fn(u64, u64) -> u64) -> Self {
         Self {
             devices: change(self.devices, other.devices),
             messages: change(self.messages, other.messages),
@@ -39,13 +39,13 @@ impl Usage {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Sums {
+pub(super) struct UsageTotals {
     classes: Classes,
     by_class: Vec<Usage>,
     total: Usage,
 }
 
-impl Sums {
+impl UsageTotals {
     pub(super) fn new(classes: &Classes) -> Self {
         Self {
             classes: classes.clone(),
@@ -58,7 +58,7 @@ impl Sums {
         self.change(self.class_of(device), Usage::of(device), u64::saturating_add);
     }
 
-    pub(super) fn take(&mut self, device: &Device) {
+    pub(super) fn subtract(&mut self, device: &Device) {
         self.change(self.class_of(device), Usage::of(device), u64::saturating_sub);
     }
 
@@ -75,10 +75,10 @@ impl Sums {
     }
 
     /// Returns the usage of one class, or of all devices, including the currently borrowed device.
-    pub(super) fn get(&self, class: Option<usize>, lent: Option<&Device>) -> Usage {
+    pub(super) fn get(&self, class: Option<usize>, borrowed: Option<&Device>) -> Usage {
         let sum = class.map_or(self.total, |class| self.by_class[class]);
-        let lent = lent.filter(|device| class.is_none() || class == self.class_of(device));
-        sum.with(lent.map(Usage::of).unwrap_or_default(), u64::saturating_add)
+        let borrowed = borrowed.filter(|device| class.is_none() || class == self.class_of(device));
+        sum.combine(borrowed.map(Usage::of).unwrap_or_default(), u64::saturating_add)
     }
 
     /// Returns the index of a device's class. Parked messages do not count against a class, even if the name
@@ -88,9 +88,9 @@ impl Sums {
     }
 
     fn change(&mut self, class: Option<usize>, usage: Usage, change: fn(u64, u64) -> u64) {
-        self.total = self.total.with(usage, change);
+        self.total = self.total.combine(usage, change);
         if let Some(class) = class {
-            self.by_class[class] = self.by_class[class].with(usage, change);
+            self.by_class[class] = self.by_class[class].combine(usage, change);
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Read-only views of the devices and their messages, for operators. Lists are iterators, so that long ones
 //! can be paginated.
 
-use store::{Id, Place};
+use store::{Id, Location};
 
 use super::counters::Counters;
 use super::device::{Device, Flags};
-use super::{Area, MoveView, OnboardError, Standing};
+use super::{AccessState, Area, MoveView, OnboardError};
 use crate::{ConnId, DeviceName, Incarnation, SessionId, Uid};
 
 /// A snapshot of a device.
@@ -18,7 +18,7 @@ pub struct DeviceView {
     /// The name of the device's class, if it has one.
     pub class: Option<String>,
     /// The device's access state.
-    pub standing: Standing,
+    pub standing: AccessState,
     /// Whether the device has a new token that it has not used yet, so that the previous one is still valid.
     pub rotating: bool,
     /// The status of the move, if the device is being moved or has moved.
@@ -79,7 +79,7 @@ pub struct MessageView {
     /// The message's id in the store.
     pub id: Id,
     /// The location of the message in the journal.
-    pub place: Place,
+    pub place: Location,
     /// The priority, from 0 to 9.
     pub priority: u8,
     /// Whether the message is stored as persistent.
@@ -146,14 +146,14 @@ impl Area {
         let device = self.devices.number(name).and_then(|number| self.devices.get(number));
         let device = device.ok_or(OnboardError::Unknown { device: *name })?;
         let number = device.number;
-        let doubt = device.live.iter().flat_map(|live| live.doubt.values()).map(|doubt| {
+        let doubt = device.active.iter().flat_map(|live| live.in_doubt.values()).map(|doubt| {
             let state = if doubt.rejected.is_some() { MessageState::Rejected } else { MessageState::InDoubt };
             (doubt.entry, state)
         });
         let waiting = device.queue.iter().map(move |entry| {
             (
                 entry,
-                if self.delays.holds(number, entry.id) {
+                if self.delays.contains(number, entry.id) {
                     MessageState::Deferred
                 } else {
                     MessageState::Waiting
@@ -163,7 +163,7 @@ impl Area {
         Ok(doubt.chain(waiting).map(|(entry, state)| MessageView {
             uid: self.uid(entry.id),
             id: entry.id,
-            place: entry.place,
+            place: entry.location,
             priority: entry.priority,
             persistent: entry.persistent(),
             bytes: entry.length(),
@@ -176,7 +176,7 @@ impl Area {
     /// Returns the approximate arrival time of a message, accurate to a second or to a few per cent of its
     /// age.
     pub fn arrived_ms(&self, id: Id) -> Option<u64> {
-        self.arrivals.of(id)
+        self.arrivals.get(id)
     }
 
     /// Iterates over the names that sort after `after`, including those with parked messages. Each is paired
@@ -187,42 +187,45 @@ impl Area {
         after: Option<&DeviceName>,
     ) -> impl Iterator<Item = (DeviceName, bool)> + use<'a> {
         self.devices.after(after).map(move |device| {
-            let in_doubt = device.live.as_ref().is_some_and(|live| live.doubt.contains_key(&id));
+            let in_doubt = device.active.as_ref().is_some_and(|live| live.in_doubt.contains_key(&id));
             (device.name, in_doubt || device.queue.find(id).is_some())
         })
     }
 
     fn view(&self, device: &Device) -> DeviceView {
-        let first = device.queue.first().filter(|_| !self.cold.is_away(device.number));
-        let in_doubt = device.live.as_ref().and_then(|live| live.doubt.keys().next().copied());
-        let oldest = [in_doubt, device.queue.first_id(), self.cold.first_id(device.number)]
+        let first = device.queue.first().filter(|_| !self.offloaded.contains(device.number));
+        let in_doubt = device.active.as_ref().and_then(|live| live.in_doubt.keys().next().copied());
+        let oldest = [in_doubt, device.queue.first_id(), self.offloaded.first_id(device.number)]
             .into_iter()
             .flatten()
             .min();
         DeviceView {
             name: device.name,
-            listed: device.flags.is(Flags::LISTED),
+            listed: device.flags.contains(Flags::LISTED),
             class: self.classes().of(&device.name).map(|class| class.name.clone()),
-            standing: device.standing(),
+            standing: device.access_state(),
             rotating: self.former_tokens.contains_key(&device.number),
-            waiting: device.queue.len() + self.cold.waiting(device.number),
-            away: self.cold.count(device.number),
+            waiting: device.queue.len() + self.offloaded.waiting(device.number),
+            away: self.offloaded.count(device.number),
             in_doubt: device.in_doubt(),
-            arriving: device.unreal as usize,
-            clearing: device.clearing() + self.cold.clearing(device.number),
-            tombstones: device.live.as_ref().map_or(0, |live| live.tombs.len())
+            arriving: device.uncommitted as usize,
+            clearing: device.clearing() + self.offloaded.clearing(device.number),
+            tombstones: device.active.as_ref().map_or(0, |live| live.tombstones.len())
                 + self.moves.tombstones(device.number),
             moving: self.moves.view(device.number),
             bytes: device.bytes,
             first: first.map(|entry| self.uid(entry.id)),
             oldest_ms: oldest.and_then(|id| self.arrived_ms(id)),
-            last_seen_ms: device.link().map(|_| self.history.now_ms).or_else(|| self.seen.of(device.number)),
+            last_seen_ms: device
+                .link()
+                .map(|_| self.history.now_ms)
+                .or_else(|| self.last_seen.get(device.number)),
             asking: device.link().is_some_and(|link| link.get.is_some()),
             in_doubt_full: device.in_doubt() >= self.settings.in_doubt_max as usize,
             session: device.link().map(|link| (link.conn, link.session)),
             resumed: device.link().is_some_and(|link| link.resumed),
-            incarnation: device.in_force,
-            counters: device.counters(self.cold.count(device.number)),
+            incarnation: device.active_incarnation,
+            counters: device.counters(self.offloaded.count(device.number)),
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Action, Device, DeviceRecord, OutboxPut, Pending};
+use super::{Action, Device, DeviceRecord, OutboxPut, PersistPurpose};
 use crate::Sequence;
 use crate::frame::{Frame, Put, PutOutcome};
 
@@ -30,7 +30,7 @@ impl Device {
             let sequence = *sequence;
             self.sent = sequence;
             let put = |envelope, payload| Put { sequence, queue, queue_manager, envelope, payload };
-            let Some(parts) = self.cutter.cut(&sequence, &envelope, &payload) else {
+            let Some(parts) = self.part_splitter.split(&sequence, &envelope, &payload) else {
                 self.send(now, &Frame::Put(put(envelope, payload)));
                 continue;
             };
@@ -53,7 +53,7 @@ impl Device {
             let record = DeviceRecord::PutDecided { sequence };
             self.state.apply(&record);
             self.settling.insert(sequence);
-            self.persist(vec![record], Pending::Decided(sequence));
+            self.persist(vec![record], PersistPurpose::Decided(sequence));
             self.actions.push_back(Action::PutDecided { sequence, outcome });
         }
     }

@@ -145,12 +145,12 @@ impl DeviceRecord {
             },
             2 => {
                 let uid = Uid::read(&mut cursor)?;
-                let (envelope, payload) = message(&mut cursor)?;
+                let (envelope, payload) = read_message(&mut cursor)?;
                 Self::Noted { uid, envelope, payload }
             }
             3 => {
                 let mut uids = Vec::new();
-                while cursor.left() > 0 {
+                while cursor.remaining() > 0 {
                     uids.push(Uid::read(&mut cursor)?);
                 }
                 Self::Forgotten(uids)
@@ -158,7 +158,7 @@ impl DeviceRecord {
             4 => {
                 let uid = Uid::read(&mut cursor)?;
                 let kind = cursor.u8(WHAT)?;
-                let refusal = Refusal::of_parts(kind, cursor.u32(WHAT)?);
+                let refusal = Refusal::from_parts(kind, cursor.u32(WHAT)?);
                 let refusal = refusal.ok_or(cursor.error(WHAT, DecodeErrorKind::Code { found: kind }))?;
                 Self::Refused { uid, refusal }
             }
@@ -167,14 +167,14 @@ impl DeviceRecord {
                 let sequence = Sequence(cursor.u64(WHAT)?);
                 let queue = QName(mq_wire::Chars::from_bytes(cursor.array(WHAT)?));
                 let queue_manager = QMgrName(mq_wire::Chars::from_bytes(cursor.array(WHAT)?));
-                let (envelope, payload) = message(&mut cursor)?;
+                let (envelope, payload) = read_message(&mut cursor)?;
                 Self::Put { sequence, put: OutboxPut { queue, queue_manager, envelope, payload } }
             }
             7 => Self::PutDecided { sequence: Sequence(cursor.u64(WHAT)?) },
             8 => Self::NextSequence(Sequence(cursor.u64(WHAT)?)),
             9 => Self::Giver(StoreIdentity(cursor.array(WHAT)?)),
             10 => {
-                let address = String::from_utf8_lossy(cursor.take(WHAT, cursor.left())?);
+                let address = String::from_utf8_lossy(cursor.take(WHAT, cursor.remaining())?);
                 Self::Address((!address.is_empty()).then(|| address.into_owned()))
             }
             found => return Err(cursor.error(WHAT, DecodeErrorKind::Code { found })),
@@ -230,8 +230,8 @@ fn put_message(out: &mut BytesMut, envelope: &Bytes, payload: &Bytes) {
     out.put_slice(payload);
 }
 
-fn message(cursor: &mut Cursor<'_>) -> Result<(Bytes, Bytes), DecodeError> {
-    let envelope = Bytes::copy_from_slice(cursor.counted("record.envelope", ENVELOPE_BYTES_MAX)?);
-    let payload = Bytes::copy_from_slice(cursor.take("record.payload", cursor.left())?);
+fn read_message(cursor: &mut Cursor<'_>) -> Result<(Bytes, Bytes), DecodeError> {
+    let envelope = Bytes::copy_from_slice(cursor.length_prefixed("record.envelope", ENVELOPE_BYTES_MAX)?);
+    let payload = Bytes::copy_from_slice(cursor.take("record.payload", cursor.remaining())?);
     Ok((envelope, payload))
 }

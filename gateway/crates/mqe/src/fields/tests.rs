@@ -32,25 +32,25 @@ fn sample() -> Fields {
     fields
 }
 
-fn refused(bytes: &[u8], expected: &DecodeErrorKind) {
+fn assert_rejected(bytes: &[u8], expected: &DecodeErrorKind) {
     let error = Fields::from_bytes(bytes).unwrap_err();
     assert_eq!(&error.kind, expected, "{error}");
 }
 
 #[test]
-fn fields_round_trip_and_every_prefix_is_refused() {
+fn round_trips_and_rejects_truncation() {
     let bytes = sample().to_bytes();
     assert_eq!(Fields::from_bytes(&bytes), Ok(sample()));
     for length in 0..bytes.len() {
         assert!(Fields::from_bytes(&bytes[..length]).is_err(), "a prefix of {length}");
     }
     let longer = [&bytes[..], &[0]].concat();
-    refused(&longer, &DecodeErrorKind::Trailing { left: 1 });
+    assert_rejected(&longer, &DecodeErrorKind::Trailing { left: 1 });
 }
 
 /// Checks the layout specified in device-protocol.md, byte by byte.
 #[test]
-fn golden_bytes() {
+fn encoding_matches_golden_bytes() {
     let mut fields = Fields::new();
     fields.set("b", Value::Short(258)).unwrap();
     fields.set("a", Value::Ascii("hi".to_owned())).unwrap();
@@ -66,7 +66,7 @@ fn golden_bytes() {
 }
 
 #[test]
-fn equal_objects_have_equal_bytes() {
+fn equal_objects_encode_identically() {
     let mut names: Vec<String> = sample().iter().map(|(name, _)| name.to_owned()).collect();
     names.reverse();
     let mut other = Fields::new();
@@ -77,31 +77,31 @@ fn equal_objects_have_equal_bytes() {
 }
 
 #[test]
-fn what_is_not_canonical_is_refused() {
+fn rejects_non_canonical_input() {
     let boolean = |name: u8| [1, name, 0xC3, 1];
     let two = |first, second| [&[0, 2][..], &boolean(first), &boolean(second)].concat();
-    refused(&two(b'a', b'a'), &DecodeErrorKind::Order);
-    refused(&two(b'b', b'a'), &DecodeErrorKind::Order);
-    refused(&[0, 1, 1, b' ', 0xC3, 1], &DecodeErrorKind::Name);
-    refused(&[0, 1, 1, b'=', 0xC3, 1], &DecodeErrorKind::Name);
-    refused(&[0, 1, 0, 0xC3, 1], &DecodeErrorKind::Name);
-    refused(&[0, 1, 1, b'a', 0xC3, 2], &DecodeErrorKind::Code { found: 2 });
-    refused(&[0, 1, 1, b'a', 0xCC, 2], &DecodeErrorKind::Code { found: 0xCC });
-    refused(&[0, 1, 1, b'a', 0xC1, 0, 0, 0, 1, 0x80], &DecodeErrorKind::Text);
-    refused(&[0, 1, 1, b'a', 0xC2, 0, 0, 0, 1, 0], &DecodeErrorKind::Text);
-    refused(&[0, 1, 1, b'a', 0xC2, 0, 0, 0, 2, 0xD8, 0], &DecodeErrorKind::Text);
-    refused(&[0, 1, 1, b'a', 0xCA, 0, 0, 0, 0, 0xC4], &DecodeErrorKind::Code { found: 0xC4 });
-    refused(&[0, 1, 1, b'a', 0xCA, 0, 0, 0, 1, 0xCA], &DecodeErrorKind::Code { found: 0xCA });
+    assert_rejected(&two(b'a', b'a'), &DecodeErrorKind::Order);
+    assert_rejected(&two(b'b', b'a'), &DecodeErrorKind::Order);
+    assert_rejected(&[0, 1, 1, b' ', 0xC3, 1], &DecodeErrorKind::Name);
+    assert_rejected(&[0, 1, 1, b'=', 0xC3, 1], &DecodeErrorKind::Name);
+    assert_rejected(&[0, 1, 0, 0xC3, 1], &DecodeErrorKind::Name);
+    assert_rejected(&[0, 1, 1, b'a', 0xC3, 2], &DecodeErrorKind::Code { found: 2 });
+    assert_rejected(&[0, 1, 1, b'a', 0xCC, 2], &DecodeErrorKind::Code { found: 0xCC });
+    assert_rejected(&[0, 1, 1, b'a', 0xC1, 0, 0, 0, 1, 0x80], &DecodeErrorKind::Text);
+    assert_rejected(&[0, 1, 1, b'a', 0xC2, 0, 0, 0, 1, 0], &DecodeErrorKind::Text);
+    assert_rejected(&[0, 1, 1, b'a', 0xC2, 0, 0, 0, 2, 0xD8, 0], &DecodeErrorKind::Text);
+    assert_rejected(&[0, 1, 1, b'a', 0xCA, 0, 0, 0, 0, 0xC4], &DecodeErrorKind::Code { found: 0xC4 });
+    assert_rejected(&[0, 1, 1, b'a', 0xCA, 0, 0, 0, 1, 0xCA], &DecodeErrorKind::Code { found: 0xCA });
 }
 
 #[test]
-fn lengths_and_counts_are_not_believed() {
+fn rejects_excessive_lengths_and_counts() {
     let long = [0, 1, 1, b'a', 0xC0, 255, 255, 255, 255, 1];
-    refused(&long, &DecodeErrorKind::Truncated { needed: u32::MAX as usize, left: 1 });
+    assert_rejected(&long, &DecodeErrorKind::Truncated { needed: u32::MAX as usize, left: 1 });
     let mut many = vec![0, 1, 1, b'a', 0xCA, 0, 0, 255, 255, 0xC4];
     many.extend(vec![0; 65_535]);
     let max = VALUES_MAX as u64;
-    refused(&many, &DecodeErrorKind::TooLarge { found: max + 1, max });
+    assert_rejected(&many, &DecodeErrorKind::TooLarge { found: max + 1, max });
     // Nest objects more deeply than `set` allows.
     let mut deep = vec![0, 0];
     for _ in 0..DEPTH_MAX {
@@ -109,11 +109,11 @@ fn lengths_and_counts_are_not_believed() {
         deep = [&[0, 1, 1, b'a', 0xCB][..], &length, &deep].concat();
     }
     let max = DEPTH_MAX as u64;
-    refused(&deep, &DecodeErrorKind::TooLarge { found: max + 1, max });
+    assert_rejected(&deep, &DecodeErrorKind::TooLarge { found: max + 1, max });
 }
 
 #[test]
-fn what_cannot_be_encoded_cannot_be_set() {
+fn set_rejects_unencodable_values() {
     let mut fields = Fields::new();
     assert!(matches!(fields.set("a b", Value::Boolean(true)), Err(FieldError::Name { .. })));
     assert!(matches!(fields.set("", Value::Boolean(true)), Err(FieldError::Name { .. })));
@@ -164,7 +164,7 @@ proptest! {
 
     /// Any input that decodes is canonical, so encoding it again gives the same bytes.
     #[test]
-    fn what_is_read_is_canonical(at in 0usize..300, flip in 1u8..=255) {
+    fn accepted_input_is_canonical(at in 0usize..300, flip in 1u8..=255) {
         let mut bytes = sample().to_bytes().to_vec();
         let at = at % bytes.len();
         bytes[at] ^= flip;

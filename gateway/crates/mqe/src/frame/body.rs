@@ -58,7 +58,7 @@ pub(super) fn encode(frame: &Frame, out: &mut BytesMut) {
         }
         Frame::Redirect { gateway, address } => {
             put_name(gateway.trimmed(), out);
-            put_name(cut(address, u8::MAX.into()).as_bytes(), out);
+            put_name(truncate(address, u8::MAX.into()).as_bytes(), out);
         }
         Frame::Put(put) | Frame::PutPart(_, put) => {
             out.put_u64(put.sequence.0);
@@ -110,7 +110,7 @@ pub(super) fn encode(frame: &Frame, out: &mut BytesMut) {
         Frame::Error { code, retry_after_ms, text } => {
             out.put_u16(code.0 as u16);
             out.put_u32(*retry_after_ms);
-            let text = cut(text, TEXT_BYTES_MAX);
+            let text = truncate(text, TEXT_BYTES_MAX);
             out.put_u32(text.len() as u32);
             out.put_slice(text.as_bytes());
         }
@@ -126,14 +126,14 @@ pub(super) fn decode(bytes: &Bytes) -> Result<(RequestId, Decoded), DecodeError>
     let frame = match code {
         0x01 => decode_hello(cursor)?,
         0x02 => {
-            let stored = uids(cursor)?;
-            let count = count(cursor, "RESUME.refused", Uid::LENGTH + 5)?;
+            let stored = read_uids(cursor)?;
+            let count = read_count(cursor, "RESUME.refused", Uid::LENGTH + 5)?;
             let mut refused = Vec::with_capacity(count);
             for _ in 0..count {
                 let uid = Uid::read(cursor)?;
                 let at = cursor.clone();
                 let kind = cursor.u8("RESUME.kind")?;
-                let refusal = Refusal::of_parts(kind, cursor.u32("RESUME.detail")?);
+                let refusal = Refusal::from_parts(kind, cursor.u32("RESUME.detail")?);
                 refused.push((
                     uid,
                     refusal.ok_or(at.error("RESUME.kind", DecodeErrorKind::Code { found: kind }))?,
@@ -146,7 +146,7 @@ pub(super) fn decode(bytes: &Bytes) -> Result<(RequestId, Decoded), DecodeError>
             bytes: cursor.u32("GET.bytes")?,
             wait_ms: cursor.u32("GET.wait")?,
         },
-        0x04 => Frame::Confirm(uids(cursor)?),
+        0x04 => Frame::Confirm(read_uids(cursor)?),
         0x05 => Frame::Reject {
             uid: Uid::read(cursor)?,
             reason: Reason(cursor.array("REJECT.reason").map(i32::from_be_bytes)?),
@@ -156,7 +156,9 @@ pub(super) fn decode(bytes: &Bytes) -> Result<(RequestId, Decoded), DecodeError>
         0x08 => Frame::Ping,
         0x09 => Frame::PutPart(Span::read(cursor)?, decode_put(bytes, cursor)?),
         0x0A => Frame::Defer { uid: Uid::read(cursor)?, delay_ms: cursor.u32("DEFER.delay")? },
-        0x20 => Frame::Peer { gateway: cursor.gateway("PEER.gateway")?, nonce: cursor.array("PEER.nonce")? },
+        0x20 => {
+            Frame::Peer { gateway: cursor.gateway_name("PEER.gateway")?, nonce: cursor.array("PEER.nonce")? }
+        }
         0x81 => decode_welcome(cursor)?,
         0x82 => Frame::Resumed { ended: cursor.u32("RESUMED.ended")? },
         0x83 | 0x8B => {
@@ -166,7 +168,7 @@ pub(super) fn decode(bytes: &Bytes) -> Result<(RequestId, Decoded), DecodeError>
             let resent = cursor.u8("MESSAGE.flags")? & 1 != 0;
             let remaining = cursor.u64("MESSAGE.remaining")?;
             let remaining_ms = (remaining != u64::MAX).then_some(remaining);
-            let (envelope, payload) = message(bytes, cursor, "MESSAGE.envelope")?;
+            let (envelope, payload) = read_envelope_and_payload(bytes, cursor, "MESSAGE.envelope")?;
             let head = MessageHead { uid, deliveries, resent, remaining_ms };
             match span {
                 Some(span) => Frame::MessagePart(span, head, envelope, payload),
@@ -206,13 +208,13 @@ pub(super) fn decode(bytes: &Bytes) -> Result<(RequestId, Decoded), DecodeError>
         0x89 => Frame::Pong,
         0x8A => Frame::Wake { waiting: cursor.u32("WAKE.waiting")? },
         0x8C => Frame::Redirect {
-            gateway: cursor.gateway("REDIRECT.gateway")?,
-            address: name(cursor, "REDIRECT.address")?.to_owned(),
+            gateway: cursor.gateway_name("REDIRECT.gateway")?,
+            address: read_name(cursor, "REDIRECT.address")?.to_owned(),
         },
         0xFF => {
             let code = ErrorCode(i32::from(cursor.u16("ERROR.code")?));
             let retry_after_ms = cursor.u32("ERROR.retry after")?;
-            let text = cursor.counted("ERROR.text", TEXT_BYTES_MAX)?;
+            let text = cursor.length_prefixed("ERROR.text", TEXT_BYTES_MAX)?;
             Frame::Error { code, retry_after_ms, text: String::from_utf8_lossy(text).into_owned() }
         }
         found => return Ok((request, Decoded::Unknown(found))),
@@ -228,7 +230,7 @@ pub(super) fn encode_hello(hello: &Hello, id: DeviceId, out: &mut BytesMut) {
     fields.put("incarnation", Value::Long(i64::from(hello.incarnation.0)));
     fields.put("session", Value::Long(hello.last_session.0 as i64));
     fields.put("version_max", Value::Int(i32::from(hello.version_max)));
-    put_giver_and_parts(hello.giver, hello.part_bytes, &mut fields);
+    put_issuer_and_part_size(hello.giver, hello.part_bytes, &mut fields);
     if let Some((uid, bytes)) = hello.partial {
         fields.put("partial_uid", Value::Bytes(Bytes::copy_from_slice(&uid.to_bytes())));
         fields.put("partial_bytes", Value::Long(bytes.into()));
@@ -244,9 +246,9 @@ pub(super) fn encode_hello(hello: &Hello, id: DeviceId, out: &mut BytesMut) {
 }
 
 fn decode_hello(cursor: &mut Cursor<'_>) -> Result<Frame, DecodeError> {
-    let fields = all_fields(cursor)?;
-    let device = fields.ascii("device").ok_or(missing("HELLO.device"))?;
-    let wrong_name = DecodeError { what: "HELLO.device", offset: 0, kind: DecodeErrorKind::Name };
+    let fields = read_fields(cursor)?;
+    let device = fields.ascii("device").ok_or(missing_field("HELLO.device"))?;
+    let invalid_name = DecodeError { what: "HELLO.device", offset: 0, kind: DecodeErrorKind::Name };
     let token = fields.bytes("token").cloned().unwrap_or_default();
     let product = fields.ascii("product").unwrap_or_default();
     if token.len() > TOKEN_BYTES_MAX || product.len() > PRODUCT_BYTES_MAX {
@@ -254,20 +256,20 @@ fn decode_hello(cursor: &mut Cursor<'_>) -> Result<Frame, DecodeError> {
         let kind = DecodeErrorKind::TooLarge { found, max: TOKEN_BYTES_MAX as u64 };
         return Err(DecodeError { what: "HELLO.token or product", offset: 0, kind });
     }
-    let version = number(&fields, "HELLO.version", "version")?;
-    let partial = fixed::<{ Uid::LENGTH }>(&fields, "HELLO.partial_uid", "partial_uid")?;
+    let version = required_int(&fields, "HELLO.version", "version")?;
+    let partial = optional_array::<{ Uid::LENGTH }>(&fields, "HELLO.partial_uid", "partial_uid")?;
     let partial = partial.map(|uid| Uid::read(&mut Cursor::new(&uid))).transpose()?;
     Ok(Frame::Hello(Hello {
         version,
-        version_max: optional(&fields, "HELLO.version_max", "version_max")?.unwrap_or(version),
-        device: DeviceId::new(device).map_err(|_| wrong_name)?.name(),
-        incarnation: Incarnation(number(&fields, "HELLO.incarnation", "incarnation")?),
-        last_session: SessionId(number(&fields, "HELLO.session", "session")?),
+        version_max: optional_int(&fields, "HELLO.version_max", "version_max")?.unwrap_or(version),
+        device: DeviceId::new(device).map_err(|_| invalid_name)?.name(),
+        incarnation: Incarnation(required_int(&fields, "HELLO.incarnation", "incarnation")?),
+        last_session: SessionId(required_int(&fields, "HELLO.session", "session")?),
         token,
         product: product.to_owned(),
-        giver: fixed(&fields, "HELLO.giver", "giver")?.map(StoreIdentity),
-        part_bytes: optional(&fields, "HELLO.part_bytes", "part_bytes")?.unwrap_or(0),
-        partial: partial.zip(optional(&fields, "HELLO.partial_bytes", "partial_bytes")?),
+        giver: optional_array(&fields, "HELLO.giver", "giver")?.map(StoreIdentity),
+        part_bytes: optional_int(&fields, "HELLO.part_bytes", "part_bytes")?.unwrap_or(0),
+        partial: partial.zip(optional_int(&fields, "HELLO.partial_bytes", "partial_bytes")?),
     }))
 }
 
@@ -292,7 +294,7 @@ fn encode_welcome(welcome: &Welcome, out: &mut BytesMut) {
     fields.put("wait_ms_max", Value::Long(i64::from(wait_ms_max)));
     fields.put("put_credit", Value::Long(i64::from(put_credit)));
     fields.put("waiting", Value::Long(i64::from(welcome.waiting)));
-    put_giver_and_parts(welcome.giver, welcome.part_bytes, &mut fields);
+    put_issuer_and_part_size(welcome.giver, welcome.part_bytes, &mut fields);
     if let Some((sequence, bytes)) = welcome.partial {
         fields.put("partial_sequence", Value::Long(sequence.0 as i64));
         fields.put("partial_bytes", Value::Long(bytes.into()));
@@ -301,14 +303,14 @@ fn encode_welcome(welcome: &Welcome, out: &mut BytesMut) {
 }
 
 fn decode_welcome(cursor: &mut Cursor<'_>) -> Result<Frame, DecodeError> {
-    let fields = all_fields(cursor)?;
+    let fields = read_fields(cursor)?;
     let gateway = fields.ascii("gateway").and_then(|name| QMgrName::new(name).ok());
-    let long = |what, name| number::<u32>(&fields, what, name);
-    let partial = optional(&fields, "WELCOME.partial_sequence", "partial_sequence")?.map(Sequence);
+    let long = |what, name| required_int::<u32>(&fields, what, name);
+    let partial = optional_int(&fields, "WELCOME.partial_sequence", "partial_sequence")?.map(Sequence);
     Ok(Frame::Welcome(Welcome {
-        version: number(&fields, "WELCOME.version", "version")?,
-        gateway: gateway.ok_or(missing("WELCOME.gateway"))?,
-        session: SessionId(number(&fields, "WELCOME.session", "session")?),
+        version: required_int(&fields, "WELCOME.version", "version")?,
+        gateway: gateway.ok_or(missing_field("WELCOME.gateway"))?,
+        session: SessionId(required_int(&fields, "WELCOME.session", "session")?),
         incarnation: Incarnation(long("WELCOME.incarnation", "incarnation")?),
         limits: Limits {
             heartbeat_ms: long("WELCOME.heartbeat", "heartbeat_ms")?,
@@ -319,13 +321,13 @@ fn decode_welcome(cursor: &mut Cursor<'_>) -> Result<Frame, DecodeError> {
             put_credit: long("WELCOME.put credit", "put_credit")?,
         },
         waiting: long("WELCOME.waiting", "waiting")?,
-        giver: fixed(&fields, "WELCOME.giver", "giver")?.map(StoreIdentity),
-        part_bytes: optional(&fields, "WELCOME.part_bytes", "part_bytes")?.unwrap_or(0),
-        partial: partial.zip(optional(&fields, "WELCOME.partial_bytes", "partial_bytes")?),
+        giver: optional_array(&fields, "WELCOME.giver", "giver")?.map(StoreIdentity),
+        part_bytes: optional_int(&fields, "WELCOME.part_bytes", "part_bytes")?.unwrap_or(0),
+        partial: partial.zip(optional_int(&fields, "WELCOME.partial_bytes", "partial_bytes")?),
     }))
 }
 
-fn put_giver_and_parts(giver: Option<StoreIdentity>, part_bytes: u32, fields: &mut Fields) {
+fn put_issuer_and_part_size(giver: Option<StoreIdentity>, part_bytes: u32, fields: &mut Fields) {
     if let Some(giver) = giver {
         fields.put("giver", Value::Bytes(Bytes::copy_from_slice(&giver.0)));
     }
@@ -336,24 +338,24 @@ fn put_giver_and_parts(giver: Option<StoreIdentity>, part_bytes: u32, fields: &m
 
 fn decode_put(bytes: &Bytes, cursor: &mut Cursor<'_>) -> Result<Put, DecodeError> {
     let sequence = Sequence(cursor.u64("PUT.sequence")?);
-    let queue = name(cursor, "PUT.queue")?;
+    let queue = read_name(cursor, "PUT.queue")?;
     let queue = QName::new(queue).map_err(|_| cursor.error("PUT.queue", DecodeErrorKind::Name))?;
-    let queue_manager = match name(cursor, "PUT.queue manager")? {
+    let queue_manager = match read_name(cursor, "PUT.queue manager")? {
         "" => QMgrName::BLANK,
         text => QMgrName::new(text).map_err(|_| cursor.error("PUT.queue manager", DecodeErrorKind::Name))?,
     };
-    let (envelope, payload) = message(bytes, cursor, "PUT.envelope")?;
+    let (envelope, payload) = read_envelope_and_payload(bytes, cursor, "PUT.envelope")?;
     Ok(Put { sequence, queue, queue_manager, envelope, payload })
 }
 
 /// Reads a length-prefixed envelope, and the rest of the frame as the payload. Neither is copied.
-fn message(
+fn read_envelope_and_payload(
     bytes: &Bytes,
     cursor: &mut Cursor<'_>,
     what: &'static str,
 ) -> Result<(Bytes, Bytes), DecodeError> {
-    let envelope = bytes.slice_ref(cursor.counted(what, ENVELOPE_BYTES_MAX)?);
-    let payload = bytes.slice_ref(cursor.take(what, cursor.left())?);
+    let envelope = bytes.slice_ref(cursor.length_prefixed(what, ENVELOPE_BYTES_MAX)?);
+    let payload = bytes.slice_ref(cursor.take(what, cursor.remaining())?);
     Ok((envelope, payload))
 }
 
@@ -363,7 +365,7 @@ fn put_name(name: &[u8], out: &mut BytesMut) {
     out.put_slice(name);
 }
 
-fn name<'a>(cursor: &mut Cursor<'a>, what: &'static str) -> Result<&'a str, DecodeError> {
+fn read_name<'a>(cursor: &mut Cursor<'a>, what: &'static str) -> Result<&'a str, DecodeError> {
     cursor.short_text(what)
 }
 
@@ -372,62 +374,66 @@ fn put_uids(uids: &[Uid], out: &mut BytesMut) {
     uids.iter().for_each(|uid| out.put_slice(&uid.to_bytes()));
 }
 
-fn uids(cursor: &mut Cursor<'_>) -> Result<Vec<Uid>, DecodeError> {
-    let count = count(cursor, "uids", Uid::LENGTH)?;
+fn read_uids(cursor: &mut Cursor<'_>) -> Result<Vec<Uid>, DecodeError> {
+    let count = read_count(cursor, "uids", Uid::LENGTH)?;
     (0..count).map(|_| Uid::read(cursor)).collect()
 }
 
 /// Reads an element count, and checks it against the limit and the remaining input so that the caller can
 /// safely allocate for it.
-fn count(cursor: &mut Cursor<'_>, what: &'static str, each: usize) -> Result<usize, DecodeError> {
+fn read_count(
+    cursor: &mut Cursor<'_>,
+    what: &'static str,
+    element_bytes: usize,
+) -> Result<usize, DecodeError> {
     let at = cursor.clone();
     let count = cursor.u32(what)? as usize;
     if count > UIDS_MAX {
         return Err(at.error(what, DecodeErrorKind::TooLarge { found: count as u64, max: UIDS_MAX as u64 }));
     }
-    if count * each > cursor.left() {
-        let kind = DecodeErrorKind::Truncated { needed: count * each, left: cursor.left() };
+    if count * element_bytes > cursor.remaining() {
+        let kind = DecodeErrorKind::Truncated { needed: count * element_bytes, left: cursor.remaining() };
         return Err(cursor.error(what, kind));
     }
     Ok(count)
 }
 
-fn all_fields(cursor: &mut Cursor<'_>) -> Result<Fields, DecodeError> {
-    let rest = cursor.take("fields", cursor.left())?;
+fn read_fields(cursor: &mut Cursor<'_>) -> Result<Fields, DecodeError> {
+    let rest = cursor.take("fields", cursor.remaining())?;
     Fields::from_bytes(rest)
 }
 
 /// Returns a required integer field, which may be encoded as an int or a long. Fails if the value does not
 /// fit in `T`.
-fn number<T: TryFrom<i64>>(fields: &Fields, what: &'static str, name: &str) -> Result<T, DecodeError> {
-    let value = fields.long(name).or_else(|| fields.int(name).map(i64::from)).ok_or(missing(what))?;
-    T::try_from(value).map_err(|_| missing(what))
+fn required_int<T: TryFrom<i64>>(fields: &Fields, what: &'static str, name: &str) -> Result<T, DecodeError> {
+    let value = fields.long(name).or_else(|| fields.int(name).map(i64::from)).ok_or(missing_field(what))?;
+    T::try_from(value).map_err(|_| missing_field(what))
 }
 
-/// Like `number`, but returns `None` if the field is absent.
-fn optional<T: TryFrom<i64>>(
+/// Like `required_int`, but returns `None` if the field is absent.
+fn optional_int<T: TryFrom<i64>>(
     fields: &Fields,
     what: &'static str,
     name: &str,
 ) -> Result<Option<T>, DecodeError> {
-    fields.get(name).map(|_| number(fields, what, name)).transpose()
+    fields.get(name).map(|_| required_int(fields, what, name)).transpose()
 }
 
 /// Returns an optional bytes field, which must have exactly `N` bytes.
-fn fixed<const N: usize>(
+fn optional_array<const N: usize>(
     fields: &Fields,
     what: &'static str,
     name: &str,
 ) -> Result<Option<[u8; N]>, DecodeError> {
-    let read = |_| fields.bytes(name).and_then(|bytes| bytes[..].try_into().ok()).ok_or(missing(what));
+    let read = |_| fields.bytes(name).and_then(|bytes| bytes[..].try_into().ok()).ok_or(missing_field(what));
     fields.get(name).map(read).transpose()
 }
 
-fn missing(what: &'static str) -> DecodeError {
+fn missing_field(what: &'static str) -> DecodeError {
     DecodeError { what, offset: 0, kind: DecodeErrorKind::Missing }
 }
 
 /// Truncates the text to at most `max` bytes, at a character boundary.
-fn cut(text: &str, max: usize) -> &str {
+fn truncate(text: &str, max: usize) -> &str {
     &text[..text.floor_char_boundary(max)]
 }

@@ -13,7 +13,7 @@ use crate::DecodeErrorKind;
 use crate::fields::{Fields, Value};
 
 /// Returns a message with non-default values in its descriptor fields.
-fn full() -> DeviceMessage {
+fn full_message() -> DeviceMessage {
     let descriptor = Mqmd {
         version: 2,
         report: ReportOptions::from_bits_retain(0x8000_0001),
@@ -22,7 +22,7 @@ fn full() -> DeviceMessage {
         feedback: Feedback(300),
         encoding: Encoding::BIG,
         ccsid: Ccsid(1208),
-        format: Chars::cut("MQSTR"),
+        format: Chars::truncated("MQSTR"),
         priority: 7,
         persistence: Persistence::PERSISTENT,
         msg_id: MsgId([1; 24]),
@@ -30,14 +30,14 @@ fn full() -> DeviceMessage {
         backout_count: 3,
         reply_to_q: QName::new("REPLY.HERE").unwrap(),
         reply_to_q_mgr: QMgrName::new("QM9").unwrap(),
-        user_identifier: Chars::cut("mueller"),
+        user_identifier: Chars::truncated("mueller"),
         accounting_token: AccountingToken([3; 32]),
         appl_identity_data: Chars::from_bytes(*b"identity \xFC of the application   "),
         put_appl_type: ApplType::JAVA,
-        put_appl_name: Chars::cut("java"),
-        put_date: Chars::cut("20261130"),
-        put_time: Chars::cut("16000000"),
-        appl_origin_data: Chars::cut("orig"),
+        put_appl_name: Chars::truncated("java"),
+        put_date: Chars::truncated("20261130"),
+        put_time: Chars::truncated("16000000"),
+        appl_origin_data: Chars::truncated("orig"),
         group_id: GroupId([4; 24]),
         msg_seq_number: 5,
         offset: 6,
@@ -67,26 +67,26 @@ fn full() -> DeviceMessage {
 #[test]
 fn envelopes_round_trip() {
     let plain = DeviceMessage::new(QName::new("Q").unwrap(), Bytes::new());
-    for message in [full(), plain] {
+    for message in [full_message(), plain] {
         let again = DeviceMessage::from_envelope(&message.envelope(), message.payload.clone());
         assert_eq!(again, Ok(message));
     }
-    assert!(full().envelope().len() < ENVELOPE_BYTES_MAX / 50);
+    assert!(full_message().envelope().len() < ENVELOPE_BYTES_MAX / 50);
 }
 
 /// Default values are omitted from the envelope.
 #[test]
-fn a_plain_message_has_a_short_envelope() {
+fn envelope_omits_default_values() {
     let plain = DeviceMessage::new(QName::new("Q").unwrap(), Bytes::new());
     let fields = Fields::from_bytes(&plain.envelope()).unwrap();
     assert_eq!(fields.iter().map(|(name, _)| name).collect::<Vec<_>>(), ["queue"]);
-    assert_eq!(Fields::from_bytes(&full().envelope()).unwrap().len(), 35);
+    assert_eq!(Fields::from_bytes(&full_message().envelope()).unwrap().len(), 35);
 }
 
 #[test]
-fn wrong_envelopes_are_refused() {
+fn rejects_invalid_envelopes() {
     let check = |name: &str, value: Option<Value>, kind: DecodeErrorKind| {
-        let mut fields = Fields::from_bytes(&full().envelope()).unwrap();
+        let mut fields = Fields::from_bytes(&full_message().envelope()).unwrap();
         match value {
             Some(value) => fields.set(name, value).unwrap(),
             None => drop(fields.remove(name)),
@@ -109,7 +109,7 @@ fn wrong_envelopes_are_refused() {
 }
 
 #[test]
-fn expiry_is_absolute_and_rounds_up_on_the_way_to_mq() {
+fn remaining_expiry_rounds_up_for_mq() {
     let check = |expiry: i32, passed_ms: u64, expected: Option<i32>| {
         let md = Mqmd { expiry, priority: 4, persistence: Persistence::PERSISTENT, ..Mqmd::default() };
         let queue = QName::new("Q").unwrap();
@@ -127,7 +127,7 @@ fn expiry_is_absolute_and_rounds_up_on_the_way_to_mq() {
 }
 
 #[test]
-fn what_was_not_resolved_gets_a_value() {
+fn unresolved_priority_and_persistence_get_defaults() {
     let queue = QName::new("Q").unwrap();
     let message = DeviceMessage::from_mq(queue, QMgrName::BLANK, &Mqmd::default(), Bytes::new(), 0);
     assert_eq!((message.priority(), message.is_persistent()), (0, false));

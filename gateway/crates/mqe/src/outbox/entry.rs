@@ -58,33 +58,33 @@ impl OutboxEntry {
 
     /// Decodes an entry from its store record.
     pub fn from_record(envelope: &[u8], body: Bytes) -> Result<Self, DecodeError> {
-        let wrong = |kind| DecodeError { what: WHAT, offset: 0, kind };
+        let error = |kind| DecodeError { what: WHAT, offset: 0, kind };
         let mut rest = envelope;
-        let short = |_| wrong(DecodeErrorKind::Missing);
-        let version = rest.try_get_u8().map_err(short)?;
+        let truncated = |_| error(DecodeErrorKind::Missing);
+        let version = rest.try_get_u8().map_err(truncated)?;
         if version != VERSION {
-            return Err(wrong(DecodeErrorKind::Code { found: version }));
+            return Err(error(DecodeErrorKind::Code { found: version }));
         }
-        let (kind, reason) = (rest.try_get_u8().map_err(short)?, rest.try_get_i32().map_err(short)?);
+        let (kind, reason) = (rest.try_get_u8().map_err(truncated)?, rest.try_get_i32().map_err(truncated)?);
         let kind = match kind {
             0 => EntryKind::Put,
             1 => EntryKind::Report,
             2 => EntryKind::DeadLetter(Reason(reason)),
-            found => return Err(wrong(DecodeErrorKind::Code { found })),
+            found => return Err(error(DecodeErrorKind::Code { found })),
         };
         let mut name = || {
             let length = usize::from(rest.try_get_u8().ok()?);
-            let (name, behind) = rest.split_at_checked(length)?;
-            rest = behind;
+            let (name, tail) = rest.split_at_checked(length)?;
+            rest = tail;
             std::str::from_utf8(name).ok()
         };
         let names = name().zip(name());
-        let (device, q_mgr) = names.ok_or(wrong(DecodeErrorKind::Name))?;
+        let (device, q_mgr) = names.ok_or(error(DecodeErrorKind::Name))?;
         let device = match device {
             "" => None,
-            device => Some(DeviceName::new(device).map_err(|_| wrong(DecodeErrorKind::Name))?),
+            device => Some(DeviceName::new(device).map_err(|_| error(DecodeErrorKind::Name))?),
         };
-        let q_mgr = QMgrName(Chars::cut(q_mgr));
+        let q_mgr = QMgrName(Chars::truncated(q_mgr));
         Ok(Self { kind, device, q_mgr, message: DeviceMessage::from_envelope(rest, body)? })
     }
 }

@@ -73,12 +73,12 @@ impl World {
         value
     }
 
-    fn enter(&mut self, of: usize, text: &str) -> Result<Id, OutboxError> {
+    fn add_entry(&mut self, of: usize, text: &str) -> Result<Id, OutboxError> {
         let mut batch = self.store.begin();
         let unit = batch.new_unit();
         let id = self.outbox.put(HQ, Some(&device(of)), &entry(of, text), unit, &mut batch)?;
         batch.commit(Commit { unit: Some(unit), ..Commit::default() });
-        self.outbox.unit_is_real(unit);
+        self.outbox.on_commit(unit);
         self.store.submit(batch);
         Ok(id)
     }
@@ -90,19 +90,19 @@ impl World {
         self.store = store;
     }
 
-    fn text(&self, id: Id, place: Place) -> String {
+    fn text(&self, id: Id, place: Location) -> String {
         let record = self.store.body(id, place).read().unwrap();
         let entry = OutboxEntry::from_record(&record.envelope, record.body).unwrap();
         String::from_utf8(entry.message.payload.to_vec()).unwrap()
     }
 
-    fn next(&mut self, max: usize) -> (u64, Vec<(Id, Place)>) {
+    fn next_batch(&mut self, max: usize) -> (u64, Vec<(Id, Location)>) {
         let now = self.now;
         self.write(|outbox, commit| outbox.next_batch(now, HQ, max, 1 << 20, commit))
     }
 
     /// Simulates MQCMIT of a batch.
-    fn commit(&mut self, number: u64, batch: &[(Id, Place)]) {
+    fn commit(&mut self, number: u64, batch: &[(Id, Location)]) {
         for (id, place) in batch {
             let text = self.text(*id, *place);
             self.mq.queue.push(text);
@@ -116,7 +116,7 @@ impl World {
         let (number, entries) = self.mq.sync.clone().unwrap();
         let committed = self.outbox.state(HQ).committed;
         if number == committed + 1 {
-            assert!(self.write(|outbox, commit| outbox.end(HQ, number, &entries, commit)));
+            assert!(self.write(|outbox, commit| outbox.complete_batch(HQ, number, &entries, commit)));
         } else {
             assert_eq!(number, committed);
         }
@@ -124,13 +124,13 @@ impl World {
 
     fn drain(&mut self) {
         loop {
-            let (number, batch) = self.next(2);
+            let (number, batch) = self.next_batch(2);
             if batch.is_empty() {
                 return;
             }
             self.commit(number, &batch);
             let ids: Vec<Id> = batch.iter().map(|(id, _)| *id).collect();
-            assert!(self.write(|outbox, commit| outbox.end(HQ, number, &ids, commit)));
+            assert!(self.write(|outbox, commit| outbox.complete_batch(HQ, number, &ids, commit)));
         }
     }
 }
@@ -138,16 +138,16 @@ impl World {
 /// The sync message lists the entries that were put. Otherwise a put could reach MQ twice, or be acknowledged
 /// and lost.
 #[test]
-fn row_the_sync_message_names_the_entries_wherever_the_cut_falls() {
+fn sync_message_resolves_disconnect_at_any_step() {
     // The disconnect happens after: 0 nothing, 1 recording the batch, 2 the puts, 3 MQCMIT (whose response is
     // lost), 4 completing the batch.
     for (cut, crash) in (0..5).flat_map(|cut| [(cut, false), (cut, true)]) {
         let mut world = World::new();
         for (of, text) in [(1, "a1"), (2, "b1"), (1, "a2"), (2, "b2"), (1, "a3")] {
-            world.enter(of, text).unwrap();
+            world.add_entry(of, text).unwrap();
         }
         if cut >= 1 {
-            let (number, batch) = world.next(3);
+            let (number, batch) = world.next_batch(3);
             // The second put is refused, so it is neither in the unit of work nor listed in the sync message.
             let put = [batch[0], batch[2]];
             if cut >= 3 {
@@ -155,7 +155,7 @@ fn row_the_sync_message_names_the_entries_wherever_the_cut_falls() {
             }
             if cut >= 4 {
                 let ids: Vec<Id> = put.iter().map(|(id, _)| *id).collect();
-                assert!(world.write(|outbox, commit| outbox.end(HQ, number, &ids, commit)));
+                assert!(world.write(|outbox, commit| outbox.complete_batch(HQ, number, &ids, commit)));
             }
         }
         if crash {
@@ -178,7 +178,7 @@ fn row_the_sync_message_names_the_entries_wherever_the_cut_falls() {
 
 /// An entry is durable before it is put, because the in-flight record is written after the entry.
 #[test]
-fn row_an_entry_is_durable_before_it_is_put() {
+fn entry_is_durable_before_put() {
     let mut world = World::new();
     let mut batch = world.store.begin();
     let unit = batch.new_unit();
@@ -186,7 +186,7 @@ fn row_an_entry_is_durable_before_it_is_put() {
     let mut commit = Commit::default();
     assert_eq!(world.outbox.next_batch(world.now, HQ, 9, 1 << 20, &mut commit).1, []);
     batch.commit(Commit { unit: Some(unit), ..Commit::default() });
-    world.outbox.unit_is_real(unit);
+    world.outbox.on_commit(unit);
     let entered = batch.position();
     let (_, entries) = world.outbox.next_batch(world.now, HQ, 9, 1 << 20, &mut commit);
     batch.commit(commit);
@@ -197,34 +197,34 @@ fn row_an_entry_is_durable_before_it_is_put() {
 }
 
 #[test]
-fn a_batch_ends_once() {
+fn batch_completes_only_once() {
     let mut world = World::new();
-    let id = world.enter(1, "a1").unwrap();
-    let (number, _) = world.next(9);
-    assert!(world.write(|outbox, commit| outbox.end(HQ, number, &[id], commit)));
-    assert!(!world.write(|outbox, commit| outbox.end(HQ, number, &[id], commit)));
-    assert!(!world.write(|outbox, commit| outbox.end(HQ, number + 2, &[id], commit)));
+    let id = world.add_entry(1, "a1").unwrap();
+    let (number, _) = world.next_batch(9);
+    assert!(world.write(|outbox, commit| outbox.complete_batch(HQ, number, &[id], commit)));
+    assert!(!world.write(|outbox, commit| outbox.complete_batch(HQ, number, &[id], commit)));
+    assert!(!world.write(|outbox, commit| outbox.complete_batch(HQ, number + 2, &[id], commit)));
     assert_eq!(world.outbox.state(HQ).committed, 1);
 }
 
 #[test]
-fn a_device_that_is_held_back_holds_nobody_else_and_keeps_its_order() {
+fn backoff_delays_one_device_and_keeps_order() {
     let mut world = World::new();
-    let first = world.enter(1, "a1").unwrap();
-    world.enter(1, "a2").unwrap();
-    world.enter(2, "b1").unwrap();
+    let first = world.add_entry(1, "a1").unwrap();
+    world.add_entry(1, "a2").unwrap();
+    world.add_entry(2, "b1").unwrap();
     let mut waits = Vec::new();
     for _ in 0..8 {
         let wait = world.outbox.hold(world.now, HQ, first).unwrap();
         waits.push(wait.as_secs());
-        let (_, entries) = world.next(9);
+        let (_, entries) = world.next_batch(9);
         let texts: Vec<String> = entries.iter().map(|(id, place)| world.text(*id, *place)).collect();
         assert_eq!(texts, ["b1"]);
         assert_eq!(world.outbox.next_due(HQ), Some(world.now.instant + wait));
         world.now.instant += wait;
     }
     assert_eq!(waits, [1, 2, 4, 8, 16, 32, 60, 60]);
-    let (_, entries) = world.next(9);
+    let (_, entries) = world.next_batch(9);
     let texts: Vec<String> = entries.iter().map(|(id, place)| world.text(*id, *place)).collect();
     assert_eq!(texts, ["a1", "a2", "b1"]);
     world.now.instant += Duration::from_secs(1);
@@ -232,10 +232,10 @@ fn a_device_that_is_held_back_holds_nobody_else_and_keeps_its_order() {
 
 /// Otherwise an operator could be asked to decide about a batch that has no entries left.
 #[test]
-fn an_entry_that_ends_without_being_put_is_in_flight_no_more_and_holds_nothing() {
+fn removing_entry_clears_in_flight_and_backoff() {
     let mut world = World::new();
-    let ids = ["a1", "a2", "b1"].map(|text| world.enter(1, text).unwrap());
-    world.next(9);
+    let ids = ["a1", "a2", "b1"].map(|text| world.add_entry(1, text).unwrap());
+    world.next_batch(9);
     world.outbox.hold(world.now, HQ, ids[0]).unwrap();
     assert!(world.write(|outbox, commit| outbox.remove(HQ, ids[0], commit)));
     assert!(!world.write(|outbox, commit| outbox.remove(HQ, ids[0], commit)));
@@ -247,10 +247,10 @@ fn an_entry_that_ends_without_being_put_is_in_flight_no_more_and_holds_nothing()
 }
 
 #[test]
-fn it_is_bounded_and_an_unknown_target_is_refused() {
+fn full_or_unknown_target_refuses_puts() {
     let mut world = World::new();
-    (0..10).for_each(|number| assert!(world.enter(1, &number.to_string()).is_ok()));
-    assert!(matches!(world.enter(1, "more"), Err(OutboxError::Full { messages: 10, .. })));
+    (0..10).for_each(|number| assert!(world.add_entry(1, &number.to_string()).is_ok()));
+    assert!(matches!(world.add_entry(1, "more"), Err(OutboxError::Full { messages: 10, .. })));
     let mut batch = world.store.begin();
     let unit = batch.new_unit();
     let letter = OutboxEntry { kind: EntryKind::DeadLetter(Reason::Q_FULL), ..entry(1, "a letter") };
@@ -268,7 +268,7 @@ fn it_is_bounded_and_an_unknown_target_is_refused() {
 }
 
 #[test]
-fn entries_and_states_are_read_as_written_and_nothing_cut_is() {
+fn entries_and_state_round_trip() {
     let mut sent = entry(1, "data");
     sent.kind = EntryKind::DeadLetter(Reason::Q_FULL);
     sent.q_mgr = QMgrName::new("OTHER").unwrap();
@@ -278,8 +278,8 @@ fn entries_and_states_are_read_as_written_and_nothing_cut_is() {
         assert!(OutboxEntry::from_record(&envelope[..length], Bytes::new()).is_err(), "{length}");
     }
     let mut world = World::new();
-    world.enter(1, "a1").unwrap();
-    world.next(9);
+    world.add_entry(1, "a1").unwrap();
+    world.next_batch(9);
     let state = world.outbox.state(HQ);
     world.crash();
     assert_eq!(world.outbox.state(HQ), state);

@@ -1,41 +1,41 @@
 //! Tests that compaction can relocate messages that are waiting, in doubt or in an uncommitted unit, and that
 //! their deletions use the new location. The simulated disk checks the location of every deletion.
 
-use store::{Commit, Id, Moved, OwnerId, Place};
+use store::{Commit, Id, Location, Moved, OwnerId};
 
-use super::pair::{Decide, Pair, message, name};
-use super::to_device::until_get;
+use super::pair::{Decision, Pair, device_name, message};
+use super::to_device::connect_until_get;
 use crate::area::Counter;
 
-fn places(pair: &Pair) -> Vec<Place> {
-    pair.area.messages(&name(0)).unwrap().map(|view| view.place).collect()
+fn locations(pair: &Pair) -> Vec<Location> {
+    pair.area.messages(&device_name(0)).unwrap().map(|view| view.place).collect()
 }
 
 #[test]
-fn what_waits_and_what_is_in_doubt_is_moved() {
+fn relocates_waiting_and_in_doubt_messages() {
     let mut pair = Pair::with(|settings| settings.limits.window_messages_max = 2);
     for number in 0..6 {
-        pair.give(number, (number % 2) as u8);
+        pair.enqueue(number, (number % 2) as u8);
     }
-    pair.devices[0].decide = Decide::Hold;
-    until_get(&mut pair);
+    pair.devices[0].decision = Decision::Hold;
+    connect_until_get(&mut pair);
     pair.sync_all();
     let view = pair.view();
     assert!(view.in_doubt > 0 && view.waiting > 0, "{view:?}");
-    let before = places(&pair);
+    let before = locations(&pair);
     pair.compact(|_| true);
-    let after = places(&pair);
+    let after = locations(&pair);
     assert!(before.iter().zip(&after).all(|(before, after)| before != after), "{before:?} {after:?}");
-    pair.devices[0].decide = Decide::Store;
-    pair.decide_held(0);
-    pair.act(0);
+    pair.devices[0].decision = Decision::Store;
+    pair.apply_decision(0);
+    pair.run_device(0);
     pair.settle();
     assert_eq!(pair.view().counters.get(Counter::Delivered), 6);
     assert_eq!(pair.ledger.check(&[], true), []);
 }
 
 #[test]
-fn what_an_open_unit_holds_is_moved() {
+fn relocates_messages_of_open_unit() {
     for commit in [true, false] {
         let mut pair = Pair::new();
         let unit = pair.turn(|area, now, batch, _| {
@@ -43,7 +43,7 @@ fn what_an_open_unit_holds_is_moved() {
             let mut expired = message(9, 0);
             expired.expiry_ms = Some(1);
             for message in [message(1, 0), expired, message(2, 4), message(3, 0)] {
-                area.accept(now, &name(0), &message, unit, batch).unwrap();
+                area.accept(now, &device_name(0), &message, unit, batch).unwrap();
             }
             unit
         });
@@ -54,32 +54,32 @@ fn what_an_open_unit_holds_is_moved() {
                 let mut commit = Commit { unit: Some(unit), ..Commit::default() };
                 area.seal_unit(now, unit, &mut commit);
                 batch.commit(commit);
-                area.unit_is_real(now, unit, batch, out);
+                area.on_commit(now, unit, batch, out);
             } else {
-                let written = area.unit_dropped(unit);
+                let written = area.on_rollback(unit);
                 assert_eq!(written.len(), 3);
                 batch.back_out(unit, written);
             }
         });
         pair.connect(0);
         pair.settle();
-        let mut have = pair.have(0);
-        have.sort_unstable();
-        assert_eq!(have, if commit { vec![1, 2, 3] } else { vec![] });
+        let mut received = pair.received(0);
+        received.sort_unstable();
+        assert_eq!(received, if commit { vec![1, 2, 3] } else { vec![] });
     }
 }
 
 #[test]
-fn what_the_area_does_not_know_it_does_not_keep() {
+fn ignores_relocation_of_unknown_message() {
     let mut pair = Pair::new();
-    pair.give(1, 0);
-    let view = pair.area.messages(&name(0)).unwrap().next().unwrap();
+    pair.enqueue(1, 0);
+    let view = pair.area.messages(&device_name(0)).unwrap().next().unwrap();
     let from = view.place;
-    let to = Place { segment: 9, offset: 9, record: 9 };
+    let to = Location { segment: 9, offset: 9, record: 9 };
     for (id, owner) in
         [(view.id, OwnerId(7)), (view.id, OwnerId(1 << 63 | 77)), (Id::new(77, 7), OwnerId(1 << 63 | 1))]
     {
         assert!(pair.area.moved(&Moved { id, owner, order: id.as_u64(), priority: 0, from, to }));
     }
-    assert_eq!(places(&pair), [from]);
+    assert_eq!(locations(&pair), [from]);
 }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use store::{
-    Batch, Commit, Id, Kill, Moved, Op, OwnerId, Place, Position, PreparedUnit, Recovered, RecoveredMessage,
-    UnitId,
+    Batch, Commit, Deletion, Id, Location, Moved, Op, OwnerId, Position, PreparedUnit, Recovered,
+    RecoveredMessage, UnitId,
 };
 
 #[derive(Debug, Default, Clone)]
@@ -21,12 +21,12 @@ pub(super) struct Disk {
     /// The envelope and body of each message. They stay readable after the message is deleted.
     bodies: BTreeMap<Id, (Bytes, Bytes)>,
     /// The current location of each live message, including changes that are not synced yet.
-    places: BTreeMap<Id, Place>,
+    locations: BTreeMap<Id, Location>,
     /// Previous locations of relocated messages that the `Area` still refers to.
-    kept: BTreeMap<Id, Vec<Place>>,
+    old_locations: BTreeMap<Id, Vec<Location>>,
     /// The relocations in the open batch.
-    moving: Vec<Moved>,
-    moves: u32,
+    relocations: Vec<Moved>,
+    relocation_count: u32,
 }
 
 impl Disk {
@@ -38,7 +38,7 @@ impl Disk {
     }
 
     pub(super) fn submit(&mut self, batch: &Batch) {
-        let moving = std::mem::take(&mut self.moving);
+        let moving = std::mem::take(&mut self.relocations);
         if batch.is_empty() && moving.is_empty() {
             return;
         }
@@ -46,12 +46,12 @@ impl Disk {
             match op {
                 Op::Message(stored, message) => {
                     self.bodies.insert(stored.id, (message.envelope.clone(), message.body.clone()));
-                    self.places.insert(stored.id, stored.place);
+                    self.locations.insert(stored.id, stored.place);
                 }
                 Op::Commit(Commit { kills, .. }) | Op::BackOut(_, kills) => {
-                    for Kill { id, place } in kills {
-                        let newest = self.places.remove(id);
-                        let kept = self.kept.remove(id).unwrap_or_default();
+                    for Deletion { id, place } in kills {
+                        let newest = self.locations.remove(id);
+                        let kept = self.old_locations.remove(id).unwrap_or_default();
                         let known = newest == Some(*place) || (newest.is_some() && kept.contains(place));
                         assert!(known, "{id} dies twice, or elsewhere");
                     }
@@ -65,16 +65,16 @@ impl Disk {
     /// Returns the messages that compaction may relocate: those that are durable and not deleted.
     pub(super) fn movable(&self) -> Vec<Id> {
         let written = self.units.values().flatten().map(|message| message.id);
-        let real = self.messages.keys().copied();
-        written.chain(real).filter(|id| self.places.contains_key(id)).collect()
+        let committed = self.messages.keys().copied();
+        written.chain(committed).filter(|id| self.locations.contains_key(id)).collect()
     }
 
     /// Records whether the `Area` still refers to a relocated message's old location.
-    pub(super) fn told(&mut self, moved: &Moved, kept: bool) {
+    pub(super) fn record_old_location(&mut self, moved: &Moved, kept: bool) {
         if kept {
-            self.kept.entry(moved.id).or_default().push(moved.from);
+            self.old_locations.entry(moved.id).or_default().push(moved.from);
         } else {
-            self.kept.remove(&moved.id);
+            self.old_locations.remove(&moved.id);
         }
     }
 
@@ -83,11 +83,15 @@ impl Disk {
         let written = self.units.values().flatten().find(|message| message.id == id);
         let RecoveredMessage { owner, order, priority, .. } =
             *written.or_else(|| self.messages.get(&id)).unwrap();
-        self.moves += 1;
-        let to = Place { segment: 1_000_000 + self.moves, offset: self.moves, record: self.moves };
-        let from = self.places.insert(id, to).unwrap();
+        self.relocation_count += 1;
+        let to = Location {
+            segment: 1_000_000 + self.relocation_count,
+            offset: self.relocation_count,
+            record: self.relocation_count,
+        };
+        let from = self.locations.insert(id, to).unwrap();
         let moved = Moved { id, owner, order, priority, from, to };
-        self.moving.push(moved);
+        self.relocations.push(moved);
         moved
     }
 
@@ -108,9 +112,9 @@ impl Disk {
     pub(super) fn crash(&mut self) -> Recovered {
         self.pending.clear();
         self.units.retain(|unit, _| self.prepared.contains_key(unit));
-        self.kept.clear();
+        self.old_locations.clear();
         let all = self.messages.values().chain(self.units.values().flatten());
-        self.places = all.map(|message| (message.id, message.place)).collect();
+        self.locations = all.map(|message| (message.id, message.place)).collect();
         self.recovered()
     }
 
@@ -183,9 +187,9 @@ impl Disk {
                 }
             }
             Op::Commit(Commit { unit, kills, changes }) => {
-                let real = unit.and_then(|unit| self.units.remove(&unit)).unwrap_or_default();
+                let committed = unit.and_then(|unit| self.units.remove(&unit)).unwrap_or_default();
                 unit.and_then(|unit| self.prepared.remove(&unit));
-                self.messages.extend(real.into_iter().map(|entry| (entry.id, entry)));
+                self.messages.extend(committed.into_iter().map(|entry| (entry.id, entry)));
                 for kill in kills {
                     assert!(self.messages.remove(&kill.id).is_some(), "{} dies twice", kill.id);
                 }

@@ -4,63 +4,63 @@
 use std::time::Duration;
 
 use mq_wire::Reason;
-use store::Room;
+use store::DiskSpace;
 
-use super::pair::{Decide, Pair, Puts, message, name};
+use super::pair::{Decision, Pair, PutMode, device_name, message};
 use crate::area::{AreaEffect, Counter, OnboardError, Undelivered};
 use crate::frame::{ErrorCode, Frame, Hello};
 use crate::{ConnId, RequestId};
 
-fn wait_out(pair: &mut Pair) {
-    pair.pass(Duration::from_secs(3));
+fn wait_for_retry(pair: &mut Pair) {
+    pair.advance(Duration::from_secs(3));
     pair.device_timeout(0);
     pair.settle();
 }
 
 #[test]
-fn messages_are_refused_for_the_time() {
+fn new_messages_are_refused_temporarily() {
     let mut pair = Pair::new();
-    pair.give(1, 0);
-    pair.area.set_room(Room::Short);
+    pair.enqueue(1, 0);
+    pair.area.set_disk_space(DiskSpace::Short);
     for device in [0, 1] {
-        let refused = pair.offer(name(device), &message(2, 0)).unwrap_err();
-        assert_eq!(refused, Undelivered::NoRoom { device: name(device) });
+        let refused = pair.offer(device_name(device), &message(2, 0)).unwrap_err();
+        assert_eq!(refused, Undelivered::NoRoom { device: device_name(device) });
         assert_eq!((refused.reason(), refused.is_temporary()), (Reason::STORAGE_MEDIUM_FULL, true));
     }
     // An invalid message is also refused only temporarily, because a permanent refusal would need disk space
     // elsewhere.
     let mut bad = message(3, 0);
     bad.queue = Default::default();
-    assert!(pair.offer(name(0), &bad).unwrap_err().is_temporary());
+    assert!(pair.offer(device_name(0), &bad).unwrap_err().is_temporary());
     assert_eq!(pair.area.device_count(), 1);
-    pair.area.set_room(Room::Enough);
-    pair.give(2, 0);
+    pair.area.set_disk_space(DiskSpace::Enough);
+    pair.enqueue(2, 0);
     assert_eq!(pair.view().counters.get(Counter::Accepted), 2);
 }
 
 #[test]
-fn what_drains_goes_on() {
+fn queues_keep_draining() {
     let mut pair = Pair::new();
     for number in 0..8 {
-        pair.give(number, 0);
+        pair.enqueue(number, 0);
     }
-    pair.area.set_room(Room::Short);
+    pair.area.set_disk_space(DiskSpace::Short);
     // Reject, release and confirm messages, with a RESUME after each.
-    pair.devices[0].decide = Decide::Hold;
+    pair.devices[0].decision = Decision::Hold;
     pair.connect(0);
     pair.settle();
-    for decide in [Decide::Reject, Decide::Release, Decide::Store] {
-        pair.devices[0].decide = decide;
-        pair.decide_held(0);
-        pair.act(0);
-        pair.devices[0].decide = Decide::Hold;
+    for decision in [Decision::Reject, Decision::Release, Decision::Store] {
+        pair.devices[0].decision = decision;
+        pair.apply_decision(0);
+        pair.run_device(0);
+        pair.devices[0].decision = Decision::Hold;
         pair.settle();
         pair.connect(0);
         pair.settle();
     }
-    pair.devices[0].decide = Decide::Store;
-    pair.decide_held(0);
-    pair.act(0);
+    pair.devices[0].decision = Decision::Store;
+    pair.apply_decision(0);
+    pair.run_device(0);
     pair.settle();
     let view = pair.view();
     assert_eq!((view.waiting, view.in_doubt), (0, 0), "{view:?}");
@@ -69,73 +69,73 @@ fn what_drains_goes_on() {
 }
 
 #[test]
-fn puts_wait_and_go_on_in_their_order() {
+fn puts_pause_and_resume_in_order() {
     let mut pair = Pair::new();
     pair.connect(0);
     pair.settle();
     pair.put(0, 1);
     pair.settle();
     // One put is in the exits when the disk fills up.
-    pair.puts = Puts::Hold;
+    pair.put_mode = PutMode::Hold;
     pair.put(0, 2);
     pair.settle();
     assert_eq!(pair.in_exits.len(), 1);
-    pair.area.set_room(Room::Short);
+    pair.area.set_disk_space(DiskSpace::Short);
     pair.put(0, 3);
     pair.settle();
-    pair.puts = Puts::Take;
+    pair.put_mode = PutMode::Accept;
     pair.put(0, 4);
     pair.settle();
-    wait_out(&mut pair);
+    wait_for_retry(&mut pair);
     assert_eq!(pair.in_mq(), [1]);
     // Refusals are postponed too, because they are recorded outcomes.
-    pair.puts = Puts::Refuse;
-    wait_out(&mut pair);
-    pair.puts = Puts::Take;
+    pair.put_mode = PutMode::Refuse;
+    wait_for_retry(&mut pair);
+    pair.put_mode = PutMode::Accept;
     assert_eq!(pair.view().counters.get(Counter::PutRefused), 0);
     // Puts stay blocked on a new connection, while those accepted earlier are still acknowledged.
     pair.connect(0);
     pair.settle();
-    wait_out(&mut pair);
+    wait_for_retry(&mut pair);
     assert_eq!(pair.in_mq(), [1]);
-    pair.area.set_room(Room::Enough);
-    wait_out(&mut pair);
+    pair.area.set_disk_space(DiskSpace::Enough);
+    wait_for_retry(&mut pair);
     assert_eq!(pair.in_mq(), [1, 2, 3, 4]);
-    assert!(pair.devices[0].machine.is_settled());
+    assert!(pair.devices[0].endpoint.is_settled());
     assert_eq!(pair.view().counters.get(Counter::PutTaken), 4);
 }
 
 #[test]
-fn new_devices_come_later() {
+fn new_devices_must_retry_later() {
     let mut pair = Pair::new();
     pair.connect(0);
     pair.settle();
-    pair.area.set_room(Room::Short);
+    pair.area.set_disk_space(DiskSpace::Short);
     let device = pair.add_device(1);
     pair.connect(device);
     pair.settle();
-    assert_eq!(pair.ended_with(device), Some(ErrorCode::LATER));
-    let listed = pair.turn(|area, _, batch, _| area.add_device(name(2), batch));
-    assert_eq!(listed, Err(OnboardError::NoRoom { device: name(2) }));
+    assert_eq!(pair.close_code(device), Some(ErrorCode::LATER));
+    let listed = pair.turn(|area, _, batch, _| area.add_device(device_name(2), batch));
+    assert_eq!(listed, Err(OnboardError::NoRoom { device: device_name(2) }));
     assert_eq!(pair.area.device_count(), 1);
     // A known device that lost its store can still log in.
     pair.lose_device_store(0);
     pair.connect(0);
     pair.settle();
-    assert!(pair.devices[0].machine.is_ready());
-    pair.area.set_room(Room::Enough);
+    assert!(pair.devices[0].endpoint.is_ready());
+    pair.area.set_disk_space(DiskSpace::Enough);
     pair.connect(device);
     pair.settle();
-    assert!(pair.devices[device].machine.is_ready());
+    assert!(pair.devices[device].endpoint.is_ready());
 }
 
 /// Connection ids grow without bound, and the jitter that is derived from them must not.
 #[test]
 fn retry_jitter_is_bounded() {
     let mut pair = Pair::new();
-    pair.area.set_room(Room::Short);
+    pair.area.set_disk_space(DiskSpace::Short);
     let delays = [1, 999, 5_000_123].map(|conn| {
-        let (hello, mut out) = (Hello::new(name(0)), Vec::new());
+        let (hello, mut out) = (Hello::new(device_name(0)), Vec::new());
         pair.turn(|area, _, batch, _| area.hello(ConnId(conn), RequestId(1), &hello, batch, &mut out));
         match out.first() {
             Some(AreaEffect::Frame { frame: Frame::Error { retry_after_ms, .. }, .. }) => *retry_after_ms,

@@ -3,7 +3,7 @@
 //! A put takes a single exchange (exactly-once.md#device-to-mq), so its cases are: the put or its response is
 //! lost, the device's record of the response is lost, and the put is refused.
 
-use super::pair::{Decide, Pair, Puts};
+use super::pair::{Decision, Pair, PutMode};
 use crate::ConnId;
 use crate::area::Counter;
 
@@ -16,7 +16,7 @@ const RELEASE: u8 = 6;
 const PUT: u8 = 7;
 
 /// Returns the length of the first frame, including its length field.
-fn first(bytes: &std::collections::VecDeque<u8>) -> usize {
+fn first_frame_len(bytes: &std::collections::VecDeque<u8>) -> usize {
     4 + u32::from_be_bytes(std::array::from_fn(|at| bytes[at])) as usize
 }
 
@@ -28,14 +28,14 @@ fn step(pair: &mut Pair, conn: ConnId, request: &mut Option<u8>) -> bool {
     }
     let link = &pair.links[&conn];
     if !link.down.is_empty() {
-        pair.carry_down(conn, first(&link.down));
-    } else if !pair.letters.is_empty() {
-        pair.finish_letter();
+        pair.carry_to_device(conn, first_frame_len(&link.down));
+    } else if !pair.pending_reports.is_empty() {
+        pair.send_pending_report();
     } else if !pair.device_sync(0) {
         let up = &pair.links[&conn].up;
         let Some(kind) = up.get(4).copied() else { return false };
         if request.replace(kind) == Some(kind) {
-            pair.carry_up(conn, first(up));
+            pair.carry_to_gateway(conn, first_frame_len(up));
         }
     }
     true
@@ -43,10 +43,10 @@ fn step(pair: &mut Pair, conn: ConnId, request: &mut Option<u8>) -> bool {
 
 /// Runs an exchange of two messages and two puts, and injects each fault at every step from a request of type
 /// `kind` until the next request of another type.
-fn check(kind: u8, decide: Decide, puts: Puts) {
+fn check(kind: u8, decision: Decision, puts: PutMode) {
     let faults: [fn(&mut Pair); 4] = [
-        |pair| pair.give_up(0),
-        |pair| pair.gateway_sees_end(pair.devices[0].conn.unwrap()),
+        |pair| pair.close_at_device(0),
+        |pair| pair.close_at_gateway(pair.devices[0].conn.unwrap()),
         |pair| pair.crash_device(0),
         Pair::crash_gateway,
     ];
@@ -55,11 +55,11 @@ fn check(kind: u8, decide: Decide, puts: Puts) {
         for fault in faults {
             let mut pair = Pair::new();
             for number in [1, 2] {
-                pair.give(number, 0);
+                pair.enqueue(number, 0);
                 pair.put(0, number);
             }
             pair.settle();
-            (pair.devices[0].decide, pair.puts) = (decide, puts);
+            (pair.devices[0].decision, pair.put_mode) = (decision, puts);
             let (conn, mut request) = (pair.connect(0), None);
             // Limit the steps, because released messages are redelivered indefinitely.
             if steps == 60 || !(0..steps).all(|_| step(&mut pair, conn, &mut request)) {
@@ -70,62 +70,62 @@ fn check(kind: u8, decide: Decide, puts: Puts) {
             }
             broken += 1;
             fault(&mut pair);
-            if decide == Decide::Release {
-                pair.devices[0].decide = Decide::Store;
+            if decision == Decision::Release {
+                pair.devices[0].decision = Decision::Store;
             }
             pair.connect(0);
             pair.settle();
             let both = |is: bool| if is { vec![1, 2] } else { vec![] };
             assert_eq!(
-                (pair.have(0), pair.in_mq()),
-                (both(decide != Decide::Reject), both(puts == Puts::Take)),
+                (pair.received(0), pair.in_mq()),
+                (both(decision != Decision::Reject), both(puts == PutMode::Accept)),
                 "step {steps}"
             );
             let count = |counter| pair.view().counters.get(counter);
             assert_eq!(count(Counter::Delivered) + pair.dead_letters() as u64, 2, "step {steps}");
             assert_eq!(count(Counter::PutTaken) + count(Counter::PutRefused), 2, "step {steps}");
-            assert!(pair.devices[0].machine.is_settled() && pair.area.bytes() == 0, "step {steps}");
+            assert!(pair.devices[0].endpoint.is_settled() && pair.area.bytes() == 0, "step {steps}");
         }
     }
     assert!(broken >= 4 * faults.len(), "{broken}");
 }
 
 #[test]
-fn matrix_2_2_a_put_or_its_answer_or_the_note_of_that_is_lost() {
-    check(PUT, Decide::Store, Puts::Take);
+fn accepted_put_survives_faults() {
+    check(PUT, Decision::Store, PutMode::Accept);
 }
 
 #[test]
-fn matrix_2_2_a_put_that_comes_to_nothing_stays_so() {
-    check(PUT, Decide::Store, Puts::Refuse);
+fn refused_put_stays_refused_after_faults() {
+    check(PUT, Decision::Store, PutMode::Refuse);
 }
 
 #[test]
-fn matrix_2_8_step_0_hello() {
-    check(HELLO, Decide::Store, Puts::Take);
+fn recovers_from_faults_during_hello() {
+    check(HELLO, Decision::Store, PutMode::Accept);
 }
 
 #[test]
-fn matrix_2_8_step_1_resume() {
-    check(RESUME, Decide::Store, Puts::Take);
+fn recovers_from_faults_during_resume() {
+    check(RESUME, Decision::Store, PutMode::Accept);
 }
 
 #[test]
-fn matrix_2_8_steps_2_3_and_6_get_store_and_poll() {
-    check(GET, Decide::Store, Puts::Take);
+fn recovers_from_faults_during_get() {
+    check(GET, Decision::Store, PutMode::Accept);
 }
 
 #[test]
-fn matrix_2_8_steps_4_and_5_confirm_and_forget() {
-    check(CONFIRM, Decide::Store, Puts::Take);
+fn recovers_from_faults_during_confirm() {
+    check(CONFIRM, Decision::Store, PutMode::Accept);
 }
 
 #[test]
-fn matrix_2_8_reject() {
-    check(REJECT, Decide::Reject, Puts::Take);
+fn recovers_from_faults_during_reject() {
+    check(REJECT, Decision::Reject, PutMode::Accept);
 }
 
 #[test]
-fn matrix_2_8_release() {
-    check(RELEASE, Decide::Release, Puts::Take);
+fn recovers_from_faults_during_release() {
+    check(RELEASE, Decision::Release, PutMode::Accept);
 }

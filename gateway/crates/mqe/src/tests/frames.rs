@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use mq_wire::{QMgrName, QName, Reason};
 use proptest::prelude::*;
 
-use super::pair::{IDENTITY, message, name};
+use super::pair::{IDENTITY, device_name, message};
 use crate::device_end::{DeviceRecord, DeviceState, OutboxPut, Records};
 use crate::fields::Fields;
 use crate::frame::{
@@ -36,7 +36,7 @@ pub(super) fn all_samples() -> Vec<Frame> {
     vec![
         Frame::Hello(Hello {
             version: 1,
-            device: name(1),
+            device: device_name(1),
             incarnation: Incarnation(u32::MAX),
             last_session: SessionId(1 << 40),
             token: Bytes::from_static(b"secret"),
@@ -105,7 +105,7 @@ fn frames_round_trip() {
 }
 
 #[test]
-fn every_prefix_of_a_stream_is_incomplete() {
+fn splitter_waits_for_complete_frame() {
     for frame in all_samples() {
         let bytes = frame.to_bytes(RequestId(7));
         for length in 0..bytes.len() {
@@ -117,7 +117,7 @@ fn every_prefix_of_a_stream_is_incomplete() {
 }
 
 #[test]
-fn every_prefix_of_a_body_is_refused_or_shorter_data() {
+fn truncated_body_fails_or_shortens_payload() {
     for frame in all_samples() {
         let bytes = frame.to_bytes(RequestId(7)).slice(4..);
         for length in 0..bytes.len() {
@@ -140,7 +140,7 @@ fn every_prefix_of_a_body_is_refused_or_shorter_data() {
 }
 
 #[test]
-fn lengths_are_checked_before_anything_is_kept() {
+fn lengths_are_checked_before_buffering() {
     let mut splitter = Splitter::new(100);
     splitter.extend(&101u32.to_be_bytes());
     assert_eq!(splitter.next_frame(), Err(FrameError::TooLong { length: 101, max: 100 }));
@@ -155,7 +155,7 @@ fn lengths_are_checked_before_anything_is_kept() {
 }
 
 #[test]
-fn records_of_a_device_survive_and_a_torn_end_is_cut() {
+fn device_records_survive_torn_tail() {
     let records = vec![
         DeviceRecord::Resuming { incarnation: Incarnation(3), session: SessionId(4) },
         DeviceRecord::Noted {
@@ -202,8 +202,8 @@ fn records_of_a_device_survive_and_a_torn_end_is_cut() {
     assert_eq!(Records::new(&file).count(), 3, "a flipped bit ends it");
 }
 
-fn events(machine: &mut DeviceConnection) -> Vec<DeviceEvent> {
-    std::iter::from_fn(|| machine.poll_event()).collect()
+fn events(endpoint: &mut DeviceConnection) -> Vec<DeviceEvent> {
+    std::iter::from_fn(|| endpoint.poll_event()).collect()
 }
 
 fn connection() -> (DeviceConnection, Instant) {
@@ -211,9 +211,9 @@ fn connection() -> (DeviceConnection, Instant) {
     (DeviceConnection::new(time, Limits::default(), Duration::from_secs(10)), time)
 }
 
-fn said(machine: &mut DeviceConnection) -> Vec<Frame> {
+fn sent_frames(endpoint: &mut DeviceConnection) -> Vec<Frame> {
     let mut splitter = Splitter::new(1 << 23);
-    while let Some(bytes) = machine.poll_output() {
+    while let Some(bytes) = endpoint.poll_output() {
         splitter.extend(&bytes);
     }
     let frames = std::iter::from_fn(|| splitter.next_frame().unwrap());
@@ -224,71 +224,71 @@ fn said(machine: &mut DeviceConnection) -> Vec<Frame> {
     decoded.collect()
 }
 
-fn code(frames: &[Frame]) -> Option<ErrorCode> {
+fn error_code(frames: &[Frame]) -> Option<ErrorCode> {
     frames.iter().find_map(|frame| if let Frame::Error { code, .. } = frame { Some(*code) } else { None })
 }
 
 #[test]
-fn a_half_open_handshake_ends() {
-    let (mut machine, time) = connection();
-    assert_eq!(machine.poll_timeout(), Some(time + Duration::from_secs(10)));
-    machine.handle_timeout(time + Duration::from_secs(9));
-    assert_eq!(events(&mut machine), []);
-    machine.handle_timeout(time + Duration::from_secs(10));
-    assert_eq!(events(&mut machine), [DeviceEvent::Ended(EndReason::HandshakeTimeout)]);
-    assert_eq!(code(&said(&mut machine)), Some(ErrorCode::TIMED_OUT));
-    assert!(machine.is_ended() && !machine.wants_input());
+fn incomplete_handshake_times_out() {
+    let (mut endpoint, time) = connection();
+    assert_eq!(endpoint.poll_timeout(), Some(time + Duration::from_secs(10)));
+    endpoint.handle_timeout(time + Duration::from_secs(9));
+    assert_eq!(events(&mut endpoint), []);
+    endpoint.handle_timeout(time + Duration::from_secs(10));
+    assert_eq!(events(&mut endpoint), [DeviceEvent::Ended(EndReason::HandshakeTimeout)]);
+    assert_eq!(error_code(&sent_frames(&mut endpoint)), Some(ErrorCode::TIMED_OUT));
+    assert!(endpoint.is_ended() && !endpoint.wants_input());
 }
 
 #[test]
-fn hello_comes_first_and_is_short() {
-    let (mut machine, time) = connection();
-    machine.handle_bytes(time, &Frame::Ping.to_bytes(RequestId(1)));
-    assert_eq!(events(&mut machine), [DeviceEvent::Ended(EndReason::Unexpected)]);
-    let (mut machine, time) = connection();
-    machine.handle_bytes(time, &(HELLO_BYTES_MAX as u32 + 1).to_be_bytes());
-    assert!(matches!(events(&mut machine)[..], [DeviceEvent::Ended(EndReason::Frame(_))]));
-    assert_eq!(code(&said(&mut machine)), Some(ErrorCode::TOO_LONG));
+fn first_frame_must_be_short_hello() {
+    let (mut endpoint, time) = connection();
+    endpoint.handle_bytes(time, &Frame::Ping.to_bytes(RequestId(1)));
+    assert_eq!(events(&mut endpoint), [DeviceEvent::Ended(EndReason::Unexpected)]);
+    let (mut endpoint, time) = connection();
+    endpoint.handle_bytes(time, &(HELLO_BYTES_MAX as u32 + 1).to_be_bytes());
+    assert!(matches!(events(&mut endpoint)[..], [DeviceEvent::Ended(EndReason::Frame(_))]));
+    assert_eq!(error_code(&sent_frames(&mut endpoint)), Some(ErrorCode::TOO_LONG));
 }
 
 #[test]
-fn an_open_connection_answers_pings_and_ends_in_silence() {
-    let (mut machine, time) = connection();
+fn answers_pings_and_closes_when_idle() {
+    let (mut endpoint, time) = connection();
     let samples = all_samples();
-    machine.handle_bytes(time, &samples[0].to_bytes(RequestId(1)));
-    assert_eq!(events(&mut machine).len(), 1);
+    endpoint.handle_bytes(time, &samples[0].to_bytes(RequestId(1)));
+    assert_eq!(events(&mut endpoint).len(), 1);
     let welcome = samples.iter().find(|frame| matches!(frame, Frame::Welcome(_))).unwrap();
-    machine.send(RequestId(1), welcome);
-    said(&mut machine);
+    endpoint.send(RequestId(1), welcome);
+    sent_frames(&mut endpoint);
     for request in 2..5 {
-        machine.handle_bytes(time, &Frame::Ping.to_bytes(RequestId(request)));
+        endpoint.handle_bytes(time, &Frame::Ping.to_bytes(RequestId(request)));
     }
-    assert_eq!(events(&mut machine), []);
-    assert_eq!(said(&mut machine), [Frame::Pong], "one answers all");
+    assert_eq!(events(&mut endpoint), []);
+    assert_eq!(sent_frames(&mut endpoint), [Frame::Pong], "one answers all");
     // An unknown frame type gets an error response, and the connection stays open.
-    machine.handle_bytes(time, &[0, 0, 0, 5, 0x70, 0, 0, 0, 9]);
-    assert_eq!(events(&mut machine), []);
-    assert_eq!(code(&said(&mut machine)), Some(ErrorCode::UNKNOWN_TYPE));
-    assert!(machine.wants_input());
-    machine.handle_timeout(time + Duration::from_secs(179));
-    assert!(!machine.is_ended());
-    machine.handle_timeout(time + Duration::from_secs(180));
-    assert_eq!(events(&mut machine), [DeviceEvent::Ended(EndReason::Silent)]);
+    endpoint.handle_bytes(time, &[0, 0, 0, 5, 0x70, 0, 0, 0, 9]);
+    assert_eq!(events(&mut endpoint), []);
+    assert_eq!(error_code(&sent_frames(&mut endpoint)), Some(ErrorCode::UNKNOWN_TYPE));
+    assert!(endpoint.wants_input());
+    endpoint.handle_timeout(time + Duration::from_secs(179));
+    assert!(!endpoint.is_ended());
+    endpoint.handle_timeout(time + Duration::from_secs(180));
+    assert_eq!(events(&mut endpoint), [DeviceEvent::Ended(EndReason::Silent)]);
 }
 
 #[test]
-fn a_reader_that_stalls_is_not_read_from() {
-    let (mut machine, _) = connection();
+fn pending_output_pauses_input() {
+    let (mut endpoint, _) = connection();
     let samples = all_samples();
     let welcome = samples.iter().find(|frame| matches!(frame, Frame::Welcome(_))).unwrap();
-    machine.send(RequestId(1), welcome);
+    endpoint.send(RequestId(1), welcome);
     let head = MessageHead { uid: uid(5), deliveries: 1, resent: false, remaining_ms: None };
     let (envelope, payload) = (message(1, 0).envelope(), Bytes::from(vec![7; 300_000]));
-    machine.send_message(RequestId(2), head, envelope.clone(), payload.clone());
-    assert!(!machine.wants_input());
-    let frames = said(&mut machine);
+    endpoint.send_message(RequestId(2), head, envelope.clone(), payload.clone());
+    assert!(!endpoint.wants_input());
+    let frames = sent_frames(&mut endpoint);
     assert_eq!(frames[1], Frame::Message(head, envelope, payload));
-    assert!(machine.wants_input());
+    assert!(endpoint.wants_input());
 }
 
 proptest! {
@@ -302,13 +302,13 @@ proptest! {
         let mut framed = vec![code, 0, 0, 0, 1];
         framed.extend(&bytes);
         let _ = Frame::decode(&Bytes::from(framed));
-        let (mut machine, time) = connection();
-        machine.handle_bytes(time, &bytes);
-        let _ = events(&mut machine);
+        let (mut endpoint, time) = connection();
+        endpoint.handle_bytes(time, &bytes);
+        let _ = events(&mut endpoint);
     }
 
     #[test]
-    fn flipped_samples_never_panic(at in 0usize..100, flip in 1u8..=255, which in 0..all_samples().len()) {
+    fn corrupted_frames_never_panic(at in 0usize..100, flip in 1u8..=255, which in 0..all_samples().len()) {
         let samples = all_samples();
         let frame = &samples[which % samples.len()];
         let mut bytes = frame.to_bytes(RequestId(7)).slice(4..).to_vec();

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::pair::{Decide, IDENTITY, Pair, message, name};
-use crate::area::{Accepted, Counter, Happened, OnboardError, Onboarding, Sought, Undelivered};
+use super::pair::{Decision, IDENTITY, Pair, device_name, message};
+use crate::area::{Accepted, Counter, OnboardError, Onboarding, TraceEventKind, TraceKey, Undelivered};
 use crate::frame::{ErrorCode, Frame, Hello};
 use crate::{Incarnation, RequestId, StoreIdentity};
 
@@ -15,66 +15,66 @@ pub(super) fn hello() -> Hello {
         last_session: Default::default(),
         token: Default::default(),
         product: String::new(),
-        ..Hello::new(name(0))
+        ..Hello::new(device_name(0))
     }
 }
 
 /// A confirm that is repeated in a new session is not acknowledged until the deletion caused by the first
 /// confirm is durable.
 #[test]
-fn row_already_gone_waits_for_its_position() {
+fn repeated_confirm_waits_for_durable_deletion() {
     let mut pair = Pair::new();
-    pair.give(1, 0);
+    pair.enqueue(1, 0);
     pair.connect(0);
     pair.settle();
-    assert_eq!(pair.have(0), [1]);
+    assert_eq!(pair.received(0), [1]);
     // The confirm of a second message reaches the gateway, but is not synced.
-    pair.give(2, 0);
+    pair.enqueue(2, 0);
     let conn = pair.devices[0].conn.unwrap();
-    while pair.have(0).len() < 2 {
+    while pair.received(0).len() < 2 {
         pair.sync();
-        pair.carry_up(conn, 1000);
-        pair.carry_down(conn, 1000);
+        pair.carry_to_gateway(conn, 1000);
+        pair.carry_to_device(conn, 1000);
         pair.device_sync(0);
     }
     pair.sync_all();
-    pair.carry_up(conn, 1000);
+    pair.carry_to_gateway(conn, 1000);
     assert_eq!(pair.view().counters.get(Counter::Delivered), 2);
     assert!(pair.disk.pending() > 0, "the end of 2 is not on disk");
     // The device reconnects, and reports the message again in RESUME.
     let conn = pair.connect(0);
-    pair.carry_up(conn, 1000);
-    pair.carry_down(conn, 1000);
+    pair.carry_to_gateway(conn, 1000);
+    pair.carry_to_device(conn, 1000);
     assert!(!pair.links[&conn].down.is_empty() || pair.disk.pending() > 0);
     while pair.device_sync(0) {}
-    pair.carry_up(conn, 1000);
-    pair.carry_down(conn, 1000);
-    assert!(!pair.devices[0].machine.is_ready(), "RESUMED may not say what is not durable");
+    pair.carry_to_gateway(conn, 1000);
+    pair.carry_to_device(conn, 1000);
+    assert!(!pair.devices[0].endpoint.is_ready(), "RESUMED may not say what is not durable");
     // The crash loses the deletion. The device still has the uid noted, so the message is neither lost nor
     // duplicated.
     pair.crash_gateway();
-    assert!(pair.devices[0].machine.state().noted.len() == 1);
+    assert!(pair.devices[0].endpoint.state().noted.len() == 1);
     pair.connect(0);
     pair.settle();
-    assert_eq!(pair.have(0), [1, 2]);
+    assert_eq!(pair.received(0), [1, 2]);
     assert_eq!(pair.view().counters.get(Counter::Delivered), 2);
     assert_eq!(pair.ledger.check(&[], true), []);
 }
 
 /// When the only message has expired, GET does not report an empty queue until the deletion is durable.
 #[test]
-fn row_none_waits_for_its_position() {
+fn empty_get_waits_for_durable_expiry() {
     let mut pair = Pair::new();
-    let mut mortal = message(1, 0);
-    mortal.expiry_ms = Some(pair.wall_ms + 1_000);
-    pair.offer(name(0), &mortal).unwrap();
+    let mut expiring = message(1, 0);
+    expiring.expiry_ms = Some(pair.wall_ms + 1_000);
+    pair.offer(device_name(0), &expiring).unwrap();
     let conn = pair.connect(0);
     pair.turn(|area, _, batch, out| {
         area.hello(conn, RequestId(1), &hello(), batch, out);
         area.resume(conn, RequestId(2), &[], &[], batch, out);
     });
     pair.sync_all();
-    pair.pass(Duration::from_secs(2));
+    pair.advance(Duration::from_secs(2));
     let get = |pair: &mut Pair| {
         pair.links.get_mut(&conn).unwrap().down.clear();
         pair.turn(|area, now, batch, out| area.get(now, conn, RequestId(3), 10, 1 << 20, 0, batch, out));
@@ -89,16 +89,16 @@ fn row_none_waits_for_its_position() {
 
 /// For each request that changes state, the response is sent only when the change is durable.
 #[test]
-fn row_an_answer_leaves_when_what_it_says_is_durable() {
+fn responses_wait_for_durability() {
     let mut pair = Pair::new();
-    let (first, second) = (pair.give(1, 0), pair.give(2, 0));
+    let (first, second) = (pair.enqueue(1, 0), pair.enqueue(2, 0));
     let conn = pair.connect(0);
-    pair.devices[0].decide = Decide::Hold;
+    pair.devices[0].decision = Decision::Hold;
     for _ in 0..4 {
         pair.sync_all();
-        pair.carry_up(conn, 1000);
+        pair.carry_to_gateway(conn, 1000);
         pair.sync_all();
-        pair.carry_down(conn, 1000);
+        pair.carry_to_device(conn, 1000);
         while pair.device_sync(0) {}
     }
     assert_eq!(pair.view().in_doubt, 2);
@@ -116,7 +116,7 @@ fn row_an_answer_leaves_when_what_it_says_is_durable() {
     check("REJECT", &|pair| {
         let reason = mq_wire::Reason::UNKNOWN_OBJECT_NAME;
         pair.turn(|area, _, batch, out| area.reject(conn, RequestId(9), second, reason, batch, out));
-        pair.finish_letter();
+        pair.send_pending_report();
     });
     check("a refused put", &|pair| {
         let (sequence, reason) = (crate::Sequence(1), mq_wire::Reason::NOT_AUTHORIZED);
@@ -129,68 +129,68 @@ fn row_an_answer_leaves_when_what_it_says_is_durable() {
 
 /// RESUMED is sent only when the deletion of the messages listed in RESUME is durable.
 #[test]
-fn row_resumed_leaves_when_its_unit_is_durable() {
+fn resumed_waits_for_durability() {
     let mut pair = Pair::new();
-    pair.give(1, 0);
+    pair.enqueue(1, 0);
     let conn = pair.connect(0);
-    while pair.have(0).is_empty() {
+    while pair.received(0).is_empty() {
         pair.sync_all();
-        pair.carry_up(conn, 1000);
+        pair.carry_to_gateway(conn, 1000);
         pair.sync_all();
-        pair.carry_down(conn, 1000);
+        pair.carry_to_device(conn, 1000);
         pair.device_sync(0);
     }
     // The confirm is lost. The device reconnects and sends RESUME.
-    pair.gateway_sees_end(conn);
+    pair.close_at_gateway(conn);
     let conn = pair.connect(0);
-    pair.carry_up(conn, 1000);
+    pair.carry_to_gateway(conn, 1000);
     pair.sync_all();
-    pair.carry_down(conn, 1000);
+    pair.carry_to_device(conn, 1000);
     while pair.device_sync(0) {}
-    pair.carry_up(conn, 1000);
+    pair.carry_to_gateway(conn, 1000);
     assert_eq!(pair.view().counters.get(Counter::Delivered), 1);
     assert!(pair.links[&conn].down.is_empty(), "RESUMED waits");
-    assert_eq!(pair.devices[0].machine.state().noted.len(), 1, "and the note stays");
+    assert_eq!(pair.devices[0].endpoint.state().noted.len(), 1, "and the note stays");
     pair.crash_gateway();
     pair.connect(0);
     pair.settle();
-    assert_eq!(pair.have(0), [1]);
+    assert_eq!(pair.received(0), [1]);
     assert_eq!(pair.view().counters.get(Counter::Delivered), 1);
 }
 
 /// Frames are sent in the order in which the core produced them. A resent message therefore precedes the
 /// response to its confirm, and the device ignores it.
 #[test]
-fn row_frames_leave_in_the_order_of_the_core() {
+fn frames_are_sent_in_core_order() {
     let mut pair = Pair::new();
-    pair.give(1, 0);
+    pair.enqueue(1, 0);
     let conn = pair.connect(0);
     // Run until the message is stored and its confirm is in transit.
-    while pair.have(0).is_empty() {
+    while pair.received(0).is_empty() {
         pair.sync();
-        pair.carry_up(conn, 1000);
-        pair.carry_down(conn, 1000);
+        pair.carry_to_gateway(conn, 1000);
+        pair.carry_to_device(conn, 1000);
         pair.device_sync(0);
     }
-    pair.pass(Duration::from_secs(61));
+    pair.advance(Duration::from_secs(61));
     pair.gateway_timeout();
-    pair.carry_up(conn, 1000);
+    pair.carry_to_gateway(conn, 1000);
     pair.settle();
-    assert_eq!(pair.have(0), [1], "the repeat came before CONFIRMED and was ignored");
-    assert!(pair.devices[0].machine.is_settled());
+    assert_eq!(pair.received(0), [1], "the repeat came before CONFIRMED and was ignored");
+    assert!(pair.devices[0].endpoint.is_settled());
 }
 
 /// Confirming a uid that was never sent to this device deletes nothing.
 #[test]
-fn row_a_uid_above_the_mark_ends_nothing() {
+fn confirming_unsent_uid_deletes_nothing() {
     let mut pair = Pair::new();
     let conn = pair.connect(0);
     pair.settle();
-    let uid = pair.give(1, 0);
+    let uid = pair.enqueue(1, 0);
     // Cancel the pending GET, so that the message stays waiting.
     pair.connect(0);
-    pair.devices[0].machine.disconnected();
-    pair.gateway_sees_end(conn);
+    pair.devices[0].endpoint.disconnected();
+    pair.close_at_gateway(conn);
     let conn = *pair.links.keys().next_back().unwrap();
     pair.turn(|area, _, batch, out| {
         area.hello(conn, RequestId(1), &hello(), batch, out);
@@ -211,38 +211,38 @@ fn row_a_uid_above_the_mark_ends_nothing() {
 
 /// A restored store gets a new identity. New messages have it in their uids, and old messages keep theirs.
 #[test]
-fn row_a_restored_store_goes_on_under_a_new_identity() {
+fn restored_store_uses_new_identity() {
     let mut pair = Pair::new();
-    let old = pair.give(1, 0);
+    let old = pair.enqueue(1, 0);
     pair.settings.identity = StoreIdentity([8; 16]);
     pair.crash_gateway();
-    let new = pair.give(2, 0);
+    let new = pair.enqueue(2, 0);
     assert_eq!((old.store, new.store), (IDENTITY, StoreIdentity([8; 16])));
-    let stated: Vec<_> = pair.area.messages(&name(0)).unwrap().map(|view| view.uid).collect();
-    assert_eq!(stated, [old, new]);
+    let listed: Vec<_> = pair.area.messages(&device_name(0)).unwrap().map(|view| view.uid).collect();
+    assert_eq!(listed, [old, new]);
     pair.crash_gateway();
-    let stated: Vec<_> = pair.area.messages(&name(0)).unwrap().map(|view| view.uid).collect();
-    assert_eq!(stated, [old, new], "also after another start");
+    let listed: Vec<_> = pair.area.messages(&device_name(0)).unwrap().map(|view| view.uid).collect();
+    assert_eq!(listed, [old, new], "also after another start");
 }
 
 /// Each deletion and counter changes in the transaction that causes it. Wherever the crash occurs, the
 /// accepted count equals the queued messages plus the delivered count.
 #[test]
-fn row_every_end_is_counted_in_the_unit_of_its_cause() {
+fn counters_stay_consistent_across_crashes() {
     for syncs in 0..12 {
         let mut pair = Pair::new();
         for number in 0..3 {
-            pair.offer(name(0), &message(number, 0)).unwrap();
+            pair.offer(device_name(0), &message(number, 0)).unwrap();
         }
         let conn = pair.connect(0);
         for _ in 0..syncs {
             pair.sync();
-            pair.carry_up(conn, 1000);
-            pair.carry_down(conn, 1000);
+            pair.carry_to_gateway(conn, 1000);
+            pair.carry_to_device(conn, 1000);
             while pair.device_sync(0) {}
         }
         pair.crash_gateway();
-        let Some(view) = pair.area.device(&name(0)) else { continue };
+        let Some(view) = pair.area.device(&device_name(0)) else { continue };
         let taken = view.counters.get(Counter::Accepted);
         let ended = view.counters.get(Counter::Delivered);
         assert_eq!(taken, ended + (view.waiting + view.in_doubt) as u64, "after {syncs} syncs");
@@ -254,10 +254,10 @@ fn devices_enrol_by_pattern_up_to_the_cap() {
     let mut pair = Pair::with(|settings| {
         settings.onboarding = Onboarding { patterns: vec!["DEV*".to_owned()], devices_max: 2 };
     });
-    pair.give(1, 0);
-    pair.offer(name(1), &message(2, 0)).unwrap();
-    let refused = pair.offer(name(2), &message(3, 0)).unwrap_err();
-    assert_eq!(refused, Undelivered::UnknownDevice { device: name(2) });
+    pair.enqueue(1, 0);
+    pair.offer(device_name(1), &message(2, 0)).unwrap();
+    let refused = pair.offer(device_name(2), &message(3, 0)).unwrap_err();
+    assert_eq!(refused, Undelivered::UnknownDevice { device: device_name(2) });
     assert_eq!(refused.reason(), mq_wire::Reason::UNKNOWN_REMOTE_Q_MGR);
     let other = crate::DeviceName::new("TILL1").unwrap();
     assert!(pair.offer(other, &message(4, 0)).is_err());
@@ -270,65 +270,65 @@ fn devices_enrol_by_pattern_up_to_the_cap() {
     let device = pair.add_device(2);
     pair.connect(device);
     pair.settle();
-    assert_eq!(pair.ended_with(device), Some(ErrorCode::UNKNOWN_DEVICE));
+    assert_eq!(pair.close_code(device), Some(ErrorCode::UNKNOWN_DEVICE));
 }
 
 #[test]
-fn a_device_is_removed_when_it_has_nothing() {
+fn device_is_removed_only_when_empty() {
     let mut pair = Pair::new();
-    pair.give(1, 0);
-    let refused = pair.turn(|area, _, batch, out| area.remove_device(&name(0), batch, out));
-    assert_eq!(refused, Err(OnboardError::HasMessages { device: name(0), messages: 1 }));
+    pair.enqueue(1, 0);
+    let refused = pair.turn(|area, _, batch, out| area.remove_device(&device_name(0), batch, out));
+    assert_eq!(refused, Err(OnboardError::HasMessages { device: device_name(0), messages: 1 }));
     pair.connect(0);
     pair.settle();
-    pair.turn(|area, _, batch, out| area.remove_device(&name(0), batch, out)).unwrap();
+    pair.turn(|area, _, batch, out| area.remove_device(&device_name(0), batch, out)).unwrap();
     pair.settle();
-    assert_eq!(pair.ended_with(0), Some(ErrorCode::UNKNOWN_DEVICE));
+    assert_eq!(pair.close_code(0), Some(ErrorCode::UNKNOWN_DEVICE));
     pair.sync_all();
     pair.crash_gateway();
     assert_eq!(pair.area.device_count(), 0);
     let counted = pair.area.unknown_counters();
     let ends = [Counter::Accepted, Counter::Delivered].map(|counter| counted.get(counter));
     assert_eq!(ends, [1, 1], "what became of its messages stays in the sums");
-    pair.give(2, 0);
+    pair.enqueue(2, 0);
     assert_eq!(pair.view().counters.get(Counter::Accepted), 1, "a new device of the same name");
 }
 
 #[test]
-fn limits_refuse_and_expired_ones_make_room() {
+fn full_queue_refuses_until_messages_expire() {
     let mut pair = Pair::with(|settings| settings.classes.default.messages_max = 2);
-    let mut mortal = message(1, 0);
-    mortal.expiry_ms = Some(pair.wall_ms + 5_000);
-    pair.offer(name(0), &mortal).unwrap();
-    pair.give(2, 0);
-    let full = pair.offer(name(0), &message(3, 0)).unwrap_err();
+    let mut expiring = message(1, 0);
+    expiring.expiry_ms = Some(pair.wall_ms + 5_000);
+    pair.offer(device_name(0), &expiring).unwrap();
+    pair.enqueue(2, 0);
+    let full = pair.offer(device_name(0), &message(3, 0)).unwrap_err();
     assert_eq!(full.reason(), mq_wire::Reason::Q_FULL);
     assert!(!full.is_temporary());
-    pair.pass(Duration::from_secs(6));
-    pair.offer(name(0), &message(3, 0)).unwrap();
+    pair.advance(Duration::from_secs(6));
+    pair.offer(device_name(0), &message(3, 0)).unwrap();
     assert_eq!(pair.view().counters.get(Counter::Expired), 1);
     let mut late = message(4, 0);
     late.expiry_ms = Some(1);
-    assert_eq!(pair.offer(name(0), &late), Ok(Accepted::Expired));
+    assert_eq!(pair.offer(device_name(0), &late), Ok(Accepted::Expired));
     assert_eq!(pair.view().counters.get(Counter::Expired), 2);
 }
 
 #[test]
-fn what_is_too_long_for_a_frame_is_refused() {
+fn oversized_message_is_refused() {
     let mut pair = Pair::with(|settings| settings.message_bytes_max = 10);
     let mut long = message(1, 0);
     long.payload = bytes::Bytes::from(vec![b'1'; 11]);
-    let refused = pair.offer(name(0), &long).unwrap_err();
+    let refused = pair.offer(device_name(0), &long).unwrap_err();
     assert_eq!(refused.reason(), mq_wire::Reason::MSG_TOO_BIG_FOR_Q);
 }
 
 #[test]
-fn a_unit_that_is_dropped_leaves_nothing() {
+fn dropped_unit_leaves_no_messages() {
     let mut pair = Pair::new();
     pair.turn(|area, now, batch, _| {
         let unit = batch.new_unit();
-        area.accept(now, &name(0), &message(1, 0), unit, batch).unwrap();
-        let written = area.unit_dropped(unit);
+        area.accept(now, &device_name(0), &message(1, 0), unit, batch).unwrap();
+        let written = area.on_rollback(unit);
         assert_eq!(written.len(), 1);
         batch.back_out(unit, written);
     });
@@ -341,17 +341,17 @@ fn a_unit_that_is_dropped_leaves_nothing() {
 }
 
 #[test]
-fn an_idle_session_is_woken_and_a_long_poll_served() {
+fn long_poll_delivers_or_times_out() {
     let mut pair = Pair::new();
-    pair.devices[0].machine.connected(pair.time);
+    pair.devices[0].endpoint.connected(pair.time);
     let conn = pair.connect(0);
     pair.settle();
     // The device is waiting in a long poll, so the message is delivered immediately.
-    pair.offer(name(0), &message(1, 0)).unwrap();
+    pair.offer(device_name(0), &message(1, 0)).unwrap();
     pair.settle();
-    assert_eq!(pair.have(0), [1]);
+    assert_eq!(pair.received(0), [1]);
     // The next poll times out with no messages.
-    pair.pass(Duration::from_secs(31));
+    pair.advance(Duration::from_secs(31));
     pair.gateway_timeout();
     pair.sync_all();
     let bytes: Vec<u8> = pair.links[&conn].down.iter().copied().collect();
@@ -363,10 +363,13 @@ fn an_idle_session_is_woken_and_a_long_poll_served() {
 #[test]
 fn trace_shows_rejection_reason() {
     let mut pair = Pair::with(|settings| settings.history_events_max = 16);
-    let uid = pair.give(1, 0);
-    pair.devices[0].decide = Decide::Reject;
+    let uid = pair.enqueue(1, 0);
+    pair.devices[0].decision = Decision::Reject;
     pair.connect(0);
     pair.settle();
-    let expected = Happened::Ended(Counter::Rejected, Happened::reason(mq_wire::Reason::UNKNOWN_OBJECT_NAME));
-    assert_eq!(pair.area.trace(Sought::Uid(uid)).last().map(|event| event.happened), Some(expected));
+    let expected = TraceEventKind::Ended(
+        Counter::Rejected,
+        TraceEventKind::reason(mq_wire::Reason::UNKNOWN_OBJECT_NAME),
+    );
+    assert_eq!(pair.area.trace(TraceKey::Uid(uid)).last().map(|event| event.happened), Some(expected));
 }

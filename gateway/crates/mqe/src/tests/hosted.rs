@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use store::{Commit, Position};
 
-use super::pair::{Pair, name, number_of};
-use super::random::Dice;
+use super::pair::{Pair, device_name, message_number};
+use super::random::Rng;
 use crate::area::{AreaEffect, Claim, Counter, Join, Joined, PutCheck, Slot, Step};
 use crate::frame::{Frame, Hello, PutOutcome};
 use crate::{ConnId, RequestId, Sequence, Uid};
@@ -36,7 +36,7 @@ pub(super) struct Client {
     next_put: Sequence,
     /// The messages for which PUBLISH has arrived but PUBREL has not, by packet id.
     held: BTreeMap<u16, u32>,
-    pub(super) got: Vec<u32>,
+    pub(super) delivered: Vec<u32>,
     /// The number of completed puts, and whether the current one has received PUBREC. All puts use packet
     /// id 1.
     puts: (u8, bool),
@@ -50,8 +50,8 @@ impl Client {
         let (conn, join) = (self.conn(), Join { expiry_s: u32::MAX, window: 2, ..Join::default() });
         let (out, joined) = pair.turn(|area, _, batch, _| {
             let mut out = Vec::new();
-            area.introduce(conn, name(0).into(), Some(Box::new(join)));
-            area.hello(conn, RequestId(0), &Hello::new(name(0)), batch, &mut out);
+            area.introduce(conn, device_name(0).into(), Some(Box::new(join)));
+            area.hello(conn, RequestId(0), &Hello::new(device_name(0)), batch, &mut out);
             (out, area.take_joined(conn))
         });
         let Some(AreaEffect::Frame { needs: Some(needs), .. }) = out.last() else { panic!("{out:?}") };
@@ -63,14 +63,14 @@ impl Client {
         (self.claim, self.next_put) = (claims.get(&1).copied(), next_put);
         let received = slots.into_iter().filter(|(slot, _)| slot.received);
         self.outgoing = received.map(|(slot, uid)| (*needs, Packet::Pubrel(slot.packet, uid))).collect();
-        self.steps(pair, &[], None);
+        self.apply_steps(pair, &[], None);
     }
 
     fn conn(&self) -> ConnId {
         ConnId(1_000 + self.conn)
     }
 
-    fn steps(&mut self, pair: &mut Pair, steps: &[Step], reply: Option<Packet>) {
+    fn apply_steps(&mut self, pair: &mut Pair, steps: &[Step], reply: Option<Packet>) {
         let get = Step::Get { request: RequestId(2), qos: Some(2), bytes: u32::MAX, wait: Duration::ZERO };
         let (steps, mut out) = ([steps, &[get]].concat(), Vec::new());
         pair.turn(|area, now, batch, _| {
@@ -83,7 +83,7 @@ impl Client {
         self.outgoing.extend(effects.into_iter().filter_map(|effect| match effect {
             AreaEffect::Message { needs, request, head, id, .. } => {
                 let packet = Slot::of_message(request, head.uid).packet;
-                Some((needs, Packet::Publish(packet, head.uid, number_of(&pair.disk.body(id).1))))
+                Some((needs, Packet::Publish(packet, head.uid, message_number(&pair.disk.body(id).1))))
             }
             AreaEffect::Frame { needs, frame: Frame::Confirmed { .. } | Frame::PutAnswer(..), .. } => {
                 Some((needs.unwrap_or_default(), reply?))
@@ -99,7 +99,7 @@ impl Client {
             return;
         } else if is_received {
             self.claim = None;
-            return self.steps(pair, &[Step::Unclaim(1)], Some(Packet::Pubcomp));
+            return self.apply_steps(pair, &[Step::Unclaim(1)], Some(Packet::Pubcomp));
         }
         let claim = *self.claim.get_or_insert_with(|| Claim::new(self.next_put, 0));
         self.next_put = self.next_put.max(Sequence(claim.sequence.0 + 1));
@@ -125,11 +125,11 @@ impl Client {
         match packet {
             Packet::Publish(packet, uid, number) => {
                 self.held.entry(packet).or_insert(number);
-                self.steps(pair, &[Step::Received(packet)], Some(Packet::Pubrel(packet, uid)));
+                self.apply_steps(pair, &[Step::Received(packet)], Some(Packet::Pubrel(packet, uid)));
             }
             Packet::Pubrel(packet, uid) => {
-                self.got.extend(self.held.remove(&packet));
-                self.steps(pair, &[Step::Settle { uid, packet: Some(packet), refusal: None }], None);
+                self.delivered.extend(self.held.remove(&packet));
+                self.apply_steps(pair, &[Step::Settle { uid, packet: Some(packet), refusal: None }], None);
             }
             Packet::Pubrec | Packet::Pubcomp => {
                 let (number, is_received) = self.puts;
@@ -146,12 +146,12 @@ impl Client {
 }
 
 #[test]
-fn qos_2_is_exact_in_both_directions_through_cuts_and_crashes() {
+fn qos2_is_exactly_once_despite_faults() {
     for seed in 0..300 {
-        let (mut dice, mut pair, mut client) = (Dice(seed), Pair::new(), Client::default());
-        (1..=5).for_each(|number| _ = pair.give(number, 0));
+        let (mut rng, mut pair, mut client) = (Rng(seed), Pair::new(), Client::default());
+        (1..=5).for_each(|number| _ = pair.enqueue(number, 0));
         for step in 0..80 {
-            match if step == 0 { 1 } else { dice.roll(12) } {
+            match if step == 0 { 1 } else { rng.below(12) } {
                 fault @ (0 | 1) => {
                     if fault == 0 {
                         pair.crash_gateway();
@@ -164,28 +164,28 @@ fn qos_2_is_exact_in_both_directions_through_cuts_and_crashes() {
             }
         }
         client.finish(&mut pair);
-        assert_eq!(client.got, [1, 2, 3, 4, 5], "seed {seed}");
+        assert_eq!(client.delivered, [1, 2, 3, 4, 5], "seed {seed}");
         assert_eq!(pair.disk.values(b"put").concat(), Vec::from_iter(0..PUTS), "seed {seed}");
         assert_eq!(pair.area.bytes(), 0, "seed {seed}");
     }
 }
 
 #[test]
-fn a_message_that_is_ended_by_force_frees_its_packet_id_with_pubrel() {
+fn forced_removal_frees_packet_id_with_pubrel() {
     let (mut pair, mut client) = (Pair::new(), Client::default());
-    let uid = pair.give(1, 0);
+    let uid = pair.enqueue(1, 0);
     client.connect(&mut pair);
     pair.sync_all();
     client.held.insert(1, 1);
-    assert_eq!(pair.turn(|area, now, batch, _| area.force(now, &name(0), uid, batch)), Ok(true));
+    assert_eq!(pair.turn(|area, now, batch, _| area.force(now, &device_name(0), uid, batch)), Ok(true));
     client.connect(&mut pair);
     client.finish(&mut pair);
-    assert_eq!((client.got, pair.view().tombstones), (vec![1], 0));
+    assert_eq!((client.delivered, pair.view().tombstones), (vec![1], 0));
 }
 
 /// Advances the clock and runs the timers.
-fn pass(pair: &mut Pair, seconds: u64) {
-    pair.pass(Duration::from_secs(seconds));
+fn advance(pair: &mut Pair, seconds: u64) {
+    pair.advance(Duration::from_secs(seconds));
     pair.area.set_wall_clock(pair.wall_ms);
     pair.area.set_time(pair.now());
     pair.gateway_timeout();
@@ -198,8 +198,8 @@ fn join(pair: &mut Pair, conn: ConnId, join: Join) -> (bool, Vec<Uid>) {
     let get = Step::Get { request: RequestId(2), qos: Some(1), bytes: u32::MAX, wait: Duration::ZERO };
     let mut out = Vec::new();
     let joined = pair.turn(|area, now, batch, _| {
-        area.introduce(conn, name(0).into(), Some(Box::new(join)));
-        area.hello(conn, RequestId(0), &Hello::new(name(0)), batch, &mut out);
+        area.introduce(conn, device_name(0).into(), Some(Box::new(join)));
+        area.hello(conn, RequestId(0), &Hello::new(device_name(0)), batch, &mut out);
         area.steps(now, (conn, RequestId(0)), &[get], batch, &mut out);
         area.take_joined(conn)
     });
@@ -209,7 +209,7 @@ fn join(pair: &mut Pair, conn: ConnId, join: Join) -> (bool, Vec<Uid>) {
 }
 
 #[test]
-fn a_restart_renews_only_the_sessions_that_were_connected() {
+fn restart_renews_only_connected_sessions() {
     for (is_connected, restarts, is_resumed) in [(false, 1, false), (true, 1, true), (true, 2, false)] {
         let (mut pair, brief) = (Pair::new(), Join { expiry_s: 4, ..Join::default() });
         join(&mut pair, ConnId(1), brief.clone());
@@ -217,7 +217,7 @@ fn a_restart_renews_only_the_sessions_that_were_connected() {
             pair.area.closed(ConnId(1));
         }
         for _ in 0..restarts {
-            pass(&mut pair, 7);
+            advance(&mut pair, 7);
             pair.crash_gateway();
         }
         assert_eq!(join(&mut pair, ConnId(2), brief).0, is_resumed, "{is_connected} {restarts}");
@@ -225,14 +225,14 @@ fn a_restart_renews_only_the_sessions_that_were_connected() {
 }
 
 #[test]
-fn the_in_doubt_limit_ends_a_suspect_and_spares_its_neighbour() {
+fn in_doubt_limit_removes_only_poison_message() {
     for clean in [true, false] {
         let limit = Some(Duration::from_secs(4));
         let mut pair = Pair::with(|settings| settings.classes.default.in_doubt_age_max = limit);
-        let [poison, innocent] = [1, 2].map(|number| pair.give(number, 0));
+        let [poison, innocent] = [1, 2].map(|number| pair.enqueue(number, 0));
         let terms = Join { clean, expiry_s: u32::MAX, window: 16, ..Join::default() };
         let sent = (0..10).find_map(|attempt| {
-            pass(&mut pair, 1);
+            advance(&mut pair, 1);
             Some(join(&mut pair, ConnId(attempt), terms.clone()).1).filter(|sent| !sent.contains(&poison))
         });
         assert_eq!((sent, pair.view().counters.get(Counter::Forced)), (Some(vec![innocent]), 1), "{clean}");

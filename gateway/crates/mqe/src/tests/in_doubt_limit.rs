@@ -3,27 +3,27 @@
 
 use std::time::Duration;
 
-use super::pair::{Decide, Pair, name};
-use super::to_device::until_get;
+use super::pair::{Decision, Pair, device_name};
+use super::to_device::connect_until_get;
 use crate::RequestId;
 
 /// Dead-lettering a message frees in-doubt capacity, so the pending GET receives the next message.
 #[test]
-fn row_room_in_doubt_after_a_dead_letter_is_for_the_get_that_waits() {
+fn dead_letter_unblocks_pending_get() {
     let mut pair = Pair::with(|settings| settings.in_doubt_max = 1);
-    let one = pair.give(1, 0);
-    pair.devices[0].decide = Decide::Hold;
-    let conn = until_get(&mut pair);
+    let one = pair.enqueue(1, 0);
+    pair.devices[0].decision = Decision::Hold;
+    let conn = connect_until_get(&mut pair);
     pair.sync_all();
-    let two = pair.give(2, 0);
+    let two = pair.enqueue(2, 0);
     pair.turn(|area, now, batch, out| {
         area.get(now, conn, RequestId(60), 4, 1_000, 30_000, batch, out);
         let reason = mq_wire::Reason::UNKNOWN_OBJECT_NAME;
         area.reject(conn, RequestId(61), one, reason, batch, out);
     });
     assert_eq!(pair.in_doubt().into_iter().collect::<Vec<_>>(), [one], "there is no room");
-    pair.pass(Duration::from_secs(1));
-    pair.finish_letter();
+    pair.advance(Duration::from_secs(1));
+    pair.send_pending_report();
     pair.gateway_timeout();
     assert_eq!(pair.in_doubt().into_iter().collect::<Vec<_>>(), [two]);
     // With nothing in doubt and no pending GET, no timer remains.
@@ -32,22 +32,22 @@ fn row_room_in_doubt_after_a_dead_letter_is_for_the_get_that_waits() {
         area.reject(conn, RequestId(62), two, reason, batch, out);
         assert!(area.poll_timeout().is_some_and(|at| at > now.instant));
     });
-    pair.finish_letter();
+    pair.send_pending_report();
     assert_eq!(pair.area.poll_timeout(), None);
 }
 
 /// An operator's forced removal frees in-doubt capacity, so the pending GET receives the next message.
 #[test]
-fn row_room_in_doubt_after_a_force_is_for_the_get_that_waits() {
+fn forced_removal_unblocks_pending_get() {
     let mut pair = Pair::with(|settings| settings.in_doubt_max = 1);
-    let one = pair.give(1, 0);
-    pair.devices[0].decide = Decide::Hold;
-    let conn = until_get(&mut pair);
+    let one = pair.enqueue(1, 0);
+    pair.devices[0].decision = Decision::Hold;
+    let conn = connect_until_get(&mut pair);
     pair.sync_all();
-    let two = pair.give(2, 0);
+    let two = pair.enqueue(2, 0);
     pair.turn(|area, now, batch, out| area.get(now, conn, RequestId(60), 4, 1_000, 30_000, batch, out));
-    pair.pass(Duration::from_secs(1));
-    pair.turn(|area, now, batch, _| area.force(now, &name(0), one, batch)).unwrap();
+    pair.advance(Duration::from_secs(1));
+    pair.turn(|area, now, batch, _| area.force(now, &device_name(0), one, batch)).unwrap();
     pair.gateway_timeout();
     assert_eq!(pair.in_doubt().into_iter().collect::<Vec<_>>(), [two]);
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use mq_wire::ReportOptions;
 use store::Commit;
 
-use super::pair::{Pair, message, name};
+use super::pair::{Pair, device_name, message};
 use crate::area::{AreaEffect, Undelivered};
 use crate::fields::Value;
 use crate::frame::{Frame, Hello, LENGTH_BYTES, MessageHead};
@@ -14,19 +14,20 @@ use crate::{ConnId, DeviceMessage, RequestId, digest};
 /// Checks that the device receives message 1, built by `padded(padding)`, and that one more byte is refused.
 #[track_caller]
 fn check_largest(mut pair: Pair, padding: usize, padded: impl Fn(usize) -> DeviceMessage) {
-    let refused = pair.offer(name(0), &padded(padding + 1));
+    let refused = pair.offer(device_name(0), &padded(padding + 1));
     assert!(matches!(refused, Err(Undelivered::TooBig { .. })), "{refused:?}");
-    pair.offer(name(0), &padded(padding)).unwrap();
+    pair.offer(device_name(0), &padded(padding)).unwrap();
     pair.connect(0);
     pair.settle();
-    assert_eq!(pair.have(0), [1]);
+    assert_eq!(pair.received(0), [1]);
 }
 
 #[test]
 fn largest_message_fills_a_frame() {
     const FRAME_BYTES: usize = 4_096;
     let padded = |zeros| DeviceMessage { payload: ("0".repeat(zeros) + "1").into(), ..message(1, 0) };
-    let head = MessageHead { uid: Pair::new().give(1, 0), deliveries: 1, resent: false, remaining_ms: None };
+    let head =
+        MessageHead { uid: Pair::new().enqueue(1, 0), deliveries: 1, resent: false, remaining_ms: None };
     let frame = Frame::Message(head, padded(0).envelope(), padded(0).payload).to_bytes(RequestId(1));
     let pair = Pair::with(|settings| settings.limits.frame_bytes_max = FRAME_BYTES as u32);
     check_largest(pair, FRAME_BYTES - (frame.len() - LENGTH_BYTES), padded);
@@ -54,7 +55,7 @@ fn report_tag_ignores_correlation_id() {
             let (mut pair, mut message) = (Pair::new(), message(1, 0));
             message.descriptor.report = report;
             message.descriptor.correl_id.0[0] = first_byte;
-            pair.offer(name(0), &message).unwrap();
+            pair.offer(device_name(0), &message).unwrap();
             pair.sync_all();
             let tag = pair.disk.recovered().messages[0].tags[1];
             assert_eq!(tag & 1, expected, "{report:?} {first_byte}");
@@ -69,12 +70,12 @@ fn wakes(pair: &mut Pair, numbers: &[u32]) -> Vec<u32> {
     pair.turn(|area, now, batch, _| {
         let unit = batch.new_unit();
         for number in numbers {
-            area.accept(now, &name(0), &message(*number, 0), unit, batch).unwrap();
+            area.accept(now, &device_name(0), &message(*number, 0), unit, batch).unwrap();
         }
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
         area.seal_unit(now, unit, &mut commit);
         batch.commit(commit);
-        area.unit_is_real(now, unit, batch, &mut out);
+        area.on_commit(now, unit, batch, &mut out);
     });
     let count = |effect| match effect {
         AreaEffect::Frame { frame: Frame::Wake { waiting }, .. } => Some(waiting),
@@ -87,7 +88,7 @@ fn wakes(pair: &mut Pair, numbers: &[u32]) -> Vec<u32> {
 fn only_first_arrival_wakes_device() {
     let mut pair = Pair::new();
     pair.turn(|area, _, batch, out| {
-        area.hello(ConnId(1), RequestId(1), &Hello::new(name(0)), batch, out);
+        area.hello(ConnId(1), RequestId(1), &Hello::new(device_name(0)), batch, out);
         area.resume(ConnId(1), RequestId(2), &[], &[], batch, out);
     });
     assert_eq!(wakes(&mut pair, &[1, 2]), [2]);

@@ -21,11 +21,11 @@ pub(super) struct Ledger {
 
 /// A violation of the delivery guarantees.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Fault {
+pub(super) enum Violation {
     Lost(u32),
-    Doubled(u32),
-    Swapped(u32, u32),
-    FromNowhere(u32),
+    Duplicated(u32),
+    Reordered(u32, u32),
+    NeverOffered(u32),
 }
 
 impl Ledger {
@@ -38,7 +38,7 @@ impl Ledger {
     }
 
     /// Forgets a message that was lost in a crash before its unit was synced.
-    pub(super) fn never_durable(&mut self, number: u32) {
+    pub(super) fn forget_unsynced(&mut self, number: u32) {
         self.offered.remove(&number);
     }
 
@@ -48,36 +48,36 @@ impl Ledger {
 
     /// Returns the violations of exactly-once delivery and, if `order` is set, of ordering within a priority.
     /// `ended` lists the messages that had an outcome other than delivery.
-    pub(super) fn check(&self, ended: &[u32], order: bool) -> Vec<Fault> {
-        let mut faults = Vec::new();
+    pub(super) fn check(&self, ended: &[u32], order: bool) -> Vec<Violation> {
+        let mut violations = Vec::new();
         let mut counts: BTreeMap<u32, u32> = BTreeMap::new();
         for (_, number) in &self.arrived {
             *counts.entry(*number).or_default() += 1;
         }
         for (number, count) in &counts {
             if *count > 1 {
-                faults.push(Fault::Doubled(*number));
+                violations.push(Violation::Duplicated(*number));
             }
             if !self.offered.contains_key(number) {
-                faults.push(Fault::FromNowhere(*number));
+                violations.push(Violation::NeverOffered(*number));
             }
         }
         for number in self.offered.keys() {
             match (counts.contains_key(number), ended.contains(number)) {
-                (false, false) => faults.push(Fault::Lost(*number)),
-                (true, true) => faults.push(Fault::Doubled(*number)),
+                (false, false) => violations.push(Violation::Lost(*number)),
+                (true, true) => violations.push(Violation::Duplicated(*number)),
                 _ => {}
             }
         }
         if order {
-            self.check_order(&mut faults);
+            self.check_order(&mut violations);
         }
-        faults.sort();
-        faults.dedup();
-        faults
+        violations.sort();
+        violations.dedup();
+        violations
     }
 
-    fn check_order(&self, faults: &mut Vec<Fault>) {
+    fn check_order(&self, violations: &mut Vec<Violation>) {
         let mut newest: BTreeMap<(DeviceName, u8), (Uid, u32)> = BTreeMap::new();
         for (_, number) in &self.arrived {
             let Some(offered) = self.offered.get(number) else { continue };
@@ -85,7 +85,7 @@ impl Ledger {
             if let Some((before, earlier)) = newest.get(&lane)
                 && *before > offered.uid
             {
-                faults.push(Fault::Swapped(*earlier, *number));
+                violations.push(Violation::Reordered(*earlier, *number));
             }
             newest.insert(lane, (offered.uid, *number));
         }
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
     use crate::StoreIdentity;
 
-    fn book() -> Ledger {
+    fn sample_ledger() -> Ledger {
         let mut ledger = Ledger::default();
         let device = DeviceName::new("DEV1").unwrap();
         for number in 1..=3 {
@@ -109,25 +109,25 @@ mod tests {
         ledger
     }
 
-    fn check(arrived: &[u32], expected: &[Fault]) {
-        let mut ledger = book();
+    fn check(arrived: &[u32], expected: &[Violation]) {
+        let mut ledger = sample_ledger();
         arrived.iter().for_each(|number| ledger.arrived(*number, 0));
         assert_eq!(ledger.check(&[], true), expected);
     }
 
     #[test]
-    fn the_ledger_finds_a_loss_a_double_and_a_swap() {
+    fn detects_loss_duplication_and_reordering() {
         check(&[1, 2, 3], &[]);
-        check(&[1, 3], &[Fault::Lost(2)]);
-        check(&[1, 2, 2, 3], &[Fault::Doubled(2)]);
-        check(&[1, 3, 2], &[Fault::Swapped(3, 2)]);
-        check(&[1, 2, 3, 4], &[Fault::FromNowhere(4)]);
+        check(&[1, 3], &[Violation::Lost(2)]);
+        check(&[1, 2, 2, 3], &[Violation::Duplicated(2)]);
+        check(&[1, 3, 2], &[Violation::Reordered(3, 2)]);
+        check(&[1, 2, 3, 4], &[Violation::NeverOffered(4)]);
     }
 
     #[test]
-    fn an_end_and_an_arrival_are_a_double() {
-        let mut ledger = book();
+    fn arrival_with_other_outcome_is_duplicate() {
+        let mut ledger = sample_ledger();
         [1, 2, 3].iter().for_each(|number| ledger.arrived(*number, 0));
-        assert_eq!(ledger.check(&[3], true), [Fault::Doubled(3)]);
+        assert_eq!(ledger.check(&[3], true), [Violation::Duplicated(3)]);
     }
 }

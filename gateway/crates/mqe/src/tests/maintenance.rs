@@ -11,7 +11,7 @@ use crate::area::{ColdWork, cold_entries, owner_of, unsettled_owners};
 
 impl Pair {
     /// Enables offloading, including after restarts. Call it before adding any message.
-    pub(super) fn offloading(mut self) -> Self {
+    pub(super) fn with_offloading(mut self) -> Self {
         self.offloaded = Some(BTreeMap::new());
         self.area.start_offloading(Vec::new()).unwrap();
         self
@@ -50,25 +50,25 @@ impl Pair {
         let batch = self.disk.begin();
         for moved in ids.map(|id| self.disk.relocate(id)).collect::<Vec<_>>() {
             let kept = !self.area.moved(&moved);
-            let away = self.area.devices(None).any(|view| view.away > 0);
-            assert!(away || !kept, "the old place is kept");
-            self.disk.told(&moved, kept);
+            let any_offloaded = self.area.devices(None).any(|view| view.away > 0);
+            assert!(any_offloaded || !kept, "the old place is kept");
+            self.disk.record_old_location(&moved, kept);
         }
         self.disk.submit(&batch);
     }
 
     /// Performs one pending eviction or load. Returns `false` if there is none.
-    pub(super) fn cold_step(&mut self) -> bool {
-        self.cold.extend(std::iter::from_fn(|| self.area.poll_cold()));
-        let Some(work) = self.cold.pop_front() else { return false };
+    pub(super) fn offload_step(&mut self) -> bool {
+        self.offload_work.extend(std::iter::from_fn(|| self.area.poll_cold()));
+        let Some(work) = self.offload_work.pop_front() else { return false };
         match work {
             ColdWork::Evict { number, .. } if self.index_broken => self.area.not_evicted(number),
             ColdWork::Evict { number, part, entries } => {
-                self.kept.insert((number, part), entries);
+                self.evicted.insert((number, part), entries);
                 if self.turn(|area, _, _, _| area.evicted(number)) {
                     self.evictions += 1;
                 } else {
-                    self.kept.remove(&(number, part));
+                    self.evicted.remove(&(number, part));
                 }
             }
             ColdWork::Load { number, last, ended, .. } if self.offloaded.is_some() => {
@@ -77,16 +77,20 @@ impl Pair {
                 self.turn(|area, _, batch, out| area.loaded(number, &entries, batch, out)).unwrap();
             }
             ColdWork::Load { number, parts, last, ended } => {
-                let anew = (self.disk.pending() == 0 || self.index_broken).then(|| {
+                let from_store = (self.disk.pending() == 0 || self.index_broken).then(|| {
                     self.sync_all();
                     cold_entries(&self.disk.messages_of(owner_of(number)), last, &ended)
                 });
-                let parts = (0..parts).map(|part| self.kept.remove(&(number, part)).unwrap());
+                let parts = (0..parts).map(|part| self.evicted.remove(&(number, part)).unwrap());
                 let mut entries = parts.collect::<Vec<_>>().concat();
-                if let Some(anew) = anew {
-                    assert_eq!(ids(&anew), ids(&entries), "what the store has of device number {number}");
+                if let Some(from_store) = from_store {
+                    assert_eq!(
+                        ids(&from_store),
+                        ids(&entries),
+                        "what the store has of device number {number}"
+                    );
                     if self.index_broken {
-                        entries = anew;
+                        entries = from_store;
                     }
                 }
                 self.turn(|area, _, batch, out| area.loaded(number, &entries, batch, out)).unwrap();

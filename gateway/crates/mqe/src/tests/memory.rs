@@ -4,19 +4,19 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use mq_wire::QMgrName;
-use store::{Batch, Commit, Id, OwnerId, Place, Recovered, RecoveredMessage};
+use store::{Batch, Commit, Id, Location, OwnerId, Recovered, RecoveredMessage};
 
-use super::pair::{IDENTITY, Pair, message, name};
+use super::pair::{IDENTITY, Pair, device_name, message};
 use crate::area::{Area, AreaSettings, Counter};
 use crate::{DeviceName, Now};
 
 /// A device that only has queued messages uses one key, its device record. Its counters are still exact after
 /// a restart.
 #[test]
-fn a_device_that_was_only_given_messages_has_one_key() {
+fn device_with_queued_messages_uses_one_key() {
     let mut pair = Pair::new();
     for number in 0..5 {
-        pair.give(number, 0);
+        pair.enqueue(number, 0);
     }
     let keys = |pair: &Pair, prefix: &[u8]| pair.disk.values(prefix).len();
     assert_eq!(
@@ -28,12 +28,12 @@ fn a_device_that_was_only_given_messages_has_one_key() {
     // A message that has expired on arrival is counted in its unit, even if it is the unit's only message.
     let mut late = message(9, 0);
     late.expiry_ms = Some(1);
-    pair.offer(name(0), &late).unwrap();
-    pair.offer(name(1), &late).unwrap();
+    pair.offer(device_name(0), &late).unwrap();
+    pair.offer(device_name(1), &late).unwrap();
     pair.sync_all();
     pair.crash_gateway();
     for (device, accepted) in [(0, 6), (1, 1)] {
-        let counters = pair.area.device(&name(device)).unwrap().counters;
+        let counters = pair.area.device(&device_name(device)).unwrap().counters;
         assert_eq!((counters.get(Counter::Accepted), counters.get(Counter::Expired)), (accepted, 1));
     }
     pair.connect(0);
@@ -42,7 +42,7 @@ fn a_device_that_was_only_given_messages_has_one_key() {
     pair.settle();
     let before = pair.view().counters;
     assert_eq!((before.get(Counter::Accepted), before.get(Counter::Delivered)), (6, 5));
-    pair.give_up(0);
+    pair.close_at_device(0);
     pair.settle();
     pair.gateway_timeout();
     pair.sync_all();
@@ -57,10 +57,10 @@ fn a_device_that_was_only_given_messages_has_one_key() {
 
 /// The number of devices, which is smaller in unoptimized builds.
 const DEVICES: u32 = if cfg!(debug_assertions) { 10_000 } else { 100_000 };
-const EACH: u32 = 10;
+const MESSAGES_PER_DEVICE: u32 = 10;
 
 /// Returns the resident memory of the process in bytes, if the system reports it.
-fn resident() -> Option<f64> {
+fn resident_bytes() -> Option<f64> {
     let text = std::fs::read_to_string("/proc/self/statm").ok()?;
     let pages: f64 = text.split(' ').nth(1)?.parse().ok()?;
     Some(pages * 4096.0)
@@ -95,11 +95,11 @@ fn recover(recovered: &Recovered, start: u32) -> Area {
 /// Prints the memory that an `Area` uses after recovering a million messages. Run it alone, with `--release`.
 /// It asserts only that all messages are recovered.
 #[test]
-fn a_million_recovered_messages() {
+fn recovers_million_messages() {
     let mut recovered = devices();
-    let start = resident();
+    let start = resident_bytes();
     let idle = recover(&recovered, 2);
-    let idle_bytes = resident().zip(start).map(|(end, start)| (end - start) / f64::from(DEVICES));
+    let idle_bytes = resident_bytes().zip(start).map(|(end, start)| (end - start) / f64::from(DEVICES));
     assert_eq!(idle.device_count(), DEVICES as usize);
     let message = |number: u32| RecoveredMessage {
         id: Id::new(1, u64::from(number) + 1),
@@ -110,28 +110,28 @@ fn a_million_recovered_messages() {
         persistent: true,
         expiry_ms: 0,
         tags: [0; 2],
-        place: Place { segment: 1, offset: number, record: number },
+        place: Location { segment: 1, offset: number, record: number },
         envelope_length: 100,
         body_length: 1_000,
     };
-    recovered.messages = (0..DEVICES * EACH).map(message).collect();
-    let start = resident();
+    recovered.messages = (0..DEVICES * MESSAGES_PER_DEVICE).map(message).collect();
+    let start = resident_bytes();
     let full = recover(&recovered, 3);
-    let bytes = resident().zip(start).map(|(end, start)| end - start);
+    let bytes = resident_bytes().zip(start).map(|(end, start)| end - start);
     let waiting: usize = full.devices(None).map(|view| view.waiting).sum();
-    assert_eq!(waiting, (DEVICES * EACH) as usize);
+    assert_eq!(waiting, (DEVICES * MESSAGES_PER_DEVICE) as usize);
     if let (Some(idle), Some(bytes)) = (idle_bytes, bytes) {
-        let message = (bytes - idle * f64::from(DEVICES)) / f64::from(DEVICES * EACH);
+        let message = (bytes - idle * f64::from(DEVICES)) / f64::from(DEVICES * MESSAGES_PER_DEVICE);
         println!("recovered: {idle:.0} bytes an idle device, {message:.1} a message");
     }
 }
 
 /// Prints the memory used by a million messages that are accepted in ten rounds over all devices.
 #[test]
-fn a_million_messages_taken_in() {
+fn accepts_million_messages() {
     let mut area = recover(&devices(), 2);
-    let start = resident();
-    for round in 0..EACH {
+    let start = resident_bytes();
+    for round in 0..MESSAGES_PER_DEVICE {
         for first in (0..DEVICES).step_by(1_000) {
             let mut batch = Batch::detached(3 + round);
             let unit = batch.new_unit();
@@ -144,12 +144,12 @@ fn a_million_messages_taken_in() {
                 commit.changes.iter().all(|change| change.key.starts_with(b"dS")),
                 "no counter, only when it came"
             );
-            area.unit_is_real(now(), unit, &mut batch, &mut Vec::new());
+            area.on_commit(now(), unit, &mut batch, &mut Vec::new());
         }
     }
-    if let Some((end, start)) = resident().zip(start) {
-        println!("taken in: {:.1} bytes a message", (end - start) / f64::from(DEVICES * EACH));
+    if let Some((end, start)) = resident_bytes().zip(start) {
+        println!("taken in: {:.1} bytes a message", (end - start) / f64::from(DEVICES * MESSAGES_PER_DEVICE));
     }
     let waiting: usize = area.devices(None).map(|view| view.waiting).sum();
-    assert_eq!(waiting, (DEVICES * EACH) as usize);
+    assert_eq!(waiting, (DEVICES * MESSAGES_PER_DEVICE) as usize);
 }

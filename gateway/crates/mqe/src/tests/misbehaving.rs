@@ -7,14 +7,14 @@ use std::time::Duration;
 use mq_wire::{QMgrName, Reason};
 
 use super::frames::all_samples;
-use super::pair::{Pair, message, name};
-use super::random::Dice;
+use super::pair::{Pair, device_name, message};
+use super::random::Rng;
 use crate::area::{Accepted, MessageState};
 use crate::frame::{Decoded, ErrorCode, Frame, Hello, Put, PutOutcome, Refusal, RejectOutcome, Splitter};
 use crate::{ConnId, Incarnation, RequestId, Sequence, SessionId, StoreIdentity, Uid};
 
 /// Opens a raw connection that is not driven by a device state machine.
-pub(super) fn open(pair: &mut Pair) -> ConnId {
+pub(super) fn open_raw(pair: &mut Pair) -> ConnId {
     let conn = pair.connect(0);
     pair.devices[0].conn = None;
     pair.links.get_mut(&conn).unwrap().up.clear();
@@ -22,16 +22,16 @@ pub(super) fn open(pair: &mut Pair) -> ConnId {
 }
 
 /// Sends a frame, and returns all frames received in response except WAKE.
-pub(super) fn say(pair: &mut Pair, conn: ConnId, frame: &Frame) -> Vec<Frame> {
-    say_bytes(pair, conn, &frame.to_bytes(RequestId(1)))
+pub(super) fn exchange(pair: &mut Pair, conn: ConnId, frame: &Frame) -> Vec<Frame> {
+    exchange_bytes(pair, conn, &frame.to_bytes(RequestId(1)))
 }
 
-fn say_bytes(pair: &mut Pair, conn: ConnId, bytes: &[u8]) -> Vec<Frame> {
+fn exchange_bytes(pair: &mut Pair, conn: ConnId, bytes: &[u8]) -> Vec<Frame> {
     let link = pair.links.get_mut(&conn).unwrap();
     link.up.extend(bytes);
-    pair.carry_up(conn, usize::MAX);
-    while !pair.letters.is_empty() {
-        pair.finish_letter();
+    pair.carry_to_gateway(conn, usize::MAX);
+    while !pair.pending_reports.is_empty() {
+        pair.send_pending_report();
     }
     pair.sync_all();
     let mut splitter = Splitter::new(1 << 20);
@@ -49,11 +49,11 @@ fn say_bytes(pair: &mut Pair, conn: ConnId, bytes: &[u8]) -> Vec<Frame> {
 }
 
 /// Opens a raw connection and completes HELLO and RESUME.
-pub(super) fn session(pair: &mut Pair, hello: Hello) -> ConnId {
-    let conn = open(pair);
-    say(pair, conn, &Frame::Hello(hello));
+pub(super) fn open_session(pair: &mut Pair, hello: Hello) -> ConnId {
+    let conn = open_raw(pair);
+    exchange(pair, conn, &Frame::Hello(hello));
     assert_eq!(
-        say(pair, conn, &Frame::Resume { stored: vec![], refused: vec![] }),
+        exchange(pair, conn, &Frame::Resume { stored: vec![], refused: vec![] }),
         [Frame::Resumed { ended: 0 }]
     );
     conn
@@ -73,8 +73,8 @@ struct Model {
     /// A suspected poison message: one delivered at least seven times, most recently in this session. No
     /// other message is sent while it is in doubt.
     suspect: Option<Uid>,
-    given: u32,
-    in_force: u32,
+    highest_incarnation: u32,
+    active_incarnation: u32,
     last_session: SessionId,
     /// The newest session's connection, incarnation and id, and whether it has sent RESUME.
     link: Option<(ConnId, u32, SessionId, bool)>,
@@ -82,35 +82,35 @@ struct Model {
 }
 
 impl Model {
-    fn end(&mut self, uid: &Uid) -> bool {
+    fn delete(&mut self, uid: &Uid) -> bool {
         Some(*uid) <= self.mark && self.messages.remove(uid).is_some()
     }
 
-    fn hello(&mut self, conn: ConnId, hello: &Hello, answers: &[Frame]) {
+    fn check_hello(&mut self, conn: ConnId, hello: &Hello, responses: &[Frame]) {
         let Incarnation(claimed) = hello.incarnation;
-        let is_true =
-            (self.in_force..=self.given).contains(&claimed) && hello.last_session >= self.last_session;
-        if claimed != 0 && !is_true {
-            return assert_eq!(answers, [error(ErrorCode::INCARNATION)]);
+        let is_valid = (self.active_incarnation..=self.highest_incarnation).contains(&claimed)
+            && hello.last_session >= self.last_session;
+        if claimed != 0 && !is_valid {
+            return assert_eq!(responses, [error(ErrorCode::INCARNATION)]);
         }
-        self.given += u32::from(claimed == 0);
-        let [Frame::Welcome(welcome)] = answers else { panic!("{answers:?}") };
-        assert_eq!(welcome.incarnation.0, if claimed == 0 { self.given } else { claimed });
+        self.highest_incarnation += u32::from(claimed == 0);
+        let [Frame::Welcome(welcome)] = responses else { panic!("{responses:?}") };
+        assert_eq!(welcome.incarnation.0, if claimed == 0 { self.highest_incarnation } else { claimed });
         assert!(welcome.session > self.last_session);
         (self.link, self.suspect) = (Some((conn, welcome.incarnation.0, welcome.session, false)), None);
     }
 
     /// Applies a frame of the newest session. Returns the messages that should be delivered, and the response
     /// that follows them.
-    fn answer(&mut self, frame: &Frame) -> (Vec<Uid>, Frame) {
+    fn expected_response(&mut self, frame: &Frame) -> (Vec<Uid>, Frame) {
         let (conn, incarnation, session, resumed) = self.link.unwrap();
         let mut given = Vec::new();
-        let answer = match frame {
+        let response = match frame {
             Frame::Ping => Frame::Pong,
             Frame::Resume { stored, .. } if !resumed => {
-                let ended = stored.iter().filter(|uid| self.end(uid)).count() as u32;
+                let ended = stored.iter().filter(|uid| self.delete(uid)).count() as u32;
                 self.messages.values_mut().for_each(|in_doubt| *in_doubt = false);
-                (self.mark, self.in_force, self.last_session) = (None, incarnation, session);
+                (self.mark, self.active_incarnation, self.last_session) = (None, incarnation, session);
                 self.link = Some((conn, incarnation, session, true));
                 Frame::Resumed { ended }
             }
@@ -140,11 +140,11 @@ impl Model {
                 }
             }
             Frame::Confirm(uids) => {
-                Frame::Confirmed { ended: uids.iter().filter(|uid| self.end(uid)).count() as u32 }
+                Frame::Confirmed { ended: uids.iter().filter(|uid| self.delete(uid)).count() as u32 }
             }
             Frame::Reject { uid, .. } => Frame::Rejected(
                 *uid,
-                if self.end(uid) { RejectOutcome::DeadLettered } else { RejectOutcome::Gone },
+                if self.delete(uid) { RejectOutcome::DeadLettered } else { RejectOutcome::Gone },
             ),
             Frame::Release(uid) => {
                 self.messages.entry(*uid).and_modify(|in_doubt| *in_doubt = false);
@@ -160,27 +160,28 @@ impl Model {
             }
             other => panic!("{other:?}"),
         };
-        (given, answer)
+        (given, response)
     }
 }
 
-fn any_frame(dice: &mut Dice, uids: &[Uid], likely: Option<u64>, models: &[Model]) -> Frame {
+fn random_frame(rng: &mut Rng, uids: &[Uid], likely: Option<u64>, models: &[Model]) -> Frame {
     let mut uid = || {
-        let uid = uids[uids.len() - 1 - dice.roll(uids.len().min(12) as u64) as usize];
-        if dice.roll(8) == 0 { Uid { store: StoreIdentity([1; 16]), ..uid } } else { uid }
+        let uid = uids[uids.len() - 1 - rng.below(uids.len().min(12) as u64) as usize];
+        if rng.below(8) == 0 { Uid { store: StoreIdentity([1; 16]), ..uid } } else { uid }
     };
     let (one, some) = (uid(), vec![uid(), uid(), uid()]);
-    let kind = likely.filter(|_| dice.roll(5) > 0).unwrap_or_else(|| dice.roll(30));
-    let device = dice.roll(2) as usize;
-    let mut pick = |values: &[u64]| values[dice.roll(values.len() as u64) as usize];
+    let kind = likely.filter(|_| rng.below(5) > 0).unwrap_or_else(|| rng.below(30));
+    let device = rng.below(2) as usize;
+    let mut pick = |values: &[u64]| values[rng.below(values.len() as u64) as usize];
     match kind {
         0 => {
-            let (given, last) = (u64::from(models[device].given), models[device].last_session.0);
+            let (given, last) =
+                (u64::from(models[device].highest_incarnation), models[device].last_session.0);
             let incarnation = Incarnation(pick(&[0, 1, given, given, given + 1, u64::MAX]) as u32);
             Frame::Hello(Hello {
                 incarnation,
                 last_session: SessionId(pick(&[0, last, last, u64::MAX >> 1])),
-                ..Hello::new(name(device))
+                ..Hello::new(device_name(device))
             })
         }
         1 => Frame::Resume { stored: some, refused: vec![(one, Refusal::Released); 2] },
@@ -209,65 +210,68 @@ fn any_frame(dice: &mut Dice, uids: &[Uid], likely: Option<u64>, models: &[Model
 }
 
 #[test]
-fn any_sequence_of_frames_is_answered_as_the_model_says() {
+fn random_frame_sequences_match_model() {
     for seed in 0..30 {
         println!("seed {seed}");
         let mut pair = Pair::with(|settings| settings.classes.default.releases_max = u8::MAX);
-        let (mut dice, mut models, mut uids) = (Dice(seed), <[Model; 2]>::default(), Vec::new());
-        let mut conns = [(); 3].map(|()| open(&mut pair));
+        let (mut rng, mut models, mut uids) = (Rng(seed), <[Model; 2]>::default(), Vec::new());
+        let mut conns = [(); 3].map(|()| open_raw(&mut pair));
         for step in 0..500 {
             for (device, model) in models.iter_mut().enumerate().filter(|_| step % 16 == 0) {
-                let Ok(Accepted::Stored(uid)) = pair.offer(name(device), &message(step, 0)) else { panic!() };
+                let Ok(Accepted::Stored(uid)) = pair.offer(device_name(device), &message(step, 0)) else {
+                    panic!()
+                };
                 model.messages.insert(uid, false);
                 uids.push(uid);
             }
-            let conn = conns[[0, 0, 0, 0, 1, 1, 1, 2][dice.roll(8) as usize]];
+            let conn = conns[[0, 0, 0, 0, 1, 1, 1, 2][rng.below(8) as usize]];
             let owner = models.iter().position(|model| model.link.is_some_and(|(of, ..)| of == conn));
             let likely =
                 owner.map_or(Some(0), |owner| models[owner].link.filter(|(.., resumed)| !resumed).map(|_| 1));
-            let frame = any_frame(&mut dice, &uids, likely, &models);
-            let answers = say(&mut pair, conn, &frame);
-            let mut ended = matches!(answers[..], [Frame::Error { code, .. }] if code.ends()).then_some(conn);
+            let frame = random_frame(&mut rng, &uids, likely, &models);
+            let responses = exchange(&mut pair, conn, &frame);
+            let mut ended =
+                matches!(responses[..], [Frame::Error { code, .. }] if code.ends()).then_some(conn);
             match (owner, &frame) {
                 (None, Frame::Hello(hello)) => {
-                    let model = &mut models[usize::from(hello.device == name(1))];
+                    let model = &mut models[usize::from(hello.device == device_name(1))];
                     if let Some((older, ..)) =
                         model.link.filter(|link| ended.is_none() && conns.contains(&link.0))
                     {
                         // A second login with the same name fences the older connection, whose requests then
                         // have no effect.
                         assert_eq!(
-                            say(&mut pair, older, &Frame::Confirm(uids.clone())),
+                            exchange(&mut pair, older, &Frame::Confirm(uids.clone())),
                             [error(ErrorCode::FENCED)]
                         );
                         ended = Some(older);
                     }
-                    model.hello(conn, hello, &answers);
+                    model.check_hello(conn, hello, &responses);
                 }
-                (None, _) => assert_eq!(answers, [error(ErrorCode::PROTOCOL)]),
+                (None, _) => assert_eq!(responses, [error(ErrorCode::PROTOCOL)]),
                 (Some(owner), _) => {
-                    let (last, messages) = answers.split_last().unwrap();
+                    let (last, messages) = responses.split_last().unwrap();
                     let uid = |frame: &Frame| {
                         if let Frame::Message(head, ..) = frame { head.uid } else { panic!("{frame:?}") }
                     };
                     assert_eq!(
                         (messages.iter().map(uid).collect(), last.clone()),
-                        models[owner].answer(&frame),
+                        models[owner].expected_response(&frame),
                         "{frame:?}"
                     );
                 }
             }
             for conn in conns.iter_mut().filter(|conn| Some(**conn) == ended) {
-                assert!(!pair.links.remove(conn).unwrap().at_gateway);
-                *conn = open(&mut pair);
+                assert!(!pair.links.remove(conn).unwrap().open_at_gateway);
+                *conn = open_raw(&mut pair);
             }
             for (device, model) in models.iter().enumerate() {
-                let there = pair
+                let actual = pair
                     .area
-                    .messages(&name(device))
+                    .messages(&device_name(device))
                     .unwrap()
                     .map(|view| (view.uid, view.state != MessageState::Waiting));
-                assert_eq!(there.collect::<BTreeMap<_, _>>(), model.messages, "{frame:?}");
+                assert_eq!(actual.collect::<BTreeMap<_, _>>(), model.messages, "{frame:?}");
             }
         }
         assert_eq!(pair.in_mq().len(), models.iter().flat_map(|model| model.puts.values()).flatten().count());
@@ -277,49 +281,50 @@ fn any_sequence_of_frames_is_answered_as_the_model_says() {
 }
 
 #[test]
-fn every_byte_of_every_frame_wrong_touches_nothing_of_another_device() {
+fn corrupted_frames_never_affect_other_devices() {
     let mut pair = Pair::new();
-    pair.offer(name(99), &message(1, 0)).unwrap();
-    let before = pair.area.device(&name(99));
+    pair.offer(device_name(99), &message(1, 0)).unwrap();
+    let before = pair.area.device(&device_name(99));
     // These two frame types never reach the `Area`.
     for frame in
         all_samples().iter().filter(|frame| !matches!(frame, Frame::PutPart(..) | Frame::Peer { .. }))
     {
         let good = frame.to_bytes(RequestId(1));
-        for (at, wrong) in (0..good.len()).flat_map(|at| [(at, 0), (at, 0x7F), (at, 0xFF)]) {
+        for (at, corrupt) in (0..good.len()).flat_map(|at| [(at, 0), (at, 0x7F), (at, 0xFF)]) {
             let conn = if let Frame::Hello(_) = frame {
-                open(&mut pair)
+                open_raw(&mut pair)
             } else {
-                session(&mut pair, Hello::new(name(0)))
+                open_session(&mut pair, Hello::new(device_name(0)))
             };
             let mut bytes = good.to_vec();
-            bytes[at] = wrong;
-            let answers = say_bytes(&mut pair, conn, &bytes.repeat(2));
-            assert!(!answers.iter().any(|answer| matches!(answer, Frame::Message(..))));
-            let has_said_why = answers.iter().any(|answer| matches!(answer, Frame::Error { .. }));
-            assert!(pair.links.remove(&conn).unwrap().at_gateway || has_said_why, "{frame:?} at {at}");
+            bytes[at] = corrupt;
+            let responses = exchange_bytes(&mut pair, conn, &bytes.repeat(2));
+            assert!(!responses.iter().any(|response| matches!(response, Frame::Message(..))));
+            let got_error = responses.iter().any(|response| matches!(response, Frame::Error { .. }));
+            assert!(pair.links.remove(&conn).unwrap().open_at_gateway || got_error, "{frame:?} at {at}");
             pair.area.closed(conn);
         }
     }
     pair.crash_gateway();
-    assert_eq!(pair.area.device(&name(99)), before);
+    assert_eq!(pair.area.device(&device_name(99)), before);
 }
 
 #[test]
-fn a_device_that_never_confirms_holds_a_bounded_number_and_loses_nothing() {
+fn unconfirmed_messages_are_bounded_and_kept() {
     let mut pair = Pair::with(|settings| settings.in_doubt_max = 5);
     for number in 0..20 {
-        pair.give(number, 0);
+        pair.enqueue(number, 0);
     }
-    let conn = session(&mut pair, Hello::new(name(0)));
+    let conn = open_session(&mut pair, Hello::new(device_name(0)));
     for _ in 0..30 {
-        let answers = say(&mut pair, conn, &Frame::Get { messages: u32::MAX, bytes: u32::MAX, wait_ms: 0 });
-        assert!(matches!(answers[5..], [Frame::End { waiting: 15, in_doubt: 5, .. }]), "{answers:?}");
-        pair.pass(Duration::from_secs(60));
+        let responses =
+            exchange(&mut pair, conn, &Frame::Get { messages: u32::MAX, bytes: u32::MAX, wait_ms: 0 });
+        assert!(matches!(responses[5..], [Frame::End { waiting: 15, in_doubt: 5, .. }]), "{responses:?}");
+        pair.advance(Duration::from_secs(60));
         pair.gateway_timeout();
     }
     pair.links.clear();
     pair.connect(0);
     pair.settle();
-    assert!(pair.have(0).into_iter().eq(0..20));
+    assert!(pair.received(0).into_iter().eq(0..20));
 }

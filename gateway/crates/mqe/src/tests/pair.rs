@@ -20,7 +20,7 @@ use crate::area::{
     Accepted, Area, AreaEffect, AreaSettings, ColdWork, DeviceView, Onboarding, PutCheck, Undelivered,
 };
 use crate::device_end::{
-    Action, Device, DeviceRecord, DeviceSettings, DeviceState, EndWhy, PersistToken, Records,
+    Action, CloseReason, Device, DeviceRecord, DeviceSettings, DeviceState, PersistToken, Records,
 };
 use crate::frame::{ErrorCode, Frame, Put, PutOutcome};
 use crate::gateway_end::{DeviceConnection, DeviceEvent};
@@ -30,7 +30,7 @@ pub(super) const IDENTITY: StoreIdentity = StoreIdentity([7; 16]);
 
 /// The decision that a device makes on each message it receives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Decide {
+pub(super) enum Decision {
     Store,
     Reject,
     Release,
@@ -40,27 +40,27 @@ pub(super) enum Decide {
 
 /// How the harness, acting as the gateway's core, handles a put.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Puts {
-    Take,
+pub(super) enum PutMode {
+    Accept,
     Refuse,
     Busy,
     /// Leaves the put waiting in the exits.
     Hold,
     /// Adds the put to the outbox. The response is sent when the entry has completed.
-    Enter,
+    Outbox,
 }
 
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) device: usize,
-    pub(super) machine: DeviceConnection,
+    pub(super) endpoint: DeviceConnection,
     held: VecDeque<(Option<Position>, AreaEffect)>,
     pub(super) up: VecDeque<u8>,
     pub(super) down: VecDeque<u8>,
     /// Whether the connection is still open at the gateway.
-    pub(super) at_gateway: bool,
+    pub(super) open_at_gateway: bool,
     /// Whether the connection is still open at the device.
-    pub(super) at_device: bool,
+    pub(super) open_at_device: bool,
 }
 
 #[derive(Debug)]
@@ -71,15 +71,15 @@ enum DiskOp {
 
 #[derive(Debug)]
 pub(super) struct DeviceSide {
-    pub(super) machine: Device,
+    pub(super) endpoint: Device,
     pub(super) settings: DeviceSettings,
     pub(super) file: BytesMut,
     disk: VecDeque<DiskOp>,
     pub(super) conn: Option<ConnId>,
-    pub(super) decide: Decide,
-    pub(super) held: Vec<(Uid, Bytes, Bytes)>,
-    pub(super) ended: Vec<EndWhy>,
-    pub(super) decided: Vec<(Sequence, PutOutcome)>,
+    pub(super) decision: Decision,
+    pub(super) undecided: Vec<(Uid, Bytes, Bytes)>,
+    pub(super) close_reasons: Vec<CloseReason>,
+    pub(super) put_outcomes: Vec<(Sequence, PutOutcome)>,
 }
 
 #[derive(Debug)]
@@ -91,16 +91,16 @@ pub(super) struct Pair {
     pub(super) area: Area,
     pub(super) links: BTreeMap<ConnId, Link>,
     pub(super) devices: Vec<DeviceSide>,
-    pub(super) puts: Puts,
+    pub(super) put_mode: PutMode,
     pub(super) in_exits: VecDeque<(ConnId, RequestId, Put)>,
-    pub(super) letters: VecDeque<AreaEffect>,
+    pub(super) pending_reports: VecDeque<AreaEffect>,
     pub(super) ledger: Ledger,
-    pub(super) cold: VecDeque<ColdWork>,
+    pub(super) offload_work: VecDeque<ColdWork>,
     /// If offloading is enabled, the summary of each offloaded queue, and the position from which it survives
     /// a crash.
     pub(super) offloaded: Option<BTreeMap<OwnerId, (Summary, Position)>>,
     /// The evicted entries, by device number and part.
-    pub(super) kept: BTreeMap<(u32, u32), Bytes>,
+    pub(super) evicted: BTreeMap<(u32, u32), Bytes>,
     /// If set, evictions fail and evicted entries cannot be read.
     pub(super) index_broken: bool,
     pub(super) evictions: usize,
@@ -109,12 +109,12 @@ pub(super) struct Pair {
     /// The prepared units, each with its message's number and whether it will commit.
     pub(super) prepared: BTreeMap<UnitId, (u32, bool)>,
     /// The position and number of each offered message that is not durable yet.
-    pub(super) undurable: Vec<(Position, u32)>,
+    pub(super) unsynced: Vec<(Position, u32)>,
     next_conn: u64,
     next_mq: u64,
 }
 
-pub(super) fn name(device: usize) -> DeviceName {
+pub(super) fn device_name(device: usize) -> DeviceName {
     DeviceName::new(&format!("DEV{device:05}")).unwrap()
 }
 
@@ -126,7 +126,7 @@ pub(super) fn message(number: u32, priority: u8) -> DeviceMessage {
     message
 }
 
-pub(super) fn number_of(payload: &[u8]) -> u32 {
+pub(super) fn message_number(payload: &[u8]) -> u32 {
     std::str::from_utf8(payload).unwrap().parse().unwrap()
 }
 
@@ -154,18 +154,18 @@ impl Pair {
             area,
             links: BTreeMap::new(),
             devices: Vec::new(),
-            puts: Puts::Take,
+            put_mode: PutMode::Accept,
             in_exits: VecDeque::new(),
-            letters: VecDeque::new(),
+            pending_reports: VecDeque::new(),
             ledger: Ledger::default(),
-            cold: VecDeque::new(),
+            offload_work: VecDeque::new(),
             offloaded: None,
-            kept: BTreeMap::new(),
+            evicted: BTreeMap::new(),
             index_broken: false,
             gets_early: false,
             evictions: 0,
             prepared: BTreeMap::new(),
-            undurable: Vec::new(),
+            unsynced: Vec::new(),
             next_conn: 0,
             next_mq: 0,
         };
@@ -177,20 +177,20 @@ impl Pair {
     /// Adds a device with an empty store, and returns its index. `number` selects its name, so two devices
     /// can share one.
     pub(super) fn add_device(&mut self, number: usize) -> usize {
-        let mut settings = DeviceSettings::new(name(number));
+        let mut settings = DeviceSettings::new(device_name(number));
         settings.window_messages = 4;
         settings.confirm_batch = 2;
-        let machine = Device::new(self.time, settings.clone(), DeviceState::default());
+        let endpoint = Device::new(self.time, settings.clone(), DeviceState::default());
         self.devices.push(DeviceSide {
-            machine,
+            endpoint,
             settings,
             file: BytesMut::new(),
             disk: VecDeque::new(),
             conn: None,
-            decide: Decide::Store,
-            held: Vec::new(),
-            ended: Vec::new(),
-            decided: Vec::new(),
+            decision: Decision::Store,
+            undecided: Vec::new(),
+            close_reasons: Vec::new(),
+            put_outcomes: Vec::new(),
         });
         self.devices.len() - 1
     }
@@ -199,7 +199,7 @@ impl Pair {
         Now { wall_ms: self.wall_ms, instant: self.time }
     }
 
-    pub(super) fn pass(&mut self, time: Duration) {
+    pub(super) fn advance(&mut self, time: Duration) {
         self.time += time;
         self.wall_ms += time.as_millis() as u64;
     }
@@ -222,7 +222,7 @@ impl Pair {
                 AreaEffect::Message { conn, needs, .. } => (*conn, Some(*needs)),
                 AreaEffect::Close { conn, .. } => (*conn, None),
                 AreaEffect::DeadLetter { .. } | AreaEffect::Owes { .. } => {
-                    self.letters.push_back(effect);
+                    self.pending_reports.push_back(effect);
                     continue;
                 }
             };
@@ -230,7 +230,7 @@ impl Pair {
                 link.held.push_back((needs, effect));
             }
         }
-        self.release();
+        self.send_durable_frames();
         value
     }
 
@@ -246,20 +246,20 @@ impl Pair {
             let mut commit = Commit { unit: Some(unit), ..Commit::default() };
             area.seal_unit(now, unit, &mut commit);
             batch.commit(commit);
-            area.unit_is_real(now, unit, batch, out);
+            area.on_commit(now, unit, batch, out);
             Ok((accepted, batch.position()))
         })?;
         if let Accepted::Stored(uid) = accepted {
-            let number = number_of(&message.payload);
+            let number = message_number(&message.payload);
             self.ledger.offered(number, uid, message.priority(), device);
-            self.undurable.push((position, number));
+            self.unsynced.push((position, number));
         }
         Ok(accepted)
     }
 
     /// Offers a message to device 0 and makes it durable.
-    pub(super) fn give(&mut self, number: u32, priority: u8) -> Uid {
-        let accepted = self.offer(name(0), &message(number, priority)).unwrap();
+    pub(super) fn enqueue(&mut self, number: u32, priority: u8) -> Uid {
+        let accepted = self.offer(device_name(0), &message(number, priority)).unwrap();
         self.sync_all();
         match accepted {
             Accepted::Stored(uid) => uid,
@@ -270,8 +270,8 @@ impl Pair {
     pub(super) fn sync(&mut self) -> bool {
         let synced = self.disk.sync();
         let durable = self.disk.durable();
-        self.undurable.retain(|(position, _)| *position > durable);
-        self.release();
+        self.unsynced.retain(|(position, _)| *position > durable);
+        self.send_durable_frames();
         synced
     }
 
@@ -281,26 +281,26 @@ impl Pair {
 
     pub(super) fn crash_gateway(&mut self) {
         for link in self.links.values_mut() {
-            link.at_gateway = false;
+            link.open_at_gateway = false;
             link.up.clear();
             link.held.clear();
         }
         self.in_exits.clear();
-        self.letters.clear();
-        self.cold.clear();
-        self.kept.clear();
+        self.pending_reports.clear();
+        self.offload_work.clear();
+        self.evicted.clear();
         let mut recovered = self.disk.crash();
         let summaries = self.take_summaries(&mut recovered);
         self.prepared.clear();
         for prepared in &recovered.prepared {
             let note = std::str::from_utf8(&prepared.note).unwrap();
-            let (number, becomes_real) = note.split_once(' ').unwrap();
-            let decision = (number.parse().unwrap(), becomes_real.parse().unwrap());
+            let (number, will_commit) = note.split_once(' ').unwrap();
+            let decision = (number.parse().unwrap(), will_commit.parse().unwrap());
             self.prepared.insert(prepared.unit, decision);
         }
         // These messages were lost before they were acknowledged.
-        for (_, number) in self.undurable.drain(..) {
-            self.ledger.never_durable(number);
+        for (_, number) in self.unsynced.drain(..) {
+            self.ledger.forget_unsynced(number);
         }
         let now = self.now();
         let mut batch = self.disk.begin();
@@ -309,30 +309,30 @@ impl Pair {
         self.disk.submit(&batch);
         // Recovery's writes must be durable before any request is served (store.md#start-and-recovery).
         self.sync_all();
-        self.tidy();
+        self.remove_closed_links();
     }
 
     /// Delivers up to `bytes` of a link's data to the gateway, which then processes it.
-    pub(super) fn carry_up(&mut self, conn: ConnId, bytes: usize) {
+    pub(super) fn carry_to_gateway(&mut self, conn: ConnId, bytes: usize) {
         let now = self.now();
-        let Some(link) = self.links.get_mut(&conn).filter(|link| link.at_gateway) else { return };
+        let Some(link) = self.links.get_mut(&conn).filter(|link| link.open_at_gateway) else { return };
         let count = bytes.min(link.up.len());
         let taken: Vec<u8> = link.up.drain(..count).collect();
-        link.machine.handle_bytes(now.instant, &taken);
-        while let Some(event) = self.links.get_mut(&conn).and_then(|link| link.machine.poll_event()) {
+        link.endpoint.handle_bytes(now.instant, &taken);
+        while let Some(event) = self.links.get_mut(&conn).and_then(|link| link.endpoint.poll_event()) {
             match event {
-                DeviceEvent::Request { request, frame } => self.request(conn, request, frame),
+                DeviceEvent::Request { request, frame } => self.handle_request(conn, request, frame),
                 DeviceEvent::Ended(_) => {
                     // Send the connection's final output before closing it.
-                    self.release();
-                    self.gateway_sees_end(conn);
+                    self.send_durable_frames();
+                    self.close_at_gateway(conn);
                 }
             }
         }
-        self.release();
+        self.send_durable_frames();
     }
 
-    fn request(&mut self, conn: ConnId, request: RequestId, frame: Frame) {
+    fn handle_request(&mut self, conn: ConnId, request: RequestId, frame: Frame) {
         match frame {
             Frame::Put(put) => {
                 let check = self.turn(|area, now, _, out| {
@@ -344,8 +344,8 @@ impl Pair {
                 });
                 if let PutCheck::New(_) = check {
                     self.in_exits.push_back((conn, request, put));
-                    if self.puts != Puts::Hold {
-                        self.out_of_exits();
+                    if self.put_mode != PutMode::Hold {
+                        self.finish_next_put();
                     }
                 }
             }
@@ -370,14 +370,14 @@ impl Pair {
         }
     }
 
-    pub(super) fn gateway_sees_end(&mut self, conn: ConnId) {
-        if let Some(link) = self.links.get_mut(&conn).filter(|link| link.at_gateway) {
-            link.at_gateway = false;
+    pub(super) fn close_at_gateway(&mut self, conn: ConnId) {
+        if let Some(link) = self.links.get_mut(&conn).filter(|link| link.open_at_gateway) {
+            link.open_at_gateway = false;
             link.up.clear();
             link.held.clear();
             self.turn(|area, _, _, _| area.closed(conn));
         }
-        self.tidy();
+        self.remove_closed_links();
     }
 
     pub(super) fn gateway_timeout(&mut self) {
@@ -388,11 +388,11 @@ impl Pair {
     }
 
     pub(super) fn view(&self) -> DeviceView {
-        self.area.device(&name(0)).unwrap()
+        self.area.device(&device_name(0)).unwrap()
     }
 
     /// Sends the frames whose position is durable, in the order in which they were produced.
-    fn release(&mut self) {
+    fn send_durable_frames(&mut self) {
         let durable = self.disk.durable();
         for link in self.links.values_mut() {
             while let Some((needs, _)) = link.held.front()
@@ -400,30 +400,30 @@ impl Pair {
             {
                 let Some((_, effect)) = link.held.pop_front() else { break };
                 match effect {
-                    AreaEffect::Frame { request, frame, .. } => link.machine.send(request, &frame),
+                    AreaEffect::Frame { request, frame, .. } => link.endpoint.send(request, &frame),
                     AreaEffect::Message { request, head, id, .. } => {
                         let (envelope, body) = self.disk.body(id);
-                        link.machine.send_message(request, head, envelope, body);
+                        link.endpoint.send_message(request, head, envelope, body);
                     }
-                    AreaEffect::Close { .. } => link.machine.close(),
+                    AreaEffect::Close { .. } => link.endpoint.close(),
                     AreaEffect::DeadLetter { .. } | AreaEffect::Owes { .. } => {}
                 }
             }
-            while let Some(bytes) = link.machine.poll_output() {
-                if link.at_device && link.at_gateway {
+            while let Some(bytes) = link.endpoint.poll_output() {
+                if link.open_at_device && link.open_at_gateway {
                     link.down.extend(bytes);
                 }
             }
         }
-        let over: Vec<ConnId> = self
+        let closed: Vec<ConnId> = self
             .links
             .iter()
-            .filter(|(_, link)| link.machine.is_ended() && link.at_gateway && link.held.is_empty())
+            .filter(|(_, link)| link.endpoint.is_ended() && link.open_at_gateway && link.held.is_empty())
             .map(|(conn, _)| *conn)
             .collect();
-        for conn in over {
+        for conn in closed {
             if let Some(link) = self.links.get_mut(&conn) {
-                link.at_gateway = false;
+                link.open_at_gateway = false;
                 link.up.clear();
             }
             self.area.closed(conn);
@@ -433,52 +433,52 @@ impl Pair {
     // --- devices ---
 
     pub(super) fn connect(&mut self, device: usize) -> ConnId {
-        self.give_up(device);
+        self.close_at_device(device);
         self.next_conn += 1;
         let conn = ConnId(self.next_conn);
-        let machine = DeviceConnection::new(self.time, self.settings.limits, Duration::from_secs(10));
+        let endpoint = DeviceConnection::new(self.time, self.settings.limits, Duration::from_secs(10));
         self.links.insert(
             conn,
             Link {
                 device,
-                machine,
+                endpoint,
                 held: VecDeque::new(),
                 up: VecDeque::new(),
                 down: VecDeque::new(),
-                at_gateway: true,
-                at_device: true,
+                open_at_gateway: true,
+                open_at_device: true,
             },
         );
         self.devices[device].conn = Some(conn);
-        self.devices[device].machine.connected(self.time);
-        self.act(device);
+        self.devices[device].endpoint.connected(self.time);
+        self.run_device(device);
         conn
     }
 
     /// Closes the device's end of its connection. Data that it already sent may still reach the gateway.
-    pub(super) fn give_up(&mut self, device: usize) {
+    pub(super) fn close_at_device(&mut self, device: usize) {
         if let Some(conn) = self.devices[device].conn.take() {
-            self.devices[device].machine.disconnected();
+            self.devices[device].endpoint.disconnected();
             if let Some(link) = self.links.get_mut(&conn) {
-                link.at_device = false;
+                link.open_at_device = false;
                 link.down.clear();
             }
         }
-        self.act(device);
-        self.tidy();
+        self.run_device(device);
+        self.remove_closed_links();
     }
 
     /// Delivers up to `bytes` of a link's data to the device, which then processes it.
-    pub(super) fn carry_down(&mut self, conn: ConnId, bytes: usize) {
-        let Some(link) = self.links.get_mut(&conn).filter(|link| link.at_device) else { return };
+    pub(super) fn carry_to_device(&mut self, conn: ConnId, bytes: usize) {
+        let Some(link) = self.links.get_mut(&conn).filter(|link| link.open_at_device) else { return };
         let device = link.device;
         let count = bytes.min(link.down.len());
         let taken: Vec<u8> = link.down.drain(..count).collect();
-        let over = link.down.is_empty() && !link.at_gateway;
-        self.devices[device].machine.handle_bytes(self.time, &taken);
-        self.act(device);
-        if over && self.devices[device].conn == Some(conn) {
-            self.give_up(device);
+        let closed = link.down.is_empty() && !link.open_at_gateway;
+        self.devices[device].endpoint.handle_bytes(self.time, &taken);
+        self.run_device(device);
+        if closed && self.devices[device].conn == Some(conn) {
+            self.close_at_device(device);
         }
     }
 
@@ -489,29 +489,29 @@ impl Pair {
         match op {
             DiskOp::Persist(token, records) => {
                 records.iter().for_each(|record| record.encode(&mut side.file));
-                side.machine.persisted(self.time, token);
+                side.endpoint.persisted(self.time, token);
             }
             DiskOp::Store(uid, record) => {
                 record.encode(&mut side.file);
                 if let DeviceRecord::Noted { payload, .. } = &record {
-                    self.ledger.arrived(number_of(payload), device);
+                    self.ledger.arrived(message_number(payload), device);
                 }
-                side.machine.stored(self.time, uid);
+                side.endpoint.stored(self.time, uid);
             }
         }
-        self.act(device);
+        self.run_device(device);
         true
     }
 
     pub(super) fn crash_device(&mut self, device: usize) {
-        self.give_up(device);
+        self.close_at_device(device);
         let side = &mut self.devices[device];
         side.disk.clear();
-        side.held.clear();
+        side.undecided.clear();
         let mut state = DeviceState::default();
         Records::new(&side.file).for_each(|record| state.apply(&record));
         let machine = Device::new(self.time, side.settings.clone(), state);
-        side.machine = if self.gets_early { machine.with_early_get() } else { machine };
+        side.endpoint = if self.gets_early { machine.with_early_get() } else { machine };
     }
 
     pub(super) fn lose_device_store(&mut self, device: usize) {
@@ -520,65 +520,65 @@ impl Pair {
     }
 
     pub(super) fn device_timeout(&mut self, device: usize) {
-        if self.devices[device].machine.poll_timeout().is_some_and(|at| at <= self.time) {
-            self.devices[device].machine.handle_timeout(self.time);
-            self.act(device);
+        if self.devices[device].endpoint.poll_timeout().is_some_and(|at| at <= self.time) {
+            self.devices[device].endpoint.handle_timeout(self.time);
+            self.run_device(device);
         }
     }
 
     pub(super) fn put(&mut self, device: usize, number: u32) -> Sequence {
         let queue = QName::new("REPLIES").unwrap();
         let put = message(number, 0);
-        let sequence = self.devices[device].machine.put(self.time, queue, QMgrName::BLANK, &put);
-        self.act(device);
+        let sequence = self.devices[device].endpoint.put(self.time, queue, QMgrName::BLANK, &put);
+        self.run_device(device);
         sequence
     }
 
     /// Performs the actions that the device's state machine requests, and queues its output on the link.
-    pub(super) fn act(&mut self, device: usize) {
-        while let Some(action) = self.devices[device].machine.poll_action() {
+    pub(super) fn run_device(&mut self, device: usize) {
+        while let Some(action) = self.devices[device].endpoint.poll_action() {
             let side = &mut self.devices[device];
             match action {
                 Action::Persist { token, records } => side.disk.push_back(DiskOp::Persist(token, records)),
                 Action::Deliver { head, envelope, payload } => {
-                    side.held.push((head.uid, envelope, payload));
+                    side.undecided.push((head.uid, envelope, payload));
                 }
-                Action::PutDecided { sequence, outcome } => side.decided.push((sequence, outcome)),
+                Action::PutDecided { sequence, outcome } => side.put_outcomes.push((sequence, outcome)),
                 Action::Empty => {}
                 Action::Ended { why, .. } => {
-                    side.ended.push(why);
-                    self.give_up(device);
+                    side.close_reasons.push(why);
+                    self.close_at_device(device);
                 }
             }
-            self.decide_held(device);
+            self.apply_decision(device);
         }
         let side = &mut self.devices[device];
         let mut bytes = Vec::new();
-        while let Some(chunk) = side.machine.poll_output() {
+        while let Some(chunk) = side.endpoint.poll_output() {
             bytes.extend_from_slice(&chunk);
         }
         if let Some(link) = side.conn.and_then(|conn| self.links.get_mut(&conn))
-            && link.at_gateway
+            && link.open_at_gateway
         {
             link.up.extend(bytes);
         }
     }
 
-    pub(super) fn decide_held(&mut self, device: usize) {
+    pub(super) fn apply_decision(&mut self, device: usize) {
         let time = self.time;
         let side = &mut self.devices[device];
-        if side.decide == Decide::Hold {
+        if side.decision == Decision::Hold {
             return;
         }
-        for (uid, envelope, payload) in std::mem::take(&mut side.held) {
-            match side.decide {
-                Decide::Store => {
+        for (uid, envelope, payload) in std::mem::take(&mut side.undecided) {
+            match side.decision {
+                Decision::Store => {
                     let record = DeviceRecord::Noted { uid, envelope, payload };
                     side.disk.push_back(DiskOp::Store(uid, record));
                 }
-                Decide::Reject => side.machine.reject(time, uid, Reason::UNKNOWN_OBJECT_NAME),
-                Decide::Release => side.machine.release(time, uid),
-                Decide::Hold => {}
+                Decision::Reject => side.endpoint.reject(time, uid, Reason::UNKNOWN_OBJECT_NAME),
+                Decision::Release => side.endpoint.release(time, uid),
+                Decision::Hold => {}
             }
         }
     }
@@ -588,7 +588,7 @@ impl Pair {
     /// Takes every fault-free step until no work is left.
     pub(super) fn settle(&mut self) {
         for _ in 0..100_000 {
-            let mut moved = self.sync() | self.cold_step();
+            let mut moved = self.sync() | self.offload_step();
             let conns: Vec<ConnId> = self.links.keys().copied().collect();
             for conn in conns {
                 moved |= self.step_link(conn);
@@ -596,12 +596,12 @@ impl Pair {
             for device in 0..self.devices.len() {
                 moved |= self.device_sync(device);
             }
-            if self.puts != Puts::Hold && !self.in_exits.is_empty() {
-                self.out_of_exits();
+            if self.put_mode != PutMode::Hold && !self.in_exits.is_empty() {
+                self.finish_next_put();
                 moved = true;
             }
-            if !self.letters.is_empty() {
-                self.finish_letter();
+            if !self.pending_reports.is_empty() {
+                self.send_pending_report();
                 moved = true;
             }
             if !moved {
@@ -614,40 +614,40 @@ impl Pair {
     fn step_link(&mut self, conn: ConnId) -> bool {
         let Some(link) = self.links.get(&conn) else { return false };
         let (up, down) = (link.up.len(), link.down.len());
-        let (at_gateway, at_device) = (link.at_gateway, link.at_device);
+        let (at_gateway, at_device) = (link.open_at_gateway, link.open_at_device);
         if up > 0 && at_gateway {
-            self.carry_up(conn, up);
+            self.carry_to_gateway(conn, up);
         }
         if at_device && (down > 0 || !at_gateway) {
-            self.carry_down(conn, down);
+            self.carry_to_device(conn, down);
         }
         if !at_device && at_gateway && up == 0 {
-            self.gateway_sees_end(conn);
+            self.close_at_gateway(conn);
             return true;
         }
         (up > 0 && at_gateway) || (at_device && (down > 0 || !at_gateway))
     }
 
     /// Removes the links that both sides have closed.
-    fn tidy(&mut self) {
-        self.links.retain(|_, link| link.at_gateway || link.at_device);
+    fn remove_closed_links(&mut self) {
+        self.links.retain(|_, link| link.open_at_gateway || link.open_at_device);
     }
 
     /// Returns the numbers of the messages that the device has stored, in order of arrival.
-    pub(super) fn have(&self, device: usize) -> Vec<u32> {
+    pub(super) fn received(&self, device: usize) -> Vec<u32> {
         let mut seen = Vec::new();
         for record in Records::new(&self.devices[device].file) {
             if let DeviceRecord::Noted { payload, .. } = record {
-                seen.push(number_of(&payload));
+                seen.push(message_number(&payload));
             }
         }
         seen
     }
 
     /// Returns the error code with which the gateway closed the device's last connection, if it sent one.
-    pub(super) fn ended_with(&self, device: usize) -> Option<ErrorCode> {
-        match self.devices[device].ended.last()? {
-            EndWhy::Gateway { code, .. } => Some(*code),
+    pub(super) fn close_code(&self, device: usize) -> Option<ErrorCode> {
+        match self.devices[device].close_reasons.last()? {
+            CloseReason::Gateway { code, .. } => Some(*code),
             _ => None,
         }
     }
@@ -655,7 +655,7 @@ impl Pair {
     /// Returns the uids that the gateway considers in doubt for device 0.
     pub(super) fn in_doubt(&self) -> BTreeSet<Uid> {
         use crate::area::MessageState;
-        let messages = self.area.messages(&name(0)).unwrap();
+        let messages = self.area.messages(&device_name(0)).unwrap();
         messages.filter(|view| view.state != MessageState::Waiting).map(|view| view.uid).collect()
     }
 }

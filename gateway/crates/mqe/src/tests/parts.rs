@@ -6,49 +6,50 @@ use std::time::Duration;
 use bytes::Bytes;
 use mq_wire::QMgrName;
 
-use super::misbehaving::{error, open, say, session};
-use super::pair::{Decide, Pair, message, name};
+use super::misbehaving::{error, exchange, open_raw, open_session};
+use super::pair::{Decision, Pair, device_name, message};
 use crate::frame::{ErrorCode, Frame, Hello, Put};
-use crate::parts::{Cutter, Joiner, PartError, Span, Uploader, Uploads};
+use crate::parts::{PartError, PartSplitter, Reassembler, Span, Uploader, Uploads};
 use crate::{DeviceMessage, Sequence};
 
 const GET: Frame = Frame::Get { messages: 9, bytes: 1 << 20, wait_ms: 0 };
 
-fn long(number: u32) -> DeviceMessage {
+fn long_message(number: u32) -> DeviceMessage {
     DeviceMessage { payload: format!("{}{number}", "0".repeat(300_000)).into(), ..message(number, 0) }
 }
 
 #[test]
-fn long_messages_come_over_a_link_that_never_carries_one_whole() {
+fn long_messages_resume_across_disconnects() {
     let mut pair = Pair::new();
-    pair.offer(name(0), &long(1)).unwrap();
-    for cuts in 0..10 {
-        if cuts == 2 {
+    pair.offer(device_name(0), &long_message(1)).unwrap();
+    for disconnects in 0..10 {
+        if disconnects == 2 {
             // A higher-priority message overtakes the first, and replaces the prefix of it that the device
             // has.
-            let mut urgent = long(2);
+            let mut urgent = long_message(2);
             urgent.descriptor.priority = 9;
-            pair.offer(name(0), &urgent).unwrap();
+            pair.offer(device_name(0), &urgent).unwrap();
         }
         let conn = pair.connect(0);
         for _ in ["HELLO", "RESUME", "GET"] {
-            pair.carry_up(conn, usize::MAX);
+            pair.carry_to_gateway(conn, usize::MAX);
             pair.sync_all();
-            pair.carry_down(conn, 110_000);
+            pair.carry_to_device(conn, 110_000);
             while pair.device_sync(0) {}
         }
     }
-    assert_eq!(pair.have(0), [2, 1]);
+    assert_eq!(pair.received(0), [2, 1]);
 }
 
 #[test]
-fn parts_that_lie_are_refused_and_leave_nothing() {
+fn invalid_parts_are_refused_and_discarded() {
     let payload = Bytes::from(vec![7; 2_000]);
-    let parts =
-        Cutter { part_bytes: 1, partial: Some((1, u32::MAX)) }.cut(&1, &Bytes::new(), &payload).unwrap();
+    let parts = PartSplitter { part_bytes: 1, partial: Some((1, u32::MAX)) }
+        .split(&1, &Bytes::new(), &payload)
+        .unwrap();
     let [(first, _, head), (second, _, tail)] = &parts[..] else { panic!("{parts:?}") };
     let check = |key, span, data: &[u8], expected| {
-        let mut joiner = Joiner::EMPTY;
+        let mut joiner = Reassembler::EMPTY;
         assert_eq!(joiner.add(1, *first, head), Ok(None));
         assert_eq!((joiner.add(key, span, data), joiner.partial()), (expected, None));
     };
@@ -68,16 +69,18 @@ fn parts_that_lie_are_refused_and_leave_nothing() {
 }
 
 #[test]
-fn uploads_belong_to_the_newest_session_and_keep_within_their_budget() {
+fn uploads_respect_newest_session_and_budget() {
     let (mut pair, mut uploads) = (Pair::new(), Uploads::new(15));
-    let (conn, start) = (open(&mut pair), pair.time);
-    let Some(Frame::Welcome(first)) = say(&mut pair, conn, &Frame::Hello(Hello::new(name(0)))).pop() else {
+    let (conn, start) = (open_raw(&mut pair), pair.time);
+    let Some(Frame::Welcome(first)) =
+        exchange(&mut pair, conn, &Frame::Hello(Hello::new(device_name(0)))).pop()
+    else {
         panic!()
     };
     let welcome = |uploads: &mut Uploads, device, session, incarnation| {
         let mut welcome = first.clone();
         (welcome.session.0, welcome.incarnation.0) = (session, incarnation);
-        (uploads.welcome(name(device), &mut welcome), welcome.partial)
+        (uploads.welcome(device_name(device), &mut welcome), welcome.partial)
     };
     let add = |uploads: &mut Uploads, by: Uploader, offset, seconds| {
         let DeviceMessage { queue, payload, .. } = message(1, 0);
@@ -106,54 +109,59 @@ fn uploads_belong_to_the_newest_session_and_keep_within_their_budget() {
 }
 
 #[test]
-fn a_release_with_a_delay_lets_others_pass_and_comes_again_by_itself() {
-    for is_said_in_resume in [false, true] {
+fn deferred_message_is_skipped_then_redelivered() {
+    for is_reported_in_resume in [false, true] {
         let mut pair = Pair::new();
-        let uid = pair.give(1, 9);
-        pair.devices[0].decide = Decide::Hold;
+        let uid = pair.enqueue(1, 9);
+        pair.devices[0].decision = Decision::Hold;
         pair.connect(0);
         pair.settle();
-        pair.devices[0].held.clear();
-        pair.devices[0].decide = Decide::Store;
-        pair.devices[0].machine.defer(pair.time, uid, Duration::from_secs(20));
-        pair.act(0);
-        if !is_said_in_resume {
+        pair.devices[0].undecided.clear();
+        pair.devices[0].decision = Decision::Store;
+        pair.devices[0].endpoint.defer(pair.time, uid, Duration::from_secs(20));
+        pair.run_device(0);
+        if !is_reported_in_resume {
             pair.settle();
         }
         pair.connect(0);
-        pair.give(2, 0);
-        for (seconds, have) in [(0, &[2][..]), (19, &[2]), (1, &[2, 1])] {
-            pair.pass(Duration::from_secs(seconds));
+        pair.enqueue(2, 0);
+        for (seconds, received) in [(0, &[2][..]), (19, &[2]), (1, &[2, 1])] {
+            pair.advance(Duration::from_secs(seconds));
             pair.gateway_timeout();
             pair.settle();
-            assert_eq!(pair.have(0), have);
+            assert_eq!(pair.received(0), received);
         }
     }
 }
 
 #[test]
-fn the_newest_common_version_is_spoken() {
+fn negotiates_newest_common_version() {
     let mut pair = Pair::new();
-    for (version, version_max, spoken) in
+    for (version, version_max, negotiated) in
         [(1, 1, Some(1)), (1, 2, Some(2)), (2, 9, Some(2)), (3, 9, None), (0, 0, None), (2, 1, None)]
     {
-        let conn = open(&mut pair);
-        match &say(&mut pair, conn, &Frame::Hello(Hello { version, version_max, ..Hello::new(name(0)) }))[..]
+        let conn = open_raw(&mut pair);
+        match &exchange(
+            &mut pair,
+            conn,
+            &Frame::Hello(Hello { version, version_max, ..Hello::new(device_name(0)) }),
+        )[..]
         {
-            [Frame::Welcome(welcome)] => assert_eq!(Some(welcome.version), spoken),
-            answers => assert_eq!((answers, spoken), (&[error(ErrorCode::VERSION)][..], None)),
+            [Frame::Welcome(welcome)] => assert_eq!(Some(welcome.version), negotiated),
+            answers => assert_eq!((answers, negotiated), (&[error(ErrorCode::VERSION)][..], None)),
         }
     }
 }
 
 #[test]
-fn a_device_of_version_1_gets_whole_messages_and_has_no_frames_of_version_2() {
+fn version_1_excludes_parts_and_defer() {
     let mut pair = Pair::new();
-    pair.offer(name(0), &long(1)).unwrap();
-    let conn = session(&mut pair, Hello { version_max: 1, part_bytes: 1_024, ..Hello::new(name(0)) });
-    let [Frame::Message(head, ..), Frame::End { .. }] = say(&mut pair, conn, &GET)[..] else { panic!() };
+    pair.offer(device_name(0), &long_message(1)).unwrap();
+    let conn =
+        open_session(&mut pair, Hello { version_max: 1, part_bytes: 1_024, ..Hello::new(device_name(0)) });
+    let [Frame::Message(head, ..), Frame::End { .. }] = exchange(&mut pair, conn, &GET)[..] else { panic!() };
     assert_eq!(
-        say(&mut pair, conn, &Frame::Defer { uid: head.uid, delay_ms: 1 }),
+        exchange(&mut pair, conn, &Frame::Defer { uid: head.uid, delay_ms: 1 }),
         [error(ErrorCode::PROTOCOL)]
     );
 }

@@ -3,42 +3,42 @@
 use bytes::Bytes;
 use store::{Commit, Prepare};
 
-use super::pair::{Pair, name, number_of};
+use super::pair::{Pair, device_name, message_number};
 use crate::DeviceMessage;
 use crate::area::Accepted;
 
 impl Pair {
     /// Adds a message for device 0 in a prepared unit. If the unit will be backed out, the ledger does not
     /// record the message as offered.
-    pub(super) fn prepare(&mut self, message: &DeviceMessage, becomes_real: bool) {
-        let number = number_of(&message.payload);
+    pub(super) fn prepare(&mut self, message: &DeviceMessage, will_commit: bool) {
+        let number = message_number(&message.payload);
         let (unit, accepted, position) = self.turn(|area, now, batch, _| {
             let unit = batch.new_unit();
-            let accepted = area.accept(now, &name(0), message, unit, batch).unwrap();
-            let note = Bytes::from(format!("{number} {becomes_real}"));
+            let accepted = area.accept(now, &device_name(0), message, unit, batch).unwrap();
+            let note = Bytes::from(format!("{number} {will_commit}"));
             batch.prepare(Prepare { unit, kills: Vec::new(), note });
             (unit, accepted, batch.position())
         });
-        self.prepared.insert(unit, (number, becomes_real));
+        self.prepared.insert(unit, (number, will_commit));
         if let Accepted::Stored(uid) = accepted
-            && becomes_real
+            && will_commit
         {
-            self.ledger.offered(number, uid, message.priority(), name(0));
-            self.undurable.push((position, number));
+            self.ledger.offered(number, uid, message.priority(), device_name(0));
+            self.unsynced.push((position, number));
         }
     }
 
     /// Commits or backs out the oldest prepared unit. Returns `false` if there is none.
-    pub(super) fn decide_prepared(&mut self) -> bool {
-        let Some((unit, (_, becomes_real))) = self.prepared.pop_first() else { return false };
+    pub(super) fn resolve_prepared(&mut self) -> bool {
+        let Some((unit, (_, will_commit))) = self.prepared.pop_first() else { return false };
         self.turn(|area, now, batch, out| {
-            if becomes_real {
+            if will_commit {
                 let mut commit = Commit { unit: Some(unit), ..Commit::default() };
                 area.seal_unit(now, unit, &mut commit);
                 batch.commit(commit);
-                area.unit_is_real(now, unit, batch, out);
+                area.on_commit(now, unit, batch, out);
             } else {
-                let written = area.unit_dropped(unit);
+                let written = area.on_rollback(unit);
                 batch.back_out(unit, written);
             }
         });

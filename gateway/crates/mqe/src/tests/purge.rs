@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 
 use store::Commit;
 
-use super::pair::{Decide, Pair, message, name};
+use super::pair::{Decision, Pair, device_name, message};
 use crate::Uid;
 use crate::area::{Cleared, Counter, OnboardError};
 
 fn clear(pair: &mut Pair) -> Cleared {
-    pair.turn(|area, _, batch, _| area.clear(&name(0), batch)).unwrap()
+    pair.turn(|area, _, batch, _| area.clear(&device_name(0), batch)).unwrap()
 }
 
 fn step(pair: &mut Pair) -> bool {
@@ -24,12 +24,12 @@ fn purged(pair: &Pair) -> u64 {
 }
 
 #[test]
-fn what_waits_is_gone_at_once_and_ends_in_steps() {
+fn purge_hides_immediately_and_deletes_in_steps() {
     let mut pair = Pair::new();
     for number in 0..2_500 {
         let mut message = message(number, (number % 3) as u8);
         message.expiry_ms = (number % 2 == 0).then_some(pair.wall_ms + 90_000);
-        pair.offer(name(0), &message).unwrap();
+        pair.offer(device_name(0), &message).unwrap();
     }
     pair.sync_all();
     let bytes = pair.view().bytes;
@@ -37,14 +37,14 @@ fn what_waits_is_gone_at_once_and_ends_in_steps() {
     let view = pair.view();
     assert_eq!((view.waiting, view.clearing, view.bytes, view.first), (0, 2_500, 0, None));
     assert_eq!(view.counters.get(Counter::Accepted), 2_500);
-    assert_eq!(pair.area.messages(&name(0)).unwrap().count(), 0);
+    assert_eq!(pair.area.messages(&device_name(0)).unwrap().count(), 0);
     // The purge does not affect later messages.
-    pair.offer(name(0), &message(3_000, 0)).unwrap();
-    let removed = pair.turn(|area, _, batch, out| area.remove_device(&name(0), batch, out));
-    assert_eq!(removed, Err(OnboardError::HasMessages { device: name(0), messages: 2_501 }));
+    pair.offer(device_name(0), &message(3_000, 0)).unwrap();
+    let removed = pair.turn(|area, _, batch, out| area.remove_device(&device_name(0), batch, out));
+    assert_eq!(removed, Err(OnboardError::HasMessages { device: device_name(0), messages: 2_501 }));
     pair.connect(0);
     pair.settle();
-    assert_eq!(pair.have(0), [3_000]);
+    assert_eq!(pair.received(0), [3_000]);
     let mut steps = Vec::new();
     while pair.view().clearing > 0 {
         assert!(step(&mut pair));
@@ -62,10 +62,10 @@ fn what_waits_is_gone_at_once_and_ends_in_steps() {
 
 /// A purge that finds no waiting messages writes nothing.
 #[test]
-fn an_empty_queue_is_purged() {
+fn empty_purge_writes_nothing() {
     let mut pair = Pair::new();
-    pair.give(1, 0);
-    pair.devices[0].decide = Decide::Hold;
+    pair.enqueue(1, 0);
+    pair.devices[0].decision = Decision::Hold;
     pair.connect(0);
     pair.settle();
     assert_eq!(clear(&mut pair), Cleared { messages: 0, bytes: 0, kept: 1 });
@@ -74,31 +74,31 @@ fn an_empty_queue_is_purged() {
 
 /// A purge keeps messages that are in doubt or in an open unit, even across a crash.
 #[test]
-fn what_the_device_may_have_and_what_is_not_visible_stays() {
+fn purge_keeps_in_doubt_and_uncommitted_messages() {
     for crash in [false, true] {
         let mut pair = Pair::with(|settings| settings.limits.window_messages_max = 2);
         for number in 0..6 {
-            pair.give(number, 0);
+            pair.enqueue(number, 0);
         }
-        pair.devices[0].decide = Decide::Hold;
+        pair.devices[0].decision = Decision::Hold;
         pair.connect(0);
         pair.settle();
         let in_doubt = pair.view().in_doubt;
         assert!(in_doubt > 0 && in_doubt < 6);
         let unit = pair.turn(|area, now, batch, _| {
             let unit = batch.new_unit();
-            area.accept(now, &name(0), &message(10, 0), unit, batch).unwrap();
+            area.accept(now, &device_name(0), &message(10, 0), unit, batch).unwrap();
             unit
         });
-        pair.give(11, 0);
+        pair.enqueue(11, 0);
         let cleared = clear(&mut pair);
         assert_eq!((cleared.messages, cleared.kept), (7 - in_doubt, in_doubt + 1));
-        pair.give(12, 0);
+        pair.enqueue(12, 0);
         pair.turn(|area, now, batch, out| {
             let mut commit = Commit { unit: Some(unit), ..Commit::default() };
             area.seal_unit(now, unit, &mut commit);
             batch.commit(commit);
-            area.unit_is_real(now, unit, batch, out);
+            area.on_commit(now, unit, batch, out);
         });
         pair.sync_all();
         if crash {
@@ -108,14 +108,14 @@ fn what_the_device_may_have_and_what_is_not_visible_stays() {
         // The device reconnects with an empty store, so the messages in doubt return to waiting, and are not
         // purged.
         pair.lose_device_store(0);
-        pair.devices[0].decide = Decide::Store;
+        pair.devices[0].decision = Decision::Store;
         pair.connect(0);
         pair.settle();
         while step(&mut pair) {}
         pair.settle();
-        let have: BTreeSet<u32> = pair.have(0).into_iter().collect();
+        let received: BTreeSet<u32> = pair.received(0).into_iter().collect();
         let expected: BTreeSet<u32> = (0..in_doubt as u32).chain([10, 12]).collect();
-        assert_eq!(have, expected);
+        assert_eq!(received, expected);
         assert_eq!(purged(&pair), 7 - in_doubt as u64);
         assert_eq!(pair.view().counters.get(Counter::Accepted), 9);
     }
@@ -131,17 +131,17 @@ fn advance(pair: &mut Pair, at: usize) {
 
 /// Crashes before and after each round of syncs, and again while the restarted gateway continues the purge.
 #[test]
-fn a_crash_at_any_point() {
+fn purge_survives_crash_at_any_point() {
     for (first, second) in (0..9).flat_map(|first| (0..6).map(move |second| (first, second))) {
         let mut pair = Pair::with(|settings| settings.classes.default.messages_max = 1_800);
         for number in 0..1_700 {
-            pair.offer(name(0), &message(number, (number % 2) as u8)).unwrap();
+            pair.offer(device_name(0), &message(number, (number % 2) as u8)).unwrap();
         }
         pair.sync_all();
         clear(&mut pair);
         // The purge frees capacity for later messages immediately.
         for number in 2_000..2_200 {
-            pair.offer(name(0), &message(number, 0)).unwrap();
+            pair.offer(device_name(0), &message(number, 0)).unwrap();
         }
         clear(&mut pair);
         for at in 0..first {
@@ -159,7 +159,7 @@ fn a_crash_at_any_point() {
         pair.sync_all();
         assert_eq!((pair.view().clearing, pair.disk.values(b"dX").len()), (0, 0));
         let waiting: BTreeSet<Uid> =
-            pair.area.messages(&name(0)).unwrap().map(|message| message.uid).collect();
+            pair.area.messages(&device_name(0)).unwrap().map(|message| message.uid).collect();
         let all = waiting.len() as u64 + purged(&pair);
         assert_eq!(pair.view().counters.get(Counter::Accepted), all, "after {first} and {second}");
         // Each purge either deleted all the messages that were waiting, or never became durable.
@@ -173,10 +173,10 @@ fn a_crash_at_any_point() {
 
 /// Compaction relocates messages that are waiting to be purged.
 #[test]
-fn what_is_being_purged_is_moved() {
+fn purge_survives_compaction() {
     let mut pair = Pair::new();
     for number in 0..1_500 {
-        pair.offer(name(0), &message(number, (number % 3) as u8)).unwrap();
+        pair.offer(device_name(0), &message(number, (number % 3) as u8)).unwrap();
     }
     pair.sync_all();
     clear(&mut pair);

@@ -6,20 +6,20 @@ use std::time::Duration;
 
 use mq_wire::ReportOptions;
 
-use super::pair::{Decide, Pair, Puts, message, name};
+use super::pair::{Decision, Pair, PutMode, device_name, message};
 use crate::area::{AreaEffect, Counter};
 use crate::{ConnId, DeviceMessage};
 
 /// A SplitMix64 random number generator, which is small and gives the same sequence on every platform.
-pub(super) struct Dice(pub(super) u64);
+pub(super) struct Rng(pub(super) u64);
 
-impl Dice {
-    pub(super) fn roll(&mut self, sides: u64) -> u64 {
+impl Rng {
+    pub(super) fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
         z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        (z ^ (z >> 31)) % sides
+        (z ^ (z >> 31)) % bound
     }
 }
 
@@ -30,21 +30,21 @@ struct Faults {
     device_crashes: bool,
     refusals: bool,
     expiry: bool,
-    moves: bool,
+    compaction: bool,
     evictions: bool,
     /// Whether messages request reports, and prepared units are resolved late.
-    debts: bool,
+    reports: bool,
 }
 
 struct Run {
     pair: Pair,
-    dice: Dice,
+    rng: Rng,
     faults: Faults,
     next: u32,
     next_put: u32,
     /// The slowness of the gateway's disk: on average, one in this many sync attempts succeeds.
-    lazy: u64,
-    mortal: BTreeSet<u32>,
+    sync_one_in: u64,
+    expiring: BTreeSet<u32>,
     /// The numbers of the messages that request reports.
     reporting: BTreeSet<u32>,
 }
@@ -58,19 +58,19 @@ impl Run {
                 settings.index_bytes_max = 0;
             }
         })
-        .offloading();
+        .with_offloading();
         pair.gets_early = seed % 2 == 1;
         pair.connect(0);
-        let mut dice = Dice(seed);
-        let lazy = 1 + dice.roll(4);
+        let mut rng = Rng(seed);
+        let sync_one_in = 1 + rng.below(4);
         Self {
             pair,
-            dice,
+            rng,
             faults,
             next: 1,
             next_put: 1,
-            lazy,
-            mortal: BTreeSet::new(),
+            sync_one_in,
+            expiring: BTreeSet::new(),
             reporting: BTreeSet::new(),
         }
     }
@@ -78,118 +78,118 @@ impl Run {
     fn message(&mut self) -> DeviceMessage {
         let number = self.next;
         self.next += 1;
-        let mut message = message(number, (self.dice.roll(3) * 4) as u8);
-        if self.faults.expiry && self.dice.roll(3) == 0 {
-            message.expiry_ms = Some(self.pair.wall_ms + 1 + self.dice.roll(60_000));
-            self.mortal.insert(number);
+        let mut message = message(number, (self.rng.below(3) * 4) as u8);
+        if self.faults.expiry && self.rng.below(3) == 0 {
+            message.expiry_ms = Some(self.pair.wall_ms + 1 + self.rng.below(60_000));
+            self.expiring.insert(number);
         }
-        if self.faults.debts && self.dice.roll(2) == 0 {
+        if self.faults.reports && self.rng.below(2) == 0 {
             message.descriptor.report = ReportOptions::COD | ReportOptions::EXPIRATION;
             self.reporting.insert(number);
         }
         message
     }
 
-    fn some_link(&mut self) -> Option<ConnId> {
+    fn random_link(&mut self) -> Option<ConnId> {
         let conns: Vec<ConnId> = self.pair.links.keys().copied().collect();
-        let at = self.dice.roll(conns.len().max(1) as u64) as usize;
+        let at = self.rng.below(conns.len().max(1) as u64) as usize;
         conns.get(at).copied()
     }
 
     fn step(&mut self) {
-        let roll = self.dice.roll(100);
+        let roll = self.rng.below(100);
         let faults = self.faults;
         match roll {
-            0..4 if faults.debts => {
+            0..4 if faults.reports => {
                 let message = self.message();
-                let becomes_real = self.dice.roll(3) > 0;
-                self.pair.prepare(&message, becomes_real);
+                let will_commit = self.rng.below(3) > 0;
+                self.pair.prepare(&message, will_commit);
             }
-            4..7 if faults.debts => drop(self.pair.decide_prepared()),
+            4..7 if faults.reports => drop(self.pair.resolve_prepared()),
             0..12 => {
                 let message = self.message();
-                self.pair.offer(name(0), &message).unwrap();
+                self.pair.offer(device_name(0), &message).unwrap();
             }
             12..18 => {
                 self.pair.put(0, self.next_put);
                 self.next_put += 1;
             }
             18..38 => {
-                let bytes = 1 + self.dice.roll(200) as usize;
-                if let Some(conn) = self.some_link() {
-                    self.pair.carry_up(conn, bytes);
+                let bytes = 1 + self.rng.below(200) as usize;
+                if let Some(conn) = self.random_link() {
+                    self.pair.carry_to_gateway(conn, bytes);
                 }
             }
             38..58 => {
-                let bytes = 1 + self.dice.roll(200) as usize;
-                if let Some(conn) = self.some_link() {
-                    self.pair.carry_down(conn, bytes);
+                let bytes = 1 + self.rng.below(200) as usize;
+                if let Some(conn) = self.random_link() {
+                    self.pair.carry_to_device(conn, bytes);
                 }
             }
             58..70 => {
-                if self.dice.roll(self.lazy) == 0 {
+                if self.rng.below(self.sync_one_in) == 0 {
                     // Sync either all pending batches as a group, or only the oldest.
-                    let all = self.dice.roll(2) == 0;
+                    let all = self.rng.below(2) == 0;
                     while self.pair.sync() && all {}
                 }
             }
             70..84 => drop(self.pair.device_sync(0)),
             84..87 => {
-                self.pair.pass(Duration::from_millis(self.dice.roll(40_000)));
+                self.pair.advance(Duration::from_millis(self.rng.below(40_000)));
                 self.pair.gateway_timeout();
                 self.pair.device_timeout(0);
             }
-            87..89 if faults.debts && self.dice.roll(3) == 0 => {
-                if let Some(AreaEffect::Owes { id, .. }) = self.pair.letters.front() {
+            87..89 if faults.reports && self.rng.below(3) == 0 => {
+                if let Some(AreaEffect::Owes { id, .. }) = self.pair.pending_reports.front() {
                     let id = *id;
-                    self.pair.letters.pop_front();
-                    self.pair.turn(|area, now, _, _| area.unpaid(id, now.instant));
+                    self.pair.pending_reports.pop_front();
+                    self.pair.turn(|area, now, _, _| area.report_failed(id, now.instant));
                 }
             }
-            87..89 => self.pair.finish_letter(),
-            89 => self.pair.out_of_exits(),
-            90 => drop(self.pair.cold_step()),
+            87..89 => self.pair.send_pending_report(),
+            89 => self.pair.finish_next_put(),
+            90 => drop(self.pair.offload_step()),
             91 => {
-                self.pair.puts = match self.dice.roll(4) {
-                    0 if faults.refusals => Puts::Busy,
-                    1 => Puts::Hold,
-                    _ => Puts::Take,
+                self.pair.put_mode = match self.rng.below(4) {
+                    0 if faults.refusals => PutMode::Busy,
+                    1 => PutMode::Hold,
+                    _ => PutMode::Accept,
                 };
             }
             92 if faults.refusals => {
-                self.pair.devices[0].decide = match self.dice.roll(5) {
-                    0 => Decide::Reject,
-                    1 => Decide::Release,
-                    2 => Decide::Hold,
-                    _ => Decide::Store,
+                self.pair.devices[0].decision = match self.rng.below(5) {
+                    0 => Decision::Reject,
+                    1 => Decision::Release,
+                    2 => Decision::Hold,
+                    _ => Decision::Store,
                 };
-                self.pair.decide_held(0);
-                self.pair.act(0);
+                self.pair.apply_decision(0);
+                self.pair.run_device(0);
             }
             93 => {
-                if let Some(conn) = self.some_link() {
-                    self.pair.gateway_sees_end(conn);
+                if let Some(conn) = self.random_link() {
+                    self.pair.close_at_gateway(conn);
                 }
             }
             94 if faults.evictions => {
-                self.pair.give_up(0);
+                self.pair.close_at_device(0);
                 let conns: Vec<ConnId> = self.pair.links.keys().copied().collect();
-                conns.into_iter().for_each(|conn| self.pair.gateway_sees_end(conn));
-                for _ in 0..self.dice.roll(8) {
-                    self.pair.pass(Duration::from_millis(400));
+                conns.into_iter().for_each(|conn| self.pair.close_at_gateway(conn));
+                for _ in 0..self.rng.below(8) {
+                    self.pair.advance(Duration::from_millis(400));
                     self.pair.gateway_timeout();
-                    let _ = self.dice.roll(3) > 0 && self.pair.cold_step();
+                    let _ = self.rng.below(3) > 0 && self.pair.offload_step();
                 }
             }
-            94 => self.pair.give_up(0),
+            94 => self.pair.close_at_device(0),
             95 if faults.gateway_crashes => self.pair.crash_gateway(),
             96 if faults.device_crashes => self.pair.crash_device(0),
             97 => drop(self.pair.connect(0)),
-            98 if faults.moves => {
-                let part = self.dice.roll(2);
+            98 if faults.compaction => {
+                let part = self.rng.below(2);
                 self.pair.compact(|at| at as u64 % 2 == part);
-                if faults.refusals && self.dice.roll(8) == 0 {
-                    self.pair.turn(|area, _, batch, _| area.clear(&name(0), batch)).ok();
+                if faults.refusals && self.rng.below(8) == 0 {
+                    self.pair.turn(|area, _, batch, _| area.clear(&device_name(0), batch)).ok();
                 }
             }
             _ => {
@@ -200,31 +200,31 @@ impl Run {
         }
     }
 
-    fn end(mut self, seed: u64) {
-        self.pair.puts = Puts::Take;
-        self.pair.devices[0].decide = Decide::Store;
-        self.pair.decide_held(0);
-        self.pair.act(0);
-        while self.pair.decide_prepared() {}
+    fn settle_and_check(mut self, seed: u64) {
+        self.pair.put_mode = PutMode::Accept;
+        self.pair.devices[0].decision = Decision::Store;
+        self.pair.apply_decision(0);
+        self.pair.run_device(0);
+        while self.pair.resolve_prepared() {}
         self.pair.connect(0);
         self.pair.settle();
         for _ in 0..3 {
             // Let the device retry after BUSY, and let delivery continue after a full window.
-            self.pair.pass(Duration::from_secs(61));
+            self.pair.advance(Duration::from_secs(61));
             self.pair.device_timeout(0);
             self.pair.gateway_timeout();
             self.pair.settle();
         }
         for _ in 0..20 {
             // Let reports that could not be sent be retried.
-            if self.pair.area.owed() > 0 {
-                self.pair.pass(Duration::from_secs(61));
+            if self.pair.area.pending_report_count() > 0 {
+                self.pair.advance(Duration::from_secs(61));
                 self.pair.gateway_timeout();
                 self.pair.settle();
             }
         }
         let pair = &self.pair;
-        assert!(pair.devices[0].machine.is_settled(), "seed {seed}: {:?}", pair.devices[0].machine);
+        assert!(pair.devices[0].endpoint.is_settled(), "seed {seed}: {:?}", pair.devices[0].endpoint);
         let view = pair.view();
         assert_eq!((view.waiting, view.in_doubt, view.arriving, view.bytes), (0, 0, 0, 0), "seed {seed}");
 
@@ -235,40 +235,46 @@ impl Run {
         assert_eq!(count(Counter::Strange), 0, "seed {seed}");
 
         // The application cannot know which messages had another outcome than delivery, only how many.
-        let have: BTreeSet<u32> = pair.have(0).into_iter().collect();
-        assert_eq!(have.len(), pair.have(0).len(), "seed {seed}: something came twice: {:?}", pair.have(0));
-        assert_eq!(have.len() as u64, count(Counter::Delivered), "seed {seed}");
+        let received: BTreeSet<u32> = pair.received(0).into_iter().collect();
+        assert_eq!(
+            received.len(),
+            pair.received(0).len(),
+            "seed {seed}: something came twice: {:?}",
+            pair.received(0)
+        );
+        assert_eq!(received.len() as u64, count(Counter::Delivered), "seed {seed}");
         let missing: Vec<u32> = (1..self.next)
-            .filter(|number| pair.ledger.uid(*number).is_some() && !have.contains(number))
+            .filter(|number| pair.ledger.uid(*number).is_some() && !received.contains(number))
             .collect();
         assert_eq!(missing.len() as u64, ended_otherwise, "seed {seed}");
         if !self.faults.refusals {
-            assert!(missing.iter().all(|number| self.mortal.contains(number)), "seed {seed}: {missing:?}");
+            assert!(missing.iter().all(|number| self.expiring.contains(number)), "seed {seed}: {missing:?}");
         }
         // Each delivered or expired message that requests a report gets exactly one. Rejected and purged
         // messages get none.
         let wants = |number: &&u32| self.reporting.contains(number);
-        let delivered = have.iter().filter(wants).count();
+        let delivered = received.iter().filter(wants).count();
         let expired = missing.iter().filter(wants).count();
         let reports = pair.disk.values(b"y").len();
-        let most = if self.faults.refusals {
+        let expected = if self.faults.refusals {
             delivered..=delivered + expired
         } else {
             delivered + expired..=delivered + expired
         };
-        assert!(most.contains(&reports), "seed {seed}: {reports} reports, not {most:?}");
-        assert_eq!((pair.area.owed(), pair.area.bytes()), (0, 0), "seed {seed}");
+        assert!(expected.contains(&reports), "seed {seed}: {reports} reports, not {expected:?}");
+        assert_eq!((pair.area.pending_report_count(), pair.area.bytes()), (0, 0), "seed {seed}");
         assert_eq!(pair.disk.values(b"dO").len(), 0, "seed {seed}");
 
         // Order is not checked if messages can be released, rejected or committed late, because these change
         // it.
-        let faults = pair.ledger.check(&missing, !self.faults.refusals && !self.faults.debts);
+        let faults = pair.ledger.check(&missing, !self.faults.refusals && !self.faults.reports);
         assert_eq!(faults, [], "seed {seed}");
 
         let puts = pair.in_mq();
         assert!(puts.windows(2).all(|pair| pair[0] < pair[1]), "seed {seed}: order or double: {puts:?}");
-        let told: BTreeSet<u64> = pair.devices[0].decided.iter().map(|(sequence, _)| sequence.0).collect();
-        assert!(told.len() <= puts.len(), "seed {seed}: told OK and nowhere");
+        let acknowledged: BTreeSet<u64> =
+            pair.devices[0].put_outcomes.iter().map(|(sequence, _)| sequence.0).collect();
+        assert!(acknowledged.len() <= puts.len(), "seed {seed}: told OK and nowhere");
         if !self.faults.device_crashes {
             assert_eq!(puts, (1..self.next_put).collect::<Vec<_>>(), "seed {seed}");
         }
@@ -276,7 +282,7 @@ impl Run {
 }
 
 /// Runs a simulation for each seed. Returns the total number of evictions.
-fn runs(seeds: std::ops::Range<u64>, faults: Faults) -> usize {
+fn run_seeds(seeds: std::ops::Range<u64>, faults: Faults) -> usize {
     let mut evictions = 0;
     for seed in seeds {
         let mut run = Run::new(seed, faults);
@@ -284,92 +290,92 @@ fn runs(seeds: std::ops::Range<u64>, faults: Faults) -> usize {
             run.step();
         }
         evictions += run.pair.evictions;
-        run.end(seed);
+        run.settle_and_check(seed);
     }
     evictions
 }
 
 #[test]
-fn cuts_only() {
+fn survives_random_disconnects() {
     let faults = Faults {
         gateway_crashes: false,
         device_crashes: false,
         refusals: false,
         expiry: false,
-        moves: false,
+        compaction: false,
         evictions: false,
-        debts: false,
+        reports: false,
     };
-    runs(0..60, faults);
+    run_seeds(0..60, faults);
 }
 
 #[test]
-fn cuts_and_crashes_of_both() {
+fn survives_random_disconnects_and_crashes() {
     let faults = Faults {
         gateway_crashes: true,
         device_crashes: true,
         refusals: false,
         expiry: false,
-        moves: true,
+        compaction: true,
         evictions: false,
-        debts: false,
+        reports: false,
     };
-    runs(1_000..1_120, faults);
+    run_seeds(1_000..1_120, faults);
 }
 
 #[test]
-fn everything() {
+fn survives_faults_with_refusals_and_expiry() {
     let faults = Faults {
         gateway_crashes: true,
         device_crashes: true,
         refusals: true,
         expiry: true,
-        moves: true,
+        compaction: true,
         evictions: false,
-        debts: false,
+        reports: false,
     };
-    runs(2_000..2_200, faults);
+    run_seeds(2_000..2_200, faults);
 }
 
 #[test]
-fn everything_and_no_memory() {
+fn survives_faults_with_offloading() {
     let faults = Faults {
         gateway_crashes: true,
         device_crashes: true,
         refusals: true,
         expiry: true,
-        moves: true,
+        compaction: true,
         evictions: true,
-        debts: false,
+        reports: false,
     };
-    let evictions = runs(3_000..3_200, faults);
+    let evictions = run_seeds(3_000..3_200, faults);
     assert!(evictions > 500, "{evictions}");
 }
 
 #[test]
-fn reports_and_units_that_are_decided_late() {
+fn survives_faults_with_reports_and_prepared_units() {
     let faults = Faults {
         gateway_crashes: true,
         device_crashes: true,
         refusals: false,
         expiry: true,
-        moves: true,
+        compaction: true,
         evictions: false,
-        debts: true,
+        reports: true,
     };
-    runs(4_000..4_150, faults);
+    run_seeds(4_000..4_150, faults);
 }
 
 #[test]
-fn everything_with_reports_and_no_memory() {
+fn survives_all_faults_combined() {
     let faults = Faults {
         gateway_crashes: true,
         device_crashes: true,
         refusals: true,
         expiry: true,
-        moves: true,
+        compaction: true,
         evictions: true,
-        debts: true,
+        reports: true,
     };
-    runs(5_000..5_150, faults);
+    run_seeds(5_000..5_150, faults);
 }

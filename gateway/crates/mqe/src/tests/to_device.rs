@@ -3,59 +3,59 @@
 
 use std::time::Duration;
 
-use super::pair::{Decide, Pair, message, name};
+use super::pair::{Decision, Pair, device_name, message};
 use crate::area::{AreaEffect, Counter, NonPersistent};
 use crate::frame::{ErrorCode, Frame, Hello, VERSION};
 use crate::{ConnId, Incarnation, RequestId, Sequence, SessionId};
 
 /// Connects device 0, and runs only until it is ready and its first GET has reached the gateway.
-pub(super) fn until_get(pair: &mut Pair) -> ConnId {
+pub(super) fn connect_until_get(pair: &mut Pair) -> ConnId {
     let conn = pair.connect(0);
-    while !pair.devices[0].machine.is_ready() {
+    while !pair.devices[0].endpoint.is_ready() {
         pair.sync_all();
-        pair.carry_up(conn, 1000);
+        pair.carry_to_gateway(conn, 1000);
         pair.sync_all();
-        pair.carry_down(conn, 1000);
+        pair.carry_to_device(conn, 1000);
         while pair.device_sync(0) {}
     }
-    pair.carry_up(conn, 1000);
+    pair.carry_to_gateway(conn, 1000);
     conn
 }
 
 fn hello(incarnation: Incarnation, last_session: SessionId) -> Hello {
     let (token, product) = (bytes::Bytes::new(), String::new());
-    Hello { version: VERSION, incarnation, last_session, token, product, ..Hello::new(name(0)) }
+    Hello { version: VERSION, incarnation, last_session, token, product, ..Hello::new(device_name(0)) }
 }
 
-fn mortal(pair: &Pair, number: u32, priority: u8) -> crate::DeviceMessage {
-    let mut mortal = message(number, priority);
-    mortal.expiry_ms = Some(pair.wall_ms + 10_000);
-    mortal
+fn expiring_message(pair: &Pair, number: u32, priority: u8) -> crate::DeviceMessage {
+    let mut expiring = message(number, priority);
+    expiring.expiry_ms = Some(pair.wall_ms + 10_000);
+    expiring
 }
 
 fn sweep(pair: &mut Pair) {
-    pair.pass(Duration::from_secs(40));
+    pair.advance(Duration::from_secs(40));
     pair.gateway_timeout();
-    pair.pass(Duration::from_secs(40));
+    pair.advance(Duration::from_secs(40));
     pair.gateway_timeout();
     pair.sync_all();
 }
 
 #[test]
-fn row_frames_wait_for_the_mark() {
+fn delivery_waits_for_durable_mark() {
     let mut pair = Pair::new();
-    let message = mortal(&pair, 1, 0);
-    pair.offer(name(0), &message).unwrap();
+    let message = expiring_message(&pair, 1, 0);
+    pair.offer(device_name(0), &message).unwrap();
     pair.sync_all();
-    let conn = until_get(&mut pair);
+    let conn = connect_until_get(&mut pair);
     assert_eq!(pair.view().in_doubt, 1);
     assert!(pair.links[&conn].down.is_empty(), "the mark is not on disk: nothing leaves");
     pair.sync_all();
     assert!(!pair.links[&conn].down.is_empty());
     // The device stores the message and the gateway crashes. The message stays in doubt, and does not expire.
-    pair.carry_down(conn, 1000);
+    pair.carry_to_device(conn, 1000);
     while pair.device_sync(0) {}
-    assert_eq!(pair.have(0), [1]);
+    assert_eq!(pair.received(0), [1]);
     pair.crash_gateway();
     assert_eq!(pair.view().in_doubt, 1);
     sweep(&mut pair);
@@ -66,14 +66,14 @@ fn row_frames_wait_for_the_mark() {
 }
 
 #[test]
-fn row_mark_per_priority_of_what_was_handed_out() {
+fn mark_is_kept_per_priority() {
     let mut pair = Pair::with(|settings| settings.limits.window_messages_max = 1);
     // The urgent message has the higher id, and is the only one that is sent.
-    let (patient, urgent) = (mortal(&pair, 1, 0), mortal(&pair, 2, 9));
-    pair.offer(name(0), &patient).unwrap();
-    pair.offer(name(0), &urgent).unwrap();
+    let (low_priority, urgent) = (expiring_message(&pair, 1, 0), expiring_message(&pair, 2, 9));
+    pair.offer(device_name(0), &low_priority).unwrap();
+    pair.offer(device_name(0), &urgent).unwrap();
     pair.sync_all();
-    until_get(&mut pair);
+    connect_until_get(&mut pair);
     pair.sync_all();
     pair.crash_gateway();
     let urgent = pair.ledger.uid(2).unwrap();
@@ -85,121 +85,121 @@ fn row_mark_per_priority_of_what_was_handed_out() {
 }
 
 #[test]
-fn row_confirm_comes_after_the_durable_store() {
+fn device_confirms_only_after_storing() {
     let mut pair = Pair::new();
-    pair.give(1, 0);
-    let conn = until_get(&mut pair);
+    pair.enqueue(1, 0);
+    let conn = connect_until_get(&mut pair);
     pair.sync_all();
-    pair.carry_down(conn, 1000);
-    pair.carry_up(conn, 1000);
+    pair.carry_to_device(conn, 1000);
+    pair.carry_to_gateway(conn, 1000);
     pair.sync_all();
     assert_eq!(pair.view().in_doubt, 1, "the device's disk has not got it: no confirm");
     pair.crash_device(0);
-    assert_eq!(pair.have(0), []);
+    assert_eq!(pair.received(0), []);
     pair.connect(0);
     pair.settle();
-    assert_eq!(pair.have(0), [1], "not lost");
+    assert_eq!(pair.received(0), [1], "not lost");
     assert_eq!(pair.ledger.check(&[], true), []);
 }
 
 #[test]
-fn row_note_is_forgotten_after_the_answer() {
+fn device_remembers_uid_until_acknowledged() {
     let mut pair = Pair::new();
-    pair.give(1, 0);
-    let conn = until_get(&mut pair);
+    pair.enqueue(1, 0);
+    let conn = connect_until_get(&mut pair);
     pair.sync_all();
-    pair.carry_down(conn, 1000);
+    pair.carry_to_device(conn, 1000);
     while pair.device_sync(0) {}
     // CONFIRM has been sent, but never arrives.
     assert!(!pair.links[&conn].up.is_empty());
-    assert_eq!(pair.devices[0].machine.state().noted.len(), 1, "the note stays until the answer");
-    pair.gateway_sees_end(conn);
+    assert_eq!(pair.devices[0].endpoint.state().noted.len(), 1, "the note stays until the answer");
+    pair.close_at_gateway(conn);
     pair.connect(0);
     pair.settle();
-    assert_eq!(pair.have(0), [1], "not a second time");
+    assert_eq!(pair.received(0), [1], "not a second time");
     assert_eq!(pair.view().counters.get(Counter::Delivered), 1);
-    assert!(pair.devices[0].machine.state().noted.is_empty());
+    assert!(pair.devices[0].endpoint.state().noted.is_empty());
 }
 
 #[test]
-fn row_frames_of_an_older_session_are_refused() {
+fn older_session_is_fenced() {
     let mut pair = Pair::new();
-    let message = mortal(&pair, 1, 0);
-    pair.offer(name(0), &message).unwrap();
+    let message = expiring_message(&pair, 1, 0);
+    pair.offer(device_name(0), &message).unwrap();
     pair.sync_all();
-    let old = until_get(&mut pair);
+    let old = connect_until_get(&mut pair);
     pair.sync_all();
-    pair.carry_down(old, 1000);
+    pair.carry_to_device(old, 1000);
     while pair.device_sync(0) {}
     assert!(!pair.links[&old].up.is_empty(), "the confirm on the old connection");
     // A second device with the same name and a different store connects.
     let other = pair.add_device(0);
-    pair.devices[other].decide = Decide::Hold;
+    pair.devices[other].decision = Decision::Hold;
     let new = pair.connect(other);
     for _ in 0..4 {
         pair.sync_all();
-        pair.carry_up(new, 1000);
+        pair.carry_to_gateway(new, 1000);
         pair.sync_all();
-        pair.carry_down(new, 1000);
+        pair.carry_to_device(new, 1000);
         while pair.device_sync(other) {}
     }
     assert_eq!(pair.view().in_doubt, 1, "handed to the second one");
-    pair.carry_up(old, 1000);
+    pair.carry_to_gateway(old, 1000);
     pair.sync_all();
     assert_eq!(pair.view().in_doubt, 1, "the older session's confirm ends nothing");
-    pair.carry_down(old, 10_000);
-    assert_eq!(pair.ended_with(0), Some(ErrorCode::FENCED));
+    pair.carry_to_device(old, 10_000);
+    assert_eq!(pair.close_code(0), Some(ErrorCode::FENCED));
 }
 
 #[test]
-fn row_device_reads_nothing_more_from_the_old_connection() {
+fn device_ignores_old_connection() {
     let mut pair = Pair::new();
-    let message = mortal(&pair, 1, 0);
-    pair.offer(name(0), &message).unwrap();
+    let message = expiring_message(&pair, 1, 0);
+    pair.offer(device_name(0), &message).unwrap();
     pair.sync_all();
-    let old = until_get(&mut pair);
+    let old = connect_until_get(&mut pair);
     pair.sync_all();
     assert!(!pair.links[&old].down.is_empty(), "the message is on its way");
     let new = pair.connect(0);
-    pair.carry_down(old, 10_000);
+    pair.carry_to_device(old, 10_000);
     while pair.device_sync(0) {}
-    assert_eq!(pair.have(0), [], "what the old connection still holds never comes");
+    assert_eq!(pair.received(0), [], "what the old connection still holds never comes");
     // RESUME returns the message to waiting, so it can expire.
-    pair.devices[0].decide = Decide::Hold;
-    pair.carry_up(new, 1000);
+    pair.devices[0].decision = Decision::Hold;
+    pair.carry_to_gateway(new, 1000);
     pair.sync_all();
-    pair.carry_down(new, 1000);
+    pair.carry_to_device(new, 1000);
     while pair.device_sync(0) {}
-    pair.pass(Duration::from_secs(11));
+    pair.advance(Duration::from_secs(11));
     pair.settle();
     assert_eq!(pair.view().counters.get(Counter::Expired), 1);
-    assert_eq!(pair.have(0), []);
+    assert_eq!(pair.received(0), []);
 }
 
 /// The device delays HELLO until the application has decided on the messages from the old connection.
 #[test]
-fn row_device_decides_what_it_read_before_it_says_hello() {
+fn hello_waits_for_undecided_messages() {
     let mut pair = Pair::new();
-    pair.give(1, 0);
-    pair.devices[0].decide = Decide::Hold;
-    let old = until_get(&mut pair);
+    pair.enqueue(1, 0);
+    pair.devices[0].decision = Decision::Hold;
+    let old = connect_until_get(&mut pair);
     pair.sync_all();
-    pair.carry_down(old, 1000);
-    assert_eq!(pair.devices[0].held.len(), 1);
+    pair.carry_to_device(old, 1000);
+    assert_eq!(pair.devices[0].undecided.len(), 1);
     let new = pair.connect(0);
     assert!(pair.links[&new].up.is_empty(), "RESUME could not name it yet");
-    pair.devices[0].decide = Decide::Store;
-    pair.decide_held(0);
-    pair.act(0);
+    pair.devices[0].decision = Decision::Store;
+    pair.apply_decision(0);
+    pair.run_device(0);
     while pair.device_sync(0) {}
     assert!(!pair.links[&new].up.is_empty());
     pair.settle();
-    assert_eq!(pair.have(0), [1]);
+    assert_eq!(pair.received(0), [1]);
     assert_eq!(pair.view().counters.get(Counter::Delivered), 1);
 }
 
 #[test]
-fn row_welcome_reserves_and_resume_puts_in_force() {
+fn welcome_reserves_and_resume_activates_incarnation() {
     let mut pair = Pair::new();
     // A HELLO with incarnation 0 arrives late, after the device has abandoned its connection.
     let late = pair.connect(0);
@@ -208,77 +208,77 @@ fn row_welcome_reserves_and_resume_puts_in_force() {
     pair.settle();
     assert_eq!(pair.view().incarnation, Incarnation(2), "the first number was reserved and never used");
     // Replay the same HELLO on another connection.
-    pair.give_up(0);
+    pair.close_at_device(0);
     let again = pair.connect(0);
     pair.links.get_mut(&again).unwrap().up = bytes.into_iter().collect();
-    pair.devices[0].machine.disconnected();
-    pair.carry_up(again, 1000);
+    pair.devices[0].endpoint.disconnected();
+    pair.carry_to_gateway(again, 1000);
     pair.sync_all();
     assert_eq!(pair.view().incarnation, Incarnation(2), "reserved only");
-    pair.gateway_sees_end(again);
+    pair.close_at_gateway(again);
     pair.connect(0);
     pair.settle();
-    assert!(pair.devices[0].machine.is_ready(), "the device is not locked out");
+    assert!(pair.devices[0].endpoint.is_ready(), "the device is not locked out");
 }
 
 #[test]
-fn row_welcome_waits_until_the_number_is_durable() {
+fn welcome_waits_for_durable_incarnation() {
     let mut pair = Pair::new();
     let conn = pair.connect(0);
-    pair.carry_up(conn, 1000);
+    pair.carry_to_gateway(conn, 1000);
     assert!(pair.links[&conn].down.is_empty());
     pair.crash_gateway();
-    pair.carry_down(conn, 0);
+    pair.carry_to_device(conn, 0);
     let other = pair.add_device(0);
     pair.connect(other);
     pair.settle();
-    let one = pair.devices[other].machine.state().incarnation;
-    pair.give_up(other);
+    let one = pair.devices[other].endpoint.state().incarnation;
+    pair.close_at_device(other);
     pair.connect(0);
     pair.settle();
-    assert_ne!(pair.devices[0].machine.state().incarnation, one, "two stores, two numbers");
+    assert_ne!(pair.devices[0].endpoint.state().incarnation, one, "two stores, two numbers");
 }
 
 #[test]
-fn row_device_makes_the_number_durable_before_resume() {
+fn device_persists_incarnation_before_resume() {
     let mut pair = Pair::new();
     let conn = pair.connect(0);
-    pair.carry_up(conn, 1000);
+    pair.carry_to_gateway(conn, 1000);
     pair.sync_all();
-    pair.carry_down(conn, 1000);
+    pair.carry_to_device(conn, 1000);
     assert!(pair.links[&conn].up.is_empty(), "no RESUME before the device's disk has the number");
     pair.device_sync(0);
     assert!(!pair.links[&conn].up.is_empty());
 }
 
 #[test]
-fn row_a_lower_incarnation_is_refused_and_a_reset_lets_it_in() {
+fn older_incarnation_is_refused_until_reset() {
     let mut pair = Pair::new();
     pair.connect(0);
     pair.settle();
-    pair.give_up(0);
+    pair.close_at_device(0);
     let other = pair.add_device(0);
     pair.connect(other);
     pair.settle();
-    pair.give_up(other);
+    pair.close_at_device(other);
     pair.connect(0);
     pair.settle();
-    assert_eq!(pair.ended_with(0), Some(ErrorCode::INCARNATION));
-    pair.turn(|area, _, batch, _| area.reset_device(&name(0), batch)).unwrap();
+    assert_eq!(pair.close_code(0), Some(ErrorCode::INCARNATION));
+    pair.turn(|area, _, batch, _| area.reset_device(&device_name(0), batch)).unwrap();
     pair.sync_all();
     pair.crash_gateway();
     pair.connect(0);
     pair.settle();
-    assert!(pair.devices[0].machine.is_ready());
+    assert!(pair.devices[0].endpoint.is_ready());
     assert_eq!(pair.view().incarnation, Incarnation(3));
-    pair.give_up(0);
+    pair.close_at_device(0);
     pair.connect(other);
     pair.settle();
-    assert_eq!(pair.ended_with(other), Some(ErrorCode::INCARNATION), "once only");
+    assert_eq!(pair.close_code(other), Some(ErrorCode::INCARNATION), "once only");
 }
 
 #[test]
-fn row_a_copied_device_store_is_refused() {
+fn copied_device_store_is_refused() {
     let mut pair = Pair::new();
     pair.connect(0);
     pair.settle();
@@ -286,40 +286,40 @@ fn row_a_copied_device_store_is_refused() {
     pair.devices[copy].file = pair.devices[0].file.clone();
     pair.connect(0);
     pair.settle();
-    pair.give_up(0);
+    pair.close_at_device(0);
     pair.crash_device(copy);
     pair.connect(copy);
     pair.settle();
-    assert_eq!(pair.ended_with(copy), Some(ErrorCode::INCARNATION));
+    assert_eq!(pair.close_code(copy), Some(ErrorCode::INCARNATION));
 }
 
 #[test]
-fn row_a_lost_device_store_gets_what_is_in_doubt_again() {
+fn lost_store_gets_in_doubt_messages_again() {
     let mut pair = Pair::new();
-    pair.give(1, 0);
-    let conn = until_get(&mut pair);
+    pair.enqueue(1, 0);
+    let conn = connect_until_get(&mut pair);
     pair.sync_all();
-    pair.carry_down(conn, 1000);
+    pair.carry_to_device(conn, 1000);
     while pair.device_sync(0) {}
     pair.lose_device_store(0);
-    pair.gateway_sees_end(conn);
+    pair.close_at_gateway(conn);
     pair.connect(0);
     pair.settle();
-    assert_eq!(pair.have(0), [1], "the new store has it");
+    assert_eq!(pair.received(0), [1], "the new store has it");
     assert_eq!(pair.view().incarnation, Incarnation(2));
 }
 
 #[test]
-fn row_no_unlock_by_time_out() {
+fn timeout_resends_but_keeps_in_doubt() {
     let mut pair = Pair::new();
-    let message = mortal(&pair, 1, 0);
-    pair.offer(name(0), &message).unwrap();
+    let message = expiring_message(&pair, 1, 0);
+    pair.offer(device_name(0), &message).unwrap();
     pair.sync_all();
-    let conn = until_get(&mut pair);
+    let conn = connect_until_get(&mut pair);
     pair.sync_all();
-    pair.carry_down(conn, 1000);
+    pair.carry_to_device(conn, 1000);
     let before = pair.links[&conn].down.len();
-    pair.pass(Duration::from_secs(61));
+    pair.advance(Duration::from_secs(61));
     pair.gateway_timeout();
     pair.sync_all();
     assert!(pair.links[&conn].down.len() > before, "sent again on the same session");
@@ -327,21 +327,21 @@ fn row_no_unlock_by_time_out() {
     sweep(&mut pair);
     assert_eq!(pair.view().counters.get(Counter::Expired), 0);
     pair.settle();
-    assert_eq!(pair.have(0), [1], "the repeats were ignored");
+    assert_eq!(pair.received(0), [1], "the repeats were ignored");
     assert_eq!(pair.view().counters.get(Counter::Delivered), 1);
 }
 
 #[test]
-fn row_no_expiry_in_doubt() {
+fn message_in_doubt_does_not_expire() {
     let mut pair = Pair::new();
-    let message = mortal(&pair, 1, 0);
-    pair.offer(name(0), &message).unwrap();
+    let message = expiring_message(&pair, 1, 0);
+    pair.offer(device_name(0), &message).unwrap();
     pair.sync_all();
-    let conn = until_get(&mut pair);
+    let conn = connect_until_get(&mut pair);
     pair.sync_all();
-    pair.carry_down(conn, 1000);
+    pair.carry_to_device(conn, 1000);
     while pair.device_sync(0) {}
-    pair.gateway_sees_end(conn);
+    pair.close_at_gateway(conn);
     sweep(&mut pair);
     assert_eq!((pair.view().in_doubt, pair.view().waiting), (1, 0));
     pair.connect(0);
@@ -351,14 +351,14 @@ fn row_no_expiry_in_doubt() {
 }
 
 #[test]
-fn row_tombstone_after_force() {
+fn forced_removal_leaves_tombstone() {
     let mut pair = Pair::new();
-    let uid = pair.give(1, 0);
-    let conn = until_get(&mut pair);
+    let uid = pair.enqueue(1, 0);
+    let conn = connect_until_get(&mut pair);
     pair.sync_all();
-    pair.carry_down(conn, 1000);
+    pair.carry_to_device(conn, 1000);
     while pair.device_sync(0) {}
-    let forced = pair.turn(|area, now, batch, _| area.force(now, &name(0), uid, batch));
+    let forced = pair.turn(|area, now, batch, _| area.force(now, &device_name(0), uid, batch));
     assert_eq!(forced, Ok(true));
     pair.sync_all();
     pair.crash_gateway();
@@ -377,88 +377,88 @@ fn row_tombstone_after_force() {
 }
 
 #[test]
-fn row_repeat_of_a_rejected_message_is_ignored() {
+fn resend_of_rejected_message_is_ignored() {
     let mut pair = Pair::new();
-    pair.give(1, 0);
-    pair.devices[0].decide = Decide::Reject;
-    let conn = until_get(&mut pair);
+    pair.enqueue(1, 0);
+    pair.devices[0].decision = Decision::Reject;
+    let conn = connect_until_get(&mut pair);
     pair.sync_all();
-    pair.carry_down(conn, 1000);
+    pair.carry_to_device(conn, 1000);
     while pair.device_sync(0) {}
     // While REJECT is in transit, the gateway resends the message.
-    pair.pass(Duration::from_secs(61));
+    pair.advance(Duration::from_secs(61));
     pair.gateway_timeout();
     pair.sync_all();
-    pair.devices[0].decide = Decide::Store;
+    pair.devices[0].decision = Decision::Store;
     pair.settle();
-    assert_eq!(pair.have(0), [], "dead-lettered, and not delivered too");
+    assert_eq!(pair.received(0), [], "dead-lettered, and not delivered too");
     assert_eq!(pair.dead_letters(), 1);
     assert_eq!(pair.view().counters.get(Counter::Rejected), 1);
-    assert!(pair.devices[0].machine.is_settled());
+    assert!(pair.devices[0].endpoint.is_settled());
 }
 
 #[test]
-fn row_repeat_of_a_released_message_is_ignored() {
+fn resend_of_released_message_is_ignored() {
     let mut pair = Pair::new();
-    let message = mortal(&pair, 1, 0);
-    pair.offer(name(0), &message).unwrap();
+    let message = expiring_message(&pair, 1, 0);
+    pair.offer(device_name(0), &message).unwrap();
     pair.sync_all();
-    pair.devices[0].decide = Decide::Release;
-    let conn = until_get(&mut pair);
+    pair.devices[0].decision = Decision::Release;
+    let conn = connect_until_get(&mut pair);
     pair.sync_all();
-    pair.carry_down(conn, 1000);
+    pair.carry_to_device(conn, 1000);
     while pair.device_sync(0) {}
-    pair.pass(Duration::from_secs(61));
+    pair.advance(Duration::from_secs(61));
     pair.gateway_timeout();
-    pair.devices[0].decide = Decide::Store;
+    pair.devices[0].decision = Decision::Store;
     pair.settle();
-    assert_eq!(pair.have(0), [], "expired once it waited again, and not delivered too");
+    assert_eq!(pair.received(0), [], "expired once it waited again, and not delivered too");
     assert_eq!(pair.view().counters.get(Counter::Expired), 1);
-    assert!(pair.devices[0].machine.is_settled());
+    assert!(pair.devices[0].endpoint.is_settled());
 }
 
 #[test]
-fn row_refusals_are_said_again_in_resume() {
+fn resume_repeats_unacknowledged_refusals() {
     for cut_before_gateway in [true, false] {
         let mut pair = Pair::new();
-        pair.give(1, 0);
-        pair.devices[0].decide = Decide::Reject;
-        let conn = until_get(&mut pair);
+        pair.enqueue(1, 0);
+        pair.devices[0].decision = Decision::Reject;
+        let conn = connect_until_get(&mut pair);
         pair.sync_all();
-        pair.carry_down(conn, 1000);
+        pair.carry_to_device(conn, 1000);
         while pair.device_sync(0) {}
         if !cut_before_gateway {
-            pair.carry_up(conn, 1000);
+            pair.carry_to_gateway(conn, 1000);
         }
-        pair.gateway_sees_end(conn);
+        pair.close_at_gateway(conn);
         pair.crash_device(0);
         pair.crash_gateway();
-        pair.devices[0].decide = Decide::Store;
+        pair.devices[0].decision = Decision::Store;
         pair.connect(0);
         pair.settle();
-        assert_eq!((pair.have(0).len(), pair.dead_letters()), (0, 1));
-        assert!(pair.devices[0].machine.is_settled());
+        assert_eq!((pair.received(0).len(), pair.dead_letters()), (0, 1));
+        assert!(pair.devices[0].endpoint.is_settled());
     }
 }
 
 /// A rejected message is dead-lettered exactly once, whether a crash or a RESUME comes before or after the
 /// dead-letter put.
 #[test]
-fn row_a_rejected_message_ends_once_wherever_the_crash_falls() {
+fn rejection_dead_letters_once_despite_crashes() {
     for crash in 0..4 {
         let mut pair = Pair::new();
-        pair.give(1, 0);
-        pair.devices[0].decide = Decide::Reject;
-        let conn = until_get(&mut pair);
+        pair.enqueue(1, 0);
+        pair.devices[0].decision = Decision::Reject;
+        let conn = connect_until_get(&mut pair);
         pair.sync_all();
-        pair.carry_down(conn, 1000);
+        pair.carry_to_device(conn, 1000);
         while pair.device_sync(0) {}
-        pair.carry_up(conn, 1000);
-        assert_eq!(pair.letters.len(), 1);
+        pair.carry_to_gateway(conn, 1000);
+        assert_eq!(pair.pending_reports.len(), 1);
         match crash {
             0 => pair.crash_gateway(),
             1 => {
-                pair.finish_letter();
+                pair.send_pending_report();
                 pair.crash_gateway();
             }
             2 => {
@@ -468,7 +468,7 @@ fn row_a_rejected_message_ends_once_wherever_the_crash_falls() {
             _ => {
                 // The device reconnects while the dead letter is pending, and the gateway crashes after
                 // RESUMED.
-                until_get(&mut pair);
+                connect_until_get(&mut pair);
                 pair.sync_all();
                 pair.crash_gateway();
                 assert_eq!(pair.view().in_doubt, 1, "still covered by the mark");
@@ -477,90 +477,90 @@ fn row_a_rejected_message_ends_once_wherever_the_crash_falls() {
         pair.settle();
         pair.connect(0);
         pair.settle();
-        assert_eq!((pair.have(0).len(), pair.dead_letters()), (0, 1), "crash {crash}");
+        assert_eq!((pair.received(0).len(), pair.dead_letters()), (0, 1), "crash {crash}");
         assert_eq!(pair.view().counters.get(Counter::Rejected), 1);
-        assert!(pair.devices[0].machine.is_settled());
+        assert!(pair.devices[0].endpoint.is_settled());
     }
 }
 
 /// If the dead-letter put fails, it is retried after a timeout or when the device repeats its rejection.
 #[test]
-fn row_a_rejected_message_is_not_forgotten_when_its_letter_fails() {
+fn failed_dead_letter_is_retried() {
     for by_time in [true, false] {
         let mut pair = Pair::new();
-        pair.give(1, 0);
-        pair.devices[0].decide = Decide::Reject;
-        let conn = until_get(&mut pair);
+        pair.enqueue(1, 0);
+        pair.devices[0].decision = Decision::Reject;
+        let conn = connect_until_get(&mut pair);
         pair.sync_all();
-        pair.carry_down(conn, 1000);
+        pair.carry_to_device(conn, 1000);
         while pair.device_sync(0) {}
-        pair.carry_up(conn, 1000);
-        assert_eq!(pair.letters.len(), 1);
-        pair.letters.clear();
+        pair.carry_to_gateway(conn, 1000);
+        assert_eq!(pair.pending_reports.len(), 1);
+        pair.pending_reports.clear();
         if by_time {
             // The retry happens even if the device has disconnected.
-            pair.gateway_sees_end(conn);
-            pair.pass(Duration::from_secs(61));
+            pair.close_at_gateway(conn);
+            pair.advance(Duration::from_secs(61));
             pair.gateway_timeout();
-            assert_eq!(pair.letters.len(), 1);
-            pair.finish_letter();
+            assert_eq!(pair.pending_reports.len(), 1);
+            pair.send_pending_report();
         }
         pair.connect(0);
         pair.settle();
-        assert_eq!((pair.have(0).len(), pair.dead_letters()), (0, 1), "by time: {by_time}");
-        assert!(pair.devices[0].machine.is_settled());
+        assert_eq!((pair.received(0).len(), pair.dead_letters()), (0, 1), "by time: {by_time}");
+        assert!(pair.devices[0].endpoint.is_settled());
     }
 }
 
 #[test]
-fn row_resume_settles_all_in_one_unit() {
+fn resume_settles_all_in_doubt_messages() {
     let mut pair = Pair::new();
     for number in 1..=4 {
-        pair.give(number, 0);
+        pair.enqueue(number, 0);
     }
-    let conn = until_get(&mut pair);
+    let conn = connect_until_get(&mut pair);
     pair.sync_all();
-    pair.devices[0].decide = Decide::Hold;
-    pair.carry_down(conn, 10_000);
+    pair.devices[0].decision = Decision::Hold;
+    pair.carry_to_device(conn, 10_000);
     // Two of the four messages are stored when the connection is lost.
-    pair.devices[0].decide = Decide::Store;
-    pair.decide_held(0);
+    pair.devices[0].decision = Decision::Store;
+    pair.apply_decision(0);
     pair.device_sync(0);
     pair.device_sync(0);
     pair.crash_device(0);
-    pair.gateway_sees_end(conn);
+    pair.close_at_gateway(conn);
     assert_eq!(pair.view().in_doubt, 4);
-    pair.devices[0].decide = Decide::Hold;
-    until_get(&mut pair);
+    pair.devices[0].decision = Decision::Hold;
+    connect_until_get(&mut pair);
     pair.sync_all();
     assert_eq!(pair.view().counters.get(Counter::Delivered), 2);
     assert_eq!(pair.view().in_doubt, 2, "handed out again");
-    let again: Vec<u8> = pair.area.messages(&name(0)).unwrap().map(|view| view.deliveries).collect();
+    let again: Vec<u8> = pair.area.messages(&device_name(0)).unwrap().map(|view| view.deliveries).collect();
     assert_eq!(again, [2, 2], "marked as sent before");
     pair.crash_gateway();
-    until_get(&mut pair);
-    let again: Vec<u8> = pair.area.messages(&name(0)).unwrap().map(|view| view.deliveries).collect();
+    connect_until_get(&mut pair);
+    let again: Vec<u8> = pair.area.messages(&device_name(0)).unwrap().map(|view| view.deliveries).collect();
     assert_eq!(again, [2, 2], "also when another run had sent them");
-    pair.devices[0].decide = Decide::Store;
+    pair.devices[0].decision = Decision::Store;
     pair.connect(0);
     pair.settle();
-    assert_eq!(pair.have(0), [1, 2, 3, 4]);
+    assert_eq!(pair.received(0), [1, 2, 3, 4]);
     assert_eq!(pair.ledger.check(&[], true), []);
 }
 
 #[test]
-fn row_resume_clears_the_mark() {
+fn resume_clears_mark() {
     let mut pair = Pair::with(|settings| settings.limits.window_messages_max = 1);
-    let (one, two) = (mortal(&pair, 1, 0), mortal(&pair, 2, 9));
-    pair.offer(name(0), &one).unwrap();
+    let (one, two) = (expiring_message(&pair, 1, 0), expiring_message(&pair, 2, 9));
+    pair.offer(device_name(0), &one).unwrap();
     pair.sync_all();
-    let conn = until_get(&mut pair);
+    let conn = connect_until_get(&mut pair);
     pair.sync_all();
-    pair.gateway_sees_end(conn);
+    pair.close_at_gateway(conn);
     // RESUME shows that the device never received the first message. The second is then sent instead.
-    pair.offer(name(0), &two).unwrap();
+    pair.offer(device_name(0), &two).unwrap();
     pair.sync_all();
-    until_get(&mut pair);
+    connect_until_get(&mut pair);
     pair.sync_all();
     pair.crash_gateway();
     let two = pair.ledger.uid(2).unwrap();
@@ -574,19 +574,19 @@ fn row_resume_clears_the_mark() {
 }
 
 #[test]
-fn row_resume_clears_the_mark_also_on_disk() {
+fn resume_clears_mark_durably() {
     let mut pair = Pair::new();
-    let message = mortal(&pair, 1, 0);
-    pair.offer(name(0), &message).unwrap();
+    let message = expiring_message(&pair, 1, 0);
+    pair.offer(device_name(0), &message).unwrap();
     pair.sync_all();
-    let old = until_get(&mut pair);
+    let old = connect_until_get(&mut pair);
     pair.sync_all();
-    pair.give_up(0);
-    pair.gateway_sees_end(old);
+    pair.close_at_device(0);
+    pair.close_at_gateway(old);
     assert_eq!(pair.view().in_doubt, 1);
     // The device resumes, but sends no GET.
     let (incarnation, last_session) = {
-        let state = pair.devices[0].machine.state();
+        let state = pair.devices[0].endpoint.state();
         (state.incarnation, state.session)
     };
     let hello = hello(incarnation, last_session);
@@ -604,10 +604,10 @@ fn row_resume_clears_the_mark_also_on_disk() {
 /// The core refuses requests of an older connection that were read before it was closed, but arrive after the
 /// new HELLO.
 #[test]
-fn row_frames_of_an_older_session_are_refused_in_the_core_too() {
+fn core_refuses_requests_of_fenced_session() {
     let mut pair = Pair::new();
-    let uid = pair.give(1, 0);
-    let old = until_get(&mut pair);
+    let uid = pair.enqueue(1, 0);
+    let old = connect_until_get(&mut pair);
     pair.sync_all();
     assert_eq!(pair.view().in_doubt, 1);
     let effects = pair.turn(|area, now, batch, out| {
@@ -638,14 +638,14 @@ fn row_frames_of_an_older_session_are_refused_in_the_core_too() {
 }
 
 #[test]
-fn row_a_message_that_was_not_refused_is_not_dead_lettered() {
+fn only_rejected_message_is_dead_lettered() {
     let mut pair = Pair::new();
-    let uid = pair.give(1, 0);
-    until_get(&mut pair);
+    let uid = pair.enqueue(1, 0);
+    connect_until_get(&mut pair);
     pair.sync_all();
     let finished = pair.turn(|area, _, batch, out| {
         let mut commit = store::Commit::default();
-        let finished = area.finish_reject(&name(0), uid, &mut commit, batch, out);
+        let finished = area.finish_reject(&device_name(0), uid, &mut commit, batch, out);
         assert!(commit.is_empty());
         finished
     });
@@ -655,24 +655,24 @@ fn row_a_message_that_was_not_refused_is_not_dead_lettered() {
 
 /// On a disconnect, the device discards messages that it has read but not yet passed to the application.
 #[test]
-fn row_device_forgets_what_it_read_and_did_not_tell() {
+fn disconnect_discards_unreported_messages() {
     let mut pair = Pair::new();
-    pair.give(1, 0);
-    let conn = until_get(&mut pair);
+    pair.enqueue(1, 0);
+    let conn = connect_until_get(&mut pair);
     pair.sync_all();
     let bytes: Vec<u8> = pair.links.get_mut(&conn).unwrap().down.drain(..).collect();
-    pair.devices[0].machine.handle_bytes(pair.time, &bytes);
-    pair.give_up(0);
-    assert!(pair.devices[0].held.is_empty());
+    pair.devices[0].endpoint.handle_bytes(pair.time, &bytes);
+    pair.close_at_device(0);
+    assert!(pair.devices[0].undecided.is_empty());
     pair.connect(0);
     pair.settle();
-    assert!(pair.devices[0].machine.is_ready(), "HELLO does not wait for what nobody decides");
-    assert_eq!(pair.have(0), [1]);
+    assert!(pair.devices[0].endpoint.is_ready(), "HELLO does not wait for what nobody decides");
+    assert_eq!(pair.received(0), [1]);
     assert_eq!(pair.view().counters.get(Counter::Delivered), 1);
 }
 
 #[test]
-fn row_lost_non_persistent_messages_in_doubt_become_tombstones() {
+fn lost_non_persistent_delivery_leaves_tombstone() {
     let mut pair = Pair::with(|settings| {
         settings.non_persistent = NonPersistent::Lost;
         settings.limits.window_messages_max = 1;
@@ -680,12 +680,12 @@ fn row_lost_non_persistent_messages_in_doubt_become_tombstones() {
     for number in 1..=2 {
         let mut volatile = message(number, 0);
         volatile.descriptor.persistence = mq_wire::Persistence::NOT_PERSISTENT;
-        pair.offer(name(0), &volatile).unwrap();
+        pair.offer(device_name(0), &volatile).unwrap();
     }
     pair.sync_all();
-    let conn = until_get(&mut pair);
+    let conn = connect_until_get(&mut pair);
     pair.sync_all();
-    pair.carry_down(conn, 1000);
+    pair.carry_to_device(conn, 1000);
     while pair.device_sync(0) {}
     pair.crash_gateway();
     let view = pair.view();

@@ -9,7 +9,7 @@
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
 #[test]
-fn the_rules_do_no_harm() {
+fn rules_prevent_all_violations() {
     for (messages, moves, has_delays) in [(2, 1, false), (1, 2, false), (1, 1, true), (0, 4, true)] {
         check(Model { messages, moves, has_delays, without: None }, None);
     }
@@ -17,25 +17,25 @@ fn the_rules_do_no_harm() {
 
 #[test]
 fn every_rule_is_needed() {
-    for (rule, moves, harm) in [
-        (Rule::AliasIsKept, 1, Harm::DeliveredTwice),
-        (Rule::AliasTravelsOn, 1, Harm::DeliveredTwice),
-        (Rule::AliasEndsAtResume, 2, Harm::DeliveredTwice),
-        (Rule::DoubtHoldsOffExpiry, 1, Harm::ExpiredAndDelivered),
-        (Rule::HeldDoesNotExpire, 1, Harm::ExpiredAndDelivered),
-        (Rule::SenderKeepsUntilAnswered, 1, Harm::Lost),
-        (Rule::AskSettlesLastBatch, 1, Harm::DeliveredTwice),
-        (Rule::EndWaitsForMessages, 1, Harm::DeliveredTwice),
-        (Rule::BeginWaitsForOwnBatch, 2, Harm::DeliveredTwice),
-        (Rule::EndIsRemembered, 1, Harm::Stuck),
-        (Rule::AbandonWaitsForAnswer, 1, Harm::ServedByBoth),
-        (Rule::AbandonCanBeTooLate, 1, Harm::ServedByBoth),
-        (Rule::LateBeginIsFenced, 1, Harm::Stuck),
+    for (rule, moves, violation) in [
+        (Rule::AliasIsKept, 1, Violation::DeliveredTwice),
+        (Rule::AliasIsForwarded, 1, Violation::DeliveredTwice),
+        (Rule::AliasEndsAtResume, 2, Violation::DeliveredTwice),
+        (Rule::InDoubtDoesNotExpire, 1, Violation::ExpiredAndDelivered),
+        (Rule::OnlyHomeGatewayExpires, 1, Violation::ExpiredAndDelivered),
+        (Rule::SenderKeepsUntilAnswered, 1, Violation::Lost),
+        (Rule::AskSettlesLastBatch, 1, Violation::DeliveredTwice),
+        (Rule::EndWaitsForMessages, 1, Violation::DeliveredTwice),
+        (Rule::BeginWaitsForOwnBatch, 2, Violation::DeliveredTwice),
+        (Rule::EndIsRemembered, 1, Violation::Stuck),
+        (Rule::AbandonWaitsForAnswer, 1, Violation::ServedByBoth),
+        (Rule::AbandonCanBeTooLate, 1, Violation::ServedByBoth),
+        (Rule::LateBeginIsFenced, 1, Violation::Stuck),
     ] {
         let has_delays = rule == Rule::LateBeginIsFenced;
         check(
             Model { messages: usize::from(!has_delays), moves, has_delays, without: Some(rule) },
-            Some(harm),
+            Some(violation),
         );
     }
 }
@@ -45,11 +45,11 @@ enum Rule {
     AliasIsKept,
     /// Without this rule, the second hop identifies a message by the intermediate gateway's uid, which the
     /// device never saw.
-    AliasTravelsOn,
+    AliasIsForwarded,
     /// Without this rule, a redelivered message is transferred under the uid of its earlier delivery.
     AliasEndsAtResume,
-    DoubtHoldsOffExpiry,
-    HeldDoesNotExpire,
+    InDoubtDoesNotExpire,
+    OnlyHomeGatewayExpires,
     SenderKeepsUntilAnswered,
     AskSettlesLastBatch,
     EndWaitsForMessages,
@@ -63,7 +63,7 @@ enum Rule {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Harm {
+enum Violation {
     Lost,
     DeliveredTwice,
     ExpiredAndDelivered,
@@ -90,12 +90,12 @@ struct World {
     session: Option<usize>,
     /// The stored messages whose confirm has not been acknowledged.
     notes: BTreeSet<Uid>,
-    fates: Vec<Fate>,
+    outcomes: Vec<Outcome>,
     moves: u8,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
-struct Fate {
+struct Outcome {
     deliveries: u8,
     is_expired: bool,
 }
@@ -110,10 +110,10 @@ struct Gateway {
     /// The sender's uid for the message in the last accepted batch.
     last: Option<Uid>,
     /// Whether the peer may have accepted a forwarded batch without this gateway receiving the response.
-    is_unsure: bool,
+    has_unacknowledged_batch: bool,
     link: Link,
     /// A request that this gateway sent on a broken link, and that can still arrive.
-    late: Option<Request>,
+    stale_request: Option<Request>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
@@ -133,7 +133,7 @@ struct Link {
     has_asked: bool,
     has_begun: bool,
     request: Option<Request>,
-    answer: Option<Answer>,
+    response: Option<Response>,
 }
 
 /// A message's uid, which changes with each hop.
@@ -160,7 +160,7 @@ enum Request {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-enum Answer {
+enum Response {
     Last(Option<Uid>),
     Begun,
     Ended,
@@ -170,26 +170,26 @@ enum Answer {
 }
 
 /// A callback that receives a candidate step: its name, whether it is enabled, and its effect.
-type Offer<'a> = dyn FnMut(&'static str, bool, &dyn Fn(&mut World)) + 'a;
+type StepVisitor<'a> = dyn FnMut(&'static str, bool, &dyn Fn(&mut World)) + 'a;
 
 impl Model {
     fn has(self, rule: Rule) -> bool {
         self.without != Some(rule)
     }
 
-    fn local_steps(self, at: usize, world: &World, step: &mut Offer) {
+    fn local_steps(self, at: usize, world: &World, step: &mut StepVisitor) {
         let Gateway { role, move_number, ref queue, .. } = world.gateways[at];
-        step("put", world.fates.len() < self.messages, &|w| {
-            let uid = Uid { message: w.fates.len(), hops: 0 };
+        step("put", world.outcomes.len() < self.messages, &|w| {
+            let uid = Uid { message: w.outcomes.len(), hops: 0 };
             w.gateways[at].queue.push(Entry { uid, is_in_doubt: false, alias: None });
-            w.fates.push(Fate::default());
+            w.outcomes.push(Outcome::default());
         });
         for (index, entry) in queue.iter().enumerate() {
-            let is_kept = (role != Role::Home && self.has(Rule::HeldDoesNotExpire))
-                || (entry.is_in_doubt && self.has(Rule::DoubtHoldsOffExpiry));
+            let is_kept = (role != Role::Home && self.has(Rule::OnlyHomeGatewayExpires))
+                || (entry.is_in_doubt && self.has(Rule::InDoubtDoesNotExpire));
             step("expire", !is_kept, &|w| {
                 w.gateways[at].queue.remove(index);
-                w.fates[entry.uid.message].is_expired = true;
+                w.outcomes[entry.uid.message].is_expired = true;
             });
         }
         step("move", role == Role::Home && world.moves < self.moves, &|w| {
@@ -200,56 +200,57 @@ impl Model {
         step("abandon", role == Role::Frozen, &|w| w.gateways[at].role = abandoned);
         step("restart", true, &|w| {
             w.gateways.iter_mut().for_each(Gateway::lose_link);
-            w.gateways[1 - at].late = None;
-            w.gateways[at].is_unsure = role == Role::Away && !queue.is_empty();
+            w.gateways[1 - at].stale_request = None;
+            w.gateways[at].has_unacknowledged_batch = role == Role::Away && !queue.is_empty();
             w.session.take_if(|session| *session == at);
         });
     }
 
-    fn device_steps(self, at: usize, world: &World, step: &mut Offer) {
+    fn device_steps(self, at: usize, world: &World, step: &mut StepVisitor) {
         let Gateway { role, ref queue, .. } = world.gateways[at];
         let is_online = world.session == Some(at);
-        for (name, is_heard) in [("resume", true), ("resume, answer lost", false)] {
+        for (name, is_acknowledged) in [("resume", true), ("resume, answer lost", false)] {
             step(name, role == Role::Home, &|w| {
                 w.gateways[at].resume(&world.notes, self);
-                w.session = is_heard.then_some(at);
-                w.notes.retain(|_| !is_heard);
+                w.session = is_acknowledged.then_some(at);
+                w.notes.retain(|_| !is_acknowledged);
             });
         }
         for (index, entry) in queue.iter().enumerate().filter(|_| is_online) {
             let is_noted = world.notes.contains(&entry.uid);
             step("hand out", !entry.is_in_doubt, &|w| w.gateways[at].queue[index].is_in_doubt = true);
             step("device stores", entry.is_in_doubt && !is_noted, &|w| {
-                w.fates[entry.uid.message].deliveries += 1;
+                w.outcomes[entry.uid.message].deliveries += 1;
                 w.notes.insert(entry.uid);
             });
             // A lost confirm is not modelled, because it is equivalent to not sending one.
-            for (name, is_heard) in [("confirm", true), ("confirm, answer lost", false)] {
+            for (name, is_acknowledged) in [("confirm", true), ("confirm, answer lost", false)] {
                 step(name, is_noted, &|w| {
                     w.gateways[at].queue.remove(index);
-                    w.notes.retain(|uid| !is_heard || *uid != entry.uid);
+                    w.notes.retain(|uid| !is_acknowledged || *uid != entry.uid);
                 });
             }
         }
     }
 
-    fn link_steps(self, at: usize, world: &World, step: &mut Offer) {
-        let Gateway { link, late, .. } = world.gateways[at];
+    fn link_steps(self, at: usize, world: &World, step: &mut StepVisitor) {
+        let Gateway { link, stale_request, .. } = world.gateways[at];
         step("link lost", link != Link::default(), &|w| w.gateways[at].lose_link());
-        if let Some(request) = late {
+        if let Some(request) = stale_request {
             step("late request arrives", true, &|w| {
-                w.gateways[at].late = None;
+                w.gateways[at].stale_request = None;
                 w.gateways[1 - at].handle_request(request, self);
             });
         }
-        if let Some(answer) = link.answer {
-            step("answer arrives", true, &|w| w.gateways[at].handle_answer(answer, self));
+        if let Some(answer) = link.response {
+            step("answer arrives", true, &|w| w.gateways[at].handle_response(answer, self));
         } else if let Some(request) = link.request {
-            let is_fenced = self.has(Rule::LateBeginIsFenced) || !matches!(late, Some(Request::Begin(_)));
+            let is_fenced =
+                self.has(Rule::LateBeginIsFenced) || !matches!(stale_request, Some(Request::Begin(_)));
             step("request arrives", true, &|w| {
-                w.gateways[at].late.take_if(|_| is_fenced);
+                w.gateways[at].stale_request.take_if(|_| is_fenced);
                 w.gateways[at].link.request = None;
-                w.gateways[at].link.answer = Some(w.gateways[1 - at].handle_request(request, self));
+                w.gateways[at].link.response = Some(w.gateways[1 - at].handle_request(request, self));
             });
         } else if let Some((name, request)) = world.gateways[at].next_request(self) {
             step(name, self.has_delays, &|w| w.gateways[at].send(request, self));
@@ -258,7 +259,7 @@ impl Model {
                     w.gateways[at].send(request, self);
                     let arrived = w.gateways[at].link.request.take().filter(|_| arrivals > 0);
                     match arrived.map(|request| w.gateways[1 - at].handle_request(request, self)) {
-                        Some(answer) if arrivals > 1 => w.gateways[at].handle_answer(answer, self),
+                        Some(answer) if arrivals > 1 => w.gateways[at].handle_response(answer, self),
                         _ => w.gateways[at].lose_link(),
                     }
                 });
@@ -275,7 +276,8 @@ impl Gateway {
 
     fn lose_link(&mut self) {
         // A late ASK has no effect, so it is not kept.
-        self.late = self.link.request.filter(|request| *request != Request::Ask).or(self.late);
+        self.stale_request =
+            self.link.request.filter(|request| *request != Request::Ask).or(self.stale_request);
         self.link = Link::default();
     }
 
@@ -307,84 +309,88 @@ impl Gateway {
     fn send(&mut self, request: Request, model: Model) {
         self.link.request = Some(request);
         if let Request::Batch(sent) = request {
-            self.is_unsure = self.role == Role::Away;
+            self.has_unacknowledged_batch = self.role == Role::Away;
             self.queue.retain(|entry| *entry != sent || model.has(Rule::SenderKeepsUntilAnswered));
         }
     }
 
-    fn handle_request(&mut self, request: Request, model: Model) -> Answer {
+    fn handle_request(&mut self, request: Request, model: Model) -> Response {
         let current = self.move_number;
         let has_ended = |id, rule| id == self.ended && model.has(rule);
         let is_open = matches!(self.role, Role::Arriving | Role::Regaining);
         match request {
-            Request::Ask => Answer::Last(self.last),
-            Request::Batch(entry) if self.role != Role::Away => self.take(entry, model),
-            Request::Begin(id) | Request::End(id) if has_ended(id, Rule::EndIsRemembered) => Answer::Ended,
-            Request::Abandon(id) if has_ended(id, Rule::AbandonCanBeTooLate) => Answer::Ended,
-            Request::Begin(id) if is_open && id == current => Answer::Begun,
-            Request::Begin(_) if self.is_unsure && model.has(Rule::BeginWaitsForOwnBatch) => Answer::Refused,
+            Request::Ask => Response::Last(self.last),
+            Request::Batch(entry) if self.role != Role::Away => self.accept_batch(entry, model),
+            Request::Begin(id) | Request::End(id) if has_ended(id, Rule::EndIsRemembered) => Response::Ended,
+            Request::Abandon(id) if has_ended(id, Rule::AbandonCanBeTooLate) => Response::Ended,
+            Request::Begin(id) if is_open && id == current => Response::Begun,
+            Request::Begin(_) if self.has_unacknowledged_batch && model.has(Rule::BeginWaitsForOwnBatch) => {
+                Response::Refused
+            }
             Request::Begin(id) if self.role == Role::Away && id > current => {
                 self.open(Role::Arriving, id);
-                Answer::Begun
+                Response::Begun
             }
             Request::End(id) if is_open && id == current => {
                 (self.role, self.ended, self.last) = (Role::Home, id, None);
-                Answer::Ended
+                Response::Ended
             }
             Request::Abandon(id) if self.role == Role::Arriving && id == current => {
                 self.open(Role::Returning, id + 1);
-                Answer::Returning
+                Response::Returning
             }
-            Request::Abandon(id) if self.role == Role::Returning && id + 1 == current => Answer::Returning,
-            Request::Abandon(_) => Answer::NeverBegun,
-            _ => Answer::Refused,
+            Request::Abandon(id) if self.role == Role::Returning && id + 1 == current => Response::Returning,
+            Request::Abandon(_) => Response::NeverBegun,
+            _ => Response::Refused,
         }
     }
 
-    fn take(&mut self, entry: Entry, model: Model) -> Answer {
-        let known_as = entry.alias.filter(|_| model.has(Rule::AliasTravelsOn)).unwrap_or(entry.uid);
+    fn accept_batch(&mut self, entry: Entry, model: Model) -> Response {
+        let known_as = entry.alias.filter(|_| model.has(Rule::AliasIsForwarded)).unwrap_or(entry.uid);
         let alias = (entry.is_in_doubt && model.has(Rule::AliasIsKept)).then_some(known_as);
         self.queue.push(Entry { uid: Uid { hops: entry.uid.hops + 1, ..entry.uid }, alias, ..entry });
         self.last = Some(entry.uid);
-        Answer::Last(self.last)
+        Response::Last(self.last)
     }
 
-    fn handle_answer(&mut self, answer: Answer, model: Model) {
-        self.link.answer = None;
+    fn handle_response(&mut self, answer: Response, model: Model) {
+        self.link.response = None;
         match (answer, self.role) {
-            (Answer::Last(uid), _) => {
+            (Response::Last(uid), _) => {
                 if self.link.has_asked || model.has(Rule::AskSettlesLastBatch) {
                     self.queue.retain(|entry| Some(entry.uid) != uid);
                 }
                 self.link.has_asked = true;
-                self.is_unsure = false;
+                self.has_unacknowledged_batch = false;
             }
-            (Answer::Begun, Role::Frozen | Role::Returning) => self.link.has_begun = true,
-            (Answer::Ended, Role::Frozen | Role::Returning | Role::Abandoning) => self.role = Role::Away,
-            (Answer::NeverBegun, Role::Abandoning | Role::Regaining) => self.role = Role::Home,
-            (Answer::Returning, Role::Abandoning) => self.open(Role::Regaining, self.move_number + 1),
+            (Response::Begun, Role::Frozen | Role::Returning) => self.link.has_begun = true,
+            (Response::Ended, Role::Frozen | Role::Returning | Role::Abandoning) => self.role = Role::Away,
+            (Response::NeverBegun, Role::Abandoning | Role::Regaining) => self.role = Role::Home,
+            (Response::Returning, Role::Abandoning) => self.open(Role::Regaining, self.move_number + 1),
             _ => {}
         }
     }
 }
 
 impl World {
-    fn shows(&self, harm: Harm) -> bool {
+    fn violates(&self, violation: Violation) -> bool {
         let is_queued =
             |message| self.gateways.iter().flat_map(|g| &g.queue).any(|e| e.uid.message == message);
-        let mut fates = self.fates.iter();
-        match harm {
-            Harm::Lost => {
-                fates.enumerate().any(|(message, fate)| *fate == Fate::default() && !is_queued(message))
+        let mut outcomes = self.outcomes.iter();
+        match violation {
+            Violation::Lost => outcomes
+                .enumerate()
+                .any(|(message, outcome)| *outcome == Outcome::default() && !is_queued(message)),
+            Violation::DeliveredTwice => outcomes.any(|outcome| outcome.deliveries > 1),
+            Violation::ExpiredAndDelivered => {
+                outcomes.any(|outcome| outcome.deliveries > 0 && outcome.is_expired)
             }
-            Harm::DeliveredTwice => fates.any(|fate| fate.deliveries > 1),
-            Harm::ExpiredAndDelivered => fates.any(|fate| fate.deliveries > 0 && fate.is_expired),
-            Harm::ServedByBoth => self.gateways.iter().all(|gateway| gateway.role == Role::Home),
-            Harm::Stuck => false,
+            Violation::ServedByBoth => self.gateways.iter().all(|gateway| gateway.role == Role::Home),
+            Violation::Stuck => false,
         }
     }
 
-    fn is_end(&self) -> bool {
+    fn is_final(&self) -> bool {
         let has_idle =
             |role| self.gateways.iter().any(|gateway| gateway.role == role && gateway.queue.is_empty());
         has_idle(Role::Home) && has_idle(Role::Away) && self.notes.is_empty()
@@ -395,33 +401,38 @@ impl World {
 type Edge = (usize, &'static str, usize);
 
 /// Searches for the expected violation, or for any if none is expected, and prints the shortest trace to it.
-fn check(model: Model, expected: Option<Harm>) {
-    let mut harms = vec![Harm::Lost, Harm::DeliveredTwice, Harm::ExpiredAndDelivered, Harm::ServedByBoth];
-    harms.retain(|harm| expected.is_none_or(|expected| expected == *harm));
+fn check(model: Model, expected: Option<Violation>) {
+    let mut violations = vec![
+        Violation::Lost,
+        Violation::DeliveredTwice,
+        Violation::ExpiredAndDelivered,
+        Violation::ServedByBoth,
+    ];
+    violations.retain(|violation| expected.is_none_or(|expected| expected == *violation));
     let mut edges = vec![Vec::new()];
-    let found = explore(model, &harms, &mut edges);
+    let found = explore(model, &violations, &mut edges);
     let (mut state, mut trace) = (found.map_or(0, |(_, state)| state), String::new());
     while state != 0 {
         let (from, name, at) = edges[state][0];
         (state, trace) = (from, format!("\n  {}: {name}{trace}", ["A", "B"][at]));
     }
     println!("{model:?}: {} states{trace}", edges.len());
-    assert_eq!(found.map(|(harm, _)| harm), expected, "{model:?}");
+    assert_eq!(found.map(|(violation, _)| violation), expected, "{model:?}");
 }
 
-fn explore(model: Model, harms: &[Harm], edges: &mut Vec<Vec<Edge>>) -> Option<(Harm, usize)> {
+fn explore(model: Model, violations: &[Violation], edges: &mut Vec<Vec<Edge>>) -> Option<(Violation, usize)> {
     let mut start = World::default();
     start.gateways[0].role = Role::Home;
     let mut seen = HashMap::from([(start.clone(), 0)]);
     let mut open = VecDeque::from([(start, 0)]);
     let mut ends = Vec::new();
     while let Some((world, from)) = open.pop_front() {
-        if let Some(harm) = harms.iter().find(|harm| world.shows(**harm)) {
-            return Some((*harm, from));
+        if let Some(violation) = violations.iter().find(|violation| world.violates(**violation)) {
+            return Some((*violation, from));
         }
-        ends.extend(world.is_end().then_some(from));
+        ends.extend(world.is_final().then_some(from));
         for at in 0..2 {
-            let step: &mut Offer = &mut |name, can_happen, change| {
+            let step: &mut StepVisitor = &mut |name, can_happen, change| {
                 let Some(mut next) = can_happen.then(|| world.clone()) else { return };
                 change(&mut next);
                 let to = *seen.entry(next).or_insert_with_key(|next| {
@@ -436,7 +447,7 @@ fn explore(model: Model, harms: &[Harm], edges: &mut Vec<Vec<Edge>>) -> Option<(
             model.link_steps(at, &world, step);
         }
     }
-    first_stuck(ends, edges).map(|state| (Harm::Stuck, state))
+    first_stuck(ends, edges).map(|state| (Violation::Stuck, state))
 }
 
 /// Returns the first state that cannot reach a final state, by searching backwards from the final states.

@@ -22,29 +22,29 @@ use store::{Batch, Commit, Recovered, Store};
 struct Gateway {
     store: MemStore,
     area: Area,
-    begun: Instant,
+    started: Instant,
     puts: Vec<Bytes>,
     conns: u64,
     /// Whether to drop the connection when CONFIRM arrives, before processing it.
-    cut_at_confirm: bool,
+    disconnect_at_confirm: bool,
 }
 
 impl Gateway {
     fn new() -> Self {
         let (mut store, _) = MemStore::new(None);
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut settings = AreaSettings::new(QMgrName::new("GATE1").unwrap(), StoreIdentity([5; 16]));
         settings.onboarding = Onboarding { patterns: vec!["DEV*".to_owned()], devices_max: 10 };
         let mut batch = store.begin();
-        let now = Now { wall_ms: 1, instant: begun };
+        let now = Now { wall_ms: 1, instant: started };
         let area = Area::new(settings, &Recovered::default(), now, &mut batch).unwrap();
         store.submit(batch);
-        Self { store, area, begun, puts: Vec::new(), conns: 0, cut_at_confirm: false }
+        Self { store, area, started, puts: Vec::new(), conns: 0, disconnect_at_confirm: false }
     }
 
     fn turn(&mut self, f: impl FnOnce(&mut Area, Now, &mut Batch, &mut Vec<AreaEffect>)) -> Vec<AreaEffect> {
         let instant = Instant::now();
-        let now = Now { wall_ms: 1 + instant.duration_since(self.begun).as_millis() as u64, instant };
+        let now = Now { wall_ms: 1 + instant.duration_since(self.started).as_millis() as u64, instant };
         let mut batch = self.store.begin();
         let mut out = Vec::new();
         f(&mut self.area, now, &mut batch, &mut out);
@@ -52,7 +52,7 @@ impl Gateway {
         out
     }
 
-    fn give(&mut self, device: DeviceName, text: &str) {
+    fn enqueue(&mut self, device: DeviceName, text: &str) {
         let message =
             DeviceMessage::new(QName::new("ORDERS").unwrap(), Bytes::copy_from_slice(text.as_bytes()));
         self.turn(|area, now, batch, out| {
@@ -61,27 +61,27 @@ impl Gateway {
             let mut commit = Commit { unit: Some(unit), ..Commit::default() };
             area.seal_unit(now, unit, &mut commit);
             batch.commit(commit);
-            area.unit_is_real(now, unit, batch, out);
+            area.on_commit(now, unit, batch, out);
         });
     }
 
     fn serve(&mut self, mut socket: TcpStream) {
         self.conns += 1;
         let conn = ConnId(self.conns);
-        let mut machine = DeviceConnection::new(Instant::now(), Limits::default(), Duration::from_secs(10));
+        let mut endpoint = DeviceConnection::new(Instant::now(), Limits::default(), Duration::from_secs(10));
         socket.set_read_timeout(Some(Duration::from_millis(20))).unwrap();
         let mut buffer = [0; 4096];
         loop {
             let mut effects = Vec::new();
             match socket.read(&mut buffer) {
                 Ok(0) => break,
-                Ok(count) => machine.handle_bytes(Instant::now(), &buffer[..count]),
+                Ok(count) => endpoint.handle_bytes(Instant::now(), &buffer[..count]),
                 Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => break,
                 Err(_) => effects.extend(self.turn(Area::handle_timeout)),
             }
-            while let Some(event) = machine.poll_event() {
+            while let Some(event) = endpoint.poll_event() {
                 let DeviceEvent::Request { request, frame } = event else { panic!("{event:?}") };
-                if self.cut_at_confirm && matches!(frame, Frame::Confirm(_)) {
+                if self.disconnect_at_confirm && matches!(frame, Frame::Confirm(_)) {
                     socket.shutdown(Shutdown::Both).unwrap();
                     self.area.closed(conn);
                     return;
@@ -112,15 +112,15 @@ impl Gateway {
             }
             for effect in effects {
                 match effect {
-                    AreaEffect::Frame { request, frame, .. } => machine.send(request, &frame),
+                    AreaEffect::Frame { request, frame, .. } => endpoint.send(request, &frame),
                     AreaEffect::Message { request, head, id, place, .. } => {
                         let record = self.store.body(id, place).read().unwrap();
-                        machine.send_message(request, head, record.envelope, record.body);
+                        endpoint.send_message(request, head, record.envelope, record.body);
                     }
                     other => panic!("{other:?}"),
                 }
             }
-            while let Some(bytes) = machine.poll_output() {
+            while let Some(bytes) = endpoint.poll_output() {
                 socket.write_all(&bytes).unwrap();
             }
         }
@@ -129,7 +129,7 @@ impl Gateway {
 }
 
 /// Runs the Python device once, and returns the lines that it printed.
-fn device(gateway: &mut Gateway, listener: &TcpListener, state: &Path, more: &[&str]) -> Vec<String> {
+fn run_device(gateway: &mut Gateway, listener: &TcpListener, state: &Path, more: &[&str]) -> Vec<String> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/device.py");
     let port = listener.local_addr().unwrap().port().to_string();
     let child = Command::new("python3")
@@ -148,7 +148,7 @@ fn device(gateway: &mut Gateway, listener: &TcpListener, state: &Path, more: &[&
 }
 
 #[test]
-fn a_device_in_python_gets_and_puts_everything_once() {
+fn python_device_gets_and_puts_exactly_once() {
     if Command::new("python3").arg("--version").output().is_err() {
         let is_ci = std::env::var("CI").is_ok_and(|value| !["", "0", "false"].contains(&value.as_str()));
         assert!(!is_ci, "python3 is not installed; tests are not skipped when CI is set");
@@ -161,20 +161,20 @@ fn a_device_in_python_gets_and_puts_everything_once() {
     let state = directory.path().join("state");
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut gateway = Gateway::new();
-    gateway.give(name, "first");
-    gateway.give(name, "second");
+    gateway.enqueue(name, "first");
+    gateway.enqueue(name, "second");
 
     // The confirm is lost with the connection.
-    gateway.cut_at_confirm = true;
-    let lines = device(&mut gateway, &listener, &state, &["REPLIES", "hello"]);
+    gateway.disconnect_at_confirm = true;
+    let lines = run_device(&mut gateway, &listener, &state, &["REPLIES", "hello"]);
     assert_eq!(lines.len(), 3, "{lines:?}");
     assert!(lines[0].contains("taken") && lines[1].contains("first") && lines[2].contains("second"));
     assert_eq!(gateway.area.device(&name).unwrap().in_doubt, 2);
 
     // The device reconnects with the uids that it noted, so nothing is printed or put a second time.
-    gateway.cut_at_confirm = false;
-    gateway.give(name, "third");
-    let lines = device(&mut gateway, &listener, &state, &[]);
+    gateway.disconnect_at_confirm = false;
+    gateway.enqueue(name, "third");
+    let lines = run_device(&mut gateway, &listener, &state, &[]);
     assert_eq!(lines.len(), 1, "{lines:?}");
     assert!(lines[0].contains("third") && lines[0].contains("ORDERS"));
     assert_eq!(gateway.puts, ["hello"]);

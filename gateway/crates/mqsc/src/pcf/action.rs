@@ -4,11 +4,11 @@
 use mq_wire::pcf::{CommandId, ParameterId, ParameterValue};
 use mq_wire::{Chars, ObjectName, QName, Reason};
 
-use super::arguments::{Arguments, as_text, wrong_name, wrong_structure};
-use super::{Wrong, attributes, value};
+use super::arguments::{Arguments, as_text, name_error, structure_type_error};
+use super::{CommandError, attributes, value};
 use crate::attributes::Attributes;
 use crate::command::{
-    Command, Display, Name, Pattern, RecordAction, Runs, SetAuthority, SetChannelAuth, Show, Start, Stop,
+    Command, Display, Name, Pattern, RecordAction, Runnable, SetAuthority, SetChannelAuth, Show, Start, Stop,
     StopChannel, StopMode,
 };
 use crate::kind::{Kinds, ObjectKind};
@@ -17,27 +17,28 @@ use crate::verb::Verb;
 use crate::words::Attribute;
 
 /// The maximum name length for queues and most other objects. Channel names are shorter.
-const NAME: usize = 48;
-const CHANNEL: usize = 20;
+const NAME_LENGTH: usize = 48;
+const CHANNEL_NAME_LENGTH: usize = 20;
 
 /// MQACT_COLLECT_STATISTICS, the action of RESET QMGR.
 const COLLECT_STATISTICS: i32 = 3;
 
-pub(super) fn command(id: CommandId, arguments: &mut Arguments<'_>) -> Result<Command, Wrong> {
+pub(super) fn parse_command(id: CommandId, arguments: &mut Arguments<'_>) -> Result<Command, CommandError> {
     let channel = ParameterId::CACH_CHANNEL_NAME;
     Ok(match id {
         CommandId::PING_Q_MGR => Command::PingQueueManager,
-        CommandId::CLEAR_Q => Command::Clear { queue: arguments.name(ParameterId::CA_Q_NAME, NAME)? },
+        CommandId::CLEAR_Q => Command::Clear { queue: arguments.name(ParameterId::CA_Q_NAME, NAME_LENGTH)? },
         CommandId::RESET_Q_STATS => {
             let id = ParameterId::CA_Q_NAME;
             let name = as_text(arguments.required(id)?)?;
-            let pattern = Pattern::new(name, NAME).map_err(|error| wrong_name(id, NAME, &error))?;
+            let pattern =
+                Pattern::new(name, NAME_LENGTH).map_err(|error| name_error(id, NAME_LENGTH, &error))?;
             Command::ResetQueueStatistics { pattern }
         }
         CommandId::RESET_Q_MGR => {
             let action = ParameterId::IACF_ACTION;
             if arguments.required_int(action)? != COLLECT_STATISTICS {
-                return Err(Wrong::parameter(Reason::CCF_ACTION_VALUE_ERROR, action));
+                return Err(CommandError::parameter(Reason::CCF_ACTION_VALUE_ERROR, action));
             }
             Command::ResetStatistics
         }
@@ -45,61 +46,65 @@ pub(super) fn command(id: CommandId, arguments: &mut Arguments<'_>) -> Result<Co
             arguments.optional(ParameterId::IACF_SECURITY_TYPE);
             Command::RefreshSecurity
         }
-        CommandId::START_CHANNEL => start(Runs::Channel, arguments.name(channel, CHANNEL)?, arguments)?,
+        CommandId::START_CHANNEL => {
+            start(Runnable::Channel, arguments.name(channel, CHANNEL_NAME_LENGTH)?, arguments)?
+        }
         CommandId::START_CHANNEL_INIT => {
             let named = arguments.text(ParameterId(2008))?;
-            start(Runs::ChannelInitiator, optional_name(named, INITIATION_QUEUE), arguments)?
+            start(Runnable::ChannelInitiator, optional_name(named, INITIATION_QUEUE), arguments)?
         }
         CommandId::START_CHANNEL_LISTENER => {
             let named = arguments.text(ParameterId::CACH_LISTENER_NAME)?;
             arguments.optional(ParameterId::IACH_XMIT_PROTOCOL_TYPE);
-            start(Runs::Listener, optional_name(named, DEFAULT_LISTENER), arguments)?
+            start(Runnable::Listener, optional_name(named, DEFAULT_LISTENER), arguments)?
         }
         CommandId::START_SERVICE => {
-            start(Runs::Service, arguments.name(ParameterId::CA_SERVICE_NAME, NAME)?, arguments)?
+            start(Runnable::Service, arguments.name(ParameterId::CA_SERVICE_NAME, NAME_LENGTH)?, arguments)?
         }
         CommandId::STOP_CHANNEL => stop_channel(arguments)?,
-        CommandId::STOP_CHANNEL_LISTENER => {
-            stop(Runs::Listener, arguments.name(ParameterId::CACH_LISTENER_NAME, NAME)?, arguments)?
-        }
+        CommandId::STOP_CHANNEL_LISTENER => stop(
+            Runnable::Listener,
+            arguments.name(ParameterId::CACH_LISTENER_NAME, NAME_LENGTH)?,
+            arguments,
+        )?,
         CommandId::STOP_SERVICE => {
-            stop(Runs::Service, arguments.name(ParameterId::CA_SERVICE_NAME, NAME)?, arguments)?
+            stop(Runnable::Service, arguments.name(ParameterId::CA_SERVICE_NAME, NAME_LENGTH)?, arguments)?
         }
         CommandId::STOP_CONNECTION => {
             let id = ParameterId::BACF_CONNECTION_ID;
             let ParameterValue::Bytes(bytes) = &arguments.required(id)?.value else {
-                return Err(wrong_structure(id));
+                return Err(structure_type_error(id));
             };
             // The first 16 bytes identify the queue manager.
             let own = bytes.get(16..).unwrap_or_default();
             Command::Stop(Stop::Connection { connection: hex::encode_upper(own) })
         }
         CommandId::PING_CHANNEL => {
-            let name = arguments.name(channel, CHANNEL)?;
+            let name = arguments.name(channel, CHANNEL_NAME_LENGTH)?;
             let (min, max, length) = PING_BYTES;
             let id = ParameterId::IACH_DATA_COUNT;
             let length = arguments.int(id)?.unwrap_or(length);
             if !(min..=max).contains(&length) {
-                return Err(Wrong::parameter(Reason::CCF_PING_DATA_COUNT_ERROR, id));
+                return Err(CommandError::parameter(Reason::CCF_PING_DATA_COUNT_ERROR, id));
             }
             Command::PingChannel { channel: name, length }
         }
         CommandId::RESET_CHANNEL => {
-            let name = arguments.name(channel, CHANNEL)?;
+            let name = arguments.name(channel, CHANNEL_NAME_LENGTH)?;
             let id = ParameterId::IACH_MSG_SEQUENCE_NUMBER;
             let sequence = arguments.int(id)?.unwrap_or(1);
             if !(1..=SEQUENCE_MAX).contains(&sequence) {
-                return Err(Wrong::parameter(Reason::CCF_MSG_SEQ_NUMBER_ERROR, id));
+                return Err(CommandError::parameter(Reason::CCF_MSG_SEQ_NUMBER_ERROR, id));
             }
             Command::ResetChannel { channel: name, sequence }
         }
         CommandId::RESOLVE_CHANNEL => {
-            let name = arguments.name(channel, CHANNEL)?;
+            let name = arguments.name(channel, CHANNEL_NAME_LENGTH)?;
             let id = ParameterId::IACH_IN_DOUBT;
             let commit = match arguments.required_int(id)? {
                 1 => true,
                 2 => false,
-                _ => return Err(Wrong::parameter(Reason::CCF_INDOUBT_VALUE_ERROR, id)),
+                _ => return Err(CommandError::parameter(Reason::CCF_INDOUBT_VALUE_ERROR, id)),
             };
             Command::ResolveChannel { channel: name, commit }
         }
@@ -120,7 +125,7 @@ pub(super) fn command(id: CommandId, arguments: &mut Arguments<'_>) -> Result<Co
         CommandId::SET_AUTH_REC => authority(false, arguments)?,
         CommandId::DELETE_AUTH_REC => authority(true, arguments)?,
         CommandId::SET_CHLAUTH_REC => channel_auth(arguments)?,
-        _ => return Err(Wrong::because(Reason::CCF_CFH_COMMAND_ERROR)),
+        _ => return Err(CommandError::new(Reason::CCF_CFH_COMMAND_ERROR)),
     })
 }
 
@@ -129,28 +134,28 @@ fn no_effect(verb: Verb, noun: &'static str, arguments: &mut Arguments<'_>) -> C
     Command::NoEffect { verb, noun }
 }
 
-fn start(what: Runs, name: Name, arguments: &mut Arguments<'_>) -> Result<Command, Wrong> {
-    let ignore_state = arguments.yes(ParameterId::IACF_IGNORE_STATE, Reason::CCF_PARM_VALUE_ERROR)?;
+fn start(what: Runnable, name: Name, arguments: &mut Arguments<'_>) -> Result<Command, CommandError> {
+    let ignore_state = arguments.flag(ParameterId::IACF_IGNORE_STATE, Reason::CCF_PARM_VALUE_ERROR)?;
     Ok(Command::Start(Start { what, name, ignore_state }))
 }
 
-fn stop(what: Runs, name: Name, arguments: &mut Arguments<'_>) -> Result<Command, Wrong> {
-    let ignore_state = arguments.yes(ParameterId::IACF_IGNORE_STATE, Reason::CCF_PARM_VALUE_ERROR)?;
+fn stop(what: Runnable, name: Name, arguments: &mut Arguments<'_>) -> Result<Command, CommandError> {
+    let ignore_state = arguments.flag(ParameterId::IACF_IGNORE_STATE, Reason::CCF_PARM_VALUE_ERROR)?;
     Ok(Command::Stop(Stop::Other { what, name, ignore_state }))
 }
 
 fn optional_name(text: Option<&str>, default: &str) -> Name {
-    Name::from(QName(Chars::cut(text.unwrap_or(default))))
+    Name::from(QName(Chars::truncated(text.unwrap_or(default))))
 }
 
-fn stop_channel(arguments: &mut Arguments<'_>) -> Result<Command, Wrong> {
-    let name = arguments.name(ParameterId::CACH_CHANNEL_NAME, CHANNEL)?;
+fn stop_channel(arguments: &mut Arguments<'_>) -> Result<Command, CommandError> {
+    let name = arguments.name(ParameterId::CACH_CHANNEL_NAME, CHANNEL_NAME_LENGTH)?;
     // MQMODE
     let mode = match arguments.int(ParameterId::IACF_MODE)? {
         None | Some(1) => StopMode::Quiesce,
         Some(0) => StopMode::Force,
         Some(2) => StopMode::Terminate,
-        Some(_) => return Err(Wrong::parameter(Reason::CCF_MODE_VALUE_ERROR, ParameterId::IACF_MODE)),
+        Some(_) => return Err(CommandError::parameter(Reason::CCF_MODE_VALUE_ERROR, ParameterId::IACF_MODE)),
     };
     let queue_manager = arguments.text(ParameterId::CA_Q_MGR_NAME)?.map(|text| optional_name(Some(text), ""));
     let connection = arguments.text(ParameterId::CACH_CONNECTION_NAME)?.map(str::to_owned);
@@ -161,9 +166,9 @@ fn stop_channel(arguments: &mut Arguments<'_>) -> Result<Command, Wrong> {
         None => queue_manager.is_none() && connection.is_none(),
         Some(6) => true,
         Some(0) => false,
-        Some(_) => return Err(Wrong::parameter(Reason::CCF_PARM_VALUE_ERROR, id)),
+        Some(_) => return Err(CommandError::parameter(Reason::CCF_PARM_VALUE_ERROR, id)),
     };
-    let ignore_state = arguments.yes(ParameterId::IACF_IGNORE_STATE, Reason::CCF_PARM_VALUE_ERROR)?;
+    let ignore_state = arguments.flag(ParameterId::IACF_IGNORE_STATE, Reason::CCF_PARM_VALUE_ERROR)?;
     Ok(Command::Stop(Stop::Channel(StopChannel {
         name,
         mode,
@@ -175,47 +180,49 @@ fn stop_channel(arguments: &mut Arguments<'_>) -> Result<Command, Wrong> {
 }
 
 /// Takes a required profile name, which may contain wildcards.
-fn profile(id: ParameterId, length: usize, arguments: &mut Arguments<'_>) -> Result<Name, Wrong> {
+fn profile(id: ParameterId, length: usize, arguments: &mut Arguments<'_>) -> Result<Name, CommandError> {
     let ParameterValue::Text { text, .. } = &arguments.required(id)?.value else {
-        return Err(wrong_structure(id));
+        return Err(structure_type_error(id));
     };
-    let belongs = |byte: u8| mq_wire::is_name_byte(byte) || matches!(byte, b'*' | b'?' | b'@');
-    if text.len() > length || !text.bytes().all(belongs) {
-        return Err(Wrong::parameter(Reason::CCF_PROFILE_NAME_ERROR, id));
+    let is_allowed = |byte: u8| mq_wire::is_name_byte(byte) || matches!(byte, b'*' | b'?' | b'@');
+    if text.len() > length || !text.bytes().all(is_allowed) {
+        return Err(CommandError::parameter(Reason::CCF_PROFILE_NAME_ERROR, id));
     }
-    Ok(Name::checked(ObjectName(Chars::cut(text))))
+    Ok(Name::checked(ObjectName(Chars::truncated(text))))
 }
 
-fn authority(delete: bool, arguments: &mut Arguments<'_>) -> Result<Command, Wrong> {
-    let profile = profile(ParameterId::CACF_AUTH_PROFILE_NAME, NAME, arguments)?;
+fn authority(delete: bool, arguments: &mut Arguments<'_>) -> Result<Command, CommandError> {
+    let profile = profile(ParameterId::CACF_AUTH_PROFILE_NAME, NAME_LENGTH, arguments)?;
     let of_type = arguments.required(ParameterId::IACF_OBJECT_TYPE)?;
     let kind = ObjectKind::AuthorityRecord;
     let mut attributes: Attributes = attributes(Verb::Set, kind, arguments)?;
     let (attribute, value) = value::attribute(Verb::Set, kind, of_type)?;
     attributes.set(attribute, value);
-    let some = |attribute| attributes.list(attribute).is_some_and(|list| !list.is_empty());
-    if !some(Attribute::PRINCIPAL) && !some(Attribute::GROUP) {
-        return Err(Wrong::because(Reason::CCF_ENTITY_NAME_MISSING));
+    let has_items = |attribute| attributes.list(attribute).is_some_and(|list| !list.is_empty());
+    if !has_items(Attribute::PRINCIPAL) && !has_items(Attribute::GROUP) {
+        return Err(CommandError::new(Reason::CCF_ENTITY_NAME_MISSING));
     }
-    if !delete && !some(Attribute::AUTHADD) && !some(Attribute::AUTHRMV) {
-        return Err(Wrong::because(Reason::CCF_AUTH_VALUE_MISSING));
+    if !delete && !has_items(Attribute::AUTHADD) && !has_items(Attribute::AUTHRMV) {
+        return Err(CommandError::new(Reason::CCF_AUTH_VALUE_MISSING));
     }
     Ok(Command::SetAuthority(SetAuthority { profile, delete, attributes }))
 }
 
-fn channel_auth(arguments: &mut Arguments<'_>) -> Result<Command, Wrong> {
-    let profile = profile(ParameterId::CACH_CHANNEL_NAME, CHANNEL, arguments)?;
+fn channel_auth(arguments: &mut Arguments<'_>) -> Result<Command, CommandError> {
+    let profile = profile(ParameterId::CACH_CHANNEL_NAME, CHANNEL_NAME_LENGTH, arguments)?;
     let id = ParameterId::IACF_CHLAUTH_TYPE;
     let number = arguments.required_int(id)?;
     let kind = Kinds::CHANNEL_AUTHS.iter().find(|kind| kind.type_number() == Some(number));
-    let kind = kind.ok_or_else(|| Wrong::parameter(Reason::CCF_CHLAUTH_TYPE_ERROR, id))?;
+    let kind = kind.ok_or_else(|| CommandError::parameter(Reason::CCF_CHLAUTH_TYPE_ERROR, id))?;
     // MQACT
     let action = match arguments.int(ParameterId::IACF_ACTION)? {
         None | Some(5) => RecordAction::Add,
         Some(6) => RecordAction::Replace,
         Some(7) => RecordAction::Remove,
         Some(8) => RecordAction::RemoveAll,
-        Some(_) => return Err(Wrong::parameter(Reason::CCF_ACTION_VALUE_ERROR, ParameterId::IACF_ACTION)),
+        Some(_) => {
+            return Err(CommandError::parameter(Reason::CCF_ACTION_VALUE_ERROR, ParameterId::IACF_ACTION));
+        }
     };
     let attributes = attributes(Verb::Set, kind, arguments)?;
     Ok(Command::SetChannelAuth(SetChannelAuth { kind: Some(kind), profile, action, attributes }))

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use mq_wire::pcf::{Parameter, ParameterId, ParameterValue};
 use mq_wire::{NameError, Reason};
 
-use super::Wrong;
+use super::CommandError;
 use crate::command::Name;
 
 /// The parameters of a PCF command, with a record of which have been consumed.
@@ -20,7 +20,7 @@ pub(super) struct Arguments<'a> {
 
 impl<'a> Arguments<'a> {
     /// Wraps a message's parameters. Fails on a duplicate id or on more than one filter.
-    pub(super) fn of(parameters: &'a [Parameter]) -> Result<Self, Wrong> {
+    pub(super) fn new(parameters: &'a [Parameter]) -> Result<Self, CommandError> {
         let mut ids = BTreeSet::new();
         let mut filters = 0;
         for parameter in parameters {
@@ -33,31 +33,32 @@ impl<'a> Arguments<'a> {
                     ParameterValue::Bytes(_) => Reason::CCF_CFBS_DUPLICATE_PARM,
                     _ => Reason::CCF_CFIN_DUPLICATE_PARM,
                 };
-                return Err(Wrong::parameter(reason, parameter.id));
+                return Err(CommandError::parameter(reason, parameter.id));
             }
         }
         if filters > 1 {
-            return Err(Wrong::because(Reason::CCF_TOO_MANY_FILTERS));
+            return Err(CommandError::new(Reason::CCF_TOO_MANY_FILTERS));
         }
         Ok(Self { parameters, taken: BTreeSet::new(), required: 0 })
     }
 
     /// Takes the next required parameter. Required parameters must be first and in order.
-    pub(super) fn required(&mut self, id: ParameterId) -> Result<&'a Parameter, Wrong> {
+    pub(super) fn required(&mut self, id: ParameterId) -> Result<&'a Parameter, CommandError> {
         let Some(next) = self.parameters.get(self.required) else {
-            return Err(Wrong::parameter(Reason::CCF_PARM_COUNT_TOO_SMALL, id));
+            return Err(CommandError::parameter(Reason::CCF_PARM_COUNT_TOO_SMALL, id));
         };
         if next.id != id {
             let elsewhere = self.parameters.iter().any(|parameter| parameter.id == id);
-            let reason = if elsewhere { Reason::CCF_PARM_SEQUENCE_ERROR } else { unknown(next) };
-            return Err(Wrong::parameter(reason, next.id));
+            let reason =
+                if elsewhere { Reason::CCF_PARM_SEQUENCE_ERROR } else { unknown_parameter_reason(next) };
+            return Err(CommandError::parameter(reason, next.id));
         }
         self.required += 1;
         self.taken.insert(id);
         Ok(next)
     }
 
-    pub(super) fn required_int(&mut self, id: ParameterId) -> Result<i32, Wrong> {
+    pub(super) fn required_int(&mut self, id: ParameterId) -> Result<i32, CommandError> {
         as_int(self.required(id)?)
     }
 
@@ -67,27 +68,27 @@ impl<'a> Arguments<'a> {
         self.taken.insert(id).then_some(found)
     }
 
-    pub(super) fn int(&mut self, id: ParameterId) -> Result<Option<i32>, Wrong> {
+    pub(super) fn int(&mut self, id: ParameterId) -> Result<Option<i32>, CommandError> {
         self.optional(id).map(as_int).transpose()
     }
 
-    pub(super) fn text(&mut self, id: ParameterId) -> Result<Option<&'a str>, Wrong> {
+    pub(super) fn text(&mut self, id: ParameterId) -> Result<Option<&'a str>, CommandError> {
         self.optional(id).map(as_text).transpose()
     }
 
     /// Takes an optional boolean parameter, which is 1 for `true`, and 0 or absent for `false`.
-    pub(super) fn yes(&mut self, id: ParameterId, wrong: Reason) -> Result<bool, Wrong> {
+    pub(super) fn flag(&mut self, id: ParameterId, invalid_reason: Reason) -> Result<bool, CommandError> {
         match self.int(id)? {
             None | Some(0) => Ok(false),
             Some(1) => Ok(true),
-            Some(_) => Err(Wrong::parameter(wrong, id)),
+            Some(_) => Err(CommandError::parameter(invalid_reason, id)),
         }
     }
 
     /// Takes a required object name.
-    pub(super) fn name(&mut self, id: ParameterId, length_max: usize) -> Result<Name, Wrong> {
+    pub(super) fn name(&mut self, id: ParameterId, length_max: usize) -> Result<Name, CommandError> {
         let text = as_text(self.required(id)?)?;
-        Name::new(text, length_max).map_err(|error| wrong_name(id, length_max, &error))
+        Name::new(text, length_max).map_err(|error| name_error(id, length_max, &error))
     }
 
     /// Takes all remaining parameters.
@@ -104,9 +105,9 @@ impl<'a> Arguments<'a> {
     }
 
     /// Fails if any parameter has not been consumed.
-    pub(super) fn end(mut self) -> Result<(), Wrong> {
+    pub(super) fn finish(mut self) -> Result<(), CommandError> {
         match self.rest().next() {
-            Some(stray) => Err(Wrong::parameter(unknown(stray), stray.id)),
+            Some(stray) => Err(CommandError::parameter(unknown_parameter_reason(stray), stray.id)),
             None => Ok(()),
         }
     }
@@ -122,17 +123,17 @@ pub(super) fn is_filter(parameter: &Parameter) -> bool {
 }
 
 /// Returns the error for a name that is too long or contains invalid characters.
-pub(super) fn wrong_name(id: ParameterId, length_max: usize, error: &NameError) -> Wrong {
+pub(super) fn name_error(id: ParameterId, length_max: usize, error: &NameError) -> CommandError {
     let reason = match error {
         NameError::TooLong { .. } => Reason::CCF_CFST_STRING_LENGTH_ERR,
         _ if length_max < 48 => Reason::CCF_CHANNEL_NAME_ERROR,
         _ => Reason::CCF_OBJECT_NAME_ERROR,
     };
-    Wrong::parameter(reason, id)
+    CommandError::parameter(reason, id)
 }
 
 /// Returns the reason code for a parameter that the command does not accept.
-pub(super) fn unknown(parameter: &Parameter) -> Reason {
+pub(super) fn unknown_parameter_reason(parameter: &Parameter) -> Reason {
     match parameter.value {
         ParameterValue::Int(_) | ParameterValue::Int64(_) => Reason::CCF_CFIN_PARM_ID_ERROR,
         ParameterValue::IntList(_) | ParameterValue::Int64List(_) => Reason::CCF_CFIL_PARM_ID_ERROR,
@@ -147,22 +148,22 @@ pub(super) fn unknown(parameter: &Parameter) -> Reason {
 }
 
 /// Returns the error for a parameter with an unexpected structure type.
-pub(super) fn wrong_structure(id: ParameterId) -> Wrong {
-    Wrong::parameter(Reason::CCF_STRUCTURE_TYPE_ERROR, id)
+pub(super) fn structure_type_error(id: ParameterId) -> CommandError {
+    CommandError::parameter(Reason::CCF_STRUCTURE_TYPE_ERROR, id)
 }
 
-pub(super) fn as_int(parameter: &Parameter) -> Result<i32, Wrong> {
+pub(super) fn as_int(parameter: &Parameter) -> Result<i32, CommandError> {
     if let ParameterValue::Int(number) = parameter.value {
         Ok(number)
     } else {
-        Err(wrong_structure(parameter.id))
+        Err(structure_type_error(parameter.id))
     }
 }
 
-pub(super) fn as_text(parameter: &Parameter) -> Result<&str, Wrong> {
+pub(super) fn as_text(parameter: &Parameter) -> Result<&str, CommandError> {
     if let ParameterValue::Text { text, .. } = &parameter.value {
         Ok(text)
     } else {
-        Err(wrong_structure(parameter.id))
+        Err(structure_type_error(parameter.id))
     }
 }

@@ -15,7 +15,7 @@ const EVERY_RECORD: i32 = 0x01 | 0x20 | 0x40;
 
 /// Builds the command that inquires all attributes of the matching objects.
 pub fn inquiry(kind: ObjectKind, pattern: Pattern) -> Option<Message> {
-    let family = Family::of(kind)?;
+    let family = Family::for_kind(kind)?;
     let mut parameters = Vec::new();
     if family.has_name() {
         parameters.push(Parameter::text(family.name, pattern.to_string()));
@@ -34,10 +34,12 @@ pub fn inquiry(kind: ObjectKind, pattern: Pattern) -> Option<Message> {
 /// queue.
 ///
 /// A value that has no known keyword is omitted, with a comment in the output.
-pub fn definition_in(kind: ObjectKind, answer: &Message) -> Option<String> {
-    let ParameterValue::Text { text: name, .. } = answer.value(Family::of(kind)?.name)? else { return None };
+pub fn definition_from_response(kind: ObjectKind, response: &Message) -> Option<String> {
+    let ParameterValue::Text { text: name, .. } = response.value(Family::for_kind(kind)?.name)? else {
+        return None;
+    };
     let (mut attributes, mut text) = (Attributes::new(), String::new());
-    for parameter in &answer.parameters {
+    for parameter in &response.parameters {
         let Some(row) = row_by_selector(kind, parameter.id.0) else { continue };
         match value::read(row, &parameter.value) {
             Ok(value) => attributes.set(row.attribute(), value),
@@ -48,5 +50,6 @@ pub fn definition_in(kind: ObjectKind, answer: &Message) -> Option<String> {
         }
     }
     let is_temporary = kind == ObjectKind::LocalQueue && attributes.is(Attribute::DEFTYPE, Keyword::TEMPDYN);
-    (!is_temporary).then(|| text + &definition(kind, Name::from(QName(Chars::cut(name))), &attributes, true))
+    (!is_temporary)
+        .then(|| text + &definition(kind, Name::from(QName(Chars::truncated(name))), &attributes, true))
 }

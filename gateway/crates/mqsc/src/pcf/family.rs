@@ -4,10 +4,10 @@
 use mq_wire::Reason;
 use mq_wire::pcf::{CommandId as C, ParameterId as P};
 
-use super::Wrong;
+use super::CommandError;
 use super::arguments::Arguments;
-use crate::command::{Command, Runs, Stop};
-use crate::kind::{Kinds, ObjectKind as O, Space};
+use crate::command::{Command, Runnable, Stop};
+use crate::kind::{Kinds, Namespace, ObjectKind as O};
 use crate::verb::Verb;
 
 /// The PCF commands and parameter ids for one namespace. Missing entries are [`C::NONE`] or [`NO_ID`].
@@ -34,7 +34,7 @@ pub(super) struct Family {
 
 /// The operation that a command performs on its objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Act {
+pub(super) enum Operation {
     Inquire,
     /// Inquires names. Holds the id of the list in the response.
     Names(P),
@@ -46,7 +46,7 @@ pub(super) enum Act {
 
 pub(super) const NO_ID: P = P(0);
 
-const fn shown(kinds: Kinds, inquire: C, name: P, kind: (P, Option<i32>), attributes: P) -> Family {
+const fn inquire_only(kinds: Kinds, inquire: C, name: P, kind: (P, Option<i32>), attributes: P) -> Family {
     Family {
         kinds,
         inquire,
@@ -65,13 +65,17 @@ const fn shown(kinds: Kinds, inquire: C, name: P, kind: (P, Option<i32>), attrib
 
 impl Family {
     /// Adds the CHANGE, CREATE, COPY and DELETE commands.
-    const fn defined(mut self, [change, create, copy, delete]: [C; 4], [from, to]: [P; 2]) -> Self {
+    const fn with_definition_commands(
+        mut self,
+        [change, create, copy, delete]: [C; 4],
+        [from, to]: [P; 2],
+    ) -> Self {
         (self.change, self.create, self.copy, self.delete) = (change, create, copy, delete);
         (self.from, self.to) = (from, to);
         self
     }
 
-    const fn named(mut self, command: C, list: P) -> Self {
+    const fn with_names_command(mut self, command: C, list: P) -> Self {
         self.names = (command, list);
         self
     }
@@ -82,169 +86,197 @@ const fn only(kind: O) -> Kinds {
 }
 
 /// The type entry for a family without a type parameter.
-const PLAIN: (P, Option<i32>) = (NO_ID, None);
+const NO_TYPE: (P, Option<i32>) = (NO_ID, None);
 /// MQIA_AUTH_INFO_TYPE
 const AUTH_INFO_TYPE: P = P(66);
 
 static FAMILIES: &[Family] = &[
     Family {
         change: C::CHANGE_Q_MGR,
-        ..shown(Kinds::QUEUE_MANAGER, C::INQUIRE_Q_MGR, P::CA_Q_MGR_NAME, PLAIN, P::IACF_Q_MGR_ATTRS)
+        ..inquire_only(Kinds::QUEUE_MANAGER, C::INQUIRE_Q_MGR, P::CA_Q_MGR_NAME, NO_TYPE, P::IACF_Q_MGR_ATTRS)
     },
-    shown(Kinds::QUEUES, C::INQUIRE_Q, P::CA_Q_NAME, (P::IA_Q_TYPE, Some(1001)), P::IACF_Q_ATTRS)
-        .defined([C::CHANGE_Q, C::CREATE_Q, C::COPY_Q, C::DELETE_Q], [P::CACF_FROM_Q_NAME, P::CACF_TO_Q_NAME])
-        .named(C::INQUIRE_Q_NAMES, P::CACF_Q_NAMES),
-    shown(
+    inquire_only(Kinds::QUEUES, C::INQUIRE_Q, P::CA_Q_NAME, (P::IA_Q_TYPE, Some(1001)), P::IACF_Q_ATTRS)
+        .with_definition_commands(
+            [C::CHANGE_Q, C::CREATE_Q, C::COPY_Q, C::DELETE_Q],
+            [P::CACF_FROM_Q_NAME, P::CACF_TO_Q_NAME],
+        )
+        .with_names_command(C::INQUIRE_Q_NAMES, P::CACF_Q_NAMES),
+    inquire_only(
         Kinds::CHANNELS,
         C::INQUIRE_CHANNEL,
         P::CACH_CHANNEL_NAME,
         (P::IACH_CHANNEL_TYPE, Some(5)),
         P::IACF_CHANNEL_ATTRS,
     )
-    .defined(
+    .with_definition_commands(
         [C::CHANGE_CHANNEL, C::CREATE_CHANNEL, C::COPY_CHANNEL, C::DELETE_CHANNEL],
         [P::CACF_FROM_CHANNEL_NAME, P::CACF_TO_CHANNEL_NAME],
     )
-    .named(C::INQUIRE_CHANNEL_NAMES, P::CACH_CHANNEL_NAMES),
-    shown(only(O::Process), C::INQUIRE_PROCESS, P::CA_PROCESS_NAME, PLAIN, P::IACF_PROCESS_ATTRS)
-        .defined(
+    .with_names_command(C::INQUIRE_CHANNEL_NAMES, P::CACH_CHANNEL_NAMES),
+    inquire_only(only(O::Process), C::INQUIRE_PROCESS, P::CA_PROCESS_NAME, NO_TYPE, P::IACF_PROCESS_ATTRS)
+        .with_definition_commands(
             [C::CHANGE_PROCESS, C::CREATE_PROCESS, C::COPY_PROCESS, C::DELETE_PROCESS],
             [P::CACF_FROM_PROCESS_NAME, P::CACF_TO_PROCESS_NAME],
         )
-        .named(C::INQUIRE_PROCESS_NAMES, P::CACF_PROCESS_NAMES),
-    shown(only(O::Namelist), C::INQUIRE_NAMELIST, P::CA_NAMELIST_NAME, PLAIN, P::IACF_NAMELIST_ATTRS)
-        .defined(
-            [C::CHANGE_NAMELIST, C::CREATE_NAMELIST, C::COPY_NAMELIST, C::DELETE_NAMELIST],
-            [P::CACF_FROM_NAMELIST_NAME, P::CACF_TO_NAMELIST_NAME],
-        )
-        .named(C::INQUIRE_NAMELIST_NAMES, P::CACF_NAMELIST_NAMES),
-    shown(only(O::Listener), C::INQUIRE_LISTENER, P::CACH_LISTENER_NAME, PLAIN, P::IACF_LISTENER_ATTRS)
-        .defined(
-            [C::CHANGE_LISTENER, C::CREATE_LISTENER, C::COPY_LISTENER, C::DELETE_LISTENER],
-            [P::CACF_FROM_LISTENER_NAME, P::CACF_TO_LISTENER_NAME],
-        ),
-    shown(only(O::Service), C::INQUIRE_SERVICE, P::CA_SERVICE_NAME, PLAIN, P::IACF_SERVICE_ATTRS).defined(
-        [C::CHANGE_SERVICE, C::CREATE_SERVICE, C::COPY_SERVICE, C::DELETE_SERVICE],
-        [P::CACF_FROM_SERVICE_NAME, P::CACF_TO_SERVICE_NAME],
+        .with_names_command(C::INQUIRE_PROCESS_NAMES, P::CACF_PROCESS_NAMES),
+    inquire_only(
+        only(O::Namelist),
+        C::INQUIRE_NAMELIST,
+        P::CA_NAMELIST_NAME,
+        NO_TYPE,
+        P::IACF_NAMELIST_ATTRS,
+    )
+    .with_definition_commands(
+        [C::CHANGE_NAMELIST, C::CREATE_NAMELIST, C::COPY_NAMELIST, C::DELETE_NAMELIST],
+        [P::CACF_FROM_NAMELIST_NAME, P::CACF_TO_NAMELIST_NAME],
+    )
+    .with_names_command(C::INQUIRE_NAMELIST_NAMES, P::CACF_NAMELIST_NAMES),
+    inquire_only(
+        only(O::Listener),
+        C::INQUIRE_LISTENER,
+        P::CACH_LISTENER_NAME,
+        NO_TYPE,
+        P::IACF_LISTENER_ATTRS,
+    )
+    .with_definition_commands(
+        [C::CHANGE_LISTENER, C::CREATE_LISTENER, C::COPY_LISTENER, C::DELETE_LISTENER],
+        [P::CACF_FROM_LISTENER_NAME, P::CACF_TO_LISTENER_NAME],
     ),
-    shown(
+    inquire_only(only(O::Service), C::INQUIRE_SERVICE, P::CA_SERVICE_NAME, NO_TYPE, P::IACF_SERVICE_ATTRS)
+        .with_definition_commands(
+            [C::CHANGE_SERVICE, C::CREATE_SERVICE, C::COPY_SERVICE, C::DELETE_SERVICE],
+            [P::CACF_FROM_SERVICE_NAME, P::CACF_TO_SERVICE_NAME],
+        ),
+    inquire_only(
         Kinds::AUTH_INFOS,
         C::INQUIRE_AUTH_INFO,
         P::CA_AUTH_INFO_NAME,
         (AUTH_INFO_TYPE, Some(0)),
         P::IACF_AUTH_INFO_ATTRS,
     )
-    .defined(
+    .with_definition_commands(
         [C::CHANGE_AUTH_INFO, C::CREATE_AUTH_INFO, C::COPY_AUTH_INFO, C::DELETE_AUTH_INFO],
         [P::CACF_FROM_AUTH_INFO_NAME, P::CACF_TO_AUTH_INFO_NAME],
     )
-    .named(C::INQUIRE_AUTH_INFO_NAMES, P::CACF_AUTH_INFO_NAMES),
-    shown(only(O::Topic), C::INQUIRE_TOPIC, P::CA_TOPIC_NAME, PLAIN, P::IACF_TOPIC_ATTRS)
-        .defined(
+    .with_names_command(C::INQUIRE_AUTH_INFO_NAMES, P::CACF_AUTH_INFO_NAMES),
+    inquire_only(only(O::Topic), C::INQUIRE_TOPIC, P::CA_TOPIC_NAME, NO_TYPE, P::IACF_TOPIC_ATTRS)
+        .with_definition_commands(
             [C::CHANGE_TOPIC, C::CREATE_TOPIC, C::COPY_TOPIC, C::DELETE_TOPIC],
             [P::CACF_FROM_TOPIC_NAME, P::CACF_TO_TOPIC_NAME],
         )
-        .named(C::INQUIRE_TOPIC_NAMES, P::CACF_TOPIC_NAMES),
-    shown(only(O::Subscription), C::INQUIRE_SUBSCRIPTION, P::CACF_SUB_NAME, PLAIN, P::IACF_SUB_ATTRS)
-        .defined(
-            [C::CHANGE_SUBSCRIPTION, C::CREATE_SUBSCRIPTION, C::COPY_SUBSCRIPTION, C::DELETE_SUBSCRIPTION],
-            [P::CACF_FROM_SUB_NAME, P::CACF_TO_SUB_NAME],
-        ),
-    shown(only(O::CommInfo), C::INQUIRE_COMM_INFO, P::CA_COMM_INFO_NAME, PLAIN, P::IACF_COMM_INFO_ATTRS)
-        .defined(
-            [C::CHANGE_COMM_INFO, C::CREATE_COMM_INFO, C::COPY_COMM_INFO, C::DELETE_COMM_INFO],
-            [P::CACF_FROM_COMM_INFO_NAME, P::CACF_TO_COMM_INFO_NAME],
-        ),
-    shown(
+        .with_names_command(C::INQUIRE_TOPIC_NAMES, P::CACF_TOPIC_NAMES),
+    inquire_only(
+        only(O::Subscription),
+        C::INQUIRE_SUBSCRIPTION,
+        P::CACF_SUB_NAME,
+        NO_TYPE,
+        P::IACF_SUB_ATTRS,
+    )
+    .with_definition_commands(
+        [C::CHANGE_SUBSCRIPTION, C::CREATE_SUBSCRIPTION, C::COPY_SUBSCRIPTION, C::DELETE_SUBSCRIPTION],
+        [P::CACF_FROM_SUB_NAME, P::CACF_TO_SUB_NAME],
+    ),
+    inquire_only(
+        only(O::CommInfo),
+        C::INQUIRE_COMM_INFO,
+        P::CA_COMM_INFO_NAME,
+        NO_TYPE,
+        P::IACF_COMM_INFO_ATTRS,
+    )
+    .with_definition_commands(
+        [C::CHANGE_COMM_INFO, C::CREATE_COMM_INFO, C::COPY_COMM_INFO, C::DELETE_COMM_INFO],
+        [P::CACF_FROM_COMM_INFO_NAME, P::CACF_TO_COMM_INFO_NAME],
+    ),
+    inquire_only(
         Kinds::CHANNEL_AUTHS,
         C::INQUIRE_CHLAUTH_RECS,
         P::CACH_CHANNEL_NAME,
         (P::IACF_CHLAUTH_TYPE, Some(0)),
         P::IACF_CHLAUTH_ATTRS,
     ),
-    shown(
+    inquire_only(
         only(O::AuthorityRecord),
         C::INQUIRE_AUTH_RECS,
         P::CACF_AUTH_PROFILE_NAME,
-        PLAIN,
+        NO_TYPE,
         P::IACF_AUTH_PROFILE_ATTRS,
     ),
-    shown(
+    inquire_only(
         only(O::EntityAuthority),
         C::INQUIRE_ENTITY_AUTH,
         P::CACF_OBJECT_NAME,
-        PLAIN,
+        NO_TYPE,
         P::IACF_AUTH_PROFILE_ATTRS,
     ),
     // Without a type parameter, the first kind applies.
-    shown(
+    inquire_only(
         Kinds::of(&[O::QueueStatus, O::QueueHandle]),
         C::INQUIRE_Q_STATUS,
         P::CA_Q_NAME,
         (P::IACF_Q_STATUS_TYPE, None),
         P::IACF_Q_STATUS_ATTRS,
     ),
-    shown(only(O::QueueStatistics), C::NONE, P::CA_Q_NAME, PLAIN, NO_ID),
-    shown(
+    inquire_only(only(O::QueueStatistics), C::NONE, P::CA_Q_NAME, NO_TYPE, NO_ID),
+    inquire_only(
         Kinds::of(&[O::Connection, O::ConnectionHandle]),
         C::INQUIRE_CONNECTION,
         P::BACF_CONNECTION_ID,
         (P::IACF_CONN_INFO_TYPE, Some(1113)),
         P::IACF_CONNECTION_ATTRS,
     ),
-    shown(
+    inquire_only(
         only(O::ChannelStatus),
         C::INQUIRE_CHANNEL_STATUS,
         P::CACH_CHANNEL_NAME,
-        PLAIN,
+        NO_TYPE,
         P::IACH_CHANNEL_INSTANCE_ATTRS,
     ),
-    shown(
+    inquire_only(
         only(O::ListenerStatus),
         C::INQUIRE_LISTENER_STATUS,
         P::CACH_LISTENER_NAME,
-        PLAIN,
+        NO_TYPE,
         P::IACF_LISTENER_STATUS_ATTRS,
     ),
-    shown(
+    inquire_only(
         only(O::ServiceStatus),
         C::INQUIRE_SERVICE_STATUS,
         P::CA_SERVICE_NAME,
-        PLAIN,
+        NO_TYPE,
         P::IACF_SERVICE_STATUS_ATTRS,
     ),
-    shown(
+    inquire_only(
         only(O::QueueManagerStatus),
         C::INQUIRE_Q_MGR_STATUS,
         P::CA_Q_MGR_NAME,
-        PLAIN,
+        NO_TYPE,
         P::IACF_Q_MGR_STATUS_ATTRS,
     ),
 ];
 
 impl Family {
     /// Returns the family and operation of a command id.
-    pub(super) fn of_command(id: C) -> Option<(&'static Self, Act)> {
+    pub(super) fn for_command(id: C) -> Option<(&'static Self, Operation)> {
         FAMILIES.iter().filter(|_| id != C::NONE).find_map(|family| {
             let acts = [
-                (family.inquire, Act::Inquire),
-                (family.names.0, Act::Names(family.names.1)),
-                (family.change, Act::Change),
-                (family.create, Act::Create),
-                (family.copy, Act::Copy),
-                (family.delete, Act::Delete),
+                (family.inquire, Operation::Inquire),
+                (family.names.0, Operation::Names(family.names.1)),
+                (family.change, Operation::Change),
+                (family.create, Operation::Create),
+                (family.copy, Operation::Copy),
+                (family.delete, Operation::Delete),
             ];
             acts.into_iter().find(|(command, _)| *command == id).map(|(_, act)| (family, act))
         })
     }
 
     /// Returns the family that `kind` belongs to.
-    pub(super) fn of(kind: O) -> Option<&'static Self> {
+    pub(super) fn for_kind(kind: O) -> Option<&'static Self> {
         FAMILIES.iter().find(|family| family.kinds.contains(kind))
     }
 
     /// Returns the maximum name length.
-    pub(super) fn length(&self) -> usize {
+    pub(super) fn max_name_length(&self) -> usize {
         if self.name == P::CACH_CHANNEL_NAME { 20 } else { 48 }
     }
 
@@ -253,7 +285,7 @@ impl Family {
         self.name != P::CA_Q_MGR_NAME
     }
 
-    fn kind_of(&self, number: i32) -> Result<Kinds, Wrong> {
+    fn kinds_for_type(&self, number: i32) -> Result<Kinds, CommandError> {
         if self.kind.1 == Some(number) {
             return Ok(self.kinds);
         }
@@ -265,32 +297,35 @@ impl Family {
                 P::IACF_CHLAUTH_TYPE => Reason::CCF_CHLAUTH_TYPE_ERROR,
                 _ => Reason::CCF_PARM_VALUE_ERROR,
             };
-            Wrong::parameter(reason, self.kind.0)
+            CommandError::parameter(reason, self.kind.0)
         })
     }
 
     /// Returns the kind for a command that creates or changes an object. If the family has several kinds,
     /// takes the type as the next required parameter.
-    pub(super) fn required_kind(&self, arguments: &mut Arguments<'_>) -> Result<O, Wrong> {
+    pub(super) fn required_kind(&self, arguments: &mut Arguments<'_>) -> Result<O, CommandError> {
         if let Some(kind) = self.kinds.single() {
             return Ok(kind);
         }
-        let kinds = self.kind_of(arguments.required_int(self.kind.0)?)?;
-        kinds.single().ok_or_else(|| Wrong::parameter(Reason::CCF_PARM_VALUE_ERROR, self.kind.0))
+        let kinds = self.kinds_for_type(arguments.required_int(self.kind.0)?)?;
+        kinds.single().ok_or_else(|| CommandError::parameter(Reason::CCF_PARM_VALUE_ERROR, self.kind.0))
     }
 
     /// Takes the optional type parameter and returns the kinds that it selects.
-    pub(super) fn optional_kinds(&self, arguments: &mut Arguments<'_>) -> Result<Option<Kinds>, Wrong> {
+    pub(super) fn optional_kinds(
+        &self,
+        arguments: &mut Arguments<'_>,
+    ) -> Result<Option<Kinds>, CommandError> {
         if self.kind.0 == NO_ID {
             return Ok(None);
         }
-        arguments.int(self.kind.0)?.map(|number| self.kind_of(number)).transpose()
+        arguments.int(self.kind.0)?.map(|number| self.kinds_for_type(number)).transpose()
     }
 }
 
 /// Returns the PCF command id that corresponds to `command`.
 pub fn command_id(command: &Command) -> C {
-    let of = |kind: O, id: fn(&Family) -> C| Family::of(kind).map_or(C::NONE, id);
+    let of = |kind: O, id: fn(&Family) -> C| Family::for_kind(kind).map_or(C::NONE, id);
     match command {
         Command::Define(define) if define.like.is_some() => of(define.kind, |family| family.copy),
         Command::Define(define) => of(define.kind, |family| family.create),
@@ -302,20 +337,20 @@ pub fn command_id(command: &Command) -> C {
         Command::Clear { .. } => C::CLEAR_Q,
         Command::Move { .. } => C::MOVE_Q,
         Command::Start(start) => match start.what {
-            Runs::CommandServer => C::NONE,
-            Runs::Channel => C::START_CHANNEL,
-            Runs::ChannelInitiator => C::START_CHANNEL_INIT,
-            Runs::Listener => C::START_CHANNEL_LISTENER,
-            Runs::Service => C::START_SERVICE,
+            Runnable::CommandServer => C::NONE,
+            Runnable::Channel => C::START_CHANNEL,
+            Runnable::ChannelInitiator => C::START_CHANNEL_INIT,
+            Runnable::Listener => C::START_CHANNEL_LISTENER,
+            Runnable::Service => C::START_SERVICE,
         },
         Command::Stop(Stop::Channel(_)) => C::STOP_CHANNEL,
         Command::Stop(Stop::Connection { .. }) => C::STOP_CONNECTION,
         Command::Stop(Stop::Other { what, .. }) => match what {
-            Runs::CommandServer => C::NONE,
-            Runs::Channel => C::STOP_CHANNEL,
-            Runs::ChannelInitiator => C::STOP_CHANNEL_INIT,
-            Runs::Listener => C::STOP_CHANNEL_LISTENER,
-            Runs::Service => C::STOP_SERVICE,
+            Runnable::CommandServer => C::NONE,
+            Runnable::Channel => C::STOP_CHANNEL,
+            Runnable::ChannelInitiator => C::STOP_CHANNEL_INIT,
+            Runnable::Listener => C::STOP_CHANNEL_LISTENER,
+            Runnable::Service => C::STOP_SERVICE,
         },
         Command::PingQueueManager => C::PING_Q_MGR,
         Command::PingChannel { .. } => C::PING_CHANNEL,
@@ -339,8 +374,8 @@ pub fn command_id(command: &Command) -> C {
 
 /// Returns the parameter id of an object's name in a response.
 pub(super) fn name_id(kind: O) -> P {
-    match kind.space() {
-        Space::ClientChannel => P::CACH_CHANNEL_NAME,
-        _ => Family::of(kind).map_or(NO_ID, |family| family.name),
+    match kind.namespace() {
+        Namespace::ClientChannel => P::CACH_CHANNEL_NAME,
+        _ => Family::for_kind(kind).map_or(NO_ID, |family| family.name),
     }
 }

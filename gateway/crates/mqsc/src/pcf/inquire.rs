@@ -3,8 +3,10 @@
 use mq_wire::pcf::{Parameter, ParameterId, ParameterValue};
 use mq_wire::{NameError, Reason};
 
-use super::Wrong;
-use super::arguments::{Arguments, as_text, is_filter, unknown, wrong_name, wrong_structure};
+use super::CommandError;
+use super::arguments::{
+    Arguments, as_text, is_filter, name_error, structure_type_error, unknown_parameter_reason,
+};
 use super::family::{Family, NO_ID};
 use super::value;
 use crate::command::{Display, Pattern, Show};
@@ -16,7 +18,7 @@ use crate::words::Attribute;
 
 /// Parameters that are accepted and ignored, because they request unsupported MQ features or data that is
 /// always returned.
-const WITHOUT_EFFECT: &[ParameterId] = &[
+const IGNORED_PARAMETERS: &[ParameterId] = &[
     ParameterId::IACF_CLUSTER_INFO,
     ParameterId::IACF_OPEN_TYPE,
     ParameterId::IACH_MATCH,
@@ -31,16 +33,16 @@ pub(super) const CURRENT_CHANNEL: i32 = 1011;
 pub(super) const SAVED_CHANNEL: i32 = 1012;
 
 /// Parses an inquiry for objects. All attributes are returned unless the command lists some.
-pub(super) fn objects(family: &Family, arguments: &mut Arguments<'_>) -> Result<Display, Wrong> {
+pub(super) fn objects(family: &Family, arguments: &mut Arguments<'_>) -> Result<Display, CommandError> {
     let mut display = Display::of(family.kinds, Pattern::ALL, Show::All);
     let is_authority = family.kinds.contains(ObjectKind::AuthorityRecord);
     if is_authority {
         arguments.required(ParameterId::IACF_AUTH_OPTIONS)?;
     }
     if family.name == ParameterId::BACF_CONNECTION_ID {
-        connection(&mut display, arguments)?;
+        parse_connection_id(&mut display, arguments)?;
     } else if family.kinds.contains(ObjectKind::EntityAuthority) {
-        entity(&mut display, arguments)?;
+        parse_entity(&mut display, arguments)?;
     } else if family.has_name() {
         display.pattern = pattern(family, arguments)?;
     }
@@ -48,13 +50,13 @@ pub(super) fn objects(family: &Family, arguments: &mut Arguments<'_>) -> Result<
         let id = ParameterId::IACF_OBJECT_TYPE;
         let number = arguments.required_int(id)?;
         if number != EVERY_OBJECT_TYPE {
-            select(&mut display, &Parameter::int(id, number))?;
+            add_selection(&mut display, &Parameter::int(id, number))?;
         }
     }
     display.kinds = match family.optional_kinds(arguments)? {
         Some(kinds) => kinds,
         // A status inquiry defaults to queues or connections rather than their handles.
-        None if family.kinds.iter().all(|kind| kind.space() == crate::kind::Space::Status) => {
+        None if family.kinds.iter().all(|kind| kind.namespace() == crate::kind::Namespace::Status) => {
             family.kinds.iter().next().map_or(family.kinds, |kind| Kinds::of(&[kind]))
         }
         None if family.kinds == Kinds::CHANNELS => {
@@ -68,20 +70,20 @@ pub(super) fn objects(family: &Family, arguments: &mut Arguments<'_>) -> Result<
         display.select.push((Attribute::SAVED, Value::Flag(true)));
     }
     if let Some(listed) = arguments.optional(family.attributes) {
-        display.show = show(family, listed)?;
+        display.show = parse_attribute_list(family, listed)?;
     }
     for parameter in arguments.rest() {
         if is_filter(parameter) {
             display.filter = Some(filter(family, parameter)?);
-        } else if !WITHOUT_EFFECT.contains(&parameter.id) {
-            select(&mut display, parameter)?;
+        } else if !IGNORED_PARAMETERS.contains(&parameter.id) {
+            add_selection(&mut display, parameter)?;
         }
     }
     Ok(display)
 }
 
 /// Parses an inquiry for object names.
-pub(super) fn names(family: &Family, arguments: &mut Arguments<'_>) -> Result<Display, Wrong> {
+pub(super) fn names(family: &Family, arguments: &mut Arguments<'_>) -> Result<Display, CommandError> {
     let pattern = pattern(family, arguments)?;
     let clients = Kinds::of(&[ObjectKind::ClientConnection]);
     let kinds = family.optional_kinds(arguments)?.unwrap_or(family.kinds.without(clients));
@@ -89,20 +91,24 @@ pub(super) fn names(family: &Family, arguments: &mut Arguments<'_>) -> Result<Di
 }
 
 /// Takes the object name, which may be generic.
-fn pattern(family: &Family, arguments: &mut Arguments<'_>) -> Result<Pattern, Wrong> {
+fn pattern(family: &Family, arguments: &mut Arguments<'_>) -> Result<Pattern, CommandError> {
     let parameter = arguments.required(family.name)?;
     let ParameterValue::Text { text, .. } = &parameter.value else {
-        return Err(wrong_structure(family.name));
+        return Err(structure_type_error(family.name));
     };
     // Profile names may contain wildcards themselves.
     let is_profile =
         family.kinds == Kinds::CHANNEL_AUTHS || family.name == ParameterId::CACF_AUTH_PROFILE_NAME;
-    let read = if is_profile { Ok(Pattern::of_profile(text)) } else { Pattern::new(text, family.length()) };
+    let read = if is_profile {
+        Ok(Pattern::from_profile(text))
+    } else {
+        Pattern::new(text, family.max_name_length())
+    };
     read.map_err(|error| match error {
         // A blank object name is invalid. Profiles do not reach this check, because the queue manager's
         // profile is blank.
-        NameError::Blank => Wrong::parameter(Reason::CCF_OBJECT_NAME_ERROR, family.name),
-        error => wrong_name(family.name, family.length(), &error),
+        NameError::Blank => CommandError::parameter(Reason::CCF_OBJECT_NAME_ERROR, family.name),
+        error => name_error(family.name, family.max_name_length(), &error),
     })
 }
 
@@ -110,47 +116,51 @@ fn pattern(family: &Family, arguments: &mut Arguments<'_>) -> Result<Pattern, Wr
 ///
 /// The options are ignored. The response is always the effective authority from all profiles and groups
 /// combined.
-fn entity(display: &mut Display, arguments: &mut Arguments<'_>) -> Result<(), Wrong> {
+fn parse_entity(display: &mut Display, arguments: &mut Arguments<'_>) -> Result<(), CommandError> {
     // These are required, but clients send them in different orders.
-    let mut needed = |id| arguments.optional(id).ok_or(Wrong::parameter(Reason::CCF_PARM_MISSING, id));
+    let mut needed = |id| arguments.optional(id).ok_or(CommandError::parameter(Reason::CCF_PARM_MISSING, id));
     needed(ParameterId::IACF_AUTH_OPTIONS)?;
     let name = Value::Text(as_text(needed(ParameterId::CACF_ENTITY_NAME)?)?.to_owned());
     // MQZAET_PRINCIPAL and MQZAET_GROUP
-    let whose = match needed(ParameterId::IACF_ENTITY_TYPE)?.value {
+    let entity_attribute = match needed(ParameterId::IACF_ENTITY_TYPE)?.value {
         ParameterValue::Int(1) => Attribute::PRINCIPAL,
         ParameterValue::Int(2) => Attribute::GROUP,
-        _ => return Err(Wrong::parameter(Reason::CCF_PARM_VALUE_ERROR, ParameterId::IACF_ENTITY_TYPE)),
+        _ => {
+            return Err(CommandError::parameter(Reason::CCF_PARM_VALUE_ERROR, ParameterId::IACF_ENTITY_TYPE));
+        }
     };
-    display.select.push((whose, Value::List(vec![name])));
-    select(display, needed(ParameterId::IACF_OBJECT_TYPE)?)?;
+    display.select.push((entity_attribute, Value::List(vec![name])));
+    add_selection(display, needed(ParameterId::IACF_OBJECT_TYPE)?)?;
     if let Some(object) = arguments.text(ParameterId::CACF_OBJECT_NAME)? {
-        display.pattern = Pattern::of_profile(object);
+        display.pattern = Pattern::from_profile(object);
     }
     Ok(())
 }
 
 /// The length in bytes of the connection id prefix (EXTCONN), which is the same for all connections of a
 /// queue manager.
-const EXTERNAL: usize = 16;
+const EXTCONN_LENGTH: usize = 16;
 
 /// Parses a connection id or a generic prefix of one. An empty prefix matches every connection.
-fn connection(display: &mut Display, arguments: &mut Arguments<'_>) -> Result<(), Wrong> {
+fn parse_connection_id(display: &mut Display, arguments: &mut Arguments<'_>) -> Result<(), CommandError> {
     let generic = arguments.optional(ParameterId::BACF_GENERIC_CONNECTION_ID);
     let parameter = match generic {
         Some(generic) => generic,
         None => arguments.required(ParameterId::BACF_CONNECTION_ID)?,
     };
-    let ParameterValue::Bytes(bytes) = &parameter.value else { return Err(wrong_structure(parameter.id)) };
-    let (external, own) = bytes.split_at(bytes.len().min(EXTERNAL));
-    let wrong = || Wrong::parameter(Reason::CCF_CONNECTION_ID_ERROR, parameter.id);
-    let own = hex::encode_upper(own);
-    display.pattern = match (generic, own.as_str()) {
-        (None, "") => return Err(wrong()),
-        (Some(_), "") => Pattern::ALL,
-        (None, own) => Pattern::new(own, 48).map_err(|_| wrong())?,
-        (Some(_), own) => Pattern::new(&format!("{own}*"), 48).map_err(|_| wrong())?,
+    let ParameterValue::Bytes(bytes) = &parameter.value else {
+        return Err(structure_type_error(parameter.id));
     };
-    if external.len() == EXTERNAL {
+    let (external, local_part) = bytes.split_at(bytes.len().min(EXTCONN_LENGTH));
+    let error_for = || CommandError::parameter(Reason::CCF_CONNECTION_ID_ERROR, parameter.id);
+    let local_part = hex::encode_upper(local_part);
+    display.pattern = match (generic, local_part.as_str()) {
+        (None, "") => return Err(error_for()),
+        (Some(_), "") => Pattern::ALL,
+        (None, local_part) => Pattern::new(local_part, 48).map_err(|_| error_for())?,
+        (Some(_), local_part) => Pattern::new(&format!("{local_part}*"), 48).map_err(|_| error_for())?,
+    };
+    if external.len() == EXTCONN_LENGTH {
         display.select.push((Attribute::EXTCONN, Value::Text(hex::encode_upper(external))));
     } else if !external.is_empty() {
         let operand = Operand::Text(format!("{}*", hex::encode_upper(external)));
@@ -161,11 +171,11 @@ fn connection(display: &mut Display, arguments: &mut Arguments<'_>) -> Result<()
 }
 
 /// Parses the list of requested attributes. Name and type are always returned.
-fn show(family: &Family, listed: &Parameter) -> Result<Show, Wrong> {
+fn parse_attribute_list(family: &Family, listed: &Parameter) -> Result<Show, CommandError> {
     let ids = match &listed.value {
         ParameterValue::IntList(ids) => ids.as_slice(),
         ParameterValue::Int(id) => std::slice::from_ref(id),
-        _ => return Err(wrong_structure(listed.id)),
+        _ => return Err(structure_type_error(listed.id)),
     };
     let mut attributes = Vec::new();
     for id in ids {
@@ -196,7 +206,7 @@ fn show(family: &Family, listed: &Parameter) -> Result<Show, Wrong> {
                 continue;
             }
             let about = Some((ParameterId::IACF_SELECTOR, *id));
-            return Err(Wrong { reason: Reason::SELECTOR_ERROR, about });
+            return Err(CommandError { reason: Reason::SELECTOR_ERROR, about });
         };
         attributes.push(row.attribute());
     }
@@ -204,51 +214,57 @@ fn show(family: &Family, listed: &Parameter) -> Result<Show, Wrong> {
 }
 
 /// Adds an attribute value that objects must have to be returned.
-fn select(display: &mut Display, parameter: &Parameter) -> Result<(), Wrong> {
+fn add_selection(display: &mut Display, parameter: &Parameter) -> Result<(), CommandError> {
     let selects = display.kinds.iter().any(|kind| {
         matches!(kind, ObjectKind::ChannelStatus | ObjectKind::AuthorityRecord | ObjectKind::EntityAuthority)
             || Kinds::CHANNEL_AUTHS.contains(kind)
     });
     let row = display.kinds.iter().filter(|_| selects).find_map(|kind| row_by_selector(kind, parameter.id.0));
-    let row = row.ok_or_else(|| Wrong::parameter(unknown(parameter), parameter.id))?;
+    let row =
+        row.ok_or_else(|| CommandError::parameter(unknown_parameter_reason(parameter), parameter.id))?;
     let value = value::read(row, &parameter.value)
-        .map_err(|_| Wrong::parameter(Reason::CCF_PARM_VALUE_ERROR, parameter.id))?;
+        .map_err(|_| CommandError::parameter(Reason::CCF_PARM_VALUE_ERROR, parameter.id))?;
     display.select.push((row.attribute(), value));
     Ok(())
 }
 
 /// Converts an MQCFIF or MQCFSF filter to a WHERE condition.
-fn filter(family: &Family, parameter: &Parameter) -> Result<Filter, Wrong> {
-    let wrong = |reason| Wrong::parameter(reason, parameter.id);
-    let no_such = || wrong(unknown(parameter));
+fn filter(family: &Family, parameter: &Parameter) -> Result<Filter, CommandError> {
+    let error_for = |reason| CommandError::parameter(reason, parameter.id);
+    let unknown_parameter = || error_for(unknown_parameter_reason(parameter));
     if parameter.id == family.kind.0 && parameter.id != NO_ID {
-        let ParameterValue::IntFilter { operator, value } = parameter.value else { return Err(no_such()) };
+        let ParameterValue::IntFilter { operator, value } = parameter.value else {
+            return Err(unknown_parameter());
+        };
         let kind = family.kinds.iter().find(|kind| kind.type_number() == Some(value));
         let word =
-            kind.and_then(ObjectKind::type_words).ok_or_else(|| wrong(Reason::CCF_PARM_VALUE_ERROR))?.1;
+            kind.and_then(ObjectKind::type_words).ok_or_else(|| error_for(Reason::CCF_PARM_VALUE_ERROR))?.1;
         let operator =
-            Operator::from_number(operator.0).ok_or_else(|| wrong(Reason::CCF_CFIF_OPERATOR_ERROR))?;
+            Operator::from_number(operator.0).ok_or_else(|| error_for(Reason::CCF_CFIF_OPERATOR_ERROR))?;
         return Ok(Filter { subject: Subject::Type, operator, operand: Operand::Text(word.to_owned()) });
     }
-    let row =
-        family.kinds.iter().find_map(|kind| row_by_selector(kind, parameter.id.0)).ok_or_else(no_such)?;
+    let row = family
+        .kinds
+        .iter()
+        .find_map(|kind| row_by_selector(kind, parameter.id.0))
+        .ok_or_else(unknown_parameter)?;
     let of = if let ValueType::List { of, .. } = row.values() { *of } else { row.values() };
     let (operator, operand) = match &parameter.value {
         ParameterValue::IntFilter { operator, value } => {
             let operator = Operator::from_number(operator.0).filter(|operator| !operator.is_generic());
-            let operand = match value::word(row, *value).map_err(wrong)? {
+            let operand = match value::filter_keyword(row, *value).map_err(error_for)? {
                 Some(word) => Operand::Text(word),
                 None => Operand::Number(*value),
             };
-            (operator.ok_or_else(|| wrong(Reason::CCF_CFIF_OPERATOR_ERROR))?, operand)
+            (operator.ok_or_else(|| error_for(Reason::CCF_CFIF_OPERATOR_ERROR))?, operand)
         }
         ParameterValue::TextFilter { operator, text, .. }
             if matches!(of, ValueType::Text { .. } | ValueType::Name) =>
         {
             let operator = Operator::from_number(operator.0);
-            (operator.ok_or_else(|| wrong(Reason::CCF_CFSF_OPERATOR_ERROR))?, Operand::Text(text.clone()))
+            (operator.ok_or_else(|| error_for(Reason::CCF_CFSF_OPERATOR_ERROR))?, Operand::Text(text.clone()))
         }
-        _ => return Err(no_such()),
+        _ => return Err(unknown_parameter()),
     };
     Ok(Filter { subject: Subject::Attribute(row.attribute()), operator, operand })
 }

@@ -3,9 +3,9 @@
 use mq_wire::Reason;
 use mq_wire::pcf::ParameterId;
 
-use super::Wrong;
+use super::CommandError;
 use crate::amq::Amq;
-use crate::kind::{Kinds, ObjectKind, Space};
+use crate::kind::{Kinds, Namespace, ObjectKind};
 use crate::outcome::Refusal;
 use crate::table::{Row, row};
 use crate::value::ValueError;
@@ -13,7 +13,7 @@ use crate::words::Attribute;
 
 /// The channel attributes that have their own reason codes. The first code is for an invalid value, and the
 /// second for a channel type that lacks the attribute.
-const OF_CHANNELS: &[(Attribute, Reason, Reason)] = {
+const CHANNEL_ATTRIBUTE_REASONS: &[(Attribute, Reason, Reason)] = {
     use Attribute::*;
     use Reason as R;
     const OTHER: Reason = Reason::CCF_WRONG_CHANNEL_TYPE;
@@ -55,9 +55,9 @@ const OF_CHANNELS: &[(Attribute, Reason, Reason)] = {
 };
 
 /// Returns the reason code for an invalid attribute value.
-pub(super) fn wrong_value(kind: ObjectKind, attribute: Attribute, error: &ValueError) -> Reason {
+pub(super) fn for_invalid_value(kind: ObjectKind, attribute: Attribute, error: &ValueError) -> Reason {
     if kind.is_channel()
-        && let Some((_, reason, _)) = OF_CHANNELS.iter().find(|(of, ..)| *of == attribute)
+        && let Some((_, reason, _)) = CHANNEL_ATTRIBUTE_REASONS.iter().find(|(of, ..)| *of == attribute)
     {
         return *reason;
     }
@@ -70,19 +70,22 @@ pub(super) fn wrong_value(kind: ObjectKind, attribute: Attribute, error: &ValueE
 }
 
 /// Returns the reason code for an attribute that only other channel types have.
-pub(super) fn wrong_channel_type(kind: ObjectKind, selector: i32) -> Option<Reason> {
+pub(super) fn for_wrong_channel_type(kind: ObjectKind, selector: i32) -> Option<Reason> {
     let has = |attribute| {
         Kinds::CHANNELS
             .iter()
             .filter_map(|kind| row(kind, attribute))
             .any(|row| row.selector() == Some(selector))
     };
-    let found = OF_CHANNELS.iter().filter(|_| kind.is_channel()).find(|(attribute, ..)| has(*attribute));
+    let found = CHANNEL_ATTRIBUTE_REASONS
+        .iter()
+        .filter(|_| kind.is_channel())
+        .find(|(attribute, ..)| has(*attribute));
     found.map(|(.., reason)| *reason)
 }
 
 /// Converts a queue manager's refusal to a PCF error.
-pub(super) fn refused(refusal: &Refusal) -> Wrong {
+pub(super) fn for_refusal(refusal: &Refusal) -> CommandError {
     let of = |kind: ObjectKind, attribute| {
         let id = row(kind, attribute).and_then(Row::selector);
         id.map(|id| (ParameterId::IACF_PARAMETER_ID, id))
@@ -109,10 +112,10 @@ pub(super) fn refused(refusal: &Refusal) -> Wrong {
             };
             (reason, of(*kind, *attribute))
         }
-        Refusal::State { message, .. } => (of_message(*message), None),
+        Refusal::State { message, .. } => (for_message(*message), None),
         Refusal::Reason { reason, .. } => (*reason, None),
     };
-    Wrong { reason, about }
+    CommandError { reason, about }
 }
 
 fn not_found(kind: ObjectKind) -> Reason {
@@ -122,17 +125,17 @@ fn not_found(kind: ObjectKind) -> Reason {
         ObjectKind::ServiceStatus => Reason::CCF_SERV_STATUS_NOT_FOUND,
         ObjectKind::QueueHandle => Reason::CCF_Q_STATUS_NOT_FOUND,
         ObjectKind::Connection | ObjectKind::ConnectionHandle => Reason::CCF_CONNECTION_ID_ERROR,
-        kind => match kind.space() {
-            Space::Channel | Space::ClientChannel => Reason::CCF_CHANNEL_NOT_FOUND,
-            Space::ChannelAuth => Reason::CCF_CHLAUTH_NOT_FOUND,
-            Space::Authority => Reason::CCF_NONE_FOUND,
+        kind => match kind.namespace() {
+            Namespace::Channel | Namespace::ClientChannel => Reason::CCF_CHANNEL_NOT_FOUND,
+            Namespace::ChannelAuth => Reason::CCF_CHLAUTH_NOT_FOUND,
+            Namespace::Authority => Reason::CCF_NONE_FOUND,
             _ => Reason::UNKNOWN_OBJECT_NAME,
         },
     }
 }
 
 /// Returns the reason code that corresponds to an AMQ message.
-fn of_message(message: Amq) -> Reason {
+fn for_message(message: Amq) -> Reason {
     match message {
         Amq::LISTENER_ACTIVE => Reason::CCF_LISTENER_RUNNING,
         Amq::LISTENER_NOT_ACTIVE => Reason::CCF_LSTR_STATUS_NOT_FOUND,

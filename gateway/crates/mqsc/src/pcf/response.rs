@@ -8,7 +8,7 @@ use mq_wire::{CompCode, Reason};
 
 use super::family::{Family, NO_ID, name_id};
 use super::inquire::{CURRENT_CHANNEL, SAVED_CHANNEL};
-use super::{Wrong, reason, value};
+use super::{CommandError, reason, value};
 use crate::kind::ObjectKind;
 use crate::outcome::{DisplayedObject, Outcome, Refusal};
 use crate::print::{print_object, print_outcome};
@@ -24,9 +24,9 @@ const NAMES_MAX: usize = 50_000;
 
 /// Builds the sequence of response messages for one command.
 #[derive(Debug, Clone)]
-pub struct Answers {
+pub struct Responses {
     command: CommandId,
-    form: Form,
+    format: ResponseFormat,
     /// The sequence number of the most recent message.
     number: i32,
     held: Option<Message>,
@@ -34,7 +34,7 @@ pub struct Answers {
 
 /// The format of a command's responses.
 #[derive(Debug, Clone)]
-pub(super) enum Form {
+pub(super) enum ResponseFormat {
     /// One message for each object.
     Objects,
     /// Lists of names, with a parallel list of types for queues and channels.
@@ -43,7 +43,7 @@ pub(super) enum Form {
     Text { text: String },
 }
 
-impl Form {
+impl ResponseFormat {
     pub(super) fn names(family: &Family, list: ParameterId) -> Self {
         let types = match family.name {
             ParameterId::CA_Q_NAME => Some(ParameterId::IACF_Q_TYPES),
@@ -58,40 +58,40 @@ impl Form {
     }
 }
 
-impl Answers {
-    pub(super) fn new(command: CommandId, form: Form) -> Self {
-        Self { command, form, number: 0, held: None }
+impl Responses {
+    pub(super) fn new(command: CommandId, format: ResponseFormat) -> Self {
+        Self { command, format, number: 0, held: None }
     }
 
     /// Appends a remark to the runmqsc text. Other response formats cannot carry remarks and ignore it.
     pub fn remark(&mut self, remark: &str) {
-        if let Form::Text { text } = &mut self.form {
+        if let ResponseFormat::Text { text } = &mut self.format {
             text.push_str(remark);
         }
     }
 
     /// Adds a batch of objects for a DISPLAY that is not finished yet, and returns the messages that are
     /// ready to send.
-    pub fn found(&mut self, objects: &[DisplayedObject]) -> Vec<Message> {
+    pub fn push_objects(&mut self, objects: &[DisplayedObject]) -> Vec<Message> {
         let mut out = Vec::new();
         for object in objects {
-            match &mut self.form {
-                Form::Objects => {
+            match &mut self.format {
+                ResponseFormat::Objects => {
                     let parameters = parameters(object);
-                    self.say(CompCode::OK, Reason::NONE, parameters, &mut out);
+                    self.emit(CompCode::OK, Reason::NONE, parameters, &mut out);
                 }
-                Form::Names { names, numbers, .. } => {
+                ResponseFormat::Names { names, numbers, .. } => {
                     let length = if object.kind.is_channel() { 20 } else { 48 };
                     names.push(format!("{:length$}", object.name.to_string()));
                     numbers.push(object.kind.type_number().unwrap_or_default());
                     if names.len() == NAMES_MAX {
-                        self.say_names(&mut out);
+                        self.emit_names(&mut out);
                     }
                 }
-                Form::Text { text } => {
+                ResponseFormat::Text { text } => {
                     text.push_str(&print_object(object));
                     if text.len() >= TEXT_BYTES {
-                        self.say_text(CompCode::OK, Reason::NONE, &mut out);
+                        self.emit_text(CompCode::OK, Reason::NONE, &mut out);
                     }
                 }
             }
@@ -101,61 +101,61 @@ impl Answers {
 
     /// Returns the final responses for the command's outcome.
     ///
-    /// After [`Answers::found`], the outcome is [`Refusal::NoneFound`] if there were no further objects. That
+    /// After [`Responses::push_objects`], the outcome is [`Refusal::NoneFound`] if there were no further objects. That
     /// is an error only if no objects were found earlier.
-    pub fn end(mut self, outcome: &Outcome) -> Vec<Message> {
+    pub fn finish(mut self, outcome: &Outcome) -> Vec<Message> {
         let mut out = Vec::new();
         match outcome {
-            Outcome::Displayed(objects) => out = self.found(objects),
-            Outcome::Done { .. } => match &mut self.form {
-                Form::Text { text } => text.insert_str(0, &print_outcome(outcome)),
-                _ => self.say(CompCode::OK, Reason::NONE, Vec::new(), &mut out),
+            Outcome::Displayed(objects) => out = self.push_objects(objects),
+            Outcome::Done { .. } => match &mut self.format {
+                ResponseFormat::Text { text } => text.insert_str(0, &print_outcome(outcome)),
+                _ => self.emit(CompCode::OK, Reason::NONE, Vec::new(), &mut out),
             },
-            Outcome::Failed(Refusal::NoneFound { .. }) if self.has_said_something() => {}
+            Outcome::Failed(Refusal::NoneFound { .. }) if self.has_output() => {}
             Outcome::Failed(refusal) => {
-                let wrong = reason::refused(refusal);
-                let Form::Text { text } = &mut self.form else { return self.refused(wrong) };
+                let error = reason::for_refusal(refusal);
+                let ResponseFormat::Text { text } = &mut self.format else { return self.reject(error) };
                 *text = print_outcome(outcome);
-                self.say_text(CompCode::FAILED, wrong.reason, &mut out);
-                return self.last(out);
+                self.emit_text(CompCode::FAILED, error.reason, &mut out);
+                return self.flush_last(out);
             }
         }
-        match self.form {
-            Form::Names { .. } => self.say_names(&mut out),
-            Form::Text { .. } => self.say_text(CompCode::OK, Reason::NONE, &mut out),
-            Form::Objects => {}
+        match self.format {
+            ResponseFormat::Names { .. } => self.emit_names(&mut out),
+            ResponseFormat::Text { .. } => self.emit_text(CompCode::OK, Reason::NONE, &mut out),
+            ResponseFormat::Objects => {}
         }
-        self.last(out)
+        self.flush_last(out)
     }
 
     /// Returns the error responses for an invalid command.
-    pub fn refused(mut self, wrong: Wrong) -> Vec<Message> {
+    pub fn reject(mut self, error: CommandError) -> Vec<Message> {
         let mut out = Vec::new();
-        let about = wrong.about.map(|(id, value)| Parameter::int(id, value)).into_iter().collect();
-        self.say(CompCode::FAILED, wrong.reason, about, &mut out);
-        self.say(CompCode::FAILED, Reason::CCF_COMMAND_FAILED, Vec::new(), &mut out);
-        self.last(out)
+        let about = error.about.map(|(id, value)| Parameter::int(id, value)).into_iter().collect();
+        self.emit(CompCode::FAILED, error.reason, about, &mut out);
+        self.emit(CompCode::FAILED, Reason::CCF_COMMAND_FAILED, Vec::new(), &mut out);
+        self.flush_last(out)
     }
 
     /// Returns the response for ESCAPE text that is not a valid MQSC command.
-    pub(super) fn mistaken(mut self, told: String) -> Vec<Message> {
+    pub(super) fn reject_with_text(mut self, error_text: String) -> Vec<Message> {
         let mut out = Vec::new();
-        self.form = Form::Text { text: told };
-        self.say_text(CompCode::FAILED, Reason::CCF_COMMAND_FAILED, &mut out);
-        self.last(out)
+        self.format = ResponseFormat::Text { text: error_text };
+        self.emit_text(CompCode::FAILED, Reason::CCF_COMMAND_FAILED, &mut out);
+        self.flush_last(out)
     }
 
     /// Returns `true` if there is already a result to report. A name list counts even if it is empty.
-    fn has_said_something(&self) -> bool {
-        match &self.form {
-            Form::Objects => self.number > 0,
-            Form::Names { .. } => true,
-            Form::Text { text } => self.number > 0 || !text.is_empty(),
+    fn has_output(&self) -> bool {
+        match &self.format {
+            ResponseFormat::Objects => self.number > 0,
+            ResponseFormat::Names { .. } => true,
+            ResponseFormat::Text { text } => self.number > 0 || !text.is_empty(),
         }
     }
 
-    fn say_names(&mut self, out: &mut Vec<Message>) {
-        let Form::Names { list, types, names, numbers } = &mut self.form else { return };
+    fn emit_names(&mut self, out: &mut Vec<Message>) {
+        let ResponseFormat::Names { list, types, names, numbers } = &mut self.format else { return };
         // Send an empty list only if it is the sole response.
         if names.is_empty() && self.number > 0 {
             return;
@@ -163,11 +163,11 @@ impl Answers {
         let (names, numbers) = (std::mem::take(names), std::mem::take(numbers));
         let mut parameters = vec![Parameter::texts(*list, names)];
         parameters.extend(types.map(|types| Parameter::ints(types, numbers)));
-        self.say(CompCode::OK, Reason::NONE, parameters, out);
+        self.emit(CompCode::OK, Reason::NONE, parameters, out);
     }
 
-    fn say_text(&mut self, comp_code: CompCode, reason: Reason, out: &mut Vec<Message>) {
-        let Form::Text { text } = &mut self.form else { return };
+    fn emit_text(&mut self, comp_code: CompCode, reason: Reason, out: &mut Vec<Message>) {
+        let ResponseFormat::Text { text } = &mut self.format else { return };
         if text.is_empty() && self.number > 0 {
             return;
         }
@@ -175,11 +175,11 @@ impl Answers {
             Parameter::int(ParameterId::IACF_ESCAPE_TYPE, super::MQSC),
             Parameter::text(ParameterId::CACF_ESCAPE_TEXT, std::mem::take(text)),
         ];
-        self.say(comp_code, reason, parameters, out);
+        self.emit(comp_code, reason, parameters, out);
     }
 
     /// Holds back a new message and moves the previous one, which cannot be the last, to `out`.
-    fn say(
+    fn emit(
         &mut self,
         comp_code: CompCode,
         reason: Reason,
@@ -195,7 +195,7 @@ impl Answers {
         out.extend(self.held.replace(Message { header, parameters }));
     }
 
-    fn last(self, mut out: Vec<Message>) -> Vec<Message> {
+    fn flush_last(self, mut out: Vec<Message>) -> Vec<Message> {
         out.extend(self.held.map(|mut last| {
             last.header.control = Control::Last;
             last
@@ -212,11 +212,11 @@ pub fn parameters(object: &DisplayedObject) -> Vec<Parameter> {
     if name == ParameterId::BACF_CONNECTION_ID {
         let external = object.attributes.iter().find(|(attribute, _)| *attribute == Attribute::EXTCONN);
         let external = if let Some((_, Value::Text(text))) = external { text.as_str() } else { "" };
-        parameters.push(Parameter::bytes(name, value::bytes_of(&format!("{external}{}", object.name))));
+        parameters.push(Parameter::bytes(name, value::decode_hex(&format!("{external}{}", object.name))));
     } else {
-        parameters.push(value::fixed(name, &object.name.to_string(), length));
+        parameters.push(value::padded_text(name, &object.name.to_string(), length));
     }
-    if let Some((id, number)) = Family::of(kind).map(|family| family.kind.0).zip(kind.type_number())
+    if let Some((id, number)) = Family::for_kind(kind).map(|family| family.kind.0).zip(kind.type_number())
         && id != NO_ID
     {
         parameters.push(Parameter::int(id, number));

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use mq_wire::pcf::{Parameter, ParameterId, ParameterValue};
 use mq_wire::{Ccsid, ConnectOptions, OpenOptions, Reason};
 
-use super::Wrong;
-use super::arguments::{unknown, wrong_structure};
+use super::CommandError;
+use super::arguments::{structure_type_error, unknown_parameter_reason};
 use super::reason;
 use crate::kind::ObjectKind;
 use crate::secret::HIDDEN;
@@ -28,14 +28,19 @@ pub(super) fn attribute(
     verb: Verb,
     kind: ObjectKind,
     parameter: &Parameter,
-) -> Result<(Attribute, Value), Wrong> {
+) -> Result<(Attribute, Value), CommandError> {
     let row = row_by_selector(kind, parameter.id.0).filter(|row| row.allows(verb)).ok_or_else(|| {
-        let of_other_type = reason::wrong_channel_type(kind, parameter.id.0);
-        Wrong::parameter(of_other_type.unwrap_or_else(|| unknown(parameter)), parameter.id)
+        let of_other_type = reason::for_wrong_channel_type(kind, parameter.id.0);
+        CommandError::parameter(
+            of_other_type.unwrap_or_else(|| unknown_parameter_reason(parameter)),
+            parameter.id,
+        )
     })?;
     let value = read(row, &parameter.value).map_err(|error| match error {
-        ValueError::WrongType => wrong_structure(parameter.id),
-        error => Wrong::parameter(reason::wrong_value(kind, row.attribute(), &error), parameter.id),
+        ValueError::WrongType => structure_type_error(parameter.id),
+        error => {
+            CommandError::parameter(reason::for_invalid_value(kind, row.attribute(), &error), parameter.id)
+        }
     })?;
     Ok((row.attribute(), value))
 }
@@ -89,7 +94,7 @@ pub(super) fn parameter(row: &Row, value: &Value) -> Option<Parameter> {
     }
     if BYTES.contains(&selector) {
         let Value::Text(hexadecimal) = value else { return None };
-        return Some(Parameter::bytes(id, bytes_of(hexadecimal)));
+        return Some(Parameter::bytes(id, decode_hex(hexadecimal)));
     }
     Some(match (row.values(), value) {
         // PCF encodes OPENOPTS and CONNOPTS as one integer, the bitwise OR of the options.
@@ -102,18 +107,18 @@ pub(super) fn parameter(row: &Row, value: &Value) -> Option<Parameter> {
             Parameter::int(id, set.fold(0, |sum, option| sum | option.bits()).cast_signed())
         }
         (ValueType::List { of, .. }, Value::List(items)) => match of {
-            ValueType::Text { max } => texts(id, items, *max),
-            ValueType::Name => texts(id, items, 48),
+            ValueType::Text { max } => padded_text_list(id, items, *max),
+            ValueType::Name => padded_text_list(id, items, 48),
             of => Parameter::ints(id, items.iter().filter_map(|item| of.number(item)).collect::<Vec<_>>()),
         },
         (ValueType::List { of: ValueType::Int { .. }, .. }, _) => {
             Parameter::ints(id, [NOT_AVAILABLE, NOT_AVAILABLE])
         }
         (ValueType::List { .. }, _) => return None,
-        (ValueType::Text { max }, Value::Text(text)) => fixed(id, text, max),
-        (ValueType::Name, Value::Name(name)) => fixed(id, &name.to_string(), 48),
+        (ValueType::Text { max }, Value::Text(text)) => padded_text(id, text, max),
+        (ValueType::Name, Value::Name(name)) => padded_text(id, &name.to_string(), 48),
         // A name that does not apply to this status entry is sent as blanks.
-        (ValueType::Text { .. } | ValueType::Name, _) => fixed(id, "", 48),
+        (ValueType::Text { .. } | ValueType::Name, _) => padded_text(id, "", 48),
         (_, value) => Parameter::int(id, row.number(value).unwrap_or(NOT_AVAILABLE)),
     })
 }
@@ -126,12 +131,12 @@ fn options<'a>(names: &'a [Value], prefix: &'a str) -> impl Iterator<Item = &'a 
 }
 
 /// Builds a string parameter padded with blanks to its fixed length, for programs that read at fixed offsets.
-pub(super) fn fixed(id: ParameterId, text: &str, length: usize) -> Parameter {
+pub(super) fn padded_text(id: ParameterId, text: &str, length: usize) -> Parameter {
     let length = if length > FIXED_MAX { 0 } else { length };
     Parameter::text(id, format!("{text:length$}"))
 }
 
-fn texts(id: ParameterId, items: &[Value], length: usize) -> Parameter {
+fn padded_text_list(id: ParameterId, items: &[Value], length: usize) -> Parameter {
     let length = if length > FIXED_MAX { 0 } else { length };
     let texts = items.iter().filter_map(|item| match item {
         Value::Text(text) => Some(format!("{text:length$}")),
@@ -143,13 +148,13 @@ fn texts(id: ParameterId, items: &[Value], length: usize) -> Parameter {
 }
 
 /// Decodes a hexadecimal id, skipping anything that is not a pair of hex digits.
-pub(super) fn bytes_of(hexadecimal: &str) -> Bytes {
+pub(super) fn decode_hex(hexadecimal: &str) -> Bytes {
     let pairs = hexadecimal.as_bytes().chunks_exact(2);
     pairs.filter_map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()).collect()
 }
 
 /// Returns the keyword for the number in an integer filter, or `None` if the attribute is a plain integer.
-pub(super) fn word(row: &Row, number: i32) -> Result<Option<String>, Reason> {
+pub(super) fn filter_keyword(row: &Row, number: i32) -> Result<Option<String>, Reason> {
     let values = if let ValueType::List { of, .. } = row.values() { *of } else { row.values() };
     match values {
         ValueType::Choice(_) | ValueType::Flag => match values.value_from_number(number) {

@@ -2,9 +2,9 @@
 
 use mq_wire::NameError;
 
-use super::{Hopeless, Resolver};
+use super::{ErrorReported, Resolver};
 use crate::command::{Command, Display, Matching, Pattern, Show};
-use crate::error::Mistake;
+use crate::error::SyntaxErrorKind;
 use crate::filter::Filter;
 use crate::kind::{Kinds, ObjectKind, queue_type};
 use crate::parse::{Parameter, Word};
@@ -15,7 +15,8 @@ use crate::words::Attribute;
 
 /// DISPLAY keywords that are accepted and ignored, because they request unsupported MQ features or data that
 /// is always shown.
-const WITHOUT_EFFECT: &[&str] = &["CHINIT", "CLUSINFO", "CURRENT", "MONITOR", "SYSTEM", "CLUSTER", "PUBSUB"];
+const IGNORED_KEYWORDS: &[&str] =
+    &["CHINIT", "CLUSINFO", "CURRENT", "MONITOR", "SYSTEM", "CLUSTER", "PUBSUB"];
 
 impl Resolver {
     pub(super) fn display(
@@ -23,16 +24,16 @@ impl Resolver {
         noun: &Noun,
         object: &Parameter,
         rest: &[Parameter],
-    ) -> Result<Command, Hopeless> {
+    ) -> Result<Command, ErrorReported> {
         if noun.kinds.is_empty() {
             return Ok(Command::Display(Display::of(Kinds::NONE, Pattern::ALL, Show::All)));
         }
         let mut display = Display::of(noun.kinds, self.pattern(noun, object, rest)?, Show::All);
         let (mut all, mut identified, mut listed) = (false, false, Vec::new());
-        let (of_status, selects) = (noun.kinds.iter().all(is_status), selects(noun.kinds));
+        let (is_status_display, selects) = (noun.kinds.iter().all(is_status), accepts_selection(noun.kinds));
         let names = |word: &str| noun.kinds.iter().any(|kind| kind.name_word() == word);
         // A status display defaults to queues or connections. Their handles must be requested with TYPE.
-        if let Some(kind) = noun.kinds.iter().next().filter(|_| of_status) {
+        if let Some(kind) = noun.kinds.iter().next().filter(|_| is_status_display) {
             display.kinds = Kinds::of(&[kind]);
         }
         for parameter in rest {
@@ -41,58 +42,58 @@ impl Resolver {
             match value.as_str() {
                 "ALL" => all = self.option(parameter, "ALL"),
                 "WHERE" => {
-                    self.once(word, "WHERE");
+                    self.check_duplicate(word, "WHERE");
                     display.filter = Some(self.filter(noun.kinds, parameter)?);
                 }
                 // Name and type are always shown. A type keyword with a value selects that type.
                 word if names(word) && parameter.values.is_none() => identified = true,
-                "TYPE" | "QTYPE" | "CHLTYPE" | "AUTHTYPE" if is_type(noun.kinds, &value) => {
-                    self.once(word, "TYPE");
+                "TYPE" | "QTYPE" | "CHLTYPE" | "AUTHTYPE" if is_type_keyword(noun.kinds, &value) => {
+                    self.check_duplicate(word, "TYPE");
                     if parameter.values.is_some() {
                         display.kinds = self.kinds_of_type(noun.kinds, parameter)?;
                     }
                 }
                 "PROFILE" | "OBJNAME" if names(&value) => {
-                    self.once(word, &value);
-                    let Some(name) = self.one(parameter) else { return Err(Hopeless) };
-                    display.pattern = Pattern::of_profile(&name.value());
+                    self.check_duplicate(word, &value);
+                    let Some(name) = self.single_value(parameter) else { return Err(ErrorReported) };
+                    display.pattern = Pattern::from_profile(&name.value());
                 }
                 "SAVED" if noun.kinds.contains(ObjectKind::ChannelStatus) => {
-                    self.bare(parameter);
+                    self.expect_no_value(parameter);
                     display.select.push((Attribute::SAVED, Value::Flag(true)));
                 }
                 "SHORT" if noun.kinds.contains(ObjectKind::ChannelStatus) => {
-                    self.bare(parameter);
+                    self.expect_no_value(parameter);
                     identified = true;
                 }
                 "MATCH" if selects => {
-                    self.once(word, "MATCH");
+                    self.check_duplicate(word, "MATCH");
                     display.matching = self.matching(parameter)?;
                 }
-                "OPENTYPE" | "URDISP" | "SERVCOMP" if of_status || selects => {
-                    self.once(word, &value);
-                    self.one_word(parameter)?;
+                "OPENTYPE" | "URDISP" | "SERVCOMP" if is_status_display || selects => {
+                    self.check_duplicate(word, &value);
+                    self.single_word(parameter)?;
                 }
                 other
-                    if WITHOUT_EFFECT.contains(&other)
+                    if IGNORED_KEYWORDS.contains(&other)
                         && parameter.values.is_none()
-                        && self.attribute_of(noun.kinds, other).is_none() => {}
-                _ if parameter.values.is_some() && selects => self.select(&mut display, parameter),
-                other => self.listed(noun.kinds, parameter, other, &mut listed),
+                        && self.find_attribute(noun.kinds, other).is_none() => {}
+                _ if parameter.values.is_some() && selects => self.add_selection(&mut display, parameter),
+                other => self.add_listed(noun.kinds, parameter, other, &mut listed),
             }
         }
-        let has_names = noun.name_length_max > 0 || is_always_whole(noun.kinds);
+        let has_names = noun.name_length_max > 0 || shows_all_by_default(noun.kinds);
         display.show = match display.pattern {
             _ if all => Show::All,
             _ if identified || !listed.is_empty() => Show::Listed(listed),
-            Pattern::Generic(_) if has_names && !is_always_whole(noun.kinds) => Show::Identity,
+            Pattern::Generic(_) if has_names && !shows_all_by_default(noun.kinds) => Show::Identity,
             _ if noun.kinds.contains(ObjectKind::ChannelStatus) => Show::Identity,
             _ => Show::All,
         };
         Ok(Command::Display(display))
     }
 
-    fn matching(&mut self, parameter: &Parameter) -> Result<Matching, Hopeless> {
+    fn matching(&mut self, parameter: &Parameter) -> Result<Matching, ErrorReported> {
         let words = ["GENERIC", "EXACT", "ALL", "RUNCHECK", "PROFILE", "MEMBERSHIP"];
         Ok(match self.choice(parameter, &words)? {
             0 => Matching::Generic,
@@ -102,76 +103,76 @@ impl Resolver {
         })
     }
 
-    fn kinds_of_type(&mut self, kinds: Kinds, parameter: &Parameter) -> Result<Kinds, Hopeless> {
+    fn kinds_of_type(&mut self, kinds: Kinds, parameter: &Parameter) -> Result<Kinds, ErrorReported> {
         if kinds.iter().all(ObjectKind::is_queue) {
-            let value = self.one_word(parameter)?;
+            let value = self.single_word(parameter)?;
             return match queue_type(&value) {
                 Some(kinds) => Ok(kinds),
                 None => {
                     let allowed = format!("{}, ALL", kinds.type_list());
-                    self.not_choice(&parameter.keyword, &value, &allowed);
-                    Err(Hopeless)
+                    self.report_invalid_choice(&parameter.keyword, &value, &allowed);
+                    Err(ErrorReported)
                 }
             };
         }
-        if self.one(parameter).is_some_and(|value| value.value() == "ALL") {
+        if self.single_value(parameter).is_some_and(|value| value.value() == "ALL") {
             return Ok(kinds);
         }
-        Ok(Kinds::of(&[self.type_of(kinds, parameter)?]))
+        Ok(Kinds::of(&[self.parse_type(kinds, parameter)?]))
     }
 
     /// Adds an attribute value that objects must have to be shown.
-    fn select(&mut self, display: &mut Display, parameter: &Parameter) {
+    fn add_selection(&mut self, display: &mut Display, parameter: &Parameter) {
         let keyword = &parameter.keyword;
         let word = keyword.value();
         let found = display.kinds.iter().find_map(|kind| {
-            let (attribute, _) = Attribute::spelt(&word)?;
+            let (attribute, _) = Attribute::lookup(&word)?;
             row(kind, attribute)
         });
         let (Some(row), Some(words)) = (found, &parameter.values) else {
-            let mistake = self.no_parameter(Verb::Display, &keyword.text);
-            return self.wrong(keyword, mistake);
+            let error = self.unknown_parameter_error(Verb::Display, &keyword.text);
+            return self.report(keyword, error);
         };
-        self.once(keyword, &word);
+        self.check_duplicate(keyword, &word);
         match row.read(words) {
             Ok(value) => display.select.push((row.attribute(), value)),
-            Err(source) => self.wrong(keyword, Mistake::Value { word, source }),
+            Err(source) => self.report(keyword, SyntaxErrorKind::Value { word, source }),
         }
     }
 
-    fn filter(&mut self, kinds: Kinds, parameter: &Parameter) -> Result<Filter, Hopeless> {
+    fn filter(&mut self, kinds: Kinds, parameter: &Parameter) -> Result<Filter, ErrorReported> {
         let keyword = &parameter.keyword;
         let words: Vec<String> = parameter.values.iter().flatten().map(Word::value).collect();
         let [subject, operator, operand] = &words[..] else {
-            return self.hopeless(keyword, Mistake::Filter { word: keyword.text.clone() });
+            return self.fail(keyword, SyntaxErrorKind::Filter { word: keyword.text.clone() });
         };
-        Filter::new(kinds, subject, operator, operand).or_else(|wrong| {
-            let at = parameter.values.iter().flatten().find(|word| word.value() == wrong);
-            self.hopeless(at.unwrap_or(keyword), Mistake::Filter { word: wrong })
+        Filter::new(kinds, subject, operator, operand).or_else(|offending| {
+            let at = parameter.values.iter().flatten().find(|word| word.value() == offending);
+            self.fail(at.unwrap_or(keyword), SyntaxErrorKind::Filter { word: offending })
         })
     }
 
-    fn attribute_of(&self, kinds: Kinds, word: &str) -> Option<Attribute> {
-        let (attribute, _) = Attribute::spelt(word).filter(|(_, positive)| *positive)?;
+    fn find_attribute(&self, kinds: Kinds, word: &str) -> Option<Attribute> {
+        let (attribute, _) = Attribute::lookup(word).filter(|(_, positive)| *positive)?;
         kinds
             .iter()
-            .any(|kind| row(kind, attribute).is_some_and(|row| row.is_spelt(word)))
+            .any(|kind| row(kind, attribute).is_some_and(|row| row.matches_word(word)))
             .then_some(attribute)
     }
 
     /// Adds an attribute, or a named group of attributes, to the list to show.
-    fn listed(&mut self, kinds: Kinds, parameter: &Parameter, word: &str, listed: &mut Vec<Attribute>) {
-        self.bare(parameter);
-        self.once(&parameter.keyword, word);
+    fn add_listed(&mut self, kinds: Kinds, parameter: &Parameter, word: &str, listed: &mut Vec<Attribute>) {
+        self.expect_no_value(parameter);
+        self.check_duplicate(&parameter.keyword, word);
         if let Some(attributes) = kinds.iter().find_map(|kind| group(kind, word)) {
             listed.extend(attributes);
             return;
         }
-        match self.attribute_of(kinds, word) {
+        match self.find_attribute(kinds, word) {
             Some(attribute) => listed.push(attribute),
             None => {
-                let mistake = self.no_parameter(Verb::Display, &parameter.keyword.text);
-                self.wrong(&parameter.keyword, mistake);
+                let error = self.unknown_parameter_error(Verb::Display, &parameter.keyword.text);
+                self.report(&parameter.keyword, error);
             }
         }
     }
@@ -181,31 +182,31 @@ impl Resolver {
         noun: &Noun,
         object: &Parameter,
         rest: &[Parameter],
-    ) -> Result<Pattern, Hopeless> {
+    ) -> Result<Pattern, ErrorReported> {
         if noun.name_length_max == 0 {
-            self.bare(object);
+            self.expect_no_value(object);
             return Ok(Pattern::ALL);
         }
-        self.needs_name(noun, object, rest)?;
-        let Some(word) = self.one(object) else { return Err(Hopeless) };
+        self.require_name(noun, object, rest)?;
+        let Some(word) = self.single_value(object) else { return Err(ErrorReported) };
         let text = word.value();
         if noun.kinds == Kinds::CHANNEL_AUTHS {
-            return Ok(Pattern::of_profile(&text));
+            return Ok(Pattern::from_profile(&text));
         }
         if !text.ends_with('*') {
-            return Ok(Pattern::Specific(self.name_in(noun, object)));
+            return Ok(Pattern::Specific(self.parse_name(noun, object)));
         }
         match Pattern::new(&text, noun.name_length_max) {
             Ok(pattern) => Ok(pattern),
             Err(NameError::Character { found: '*' | '?' | ':', .. }) => {
-                self.hopeless(word, Mistake::Generic { name: word.text.clone() })
+                self.fail(word, SyntaxErrorKind::Generic { name: word.text.clone() })
             }
-            Err(source) => self.hopeless(word, Mistake::Name { name: word.text.clone(), source }),
+            Err(source) => self.fail(word, SyntaxErrorKind::Name { name: word.text.clone(), source }),
         }
     }
 }
 
-fn is_type(kinds: Kinds, word: &str) -> bool {
+fn is_type_keyword(kinds: Kinds, word: &str) -> bool {
     let word = if word == "QTYPE" { "TYPE" } else { word };
     // Channels accept TYPE as a synonym of CHLTYPE.
     let other = if word == "TYPE" { "CHLTYPE" } else { word };
@@ -213,11 +214,11 @@ fn is_type(kinds: Kinds, word: &str) -> bool {
 }
 
 fn is_status(kind: ObjectKind) -> bool {
-    kind.space() == crate::kind::Space::Status
+    kind.namespace() == crate::kind::Namespace::Status
 }
 
 /// Returns `true` if DISPLAY accepts selection parameters other than the name for these kinds.
-fn selects(kinds: Kinds) -> bool {
+fn accepts_selection(kinds: Kinds) -> bool {
     kinds.iter().any(|kind| {
         kind == ObjectKind::ChannelStatus
             || Kinds::CHANNEL_AUTHS.contains(kind)
@@ -227,7 +228,7 @@ fn selects(kinds: Kinds) -> bool {
 }
 
 /// Returns `true` if DISPLAY shows all attributes of these kinds even for a generic name.
-fn is_always_whole(kinds: Kinds) -> bool {
+fn shows_all_by_default(kinds: Kinds) -> bool {
     let of_authority = |kind| matches!(kind, ObjectKind::AuthorityRecord | ObjectKind::EntityAuthority);
     kinds.iter().any(|kind| Kinds::CHANNEL_AUTHS.contains(kind) || of_authority(kind))
 }

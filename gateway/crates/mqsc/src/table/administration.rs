@@ -1,10 +1,10 @@
 //! Attributes of processes, namelists, listeners and services, in alphabetical order.
 
 use Attribute::*;
-use Initial::{Blank, Int, Word};
+use DefaultValue::{Blank, Int, Word};
 use ValueType::{Choice, List, Name};
 
-use super::{Attribute, Initial, Row, ValueType, added, int, set, shown, text};
+use super::{Attribute, DefaultValue, Row, ValueType, added, int, read_only, set, text};
 use crate::kind::{Kinds, ObjectKind};
 use crate::words::{ADAPTER, COMMANDS, Keyword as K, LOCLNAME, NTBNAMES, SESSIONS, SOCKET};
 
@@ -16,8 +16,8 @@ const S: Kinds = Kinds::of(&[ObjectKind::Service]);
 const MAX: i32 = 999_999_999;
 
 pub(super) static PROCESS: &[Row] = &[
-    shown(P, ALTDATE, 2027, text(12)),
-    shown(P, ALTTIME, 2028, text(8)),
+    read_only(P, ALTDATE, 2027, text(12)),
+    read_only(P, ALTTIME, 2028, text(8)),
     set(P, APPLICID, 2001, text(256), Blank),
     set(P, APPLTYPE, 1, APPLICATION_TYPE, Int(6)),
     set(P, DESCR, 2011, text(64), Blank),
@@ -26,10 +26,10 @@ pub(super) static PROCESS: &[Row] = &[
 ];
 
 pub(super) static NAMELIST: &[Row] = &[
-    shown(N, ALTDATE, 2027, text(12)),
-    shown(N, ALTTIME, 2028, text(8)),
+    read_only(N, ALTDATE, 2027, text(12)),
+    read_only(N, ALTTIME, 2028, text(8)),
     set(N, DESCR, 2009, text(64), Blank),
-    shown(N, NAMCOUNT, 19, int(0, 256)),
+    read_only(N, NAMCOUNT, 19, int(0, 256)),
     set(N, NAMES, 2020, List { of: &Name, max: 256 }, Blank),
     set(
         N,
@@ -43,8 +43,8 @@ pub(super) static NAMELIST: &[Row] = &[
 
 pub(super) static LISTENER: &[Row] = &[
     added(L, ADAPTER, 1519, int(0, MAX)),
-    shown(L, ALTDATE, 2027, text(12)),
-    shown(L, ALTTIME, 2028, text(8)),
+    read_only(L, ALTDATE, 2027, text(12)),
+    read_only(L, ALTTIME, 2028, text(8)),
     set(L, BACKLOG, 1602, int(0, MAX), Int(0)),
     added(L, COMMANDS, 1520, int(0, MAX)),
     set(L, CONTROL, 1601, START_CONTROL, Word(K::MANUAL)),
@@ -60,8 +60,8 @@ pub(super) static LISTENER: &[Row] = &[
 ];
 
 pub(super) static SERVICE: &[Row] = &[
-    shown(S, ALTDATE, 2027, text(12)),
-    shown(S, ALTTIME, 2028, text(8)),
+    read_only(S, ALTDATE, 2027, text(12)),
+    read_only(S, ALTTIME, 2028, text(8)),
     set(S, CONTROL, 139, START_CONTROL, Word(K::MANUAL)).if_allowed(),
     set(S, DESCR, 2078, text(64), Blank),
     set(S, SERVTYPE, 121, Choice(&[(K::COMMAND, 0), (K::SERVER, 1)]), Word(K::COMMAND)).if_allowed(),

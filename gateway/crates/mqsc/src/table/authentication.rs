@@ -2,11 +2,11 @@
 //! alphabetical order.
 
 use Attribute::*;
-use Initial::{Blank, Int, Word};
+use DefaultValue::{Blank, Int, Word};
 use ValueType::{Choice, List};
 
 use super::choices::NO_YES;
-use super::{Attribute, Initial, Row, UNNUMBERED, ValueType, int, set, shown, text};
+use super::{Attribute, DefaultValue, Row, UNNUMBERED, ValueType, int, read_only, set, text};
 use crate::kind::{Kinds, ObjectKind as O};
 use crate::words::Keyword as K;
 
@@ -20,8 +20,8 @@ const ALL: Kinds = Kinds::AUTH_INFOS;
 
 pub(super) static AUTH_INFO: &[Row] = &[
     set(IDPW, ADOPTCTX, 260, NO_YES, Word(K::YES)),
-    shown(ALL, ALTDATE, 2027, text(12)),
-    shown(ALL, ALTTIME, 2028, text(8)),
+    read_only(ALL, ALTDATE, 2027, text(12)),
+    read_only(ALL, ALTTIME, 2028, text(8)),
     set(OS, AUTHENMD, 266, Choice(&[(K::OS, 0), (K::PAM, 1)]), Word(K::OS)).never(),
     set(LDAP, AUTHORMD, 263, GROUPS, Word(K::OS)).never(),
     set(LDAP, BASEDNG, 2132, text(1024), Blank).never(),
@@ -55,8 +55,8 @@ const RECORDS: Kinds = MAPS.and(BLOCK_ADDRESS).and(BLOCK_USER);
 pub(super) static CHANNEL_AUTH: &[Row] = &[
     set(MAPS, ADDRESS, 3506, text(264), Blank),
     set(BLOCK_ADDRESS, ADDRLIST, 3566, List { of: &text(48), max: 256 }, Blank),
-    shown(RECORDS, ALTDATE, 2027, text(12)),
-    shown(RECORDS, ALTTIME, 2028, text(8)),
+    read_only(RECORDS, ALTDATE, 2027, text(12)),
+    read_only(RECORDS, ALTTIME, 2028, text(8)),
     set(MAPS, CHCKCLNT, 258, CHECK_RECORD, Word(K::ASQMGR)),
     set(USERS, CLNTUSER, 3567, text(64), Blank),
     set(RECORDS, CUSTOM, 2119, text(128), Blank).never(),
@@ -75,10 +75,10 @@ const AUTHORITY_SHOWN: Kinds = AUTHORITY_RECORD.and(Kinds::of(&[O::EntityAuthori
 
 /// The attributes of authority records. The displayed ones are listed first, in IBM MQ's order.
 pub(super) static AUTHORITY: &[Row] = &[
-    shown(AUTHORITY_SHOWN, ENTITY, 3068, text(64)),
-    shown(AUTHORITY_SHOWN, ENTTYPE, 1118, Choice(&[(K::PRINCIPAL, 1), (K::GROUP, 2)])),
+    read_only(AUTHORITY_SHOWN, ENTITY, 3068, text(64)),
+    read_only(AUTHORITY_SHOWN, ENTTYPE, 1118, Choice(&[(K::PRINCIPAL, 1), (K::GROUP, 2)])),
     set(AUTHORITY_SHOWN, OBJTYPE, 1016, OBJECT_TYPE, Word(K::QUEUE)),
-    shown(AUTHORITY_SHOWN, AUTHLIST, 1115, AUTHORITIES),
+    read_only(AUTHORITY_SHOWN, AUTHLIST, 1115, AUTHORITIES),
     set(AUTHORITY_RECORD, AUTHADD, 1116, AUTHORITIES, Blank),
     set(AUTHORITY_RECORD, AUTHRMV, 1117, AUTHORITIES, Blank),
     set(AUTHORITY_SHOWN, GROUP, 3066, List { of: &text(1024), max: 256 }, Blank),
@@ -89,8 +89,8 @@ pub(super) static AUTHORITY: &[Row] = &[
 /// The result of MATCH(RUNCHECK), shown after the matching record: the user that the connection would run as,
 /// or the reason it would be refused.
 pub(super) static CHANNEL_CHECK: &[Row] = &[
-    shown(Kinds::of(&[O::ChannelCheck]), MCAUSER, 3527, text(64)),
-    shown(Kinds::of(&[O::ChannelCheck]), DESCR, 2118, text(1024)),
+    read_only(Kinds::of(&[O::ChannelCheck]), MCAUSER, 3527, text(64)),
+    read_only(Kinds::of(&[O::ChannelCheck]), DESCR, 2118, text(1024)),
 ];
 
 /// MQCHK

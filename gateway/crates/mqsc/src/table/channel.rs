@@ -2,11 +2,11 @@
 //! displayed.
 
 use Attribute::*;
-use Initial::{Blank, Int, Text, Word, Words};
+use DefaultValue::{Blank, Int, Text, Word, Words};
 use ValueType::{Choice, List, Name};
 
 use super::choices::{NO_YES, QMGR_LEVEL};
-use super::{Attribute, Initial, Row, ValueType, int, set, shown, text};
+use super::{Attribute, DefaultValue, Row, ValueType, int, read_only, set, text};
 use crate::kind::{Kinds, ObjectKind as O};
 use crate::words::Keyword as K;
 
@@ -25,7 +25,7 @@ const SVRCONN: Kinds = Kinds::of(&[O::ServerConnection]);
 const CLNTCONN: Kinds = Kinds::of(&[O::ClientConnection]);
 const MQI: Kinds = SVRCONN.and(CLNTCONN);
 /// The channel types that use MQ's native protocol.
-const OWN: Kinds = MESSAGES.and(MQI);
+const NATIVE: Kinds = MESSAGES.and(MQI);
 const MQTT: Kinds = Kinds::of(&[O::TelemetryChannel]);
 const AMQP: Kinds = Kinds::of(&[O::AmqpChannel]);
 const FOREIGN: Kinds = MQTT.and(AMQP);
@@ -44,8 +44,8 @@ const EXIT_DATA: ValueType = List { of: &text(32), max: 8 };
 
 pub(super) static ROWS: &[Row] = &[
     set(CLNTCONN, AFFINITY, 1621, Choice(&[(K::PREFERRED, 1), (K::NONE, 0)]), Word(K::PREFERRED)).never(),
-    shown(ALL, ALTDATE, 2027, text(12)),
-    shown(ALL, ALTTIME, 2028, text(8)),
+    read_only(ALL, ALTDATE, 2027, text(12)),
+    read_only(ALL, ALTTIME, 2028, text(8)),
     set(AMQP, AMQPKA, 1644, KEEP_ALIVE, Int(-1)).never(),
     set(MQTT, BACKLOG, 1602, int(0, MAX), Int(4_096)).never(),
     set(SENDERS, BATCHHB, 1567, int(0, 999_999), Int(0)),
@@ -59,23 +59,23 @@ pub(super) static ROWS: &[Row] = &[
     set(CLUSTER_CHANNELS, CLWLPRTY, 1578, int(0, 9), Int(0)).never(),
     set(CLUSTER_CHANNELS, CLWLRANK, 1577, int(0, 9), Int(0)).never(),
     set(CLUSTER_CHANNELS, CLWLWGHT, 1579, int(1, 99), Int(50)).never(),
-    set(OWN, COMPHDR, 1575, HEADER_COMPRESSION, Words(K::NONE)).never(),
-    set(OWN, COMPMSG, 1576, MESSAGE_COMPRESSION, Words(K::NONE)).never(),
+    set(NATIVE, COMPHDR, 1575, HEADER_COMPRESSION, Words(K::NONE)).never(),
+    set(NATIVE, COMPMSG, 1576, MESSAGE_COMPRESSION, Words(K::NONE)).never(),
     set(CALLERS, CONNAME, 3506, text(264), Blank),
     set(SENDERS, CONVERT, 1515, NO_YES, Word(K::NO)),
     set(CLNTCONN, DEFRECON, 1640, RECONNECT, Word(K::NO)).never(),
     set(ALL, DESCR, 3502, text(64), Blank),
     set(SVRCONN, DISCINT, 1503, int(0, 999_999), Int(0)),
     set(SENDERS, DISCINT, 1503, int(0, 999_999), Int(6_000)),
-    set(OWN, HBINT, 1563, int(0, 999_999), Int(300)),
+    set(NATIVE, HBINT, 1563, int(0, 999_999), Int(300)),
     set(MQTT, JAASCFG, 3563, text(1024), Blank).never(),
-    set(OWN, KAINT, 1566, KEEP_ALIVE, Int(-1)),
+    set(NATIVE, KAINT, 1566, KEEP_ALIVE, Int(-1)),
     set(CALLERS.and(FOREIGN), LOCLADDR, 3520, text(48), Blank),
     set(SENDERS, LONGRTY, 1507, int(0, MAX), Int(MAX)),
     set(SENDERS, LONGTMR, 1506, int(0, MAX), Int(1_200)),
     set(SVRCONN.and(AMQP), MAXINST, 1618, int(0, MAX), Int(MAX)),
     set(SVRCONN, MAXINSTC, 1619, int(0, MAX), Int(MAX)),
-    set(OWN.and(AMQP), MAXMSGL, 1510, int(0, 104_857_600), Int(4_194_304)),
+    set(NATIVE.and(AMQP), MAXMSGL, 1510, int(0, 104_857_600), Int(4_194_304)),
     set(PROCESSES.and(CLUSTER_CHANNELS), MCANAME, 3507, text(20), Blank).never(),
     set(PROCESSES, MCATYPE, 1517, AGENT, Word(K::PROCESS)).never(),
     set(CLUSTER_CHANNELS, MCATYPE, 1517, AGENT, Word(K::THREAD)).never(),
@@ -96,13 +96,13 @@ pub(super) static ROWS: &[Row] = &[
     set(MQTT, PROTOCOL, 1643, TELEMETRY_PROTOCOLS, Words(K::MQTTV3)).never(),
     set(RECEIVERS, PUTAUT, 1508, AUTHORITY, Word(K::DEF)),
     set(CLNTCONN, QMNAME, 2015, Name, Blank).never(),
-    set(OWN, RCVDATA, 3516, EXIT_DATA, Blank),
-    set(OWN, RCVEXIT, 3511, EXITS, Blank),
-    shown(MESSAGES, RESETSEQ, 1623, RESET_PENDING),
-    set(OWN, SCYDATA, 3513, text(32), Blank),
-    set(OWN, SCYEXIT, 3508, text(128), Blank),
-    set(OWN, SENDDATA, 3515, EXIT_DATA, Blank),
-    set(OWN, SENDEXIT, 3510, EXITS, Blank),
+    set(NATIVE, RCVDATA, 3516, EXIT_DATA, Blank),
+    set(NATIVE, RCVEXIT, 3511, EXITS, Blank),
+    read_only(MESSAGES, RESETSEQ, 1623, RESET_PENDING),
+    set(NATIVE, SCYDATA, 3513, text(32), Blank),
+    set(NATIVE, SCYEXIT, 3508, text(128), Blank),
+    set(NATIVE, SENDDATA, 3515, EXIT_DATA, Blank),
+    set(NATIVE, SENDEXIT, 3510, EXITS, Blank),
     set(MESSAGES, SEQWRAP, 1509, int(100, MAX), Int(MAX)),
     set(MQI, SHARECNV, 1615, int(0, MAX), Int(10)),
     set(SENDERS, SHORTRTY, 1505, int(0, MAX), Int(10)),
@@ -112,13 +112,13 @@ pub(super) static ROWS: &[Row] = &[
     set(ALL, SSLCIPH, 3544, text(32), Blank),
     set(MQTT, SSLKEYP, 3565, text(256), Blank).never().secret(),
     set(MQTT, SSLKEYR, 2049, text(1024), Blank).never(),
-    set(OWN.and(AMQP), SSLPEER, 3545, text(1024), Blank),
+    set(NATIVE.and(AMQP), SSLPEER, 3545, text(1024), Blank),
     set(MESSAGES, STATCHL, 129, QMGR_LEVEL, Word(K::QMGR)),
-    set(AMQP, TMPMODEL, 3572, Name, Initial::Name("SYSTEM.DEFAULT.MODEL.QUEUE")).never(),
+    set(AMQP, TMPMODEL, 3572, Name, DefaultValue::Name("SYSTEM.DEFAULT.MODEL.QUEUE")).never(),
     set(AMQP, TMPQPRFX, 3573, text(32), Text("AMQP.*")).never(),
     set(CALLERS, TPNAME, 3504, text(64), Blank).never(),
     set(AMQP, TPROOT, 3571, Name, Blank).never(),
-    set(OWN, TRPTYPE, 1501, TRANSPORT, Word(K::TCP)),
+    set(NATIVE, TRPTYPE, 1501, TRANSPORT, Word(K::TCP)),
     set(MQTT, TRPTYPE, 1501, Choice(&[(K::TCP, 2)]), Word(K::TCP)).never(),
     set(FOREIGN, USECLTID, 1629, NO_YES, Word(K::NO)).never(),
     set(MESSAGES, USEDLQ, 234, Choice(&[(K::NO, 1), (K::YES, 2)]), Word(K::YES)),

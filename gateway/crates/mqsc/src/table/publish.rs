@@ -4,11 +4,11 @@
 //! define them run and dumps are complete.
 
 use Attribute::*;
-use Initial::{Blank, Int, Text, Word};
+use DefaultValue::{Blank, Int, Text, Word};
 use ValueType::{Choice, Name};
 
 use super::choices::{NO_YES, SWITCH};
-use super::{Attribute, Initial, Row, ValueType, int, set, shown, text};
+use super::{Attribute, DefaultValue, Row, ValueType, int, read_only, set, text};
 use crate::kind::{Kinds, ObjectKind};
 use crate::words::Keyword as K;
 
@@ -19,12 +19,12 @@ const C: Kinds = Kinds::of(&[ObjectKind::CommInfo]);
 const MAX: i32 = 999_999_999;
 
 pub(super) static TOPIC: &[Row] = &[
-    shown(T, ALTDATE, 2027, text(12)),
-    shown(T, ALTTIME, 2028, text(8)),
+    read_only(T, ALTDATE, 2027, text(12)),
+    read_only(T, ALTTIME, 2028, text(8)),
     set(T, CAPEXPRY, 276, EXPIRY_CAP, Int(-2)).never(),
     set(T, CLROUTE, 255, Choice(&[(K::DIRECT, 0), (K::TOPICHOST, 1)]), Word(K::DIRECT)).never(),
     set(T, CLUSTER, 2029, Name, Blank).never(),
-    set(T, COMMINFO, 2110, Name, Initial::Name("SYSTEM.DEFAULT.COMMINFO.MULTICAST")).never(),
+    set(T, COMMINFO, 2110, Name, DefaultValue::Name("SYSTEM.DEFAULT.COMMINFO.MULTICAST")).never(),
     set(T, CUSTOM, 2119, text(128), Blank).never(),
     set(T, DEFPRESP, 184, Choice(&[(K::ASPARENT, 0), (K::SYNC, 1), (K::ASYNC, 2)]), Word(K::ASPARENT))
         .never(),
@@ -39,9 +39,9 @@ pub(super) static TOPIC: &[Row] = &[
     set(T, PMSGDLV, 195, DELIVERY, Word(K::ASPARENT)).never(),
     set(T, PROXYSUB, 199, Choice(&[(K::FORCE, 1), (K::FIRSTUSE, 2)]), Word(K::FIRSTUSE)).never(),
     set(T, PUB, 181, PARENT_SWITCH, Word(K::ASPARENT)).never(),
-    set(T, PUBSCOPE, 219, SCOPE_OF, Word(K::ASPARENT)).never(),
+    set(T, PUBSCOPE, 219, TOPIC_SCOPE, Word(K::ASPARENT)).never(),
     set(T, SUB, 182, PARENT_SWITCH, Word(K::ASPARENT)).never(),
-    set(T, SUBSCOPE, 218, SCOPE_OF, Word(K::ASPARENT)).never(),
+    set(T, SUBSCOPE, 218, TOPIC_SCOPE, Word(K::ASPARENT)).never(),
     set(T, TOPICSTR, 2094, text(10_240), Blank).never(),
     set(T, TYPE, 208, Choice(&[(K::LOCAL, 0)]), Word(K::LOCAL)).never(),
     set(T, USEDLQ, 234, Choice(&[(K::ASPARENT, 0), (K::NO, 1), (K::YES, 2)]), Word(K::ASPARENT)).never(),
@@ -49,10 +49,10 @@ pub(super) static TOPIC: &[Row] = &[
 ];
 
 pub(super) static SUBSCRIPTION: &[Row] = &[
-    shown(S, ALTDATE, 2027, text(12)),
-    shown(S, ALTTIME, 2028, text(8)),
-    shown(S, CRDATE, 2004, text(12)),
-    shown(S, CRTIME, 2005, text(8)),
+    read_only(S, ALTDATE, 2027, text(12)),
+    read_only(S, ALTTIME, 2028, text(8)),
+    read_only(S, CRDATE, 2004, text(12)),
+    read_only(S, CRTIME, 2005, text(8)),
     set(S, DEST, 3154, Name, Blank).never(),
     set(S, DESTCLAS, 1273, Choice(&[(K::MANAGED, 1), (K::PROVIDED, 2)]), Word(K::PROVIDED)).never(),
     set(S, DESTCORL, 7015, text(48), Blank).never(),
@@ -78,14 +78,14 @@ pub(super) static SUBSCRIPTION: &[Row] = &[
 ];
 
 pub(super) static COMM_INFO: &[Row] = &[
-    shown(C, ALTDATE, 2027, text(12)),
-    shown(C, ALTTIME, 2028, text(8)),
+    read_only(C, ALTDATE, 2027, text(12)),
+    read_only(C, ALTTIME, 2028, text(8)),
     set(C, BRIDGE, 233, SWITCH, Word(K::ENABLED)).never(),
     set(C, CCSID, 2, ValueType::Int { min: 1, max: 65_535, words: &[(K::ASPUB, -4)] }, Int(-4)).never(),
     set(C, COMMEV, 232, Choice(&[(K::DISABLED, 0), (K::ENABLED, 1), (K::EXCEPTION, 2)]), Word(K::DISABLED))
         .never(),
     set(C, DESCR, 2111, text(64), Blank),
-    set(C, ENCODING, 1243, ENCODING_OF, Int(-1)).never(),
+    set(C, ENCODING, 1243, ENCODINGS, Int(-1)).never(),
     set(C, GRPADDR, 3562, text(264), Text("239.0.0.0")).never(),
     set(C, MCHBINT, 1628, int(0, 999_999), Int(2_000)).never(),
     set(C, MCPROP, 1626, MULTICAST_PROPERTIES, Word(K::ALL)).never(),
@@ -102,14 +102,14 @@ const PRIORITY: ValueType = ValueType::Int { min: 0, max: 9, words: &[(K::ASPARE
 const SUBSCRIPTION_PRIORITY: ValueType =
     ValueType::Int { min: 0, max: 9, words: &[(K::ASPUB, -3), (K::ASQDEF, -1)] };
 const UNLIMITED: ValueType = ValueType::Int { min: 0, max: MAX, words: &[(K::UNLIMITED, -1)] };
-const ENCODING_OF: ValueType = ValueType::Int {
+const ENCODINGS: ValueType = ValueType::Int {
     min: 0,
     max: MAX,
     words: &[(K::ASPUB, -1), (K::NORMAL, 273), (K::REVERSED, 546), (K::S390, 785)],
 };
 const PARENT_NO_YES: ValueType = Choice(&[(K::ASPARENT, 0), (K::NO, 2), (K::YES, 1)]);
 const PARENT_SWITCH: ValueType = Choice(&[(K::ASPARENT, 0), (K::DISABLED, 2), (K::ENABLED, 1)]);
-const SCOPE_OF: ValueType = Choice(&[(K::ASPARENT, 1), (K::ALL, 0), (K::QMGR, 4)]);
+const TOPIC_SCOPE: ValueType = Choice(&[(K::ASPARENT, 1), (K::ALL, 0), (K::QMGR, 4)]);
 const MULTICAST: ValueType = Choice(&[(K::ASPARENT, 0), (K::DISABLED, 2), (K::ENABLED, 1), (K::ONLY, 3)]);
 const DELIVERY: ValueType = Choice(&[(K::ASPARENT, 0), (K::ALL, 1), (K::ALLDUR, 2), (K::ALLAVAIL, 3)]);
 const SUBSCRIPTION_PROPERTIES: ValueType =

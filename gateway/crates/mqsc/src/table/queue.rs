@@ -1,11 +1,11 @@
 //! Attributes of queues, in print order, which is mostly alphabetical.
 
 use Attribute::*;
-use Initial::{Blank, Flag, Int, Word};
+use DefaultValue::{Blank, Flag, Int, Word};
 use ValueType::{Choice, Name};
 
 use super::choices::{ALLOWED, NO_YES, QMGR_LEVEL, QMGR_OFF_ON, SWITCH};
-use super::{Attribute, Initial, Row, UNNUMBERED, ValueType, added, int, set, shown, text};
+use super::{Attribute, DefaultValue, Row, UNNUMBERED, ValueType, added, int, read_only, set, text};
 use crate::kind::{Kinds, ObjectKind};
 use crate::words::{Keyword as K, OTELPCTL, OTELTRAC};
 
@@ -22,8 +22,8 @@ const MAX: i32 = 999_999_999;
 
 pub(super) static ROWS: &[Row] = &[
     set(LM, ACCTQ, 134, QMGR_OFF_ON, Word(K::QMGR)),
-    shown(LMAR, ALTDATE, 2027, text(12)),
-    shown(LMAR, ALTTIME, 2028, text(8)),
+    read_only(LMAR, ALTDATE, 2027, text(12)),
+    read_only(LMAR, ALTTIME, 2028, text(8)),
     set(LM, BOQNAME, 2019, Name, Blank),
     set(LM, BOTHRESH, 22, int(0, MAX), Int(0)),
     set(LMAR, CAPEXPRY, 276, EXPIRY_CAP, Int(-1)).never(),
@@ -33,9 +33,9 @@ pub(super) static ROWS: &[Row] = &[
     set(LAR, CLWLPRTY, 96, int(0, 9), Int(0)).never(),
     set(LAR, CLWLRANK, 95, int(0, 9), Int(0)).never(),
     set(L, CLWLUSEQ, 98, Choice(&[(K::QMGR, -3), (K::ANY, 1), (K::LOCAL, 0)]), Word(K::QMGR)).never(),
-    shown(LMAR, CRDATE, 2004, text(12)),
-    shown(LMAR, CRTIME, 2005, text(8)),
-    shown(L, CURDEPTH, 3, int(0, MAX)),
+    read_only(LMAR, CRDATE, 2004, text(12)),
+    read_only(LMAR, CRTIME, 2005, text(8)),
+    read_only(L, CURDEPTH, 3, int(0, MAX)),
     set(LMAR, CUSTOM, 2119, text(128), Blank).never(),
     set(LAR, DEFBIND, 61, Choice(&[(K::OPEN, 0), (K::NOTFIXED, 1), (K::GROUP, 2)]), Word(K::OPEN)).never(),
     set(LMAR, DEFPRTY, 6, int(0, 9), Int(0)),
@@ -44,7 +44,7 @@ pub(super) static ROWS: &[Row] = &[
     set(LMA, DEFREADA, 188, Choice(&[(K::NO, 0), (K::YES, 1), (K::DISABLED, 2)]), Word(K::NO)),
     set(L, DEFSOPT, 4, OPEN_OPTION, Word(K::SHARED)),
     set(M, DEFSOPT, 4, OPEN_OPTION, Word(K::EXCL)),
-    shown(L, DEFTYPE, 7, DEFINITION),
+    read_only(L, DEFTYPE, 7, DEFINITION),
     set(M, DEFTYPE, 7, Choice(&[(K::PERMDYN, 2), (K::TEMPDYN, 3)]), Word(K::TEMPDYN)),
     set(LMAR, DESCR, 2013, text(64), Blank),
     set(LM, DISTL, 34, NO_YES, Word(K::NO)).never(),
@@ -52,7 +52,7 @@ pub(super) static ROWS: &[Row] = &[
     set(LM, HARDENBO, 8, ValueType::Flag, Flag(true)),
     set(LM, IMGRCOVQ, 272, Choice(&[(K::QMGR, 2), (K::YES, 1), (K::NO, 0)]), Word(K::QMGR)).never(),
     set(LM, INITQ, 2008, Name, Blank),
-    shown(L, IPPROCS, 17, int(0, MAX)),
+    read_only(L, IPPROCS, 17, int(0, MAX)),
     set(LM, MAXDEPTH, 15, int(0, MAX), Int(5_000)),
     set(LM, MAXFSIZE, 274, FILE_SIZE, Int(-1)).never(),
     set(LM, MAXMSGL, 13, int(0, 104_857_600), Int(4_194_304)),
@@ -60,7 +60,7 @@ pub(super) static ROWS: &[Row] = &[
     set(LM, MSGDLVSQ, 16, Choice(&[(K::PRIORITY, 0), (K::FIFO, 1)]), Word(K::PRIORITY)),
     set(LM, TRIGGER, 24, ValueType::Flag, Flag(false)),
     set(LM, NPMCLASS, 78, Choice(&[(K::NORMAL, 0), (K::HIGH, 10)]), Word(K::NORMAL)),
-    shown(L, OPPROCS, 18, int(0, MAX)),
+    read_only(L, OPPROCS, 18, int(0, MAX)),
     added(LMAR, OTELPCTL, UNNUMBERED, Choice(&[(K::QMGR, 0), (K::MANUAL, 1), (K::AUTO, 2)])),
     added(LMAR, OTELTRAC, UNNUMBERED, QMGR_OFF_ON),
     set(LM, PROCESS, 2012, Name, Blank),

@@ -1,11 +1,11 @@
 //! Attributes of the queue manager, in alphabetical order.
 
 use Attribute::*;
-use Initial::{Blank, Int, Word};
+use DefaultValue::{Blank, Int, Word};
 use ValueType::{Choice, Name};
 
 use super::choices::{NO_YES, NONE_LEVEL, OFF_ON, OFF_ON_NONE, SWITCH};
-use super::{Attribute, Initial, Row, UNNUMBERED, ValueType, added, int, set, shown, text};
+use super::{Attribute, DefaultValue, Row, UNNUMBERED, ValueType, added, int, read_only, set, text};
 use crate::kind::Kinds;
 use crate::words::{AUTHEVSC, Keyword as K, OTELPCTL, OTELTRAC};
 
@@ -21,8 +21,8 @@ pub(super) static ROWS: &[Row] = &[
     set(Q, ACTIVREC, 138, RECORDING, Word(K::MSG)).never(),
     set(Q, ACTVCONO, 239, SWITCH, Word(K::DISABLED)).never(),
     set(Q, ACTVTRC, 240, OFF_ON, Word(K::OFF)).never(),
-    shown(Q, ALTDATE, 2027, text(12)),
-    shown(Q, ALTTIME, 2028, text(8)),
+    read_only(Q, ALTDATE, 2027, text(12)),
+    read_only(Q, ALTTIME, 2028, text(8)),
     added(Q, AUTHEVSC, UNNUMBERED, EVENT_SCOPE),
     set(Q, AUTHOREV, 47, SWITCH, Word(K::DISABLED)),
     set(Q, CCSID, 2, int(1, 65_535), Int(819)),
@@ -39,18 +39,18 @@ pub(super) static ROWS: &[Row] = &[
     set(Q, CLWLMRUC, 97, int(1, MAX), Int(MAX)).never(),
     set(Q, CLWLUSEQ, 98, Choice(&[(K::LOCAL, 0), (K::ANY, 1)]), Word(K::LOCAL)).never(),
     set(Q, CMDEV, 99, COMMAND_EVENTS, Word(K::DISABLED)),
-    shown(Q, CMDLEVEL, 31, int(0, MAX)),
-    shown(Q, COMMANDQ, 2003, Name),
+    read_only(Q, CMDLEVEL, 31, int(0, MAX)),
+    read_only(Q, COMMANDQ, 2003, Name),
     set(Q, CONFIGEV, 51, SWITCH, Word(K::DISABLED)),
-    set(Q, CONNAUTH, 2125, Name, Initial::Name("SYSTEM.DEFAULT.AUTHINFO.IDPWOS")),
-    shown(Q, CRDATE, 2004, text(12)),
-    shown(Q, CRTIME, 2005, text(8)),
+    set(Q, CONNAUTH, 2125, Name, DefaultValue::Name("SYSTEM.DEFAULT.AUTHINFO.IDPWOS")),
+    read_only(Q, CRDATE, 2004, text(12)),
+    read_only(Q, CRTIME, 2005, text(8)),
     set(Q, CUSTOM, 2119, text(128), Blank).never(),
     set(Q, DEADQ, 2006, Name, Blank),
     set(Q, DEFCLXQ, 250, Choice(&[(K::SCTQ, 0), (K::CHANNEL, 1)]), Word(K::SCTQ)).never(),
     set(Q, DEFXMITQ, 2025, Name, Blank),
     set(Q, DESCR, 2014, text(64), Blank),
-    shown(Q, DISTL, 34, NO_YES),
+    read_only(Q, DISTL, 34, NO_YES),
     set(Q, IMGINTVL, 269, NUMBER_OR_OFF, Int(60)).never(),
     set(Q, IMGLOGLN, 270, NUMBER_OR_OFF, Int(0)).never(),
     set(Q, IMGRCOVO, 271, NO_YES, Word(K::YES)).never(),
@@ -66,7 +66,7 @@ pub(super) static ROWS: &[Row] = &[
     set(Q, MAXHANDS, 11, int(0, MAX), Int(256)),
     set(Q, MAXMSGL, 13, int(32_768, 104_857_600), Int(4_194_304)),
     set(Q, MAXPROPL, 192, PROPERTIES_LENGTH, Int(-1)),
-    shown(Q, MAXPRTY, 14, int(0, 9)),
+    read_only(Q, MAXPRTY, 14, int(0, 9)),
     set(Q, MAXUMSGS, 33, int(1, MAX), Int(10_000)),
     set(Q, MONACLS, 124, CLUSTER_LEVEL, Word(K::QMGR)).never(),
     set(Q, MONCHL, 122, NONE_LEVEL, Word(K::OFF)).later(),
@@ -75,14 +75,14 @@ pub(super) static ROWS: &[Row] = &[
     added(Q, OTELTRAC, UNNUMBERED, OFF_ON_NONE),
     set(Q, PARENT, 2102, Name, Blank).never(),
     set(Q, PERFMEV, 53, SWITCH, Word(K::DISABLED)),
-    shown(Q, PLATFORM, 32, ValueType::Int { min: 0, max: MAX, words: &[(K::UNIX, 3)] }),
+    read_only(Q, PLATFORM, 32, ValueType::Int { min: 0, max: MAX, words: &[(K::UNIX, 3)] }),
     set(Q, PSCLUS, 249, SWITCH, Word(K::ENABLED)).never(),
     set(Q, PSMODE, 187, PUBLISH_MODE, Word(K::ENABLED)).never(),
     set(Q, PSNPMSG, 203, UNDELIVERED, Word(K::DISCARD)).never(),
     set(Q, PSNPRES, 205, UNDELIVERED, Word(K::NORMAL)).never(),
     set(Q, PSRTYCNT, 206, int(0, MAX), Int(5)).never(),
     set(Q, PSSYNCPT, 207, Choice(&[(K::YES, 0), (K::IFPER, 1)]), Word(K::IFPER)).never(),
-    shown(Q, QMID, 2032, text(48)),
+    read_only(Q, QMID, 2032, text(48)),
     set(Q, REMOTEEV, 50, SWITCH, Word(K::DISABLED)),
     set(Q, REPOS, 2035, Name, Blank).never(),
     set(Q, REPOSNL, 2036, Name, Blank).never(),
@@ -102,11 +102,11 @@ pub(super) static ROWS: &[Row] = &[
     set(Q, STATMQI, 127, OFF_ON, Word(K::OFF)),
     set(Q, STATQ, 128, OFF_ON_NONE, Word(K::OFF)),
     set(Q, STRSTPEV, 52, SWITCH, Word(K::ENABLED)),
-    set(Q, SUITEB, 247, ValueType::List { of: &SUITE_B, max: 4 }, Initial::Words(K::NONE)).never(),
-    shown(Q, SYNCPT, 30, ValueType::Flag),
+    set(Q, SUITEB, 247, ValueType::List { of: &SUITE_B, max: 4 }, DefaultValue::Words(K::NONE)).never(),
+    read_only(Q, SYNCPT, 30, ValueType::Flag),
     set(Q, TREELIFE, 183, int(0, 604_000), Int(1_800)).never(),
     set(Q, TRIGINT, 25, int(0, MAX), Int(MAX)),
-    shown(Q, VERSION, 2120, text(8)),
+    read_only(Q, VERSION, 2120, text(8)),
 ];
 
 /// The event switches that `DISPLAY QMGR EVENT` shows.

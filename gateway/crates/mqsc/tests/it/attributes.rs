@@ -82,15 +82,15 @@ fn evidence() -> BTreeMap<(String, String), Vec<Evidence>> {
     for line in fs::read_to_string(path).unwrap().lines() {
         if let Some(title) = line.strip_prefix("# ") {
             title.clone_into(&mut family);
-        } else if let Some((words, said)) = line.split_once(": ") {
-            let said = said
+        } else if let Some((words, entry)) = line.split_once(": ") {
+            let entry = entry
                 .strip_prefix("test ")
-                .map_or_else(|| Evidence::None(said.to_owned()), |test| Evidence::Test(test.to_owned()));
+                .map_or_else(|| Evidence::None(entry.to_owned()), |test| Evidence::Test(test.to_owned()));
             for word in words.split_whitespace() {
                 let all: &mut Vec<Evidence> = found.entry((family.clone(), word.to_owned())).or_default();
-                let like = |other: &Evidence| std::mem::discriminant(other) == std::mem::discriminant(&said);
+                let like = |other: &Evidence| std::mem::discriminant(other) == std::mem::discriminant(&entry);
                 assert!(!all.iter().any(like), "{family}: {word} stands twice");
-                all.push(said.clone());
+                all.push(entry.clone());
             }
         }
     }
@@ -98,12 +98,12 @@ fn evidence() -> BTreeMap<(String, String), Vec<Evidence>> {
 }
 
 /// Collects the names of all test functions under `folder`.
-fn functions(folder: &Path, names: &mut BTreeSet<String>) {
+fn collect_test_names(folder: &Path, names: &mut BTreeSet<String>) {
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         if path.is_dir() && name != "target" && !name.starts_with('.') {
-            functions(&path, names);
+            collect_test_names(&path, names);
         } else if name.ends_with(".rs") {
             let text = fs::read_to_string(&path).unwrap();
             // Take the first function after each test attribute, skipping anything in between.
@@ -146,11 +146,11 @@ fn verbs(kind: ObjectKind, row: &Row) -> String {
 }
 
 #[test]
-fn references_list_every_attribute_with_a_test_or_a_reason() {
+fn references_cover_every_attribute() {
     let evidence = evidence();
     let mut tests = BTreeSet::new();
-    functions(&root(), &mut tests);
-    let mut wrong = Vec::new();
+    collect_test_names(&root(), &mut tests);
+    let mut problems = Vec::new();
     let mut used = BTreeSet::new();
     let mut page = HEAD.to_owned();
     for (family, kinds) in FAMILIES {
@@ -167,13 +167,14 @@ fn references_list_every_attribute_with_a_test_or_a_reason() {
         attributes.sort_unstable();
         for attribute in attributes {
             let key = ((*family).to_owned(), attribute.to_string());
-            let said = evidence.get(&key).cloned().unwrap_or_default();
+            let entry = evidence.get(&key).cloned().unwrap_or_default();
             used.insert(key);
-            for evidence in &said {
+            for evidence in &entry {
                 if let Evidence::Test(test) = evidence
                     && !tests.contains(test)
                 {
-                    wrong.push(format!("{family}: {attribute} names the test {test}, which does not exist"));
+                    problems
+                        .push(format!("{family}: {attribute} names the test {test}, which does not exist"));
                 }
             }
             // Kinds whose cells differ get separate table rows.
@@ -182,19 +183,20 @@ fn references_list_every_attribute_with_a_test_or_a_reason() {
                 let Some(row) = rows(*kind).find(|row| row.word() == attribute) else { continue };
                 let has_effect = matches!(row.effect(), Effect::Now | Effect::IfAllowed);
                 // A read-only attribute may always be blank, so either a test or a reason is accepted.
-                let only_shown = row.default_value().is_none();
-                let fits = |said: &&Evidence| only_shown || matches!(said, Evidence::Test(_)) == has_effect;
-                let said = match said.iter().find(fits) {
+                let is_read_only = row.default_value().is_none();
+                let fits =
+                    |entry: &&Evidence| is_read_only || matches!(entry, Evidence::Test(_)) == has_effect;
+                let entry = match entry.iter().find(fits) {
                     Some(Evidence::Test(test)) => format!("`{test}`"),
                     Some(Evidence::None(reason)) => format!("no effect: {reason}"),
                     None => {
                         let needs = if has_effect { "a test" } else { "a reason" };
-                        wrong.push(format!("{family}: {attribute} of a {kind} has not {needs}"));
+                        problems.push(format!("{family}: {attribute} of a {kind} has not {needs}"));
                         continue;
                     }
                 };
                 let selector = row.selector().map_or_else(String::new, |selector| selector.to_string());
-                let cells = format!("{selector} | {} | {} | {said}", default(row), verbs(*kind, row));
+                let cells = format!("{selector} | {} | {} | {entry}", default(row), verbs(*kind, row));
                 let name = kind.type_words().map_or(kind.noun(), |(_, word)| word);
                 match lines.iter_mut().find(|(_, other)| *other == cells) {
                     Some((names, _)) => names.push(name),
@@ -208,9 +210,9 @@ fn references_list_every_attribute_with_a_test_or_a_reason() {
         }
     }
     for (family, word) in evidence.keys().filter(|key| !used.contains(*key)) {
-        wrong.push(format!("{family}: there is no {word}"));
+        problems.push(format!("{family}: there is no {word}"));
     }
-    assert!(wrong.is_empty(), "{} wrong:\n{}", wrong.len(), wrong.join("\n"));
+    assert!(problems.is_empty(), "{} wrong:\n{}", problems.len(), problems.join("\n"));
     let path = root().join("gateway/docs/reference/attributes.md");
     if std::env::var_os("MQE_UPDATE").is_some() {
         fs::write(&path, &page).unwrap();

@@ -4,47 +4,47 @@
 use std::fs;
 use std::path::PathBuf;
 
-use mqsc::{Attributes, Command, Effect, Located, Name, Runs, Stop, Value, read_script, row};
+use mqsc::{Attributes, Command, Effect, LocatedCommand, Name, Runnable, Stop, Value, read_script, row};
 use serde_json::Value as Json;
 
 /// The number of commands with each parse result.
 #[derive(Default, Debug)]
 struct Counts {
-    understood: usize,
-    refused: usize,
+    parsed: usize,
+    rejected: usize,
     not_asserted: usize,
 }
 
 #[test]
-fn every_script_is_read_as_expected() {
+fn scripts_parse_as_expected() {
     let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../tests/cases/mqsc");
     let expected = fs::read_to_string(folder.join("expected.json")).unwrap();
     let expected: Json = serde_json::from_str(&expected).unwrap();
     let mut counts = Counts::default();
-    let mut wrong = Vec::new();
+    let mut failures = Vec::new();
     let mut scripts = 0;
     for (file, expected) in expected["files"].as_object().unwrap() {
         scripts += 1;
         let script = read_script(file, &fs::read(folder.join(file)).unwrap());
         let list = expected["list"].as_array().unwrap();
         if script.commands.len() != list.len() {
-            wrong.push(format!("{file}: {} commands, {} expected", script.commands.len(), list.len()));
+            failures.push(format!("{file}: {} commands, {} expected", script.commands.len(), list.len()));
         }
         for (located, expected) in script.commands.iter().zip(list) {
             if let Err(why) = check(located, expected, &mut counts) {
-                wrong.push(format!("{file}:{} {:?}: {why}", located.place.line, located.text));
+                failures.push(format!("{file}:{} {:?}: {why}", located.place.line, located.text));
             }
         }
     }
     println!("{scripts} scripts: {counts:?}");
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
     assert_eq!(scripts, 39);
-    assert!(counts.understood > 150 && counts.refused > 25, "{counts:?}");
+    assert!(counts.parsed > 150 && counts.rejected > 25, "{counts:?}");
 }
 
-fn check(located: &Located, expected: &Json, counts: &mut Counts) -> Result<(), String> {
-    same("number", &Json::from(located.number), &expected["n"])?;
-    same("line", &Json::from(located.place.line), &expected["line"])?;
+fn check(located: &LocatedCommand, expected: &Json, counts: &mut Counts) -> Result<(), String> {
+    check_equal("number", &Json::from(located.number), &expected["n"])?;
+    check_equal("line", &Json::from(located.place.line), &expected["line"])?;
     let unsure = expected["unsure_of"].as_str().unwrap_or_default();
     let error = expected["outcome"] == "error";
     let command = match &located.command {
@@ -55,26 +55,26 @@ fn check(located: &Located, expected: &Json, counts: &mut Counts) -> Result<(), 
                 counts.not_asserted += 1;
                 return Ok(());
             }
-            counts.refused += 1;
+            counts.rejected += 1;
             if !error || (expected["class"] != "syntax" && !unsure.contains("syntax error")) {
                 return Err(format!("refused with {first}"));
             }
-            same("word", &Json::from(first.mistake.word()), &or_empty(&expected["word"]))?;
+            check_equal("word", &Json::from(first.mistake.word()), &or_empty(&expected["word"]))?;
             if let Some(value) = expected.get("value") {
-                same("value", &Json::from(first.mistake.value().unwrap_or_default()), value)?;
+                check_equal("value", &Json::from(first.mistake.value().unwrap_or_default()), value)?;
             }
             if !unsure.contains("message number") {
-                same("message", &Json::from(first.mistake.amq().to_string()), &expected["msg"])?;
+                check_equal("message", &Json::from(first.mistake.amq().to_string()), &expected["msg"])?;
             }
             return Ok(());
         }
     };
-    counts.understood += 1;
+    counts.parsed += 1;
     if error && expected["class"] == "syntax" && !unsure.contains("outcome") {
         return Err(format!("understood, {} expected", expected["msg"]));
     }
-    if !error && let (Some(message), Json::String(_)) = (command.done(), &expected["msg"]) {
-        same("message", &Json::from(message.to_string()), &expected["msg"])?;
+    if !error && let (Some(message), Json::String(_)) = (command.success_message(), &expected["msg"]) {
+        check_equal("message", &Json::from(message.to_string()), &expected["msg"])?;
     }
     check_content(command, expected)
 }
@@ -91,19 +91,19 @@ fn check_content(command: &Command, expected: &Json) -> Result<(), String> {
         }
         Command::Alter(alter) => ("ALTER", alter.kind, alter.name.to_string(), alter.attributes.clone()),
         Command::Delete(delete) => {
-            same("verb", &Json::from("DELETE"), &expected["verb"])?;
-            return same("name", &Json::from(delete.name.to_string()), &expected["name"]);
+            check_equal("verb", &Json::from("DELETE"), &expected["verb"])?;
+            return check_equal("name", &Json::from(delete.name.to_string()), &expected["name"]);
         }
         Command::Display(display) => {
-            same("verb", &Json::from("DISPLAY"), &expected["verb"])?;
+            check_equal("verb", &Json::from("DISPLAY"), &expected["verb"])?;
             let name = expected["name"].as_str().unwrap_or("*");
-            return same("name", &Json::from(display.pattern.to_string()), &Json::from(name));
+            return check_equal("name", &Json::from(display.pattern.to_string()), &Json::from(name));
         }
         other => return check_other(other, expected),
     };
-    same("verb", &Json::from(verb), &expected["verb"])?;
-    same("type", &Json::from(kind.noun()), &expected["type"])?;
-    same("name", &Json::from(name), &or_empty(&expected["name"]))?;
+    check_equal("verb", &Json::from(verb), &expected["verb"])?;
+    check_equal("type", &Json::from(kind.noun()), &expected["type"])?;
+    check_equal("name", &Json::from(name), &or_empty(&expected["name"]))?;
     if let Some(values) = expected["attrs"].as_object() {
         for (word, wanted) in values {
             if word == "CHLTYPE" {
@@ -120,7 +120,7 @@ fn check_content(command: &Command, expected: &Json) -> Result<(), String> {
                     None
                 };
                 let found = number.map_or_else(|| as_json(value), |keyword| Json::from(keyword.word()));
-                same(word, &found, wanted)?;
+                check_equal(word, &found, wanted)?;
             }
         }
     }
@@ -139,8 +139,8 @@ fn check_content(command: &Command, expected: &Json) -> Result<(), String> {
 
 /// Checks that a command without effect is reported as such.
 fn check_effect(command: &Command, expected: &Json) -> Result<(), String> {
-    let says_so = command.effect() != Effect::Now || !command.without_effect().is_empty();
-    if expected["outcome"] == "accepted-not-enforced" && !says_so {
+    let reports_no_effect = command.effect() != Effect::Now || !command.without_effect().is_empty();
+    if expected["outcome"] == "accepted-not-enforced" && !reports_no_effect {
         return Err("should say that it has no effect".to_owned());
     }
     Ok(())
@@ -148,12 +148,12 @@ fn check_effect(command: &Command, expected: &Json) -> Result<(), String> {
 
 /// Checks a command that has no object kind or attributes.
 fn check_other(command: &Command, expected: &Json) -> Result<(), String> {
-    let runs = |what: &Runs| match what {
-        Runs::Channel => "CHANNEL",
-        Runs::ChannelInitiator => "CHINIT",
-        Runs::Listener => "LISTENER",
-        Runs::Service => "SERVICE",
-        Runs::CommandServer => "CMDSERV",
+    let runs = |what: &Runnable| match what {
+        Runnable::Channel => "CHANNEL",
+        Runnable::ChannelInitiator => "CHINIT",
+        Runnable::Listener => "LISTENER",
+        Runnable::Service => "SERVICE",
+        Runnable::CommandServer => "CMDSERV",
     };
     let (verb, noun, name) = match command {
         Command::Clear { queue } => ("CLEAR", "QLOCAL", *queue),
@@ -171,12 +171,12 @@ fn check_other(command: &Command, expected: &Json) -> Result<(), String> {
         Command::SetChannelAuth(set) => ("SET", "CHLAUTH", set.profile),
         Command::SetAuthority(set) => ("SET", "AUTHREC", set.profile),
         Command::NoEffect { verb, noun } => (verb.word(), *noun, Name::BLANK),
-        _ => return same("verb", &Json::from("END"), &expected["verb"]),
+        _ => return check_equal("verb", &Json::from("END"), &expected["verb"]),
     };
-    same("verb", &Json::from(verb), &expected["verb"])?;
-    same("type", &Json::from(noun), &expected["type"])?;
+    check_equal("verb", &Json::from(verb), &expected["verb"])?;
+    check_equal("type", &Json::from(noun), &expected["type"])?;
     if !name.object().0.trimmed().is_empty() {
-        same("name", &Json::from(name.to_string()), &expected["name"])?;
+        check_equal("name", &Json::from(name.to_string()), &expected["name"])?;
     }
     check_effect(command, expected)
 }
@@ -197,6 +197,6 @@ fn or_empty(expected: &Json) -> Json {
     if expected.is_null() { Json::from("") } else { expected.clone() }
 }
 
-fn same(what: &str, found: &Json, expected: &Json) -> Result<(), String> {
+fn check_equal(what: &str, found: &Json, expected: &Json) -> Result<(), String> {
     if found == expected { Ok(()) } else { Err(format!("{what} {found}, {expected} expected")) }
 }

@@ -8,7 +8,7 @@ use mqsc::{
 use pretty_assertions::assert_eq;
 
 /// Returns a short description of the parsed command or of its errors.
-fn said(text: &str) -> String {
+fn describe(text: &str) -> String {
     let command = match read_command(text) {
         Ok(command) => command,
         Err(errors) => {
@@ -69,11 +69,11 @@ fn said(text: &str) -> String {
 
 #[track_caller]
 fn check(text: &str, expected: &str) {
-    assert_eq!(said(text), expected, "{text}");
+    assert_eq!(describe(text), expected, "{text}");
 }
 
 #[test]
-fn define() {
+fn parses_define() {
     check("define qlocal(a)", "define local queue A");
     check("DEF QL('a') REPLACE", "define local queue a replace");
     check("def ql(a) noreplace like(b)", "define local queue A like B");
@@ -106,7 +106,7 @@ fn define() {
 }
 
 #[test]
-fn alter_delete_display() {
+fn parses_alter_delete_and_display() {
     check(
         "alter qmgr force deadq(x) maxmsgl(32768)",
         "alter queue manager  force DEADQ=Name(\"X\") MAXMSGL=Int(32768)",
@@ -131,7 +131,7 @@ fn alter_delete_display() {
 }
 
 #[test]
-fn wrong() {
+fn rejects_invalid_commands() {
     check("defi ql(a)", "1 AMQ8405 defi");
     check("define", "1 AMQ8405 DEFINE");
     check("define queue(a)", "8 AMQ8405 queue");
@@ -170,7 +170,7 @@ fn wrong() {
 }
 
 #[test]
-fn all_mistakes_are_found_and_placed() {
+fn reports_all_errors_with_positions() {
     let script = read_script(
         "site.mqsc",
         b"* header\ndefine qlocal(a) maxdepth(x) +\n   usage(y)\n\nfoo\ndef ql(ok)\r\nend\nbar\n",
@@ -189,7 +189,7 @@ fn all_mistakes_are_found_and_placed() {
 }
 
 #[test]
-fn objects_of_all_kinds() {
+fn parses_all_object_kinds() {
     check(
         "def pro(p) applicid(prog) appltype(windowsnt)",
         "define process P APPLICID=Text(\"PROG\") APPLTYPE=Int(11)",
@@ -214,7 +214,7 @@ fn objects_of_all_kinds() {
 }
 
 #[test]
-fn commands_that_act() {
+fn parses_operational_commands() {
     check("clear ql(a)", "Clear { queue: \"A\" }");
     check("clear ql(a) now", "13 AMQ8405 now");
     check("move ql(a) toqlocal(b) type(add)", "Move { from: \"A\", to: \"B\", add: true }");
@@ -243,7 +243,7 @@ fn commands_that_act() {
 }
 
 #[test]
-fn filters_and_what_selects() {
+fn parses_filters_and_selections() {
     let depth = "Filter { subject: Attribute(CURDEPTH), operator: Greater, operand: Number(0) }";
     check("dis ql(*) where(curdepth gt 0)", &format!("display {{LocalQueue}} * Identity {depth}"));
     check("dis ql(*) where(curdepth above 0)", "26 AMQ8569 ABOVE");
@@ -264,7 +264,7 @@ fn filters_and_what_selects() {
 }
 
 #[test]
-fn records_of_channel_authentication_and_authority() {
+fn parses_chlauth_and_authrec() {
     check(
         "set chlauth('*') type(addressmap) address('*') usersrc(noaccess) action(replace)",
         "Replace ADDRESSMAP * ADDRESS=Text(\"*\") USERSRC=Keyword(NOACCESS)",
@@ -320,20 +320,20 @@ fn attributes_without_effect_are_reported() {
     assert_eq!(command.without_effect(), [(Attribute::SSLKEYR, Effect::Later)]);
 }
 
-fn local(name: Name, attributes: Vec<(Attribute, Value)>) -> DisplayedObject {
+fn local_queue(name: Name, attributes: Vec<(Attribute, Value)>) -> DisplayedObject {
     DisplayedObject { kind: ObjectKind::LocalQueue, name, attributes }
 }
 
 #[test]
-fn answers_are_printed_as_runmqsc_does() {
+fn outcomes_print_in_runmqsc_format() {
     let check = |outcome: Outcome, expected: &str| assert_eq!(print_outcome(&outcome), expected);
     let name = |text: &str| Name::from(QName::new(text).unwrap());
     let done = Outcome::done(&read_command("def ql(a)").unwrap());
     check(done, "AMQ8006I: IBM MQ queue created.\n");
     check(
         Outcome::Displayed(vec![
-            local(name("APP.Q"), vec![(Attribute::MAXDEPTH, Value::Int(100))]),
-            local(
+            local_queue(name("APP.Q"), vec![(Attribute::MAXDEPTH, Value::Int(100))]),
+            local_queue(
                 name("B"),
                 vec![
                     (Attribute::DESCR, Value::Text(String::new())),
@@ -364,7 +364,7 @@ AMQ8409I: Display Queue details.
 }
 
 #[test]
-fn generic_names_select() {
+fn generic_names_match_by_prefix() {
     let Ok(Command::Display(display)) = read_command("dis q(APP.*) descr maxdepth") else { panic!() };
     let matches = |name: &str| display.pattern.matches(QName::new(name).unwrap().into());
     assert!(matches("APP.Q") && matches("APP.") && !matches("APQ") && !matches("app.q"));
@@ -377,7 +377,7 @@ fn generic_names_select() {
 }
 
 #[test]
-fn a_definition_reads_back() {
+fn printed_definitions_round_trip() {
     for kind in ObjectKind::ALL.iter().copied().filter(|kind| kind.is_defined()) {
         let name: Name = QName::new("A%b/c_D.9").unwrap().into();
         let attributes: Attributes = Attributes::defaults(kind)

@@ -38,12 +38,12 @@ fn text_filter(id: P, operator: Operator, text: &str) -> Parameter {
 /// Asserts that a PCF message parses to the same command as the MQSC text.
 #[track_caller]
 fn check(mqsc: &str, command: CommandId, parameters: Vec<Parameter>) {
-    let said = read(&message(command, parameters)).map(|(command, _)| command);
-    assert_eq!(said, Ok(read_command(mqsc).unwrap()), "{mqsc}");
+    let parsed = read(&message(command, parameters)).map(|(command, _)| command);
+    assert_eq!(parsed, Ok(read_command(mqsc).unwrap()), "{mqsc}");
 }
 
 #[test]
-fn definitions() {
+fn definition_commands_match_mqsc() {
     let (queue, channel) = (P::CA_Q_NAME, P::CACH_CHANNEL_NAME);
     check(
         "DEFINE QLOCAL(A) REPLACE MAXDEPTH(7) TRIGGER DESCR('x y') USAGE(XMITQ) INITQ(I)",
@@ -115,7 +115,7 @@ fn definitions() {
 }
 
 #[test]
-fn inquiries() {
+fn inquiries_match_mqsc() {
     let queue = P::CA_Q_NAME;
     check("DISPLAY QUEUE(*) ALL", CommandId::INQUIRE_Q, vec![text(queue, "*")]);
     check(
@@ -167,7 +167,7 @@ fn inquiries() {
 }
 
 #[test]
-fn what_acts() {
+fn operational_commands_match_mqsc() {
     let (queue, channel) = (P::CA_Q_NAME, P::CACH_CHANNEL_NAME);
     check("CLEAR QLOCAL(A)", CommandId::CLEAR_Q, vec![text(queue, "A")]);
     check("RESET QSTATS(A*)", CommandId::RESET_Q_STATS, vec![text(queue, "A*")]);
@@ -215,8 +215,8 @@ fn what_acts() {
 
 /// Returns the reason code of the first response and the parameter that it names. Asserts that the second
 /// response is the failure summary.
-fn refused(answers: &[Message]) -> (i32, Option<i32>) {
-    let [first, last] = answers else { panic!("{answers:?}") };
+fn error_details(responses: &[Message]) -> (i32, Option<i32>) {
+    let [first, last] = responses else { panic!("{responses:?}") };
     assert_eq!((first.header.control, last.header.control), (Control::NotLast, Control::Last));
     assert_eq!((last.header.reason, last.header.msg_seq_number), (Reason::CCF_COMMAND_FAILED, 2));
     assert_eq!((first.header.comp_code, last.header.comp_code), (CompCode::FAILED, CompCode::FAILED));
@@ -228,11 +228,11 @@ fn refused(answers: &[Message]) -> (i32, Option<i32>) {
 }
 
 #[test]
-fn a_refusal_names_the_parameter() {
+fn error_response_names_parameter() {
     let (queue, kind) = (P::CA_Q_NAME, P::IA_Q_TYPE);
     let check = |command, parameters: Vec<Parameter>, reason: i32, parameter: Option<i32>| {
-        let answers = read(&message(command, parameters)).map(|(command, _)| command).unwrap_err();
-        assert_eq!(refused(&answers), (reason, parameter), "{command}");
+        let responses = read(&message(command, parameters)).map(|(command, _)| command).unwrap_err();
+        assert_eq!(error_details(&responses), (reason, parameter), "{command}");
     };
     check(CommandId(9_999), vec![], 3007, None);
     check(CommandId::CREATE_Q, vec![], 3019, Some(2016));
@@ -258,63 +258,75 @@ fn a_refusal_names_the_parameter() {
     check(CommandId::CREATE_CHANNEL, channel, 3037, Some(1502));
 }
 
-fn shown(name: &str, depth: i32) -> DisplayedObject {
+fn displayed_queue(name: &str, depth: i32) -> DisplayedObject {
     let attributes =
         vec![(Attribute::CURDEPTH, Value::Int(depth)), (Attribute::USAGE, Value::Keyword(Keyword::NORMAL))];
-    DisplayedObject { kind: ObjectKind::LocalQueue, name: Name::from(QName(Chars::cut(name))), attributes }
+    DisplayedObject {
+        kind: ObjectKind::LocalQueue,
+        name: Name::from(QName(Chars::truncated(name))),
+        attributes,
+    }
 }
 
 #[test]
-fn answers_are_numbered_and_the_last_one_says_so() {
+fn responses_are_numbered_and_last_is_flagged() {
     let inquire = message(CommandId::INQUIRE_Q, vec![text(P::CA_Q_NAME, "*")]);
-    let (_, mut answers) = read(&inquire).unwrap();
-    let mut said = answers.found(&[shown("A", 1), shown("B", 2)]);
-    assert_eq!(said.len(), 1, "the newest may be the last, and waits");
-    said.extend(answers.found(&[shown("C", 3)]));
-    said.extend(answers.end(&Outcome::Displayed(Vec::new())));
-    let headers: Vec<_> = said.iter().map(|m| (m.header.msg_seq_number, m.header.control)).collect();
+    let (_, mut responses) = read(&inquire).unwrap();
+    let mut parsed = responses.push_objects(&[displayed_queue("A", 1), displayed_queue("B", 2)]);
+    assert_eq!(parsed.len(), 1, "the newest may be the last, and waits");
+    parsed.extend(responses.push_objects(&[displayed_queue("C", 3)]));
+    parsed.extend(responses.finish(&Outcome::Displayed(Vec::new())));
+    let headers: Vec<_> = parsed.iter().map(|m| (m.header.msg_seq_number, m.header.control)).collect();
     assert_eq!(headers, [(1, Control::NotLast), (2, Control::NotLast), (3, Control::Last)]);
-    assert_eq!(said[1].value(P(3)), Some(&ParameterValue::Int(2)));
-    assert_eq!(said[1].value(P::IA_Q_TYPE), Some(&ParameterValue::Int(1)));
+    assert_eq!(parsed[1].value(P(3)), Some(&ParameterValue::Int(2)));
+    assert_eq!(parsed[1].value(P::IA_Q_TYPE), Some(&ParameterValue::Int(1)));
 
     let names = message(CommandId::INQUIRE_Q_NAMES, vec![text(P::CA_Q_NAME, "*")]);
-    let (_, answers) = read(&names).unwrap();
-    let said = answers.end(&Outcome::Displayed(vec![shown("A", 1), shown("B", 2)]));
-    assert_eq!((said.len(), said[0].value(P::IACF_Q_TYPES)), (1, Some(&ParameterValue::IntList(vec![1, 1]))));
-    let Some(ParameterValue::TextList { texts, .. }) = said[0].value(P::CACF_Q_NAMES) else {
-        panic!("{said:?}")
+    let (_, responses) = read(&names).unwrap();
+    let parsed =
+        responses.finish(&Outcome::Displayed(vec![displayed_queue("A", 1), displayed_queue("B", 2)]));
+    assert_eq!(
+        (parsed.len(), parsed[0].value(P::IACF_Q_TYPES)),
+        (1, Some(&ParameterValue::IntList(vec![1, 1])))
+    );
+    let Some(ParameterValue::TextList { texts, .. }) = parsed[0].value(P::CACF_Q_NAMES) else {
+        panic!("{parsed:?}")
     };
     assert_eq!(texts.iter().map(|name| name.trim_end()).collect::<Vec<_>>(), ["A", "B"]);
 
-    let (_, answers) = read(&inquire).unwrap();
+    let (_, responses) = read(&inquire).unwrap();
     let kind = ObjectKind::LocalQueue;
     let none = Outcome::Failed(Refusal::NotFound { kind, name: Name::BLANK });
-    assert_eq!(refused(&answers.end(&none)), (2085, None));
+    assert_eq!(error_details(&responses.finish(&none)), (2085, None));
 }
 
 #[test]
-fn text_of_mqsc_is_answered_with_text() {
+fn escape_command_returns_text() {
     let escape = |words: &str| {
         message(CommandId::ESCAPE, vec![int(P::IACF_ESCAPE_TYPE, 1), text(P::CACF_ESCAPE_TEXT, words)])
     };
-    let told = |answers: &[Message]| {
+    let received = |responses: &[Message]| {
         let text = |message: &Message| match message.value(P::CACF_ESCAPE_TEXT) {
             Some(ParameterValue::Text { text, .. }) => text.clone(),
             other => panic!("{other:?}"),
         };
-        let last = answers.last().unwrap().header;
-        (last.comp_code, answers.iter().map(text).collect::<String>())
+        let last = responses.last().unwrap().header;
+        (last.comp_code, responses.iter().map(text).collect::<String>())
     };
-    let (command, answers) = read(&escape("def ql(a)")).unwrap();
-    let said = answers.end(&Outcome::done(&command));
-    assert_eq!(told(&said), (CompCode::OK, "AMQ8006I: IBM MQ queue created.\n".to_owned()));
-    let (cc, said) = told(&read(&escape("def ql(a) maxdepth(x)")).map(|(command, _)| command).unwrap_err());
-    assert!(cc == CompCode::FAILED && said.contains("MAXDEPTH") && said.contains("column 11"), "{said}");
+    let (command, responses) = read(&escape("def ql(a)")).unwrap();
+    let parsed = responses.finish(&Outcome::done(&command));
+    assert_eq!(received(&parsed), (CompCode::OK, "AMQ8006I: IBM MQ queue created.\n".to_owned()));
+    let (cc, parsed) =
+        received(&read(&escape("def ql(a) maxdepth(x)")).map(|(command, _)| command).unwrap_err());
+    assert!(
+        cc == CompCode::FAILED && parsed.contains("MAXDEPTH") && parsed.contains("column 11"),
+        "{parsed}"
+    );
 }
 
 /// The parameters of an inquiry response, sent as a CREATE command, define the same object.
 #[test]
-fn what_is_answered_creates_the_same_again() {
+fn inquiry_response_recreates_object() {
     use mq_wire::Coding;
     let kinds = [
         (ObjectKind::LocalQueue, CommandId::INQUIRE_Q, CommandId::CREATE_Q),
@@ -331,7 +343,7 @@ fn what_is_answered_creates_the_same_again() {
         (ObjectKind::Topic, CommandId::INQUIRE_TOPIC, CommandId::CREATE_TOPIC),
     ];
     for (kind, inquire, create) in kinds {
-        let name = Name::from(ObjectName(Chars::cut("THIS.ONE")).0.text().parse::<QName>().unwrap());
+        let name = Name::from(ObjectName(Chars::truncated("THIS.ONE")).0.text().parse::<QName>().unwrap());
         let has_number = |attribute| {
             mqsc::row(kind, attribute).is_some_and(|row| row.selector().is_some() && !row.is_secret())
         };
@@ -351,19 +363,19 @@ fn what_is_answered_creates_the_same_again() {
             ObjectKind::IdpwOs => P::CA_AUTH_INFO_NAME,
             _ => P::CA_TOPIC_NAME,
         };
-        let (_, answers) = read(&message(inquire, vec![text(pattern, "*")])).unwrap();
+        let (_, responses) = read(&message(inquire, vec![text(pattern, "*")])).unwrap();
         let object = DisplayedObject { kind, name, attributes: listed };
-        let said = answers.end(&Outcome::Displayed(vec![object]));
+        let parsed = responses.finish(&Outcome::Displayed(vec![object]));
         let coding = Coding::NATIVE;
-        let told = Message::decode(coding, &said[0].encode(coding)).unwrap();
-        let created = read(&message(create, told.parameters)).map(|(command, _)| command);
+        let received = Message::decode(coding, &parsed[0].encode(coding)).unwrap();
+        let created = read(&message(create, received.parameters)).map(|(command, _)| command);
         let expected = Command::Define(Define { kind, name, like: None, replace: false, attributes });
         assert_eq!(created, Ok(expected), "{kind}");
     }
 }
 
 #[test]
-fn saved_status_of_channels() {
+fn supports_saved_channel_status() {
     check(
         "DISPLAY CHSTATUS(*) SAVED ALL",
         CommandId::INQUIRE_CHANNEL_STATUS,

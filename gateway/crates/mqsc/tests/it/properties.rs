@@ -3,24 +3,24 @@
 use mq_wire::pcf::{CommandId, Control, Header, Message, Operator, Parameter, ParameterId, ParameterValue};
 use mq_wire::{Ccsid, Chars, ObjectName};
 use mqsc::{
-    Alter, Attributes, Command, Define, Name, ObjectKind, Outcome, Place, Row, Value, ValueType, Verb,
-    definition, read_command, read_script, rows,
+    Alter, Attributes, Command, Define, Name, ObjectKind, Outcome, Row, SourcePosition, Value, ValueType,
+    Verb, definition, read_command, read_script, rows,
 };
 use proptest::prelude::*;
 use proptest::sample::select;
 
 /// Parses arbitrary bytes as a script, and checks that every error has a position inside it.
-fn read_anything(bytes: &[u8]) {
+fn check_arbitrary_script(bytes: &[u8]) {
     let lines = bytes.split(|byte| *byte == b'\n').count() as u32;
     let script = read_script("fuzz", bytes);
     for error in script.errors() {
-        let Place { line, column } = error.place;
+        let SourcePosition { line, column } = error.place;
         assert!((1..=lines).contains(&line) && column >= 1, "{error}");
         assert!(!error.to_string().is_empty());
     }
     for located in &script.commands {
         if let Ok(command) = &located.command {
-            _ = (command.done(), command.without_effect());
+            _ = (command.success_message(), command.without_effect());
         }
     }
 }
@@ -43,9 +43,9 @@ fn value(of: ValueType) -> BoxedStrategy<Value> {
             })
             .boxed()
         }
-        ValueType::Name => {
-            "([A-Za-z0-9./_%]{1,48})?".prop_map(|name| Value::Name(ObjectName(Chars::cut(&name)))).boxed()
-        }
+        ValueType::Name => "([A-Za-z0-9./_%]{1,48})?"
+            .prop_map(|name| Value::Name(ObjectName(Chars::truncated(&name))))
+            .boxed(),
         ValueType::Choice([]) => Just(Value::Text("ALLCONNS".to_owned())).boxed(),
         ValueType::Choice(words) => {
             select(words.iter().map(|(keyword, _)| Value::Keyword(*keyword)).collect::<Vec<_>>()).boxed()
@@ -77,8 +77,8 @@ fn settable(kind: ObjectKind) -> Vec<&'static Row> {
 }
 
 fn object() -> impl Strategy<Value = (ObjectKind, String, Vec<(&'static Row, Value)>, bool)> {
-    let is_one = |kind: &ObjectKind| kind.is_defined() || *kind == ObjectKind::QueueManager;
-    let kind = select(ObjectKind::ALL.iter().copied().filter(is_one).collect::<Vec<_>>());
+    let is_definable = |kind: &ObjectKind| kind.is_defined() || *kind == ObjectKind::QueueManager;
+    let kind = select(ObjectKind::ALL.iter().copied().filter(is_definable).collect::<Vec<_>>());
     kind.prop_flat_map(|kind| {
         let settable = settable(kind);
         let most = settable.len().min(12);
@@ -92,7 +92,7 @@ fn object() -> impl Strategy<Value = (ObjectKind, String, Vec<(&'static Row, Val
 
 proptest! {
     #[test]
-    fn what_is_printed_reads_back((kind, name, values, replace) in object()) {
+    fn printed_definitions_round_trip((kind, name, values, replace) in object()) {
         let mut attributes = Attributes::new();
         for (row, value) in values {
             // Attributes that are copied to a fixed-length field reject some non-ASCII text.
@@ -113,24 +113,24 @@ proptest! {
     }
 
     #[test]
-    fn any_message_is_a_command_or_refused(command in 0..230, parameters in proptest::collection::vec(parameter(), 0..8)) {
+    fn any_pcf_message_is_parsed_or_rejected(command in 0..230, parameters in proptest::collection::vec(parameter(), 0..8)) {
         let message = Message { header: Header::command(CommandId(command)), parameters };
-        let answers = match mqsc::pcf::read(&message) {
-            Ok((command, answers)) => answers.end(&Outcome::done(&command)),
-            Err(answers) => answers,
+        let responses = match mqsc::pcf::read(&message) {
+            Ok((command, responses)) => responses.finish(&Outcome::done(&command)),
+            Err(responses) => responses,
         };
-        let last = answers.iter().filter(|answer| answer.header.control == Control::Last).count();
-        prop_assert!(last <= 1 && answers.iter().all(|answer| answer.parameters.len() <= 2), "{:?}", answers);
+        let last = responses.iter().filter(|answer| answer.header.control == Control::Last).count();
+        prop_assert!(last <= 1 && responses.iter().all(|answer| answer.parameters.len() <= 2), "{:?}", responses);
     }
 
     #[test]
     fn random_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..400)) {
-        read_anything(&bytes);
+        check_arbitrary_script(&bytes);
     }
 
     #[test]
     fn random_words_do_not_panic(words in proptest::collection::vec(select(WORDS.to_vec()), 0..30)) {
-        read_anything(words.concat().as_bytes());
+        check_arbitrary_script(words.concat().as_bytes());
     }
 }
 
@@ -213,14 +213,14 @@ const WORDS: &[&str] = &[
 ];
 
 #[test]
-fn every_truncation_of_the_scripts_is_read() {
+fn truncated_scripts_do_not_panic() {
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/cases/mqsc");
     for entry in std::fs::read_dir(folder).unwrap() {
         let bytes = std::fs::read(entry.unwrap().path()).unwrap();
         // `expected.json` is also usable as input, but it is long, so limit the length.
         let bytes = &bytes[..bytes.len().min(4_000)];
         for end in (0..bytes.len()).step_by(7) {
-            read_anything(&bytes[..end]);
+            check_arbitrary_script(&bytes[..end]);
         }
     }
 }

@@ -5,20 +5,20 @@
 use mq_wire::{Chars, QName, Reason};
 use mqsc::{Attribute, Attributes, Keyword};
 
-use crate::local::{Holder, Locked};
+use crate::local::{LockOwner, LockedMessage};
 use crate::manager::QueueManager;
 use crate::mqi::inquire::COMMAND_QUEUE;
 use crate::mqi::verb::{Effect, Now};
 
 /// Returns whether the command server starts with the queue manager (SCMDSERV).
-pub(crate) fn starts(queue_manager: &Attributes) -> bool {
+pub(crate) fn starts_automatically(queue_manager: &Attributes) -> bool {
     !queue_manager.is(Attribute::SCMDSERV, Keyword::MANUAL)
 }
 
 impl QueueManager {
     /// Returns the name of the queue that receives command messages.
     pub fn command_queue() -> QName {
-        QName(Chars::cut(COMMAND_QUEUE))
+        QName(Chars::truncated(COMMAND_QUEUE))
     }
 
     /// Locks the next command messages, like [`Self::lock_next`]. Returns none while the command server is
@@ -26,10 +26,10 @@ impl QueueManager {
     pub fn next_commands(
         &mut self,
         now: Now,
-        holder: Holder,
+        holder: LockOwner,
         messages_max: usize,
         bytes_max: usize,
-    ) -> Result<Vec<Locked>, Reason> {
+    ) -> Result<Vec<LockedMessage>, Reason> {
         let queue = Self::command_queue();
         // Watch on every call, because the queue may have been redefined.
         self.watch(&queue);
@@ -40,7 +40,7 @@ impl QueueManager {
     }
 
     /// Runs START CMDSERV or STOP CMDSERV. It is not an error if the server is already in that state.
-    pub(crate) fn run_command_server(&mut self, run: bool, out: &mut Vec<Effect>) {
+    pub(crate) fn set_command_server_running(&mut self, run: bool, out: &mut Vec<Effect>) {
         self.serves_commands = run;
         out.push(Effect::Arrived { queue: Self::command_queue() });
     }

@@ -1,17 +1,17 @@
 //! Applies DEFINE and ALTER to stored definitions, and to the handles and gets that use them.
 
 use mq_wire::{QName, Reason};
-use mqsc::{Attributes, Name, ObjectKind, Space};
+use mqsc::{Attributes, Name, Namespace, ObjectKind};
 use store::{Batch, Commit, Position};
 
 use crate::manager::QueueManager;
-use crate::monitoring::settings::Asked;
+use crate::monitoring::settings::MonitoringSettings;
 use crate::mqi::connection::Target;
 use crate::mqi::marks::Marks;
 use crate::mqi::verb::{Effect, Now};
-use crate::object::{Definition, Dynamic, Facts};
-use crate::queue::Object;
-use crate::queue::special::Specials;
+use crate::object::{CachedAttributes, Definition, DefinitionType};
+use crate::queue::QueueObject;
+use crate::queue::special::SpecialsTable;
 use crate::trigger::TriggerEvent;
 
 impl QueueManager {
@@ -25,21 +25,21 @@ impl QueueManager {
         position: Position,
         commit: &mut Commit,
     ) {
-        let number = self.new_number(commit);
+        let number = self.new_object_number(commit);
         let definition = Definition {
             kind,
             name,
             number,
             created_ms: now.wall_ms,
             altered_ms: now.wall_ms,
-            dynamic: Dynamic::Predefined,
+            dynamic: DefinitionType::Predefined,
             attributes,
         };
         commit.set(definition.key(), definition.encode());
         if kind.is_queue() {
-            self.directory.add(Object::new(definition, position));
+            self.directory.add(QueueObject::new(definition, position));
         } else {
-            self.others.insert((kind.space(), name), definition);
+            self.others.insert((kind.namespace(), name), definition);
         }
     }
 
@@ -56,18 +56,19 @@ impl QueueManager {
         let Some(object) = self.directory.get_mut(number) else { return };
         object.definition.attributes.merge(attributes);
         object.definition.altered_ms = now.wall_ms;
-        let facts = Facts::of(&object.definition.attributes);
-        let old = std::mem::replace(&mut object.facts, facts);
-        let new_way = !old.same_route(&object.facts);
-        let was_inhibited = !old.get;
+        let facts = CachedAttributes::from_attributes(&object.definition.attributes);
+        let old = std::mem::replace(&mut object.attrs, facts);
+        let route_changed = !old.same_route(&object.attrs);
+        let was_inhibited = !old.get_enabled;
         if let Some(local) = object.local.as_deref_mut() {
-            local.figures.altered(attributes);
+            local.stats.on_alter(attributes);
         }
-        let (reordered, inhibited) = (old.fifo != object.facts.fifo, !object.facts.get);
-        let (trigger, set_anew) = (&object.facts.trigger, object.facts.trigger.is_set_anew(&old.trigger));
+        let (reordered, inhibited) = (old.fifo != object.attrs.fifo, !object.attrs.get_enabled);
+        let (trigger, trigger_changed) =
+            (&object.attrs.trigger, object.attrs.trigger.is_enabled_or_changed(&old.trigger));
         let init_q = trigger.init_q;
-        object.version += u32::from(new_way);
-        if object.definition.dynamic != Dynamic::Temporary {
+        object.version += u32::from(route_changed);
+        if object.definition.dynamic != DefinitionType::Temporary {
             object.position = batch.position();
             let mut commit = Commit::default();
             commit.set(object.definition.key(), object.definition.encode());
@@ -76,28 +77,28 @@ impl QueueManager {
         if reordered {
             object.reorder(&self.specials);
         }
-        self.directory.note_initiation(number, old.trigger.init_q, init_q);
-        if set_anew {
-            self.look_at(number, TriggerEvent::Changed);
+        self.directory.update_init_q(number, old.trigger.init_q, init_q);
+        if trigger_changed {
+            self.queue_trigger_event(number, TriggerEvent::Changed);
         } else if was_inhibited && !inhibited {
-            self.look_at(number, TriggerEvent::GetEnabled);
+            self.queue_trigger_event(number, TriggerEvent::GetEnabled);
         }
-        if new_way {
-            self.end_waits(|route| route.passes(number), Reason::OBJECT_CHANGED, out);
+        if route_changed {
+            self.end_waits_by_route(|route| route.includes(number), Reason::OBJECT_CHANGED, out);
         }
         if was_inhibited && !inhibited && self.is_watched(number) {
             self.arrived.insert(number);
         }
         if inhibited {
-            self.end_waits(|route| route.passes(number), Reason::GET_INHIBITED, out);
+            self.end_waits_by_route(|route| route.includes(number), Reason::GET_INHIBITED, out);
         }
     }
 
     /// Changes attributes of an object other than a queue.
-    pub(crate) fn alter_other(
+    pub(crate) fn alter_non_queue(
         &mut self,
         now: Now,
-        (space, name): (Space, Name),
+        (space, name): (Namespace, Name),
         attributes: &Attributes,
         batch: &mut Batch,
     ) {
@@ -111,12 +112,12 @@ impl QueueManager {
 
     /// Changes attributes of the queue manager.
     pub(crate) fn alter_queue_manager(&mut self, now: Now, attributes: &Attributes, batch: &mut Batch) {
-        self.this.attributes.merge(attributes);
-        self.asked = Asked::of(&self.this.attributes);
-        self.this.altered_ms = now.wall_ms;
-        self.this_position = batch.position();
+        self.own_definition.attributes.merge(attributes);
+        self.monitoring = MonitoringSettings::from_attributes(&self.own_definition.attributes);
+        self.own_definition.altered_ms = now.wall_ms;
+        self.own_definition_position = batch.position();
         let mut commit = Commit::default();
-        commit.set(self.this.key(), self.this.encode());
+        commit.set(self.own_definition.key(), self.own_definition.encode());
         batch.commit(commit);
     }
 
@@ -126,23 +127,23 @@ impl QueueManager {
             self.directory.local(number).is_some_and(|local| local.open > 0 || local.uncommitted() > 0);
         held || self.connections.values().any(|connection| {
             connection.handles.values().any(|handle| match &handle.target {
-                Target::Queue(route) => route.passes(number),
+                Target::Queue(route) => route.includes(number),
                 Target::QueueManager | Target::Other(..) => false,
             })
         })
     }
 
     /// Returns whether `attributes` would change where messages are routed, or who may get them.
-    pub(crate) fn changes_way(&self, number: u64, attributes: &Attributes) -> bool {
+    pub(crate) fn changes_route(&self, number: u64, attributes: &Attributes) -> bool {
         let Some(object) = self.directory.get(number) else { return false };
         let mut altered = object.definition.attributes.clone();
         altered.merge(attributes);
-        !Facts::of(&altered).same_route(&object.facts)
+        !CachedAttributes::from_attributes(&altered).same_route(&object.attrs)
     }
 
     /// Returns the attributes that a DEFINE inherits, which are the current ones of the default object for
     /// `kind`.
-    pub(crate) fn lent(&self, kind: ObjectKind) -> Attributes {
+    pub(crate) fn inherited_attributes(&self, kind: ObjectKind) -> Attributes {
         let name = kind.default_object().and_then(|name| QName::new(name).ok());
         let definition = name.and_then(|name| self.definition(kind, Name::from(name)));
         definition.map_or_else(|| Attributes::defaults(kind), |definition| definition.attributes.clone())
@@ -151,17 +152,17 @@ impl QueueManager {
     /// Returns the definition with this kind and name.
     pub(crate) fn definition(&self, kind: ObjectKind, name: Name) -> Option<&Definition> {
         let found = match kind {
-            ObjectKind::QueueManager => Some(&self.this),
+            ObjectKind::QueueManager => Some(&self.own_definition),
             kind if kind.is_queue() => self.directory.by_name(name.queue()).map(|object| &object.definition),
-            kind => self.others.get(&(kind.space(), name)),
+            kind => self.others.get(&(kind.namespace(), name)),
         };
         found.filter(|definition| definition.kind == kind)
     }
 }
 
-impl Object {
+impl QueueObject {
     /// Rebuilds the index in the delivery order that the definition specifies.
-    fn reorder(&mut self, specials: &Specials) {
+    fn reorder(&mut self, specials: &SpecialsTable) {
         let Some(mut local) = self.local.take() else { return };
         // Browse marks refer to index keys, which are about to change.
         local.marks = Marks::default();
@@ -169,8 +170,8 @@ impl Object {
             selection.reset();
         }
         let index = std::mem::take(&mut local.index);
-        for (key, entry) in index.behind(None) {
-            local.index.insert(self.key(entry.priority, key.order), *entry, specials.of(entry));
+        for (key, entry) in index.iter_after(None) {
+            local.index.insert(self.key(entry.priority, key.order), *entry, specials.for_entry(entry));
         }
         self.local = Some(local);
     }

@@ -5,12 +5,12 @@ use std::ops::Bound;
 use std::str::FromStr;
 
 use mq_wire::QName;
-use mqsc::{Display, DisplayedObject, Name, ObjectKind, Pattern, Space};
+use mqsc::{Display, DisplayedObject, Name, Namespace, ObjectKind, Pattern};
 
 use crate::manager::QueueManager;
 use crate::mqi::verb::Now;
 use crate::object::Definition;
-use crate::queue::Local;
+use crate::queue::LocalQueue;
 
 /// The maximum number of objects that one step examines.
 const STEP_OBJECTS_MAX: usize = 1_000;
@@ -20,21 +20,21 @@ const STEP_SHOWN_MAX: usize = 4;
 
 /// The position from which a DISPLAY continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct DisplayCursor(Behind);
+pub struct DisplayCursor(LastExamined);
 
 /// The last object that was examined. It remains a valid position if the object is deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Behind {
+enum LastExamined {
     Queue(QName),
-    Other(Space, Name),
+    Other(Namespace, Name),
 }
 
 /// The text form lets an external client request the next step.
 impl fmt::Display for DisplayCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
-            Behind::Queue(name) => write!(f, "{:?} {name}", Space::Queue),
-            Behind::Other(space, name) => write!(f, "{space:?} {name}"),
+            LastExamined::Queue(name) => write!(f, "{:?} {name}", Namespace::Queue),
+            LastExamined::Other(space, name) => write!(f, "{space:?} {name}"),
         }
     }
 }
@@ -43,15 +43,15 @@ impl FromStr for DisplayCursor {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text:?} is not a valid DISPLAY cursor");
-        let (word, name) = text.split_once(' ').ok_or_else(wrong)?;
-        let name = QName::new(name).map_err(|_| wrong())?;
-        let spaces = ObjectKind::ALL.iter().map(|kind| kind.space());
-        let space = spaces.into_iter().find(|space| format!("{space:?}") == word).ok_or_else(wrong)?;
-        Ok(Self(if space == Space::Queue {
-            Behind::Queue(name)
+        let invalid = || format!("{text:?} is not a valid DISPLAY cursor");
+        let (word, name) = text.split_once(' ').ok_or_else(invalid)?;
+        let name = QName::new(name).map_err(|_| invalid())?;
+        let spaces = ObjectKind::ALL.iter().map(|kind| kind.namespace());
+        let space = spaces.into_iter().find(|space| format!("{space:?}") == word).ok_or_else(invalid)?;
+        Ok(Self(if space == Namespace::Queue {
+            LastExamined::Queue(name)
         } else {
-            Behind::Other(space, Name::from(name))
+            LastExamined::Other(space, Name::from(name))
         }))
     }
 }
@@ -67,7 +67,7 @@ impl QueueManager {
         from: Option<DisplayCursor>,
     ) -> (Vec<DisplayedObject>, Option<DisplayCursor>) {
         let kinds = display.kinds;
-        let (mut objects, mut looked) = (Vec::new(), 0);
+        let (mut objects, mut examined) = (Vec::new(), 0);
         if from.is_none() {
             objects.extend(self.display_rules(display));
             objects.extend(self.display_running(display));
@@ -75,57 +75,62 @@ impl QueueManager {
             objects.extend(self.display_channels(display));
         }
         if from.is_none() && kinds.contains(ObjectKind::QueueManager) {
-            objects.extend(self.displayed(display, &self.this, None));
+            objects.extend(self.display_definition(display, &self.own_definition, None));
         }
-        let mut behind = from.map(|cursor| cursor.0);
+        let mut last_examined = from.map(|cursor| cursor.0);
         let named = |name: Name| display.pattern.matches(name);
         // Matching names are contiguous in name order, and `first` is their lower bound.
         let (Pattern::Specific(first) | Pattern::Generic(first)) = display.pattern;
-        let of_status = kinds.contains(ObjectKind::QueueStatus);
-        if !matches!(behind, Some(Behind::Other(..))) && (of_status || kinds.iter().any(ObjectKind::is_queue))
+        let shows_status = kinds.contains(ObjectKind::QueueStatus);
+        if !matches!(last_examined, Some(LastExamined::Other(..)))
+            && (shows_status || kinds.iter().any(ObjectKind::is_queue))
         {
-            let start = match behind {
-                Some(Behind::Queue(name)) => Bound::Excluded(name),
+            let start = match last_examined {
+                Some(LastExamined::Queue(name)) => Bound::Excluded(name),
                 _ => Bound::Included(first.queue()),
             };
-            for object in self.directory.from(start).take_while(|object| named(object.definition.name)) {
-                if looked == STEP_OBJECTS_MAX || (looked > 0 && objects.len() >= STEP_SHOWN_MAX) {
-                    return (objects, behind.map(DisplayCursor));
+            for object in self.directory.iter_from(start).take_while(|object| named(object.definition.name)) {
+                if examined == STEP_OBJECTS_MAX || (examined > 0 && objects.len() >= STEP_SHOWN_MAX) {
+                    return (objects, last_examined.map(DisplayCursor));
                 }
-                looked += 1;
-                behind = Some(Behind::Queue(object.definition.queue_name()));
-                if let Some(local) = object.local.as_deref().filter(|_| of_status) {
+                examined += 1;
+                last_examined = Some(LastExamined::Queue(object.definition.queue_name()));
+                if let Some(local) = object.local.as_deref().filter(|_| shows_status) {
                     let value = |attribute| self.queue_status(now, object, local, attribute);
                     objects.extend(display.object(ObjectKind::QueueStatus, object.definition.name, value));
                 }
                 if kinds.contains(object.definition.kind) {
-                    objects.extend(self.displayed(display, &object.definition, object.local.as_deref()));
+                    objects.extend(self.display_definition(
+                        display,
+                        &object.definition,
+                        object.local.as_deref(),
+                    ));
                 }
             }
         }
-        let mut spaces: Vec<Space> = kinds
+        let mut spaces: Vec<Namespace> = kinds
             .iter()
             .filter(|kind| kind.is_defined() && !kind.is_queue())
-            .map(ObjectKind::space)
+            .map(ObjectKind::namespace)
             .collect();
         spaces.sort_unstable();
         spaces.dedup();
         for space in spaces {
-            let start = match behind {
-                Some(Behind::Other(last, _)) if last > space => continue,
-                Some(Behind::Other(last, name)) if last == space => Bound::Excluded((space, name)),
+            let start = match last_examined {
+                Some(LastExamined::Other(last, _)) if last > space => continue,
+                Some(LastExamined::Other(last, name)) if last == space => Bound::Excluded((space, name)),
                 _ => Bound::Included((space, first)),
             };
             let others = self.others.range((start, Bound::Unbounded));
             for ((of, name), definition) in others.take_while(|((of, name), _)| *of == space && named(*name))
             {
-                if looked == STEP_OBJECTS_MAX || (looked > 0 && objects.len() >= STEP_SHOWN_MAX) {
-                    return (objects, behind.map(DisplayCursor));
+                if examined == STEP_OBJECTS_MAX || (examined > 0 && objects.len() >= STEP_SHOWN_MAX) {
+                    return (objects, last_examined.map(DisplayCursor));
                 }
-                looked += 1;
-                behind = Some(Behind::Other(*of, *name));
+                examined += 1;
+                last_examined = Some(LastExamined::Other(*of, *name));
                 if kinds.contains(definition.kind) {
-                    objects.extend(self.displayed(display, definition, None));
+                    objects.extend(self.display_definition(display, definition, None));
                 }
             }
         }
@@ -135,7 +140,7 @@ impl QueueManager {
     /// Returns the name of an object of these kinds that differs from `name` only in letter case.
     pub fn name_in_other_case(&self, kinds: mqsc::Kinds, name: Name) -> Option<Name> {
         let wanted = name.object();
-        let queues = self.directory.from(Bound::Unbounded).map(|object| &object.definition);
+        let queues = self.directory.iter_from(Bound::Unbounded).map(|object| &object.definition);
         let mut all = queues
             .chain(self.others.values())
             .filter(|found| kinds.contains(found.kind))
@@ -157,12 +162,14 @@ impl QueueManager {
     }
 
     /// Returns the object's displayed form, or `None` if the filter excludes it.
-    fn displayed(
+    fn display_definition(
         &self,
         display: &Display,
         definition: &Definition,
-        local: Option<&Local>,
+        local: Option<&LocalQueue>,
     ) -> Option<DisplayedObject> {
-        display.object(definition.kind, definition.name, |attribute| self.value(definition, local, attribute))
+        display.object(definition.kind, definition.name, |attribute| {
+            self.attribute_value(definition, local, attribute)
+        })
     }
 }

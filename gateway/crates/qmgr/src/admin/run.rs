@@ -2,8 +2,8 @@
 
 use mq_wire::{ObjectName, QName, Reason};
 use mqsc::{
-    Alter, Amq, Attribute, Attributes, Command, Define, Delete, Kinds, Name, ObjectKind, Outcome, Refusal,
-    Runs, SetAuthority, SetChannelAuth, Space, Start, Stop, Unmatchable, Value,
+    Alter, Amq, Attribute, Attributes, Command, Define, Delete, Kinds, Name, Namespace, ObjectKind, Outcome,
+    Refusal, Runnable, SetAuthority, SetChannelAuth, Start, Stop, Unmatchable, Value,
 };
 use store::{Batch, Commit};
 
@@ -18,10 +18,10 @@ impl QueueManager {
     /// Runs a command. Its changes are durable at the batch's position, and the outcome must not be reported
     /// before then. If the batch is still empty afterwards, there is nothing to wait for.
     pub fn run(&mut self, now: Now, command: &Command, batch: &mut Batch, out: &mut Vec<Effect>) -> Outcome {
-        let before = self.before(command);
+        let before = self.snapshot_before_command(command);
         let outcome = self.run_one(now, command, batch, out);
-        self.tell_command(command, before, &outcome);
-        self.put_told(now, batch, out);
+        self.raise_command_events(command, before, &outcome);
+        self.put_pending_events(now, batch, out);
         outcome
     }
 
@@ -43,13 +43,13 @@ impl QueueManager {
             }
             Command::Clear { queue } => self.clear(now, &queue.queue(), batch, out),
             Command::ResetStatistics => {
-                self.tell_statistics(now);
+                self.publish_statistics(now);
                 Ok(())
             }
-            Command::Move { from, to, add } => self.may_move(*from, *to, *add),
+            Command::Move { from, to, add } => self.check_move(*from, *to, *add),
             Command::ResetQueueStatistics { pattern } => {
-                let counted = self.reset_figures(now, pattern);
-                self.finish(now, batch, out);
+                let counted = self.reset_queue_stats(now, pattern);
+                self.finish_step(now, batch, out);
                 return Outcome::displayed(counted, Kinds::of(&[ObjectKind::QueueStatistics]), *pattern);
             }
             Command::Start(start) => self.run_start(now, start, batch, out),
@@ -70,7 +70,7 @@ impl QueueManager {
             | Command::NoEffect { .. }
             | Command::End => Ok(()),
         };
-        self.finish(now, batch, out);
+        self.finish_step(now, batch, out);
         done.map_or_else(Outcome::Failed, |()| Outcome::done(command))
     }
 
@@ -81,7 +81,7 @@ impl QueueManager {
         batch: &mut Batch,
         set: impl FnOnce(&mut Self, &mut Commit) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
-        self.has_room_for(name)?;
+        self.check_disk_space(name)?;
         let mut commit = Commit::default();
         set(self, &mut commit)?;
         batch.commit(commit);
@@ -97,35 +97,36 @@ impl QueueManager {
     ) -> Result<(), Refusal> {
         let (kind, name) = (define.kind, define.name);
         let kind_of = |name: Name| match kind.is_queue() {
-            true => self.kind_of(name.queue()),
-            false => self.others.get(&(kind.space(), name)).map(|definition| definition.kind),
+            true => self.queue_kind(name.queue()),
+            false => self.others.get(&(kind.namespace(), name)).map(|definition| definition.kind),
         };
         let mut attributes = match define.like {
             Some(like) if kind_of(like).is_some_and(|other| other != kind) => {
                 return Err(Refusal::Unlike { kind, name: like });
             }
             Some(like) => {
-                let lender = self.definition(kind, like).ok_or(Refusal::NotFound { kind, name: like })?;
-                lender.attributes.clone()
+                let template = self.definition(kind, like).ok_or(Refusal::NotFound { kind, name: like })?;
+                template.attributes.clone()
             }
-            None => self.lent(kind),
+            None => self.inherited_attributes(kind),
         };
         attributes.merge(&define.attributes);
         let outdated = self
             .definition(ObjectKind::ModelQueue, name)
-            .filter(|_| define.replace && defaults::may_become(name, kind));
+            .filter(|_| define.replace && defaults::may_change_kind(name, kind));
         let outdated = outdated.map(|model| model.number);
         let existing = kind_of(name).filter(|_| outdated.is_none());
-        let replace = define.replace || self.definition(kind, name).is_some_and(defaults::yields_to_define);
+        let replace =
+            define.replace || self.definition(kind, name).is_some_and(defaults::is_implicitly_replaceable);
         if existing.is_some_and(|other| !replace || other != kind) {
             return Err(Refusal::Exists { kind, name });
         }
-        is_whole(kind, name, &attributes)?;
+        check_required_attributes(kind, name, &attributes)?;
         tls::check_definition(kind, name, &attributes)?;
         self.settings.exits.check_definition(name, &attributes)?;
         match existing {
             None => {
-                self.has_room_for(name)?;
+                self.check_disk_space(name)?;
                 if let Some(number) = outdated {
                     self.delete_queue_with(now, number, Commit::default(), batch, out);
                 }
@@ -134,7 +135,7 @@ impl QueueManager {
                 batch.commit(commit);
                 Ok(())
             }
-            Some(_) => self.change(now, kind, name, false, &attributes, batch, out),
+            Some(_) => self.change_object(now, kind, name, false, &attributes, batch, out),
         }
     }
 
@@ -149,22 +150,22 @@ impl QueueManager {
         if kind == ObjectKind::QueueManager {
             let name = Name::from(QName(self.settings.name.0));
             self.settings.exits.check_definition(name, attributes)?;
-            self.has_room_for(name)?;
+            self.check_disk_space(name)?;
             self.alter_queue_manager(now, attributes, batch);
             return Ok(());
         }
         let definition = self.definition(kind, name).ok_or(Refusal::NotFound { kind, name })?;
         let mut altered = definition.attributes.clone();
         altered.merge(attributes);
-        is_whole(kind, name, &altered)?;
+        check_required_attributes(kind, name, &altered)?;
         tls::check_definition(kind, name, attributes)?;
         self.settings.exits.check_definition(name, attributes)?;
-        self.change(now, kind, name, force, attributes, batch, out)
+        self.change_object(now, kind, name, force, attributes, batch, out)
     }
 
     /// Changes an existing object. The routing of a queue that is in use changes only with `force`.
     #[expect(clippy::too_many_arguments, reason = "what DEFINE with REPLACE and ALTER have in common")]
-    fn change(
+    fn change_object(
         &mut self,
         now: Now,
         kind: ObjectKind,
@@ -174,21 +175,21 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Result<(), Refusal> {
-        self.has_room_for(name)?;
+        self.check_disk_space(name)?;
         if !kind.is_queue() {
-            self.alter_other(now, (kind.space(), name), attributes, batch);
+            self.alter_non_queue(now, (kind.namespace(), name), attributes, batch);
             return Ok(());
         }
         let number = self.directory.number(name.queue()).ok_or(Refusal::NotFound { kind, name })?;
-        if !force && self.changes_way(number, attributes) && self.is_in_use(number) {
+        if !force && self.changes_route(number, attributes) && self.is_in_use(number) {
             return Err(Refusal::InUse { name });
         }
         self.alter_queue(now, number, attributes, batch, out);
         Ok(())
     }
 
-    fn has_room_for(&self, name: Name) -> Result<(), Refusal> {
-        self.may_define().map_err(|reason| Refusal::Reason { name, reason })
+    fn check_disk_space(&self, name: Name) -> Result<(), Refusal> {
+        self.check_space_for_definition().map_err(|reason| Refusal::Reason { name, reason })
     }
 
     fn run_delete(
@@ -205,18 +206,20 @@ impl QueueManager {
         };
         let kind = definition.kind;
         if !kind.is_queue() {
-            let is_channel = kind.space() == Space::Channel;
-            if self.running.contains_key(&(kind.space(), name)) || is_channel && self.uses_channel(name) {
+            let is_channel = kind.namespace() == Namespace::Channel;
+            if self.running.contains_key(&(kind.namespace(), name))
+                || is_channel && self.is_channel_in_use(name)
+            {
                 return Err(Refusal::InUse { name });
             }
             let mut commit = Commit::default();
             commit.remove(definition.key());
-            self.forget_authority(delete, kind, &mut commit);
+            self.delete_authority_records(delete, kind, &mut commit);
             if is_channel {
-                self.forget_channel(name, &mut commit);
+                self.remove_channel_state(name, &mut commit);
             }
             batch.commit(commit);
-            self.others.remove(&(kind.space(), name));
+            self.others.remove(&(kind.namespace(), name));
             return Ok(());
         }
         let number = definition.number;
@@ -227,22 +230,22 @@ impl QueueManager {
             return Err(Refusal::NotEmpty { name });
         }
         let mut commit = Commit::default();
-        self.forget_authority(delete, kind, &mut commit);
+        self.delete_authority_records(delete, kind, &mut commit);
         self.delete_queue_with(now, number, commit, batch, out);
         Ok(())
     }
 
-    fn forget_authority(&mut self, delete: &Delete, kind: ObjectKind, commit: &mut Commit) {
+    fn delete_authority_records(&mut self, delete: &Delete, kind: ObjectKind, commit: &mut Commit) {
         // Kinds without an object type of their own are protected by the queue manager's records.
-        let of = ObjectType::of(kind);
-        if !delete.keep_authority && of != ObjectType::QMGR {
-            self.forget_owners(of, delete.name, commit);
+        let object_type = ObjectType::of(kind);
+        if !delete.keep_authority && object_type != ObjectType::QMGR {
+            self.remove_object_authorities(object_type, delete.name, commit);
         }
     }
 
     /// Checks whether MOVE QLOCAL is allowed. The caller performs the move, because only it can read
     /// messages.
-    fn may_move(&self, from: Name, to: Name, add: bool) -> Result<(), Refusal> {
+    fn check_move(&self, from: Name, to: Name, add: bool) -> Result<(), Refusal> {
         for name in [from, to] {
             let kind = ObjectKind::LocalQueue;
             let found = self.definition(kind, name).ok_or(Refusal::NotFound { kind, name })?;
@@ -265,16 +268,16 @@ impl QueueManager {
         out: &mut Vec<Effect>,
     ) -> Result<(), Refusal> {
         match start.what {
-            Runs::Channel => {
+            Runnable::Channel => {
                 let by = if start.ignore_state { StartedBy::Partner } else { StartedBy::Operator };
                 self.start_channel(now, start.name, by, batch, out)
             }
-            Runs::ChannelInitiator => self.start_initiator(now, start, out),
-            Runs::CommandServer => {
-                self.run_command_server(true, out);
+            Runnable::ChannelInitiator => self.start_initiator(now, start, out),
+            Runnable::CommandServer => {
+                self.set_command_server_running(true, out);
                 Ok(())
             }
-            Runs::Listener | Runs::Service => self.start_other(now, start, out),
+            Runnable::Listener | Runnable::Service => self.start_listener_or_service(now, start, out),
         }
     }
 
@@ -293,7 +296,7 @@ impl QueueManager {
             let why = format!("there is no connection {connection}; DISPLAY CONN(*) lists the connections");
             return Err(Refusal::State { name, message: Amq::NOT_FOUND, why });
         };
-        self.end_waits_of(|waiter, _| waiter.conn == conn, Reason::CONNECTION_BROKEN, out);
+        self.end_waits_where(|waiter, _| waiter.conn == conn, Reason::CONNECTION_BROKEN, out);
         self.break_connection(now, conn, batch, out);
         Ok(())
     }
@@ -320,21 +323,23 @@ impl QueueManager {
         match stop {
             Stop::Connection { connection } => self.stop_connection(now, connection, batch, out),
             Stop::Channel(stop) => self.stop_channel(now, stop, batch, out),
-            Stop::Other { what: Runs::ChannelInitiator, name, ignore_state } => {
+            Stop::Other { what: Runnable::ChannelInitiator, name, ignore_state } => {
                 self.stop_initiator(*name, *ignore_state, out)
             }
-            Stop::Other { what: Runs::CommandServer, .. } => {
-                self.run_command_server(false, out);
+            Stop::Other { what: Runnable::CommandServer, .. } => {
+                self.set_command_server_running(false, out);
                 Ok(())
             }
-            Stop::Other { what, name, ignore_state } => self.stop_other(*what, *name, *ignore_state, out),
+            Stop::Other { what, name, ignore_state } => {
+                self.stop_listener_or_service(*what, *name, *ignore_state, out)
+            }
         }
     }
 }
 
 /// Checks the required attributes that have no default value.
-fn is_whole(kind: ObjectKind, name: Name, attributes: &Attributes) -> Result<(), Refusal> {
-    let needs: &[Attribute] = match kind {
+fn check_required_attributes(kind: ObjectKind, name: Name, attributes: &Attributes) -> Result<(), Refusal> {
+    let required: &[Attribute] = match kind {
         ObjectKind::Sender => &[Attribute::CONNAME, Attribute::XMITQ],
         ObjectKind::Server => &[Attribute::XMITQ],
         ObjectKind::Requester | ObjectKind::ClientConnection | ObjectKind::ClusterSender => {
@@ -351,7 +356,7 @@ fn is_whole(kind: ObjectKind, name: Name, attributes: &Attributes) -> Result<(),
         Some(Value::Name(name)) => *name == ObjectName::BLANK,
         _ => true,
     };
-    match needs.iter().copied().find(is_blank) {
+    match required.iter().copied().find(is_blank) {
         Some(attribute) => Err(Refusal::Missing { kind, name, attribute }),
         None => Ok(()),
     }

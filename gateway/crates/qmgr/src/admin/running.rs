@@ -6,8 +6,8 @@ use std::collections::btree_map::Entry;
 
 use mq_wire::Reason;
 use mqsc::{
-    Amq, Attribute, Attributes, Display, DisplayedObject, Keyword, Name, ObjectKind, Refusal, Runs, Space,
-    Start, Value,
+    Amq, Attribute, Attributes, Display, DisplayedObject, Keyword, Name, Namespace, ObjectKind, Refusal,
+    Runnable, Start, Value,
 };
 
 use crate::clock::definition_date_time;
@@ -16,7 +16,7 @@ use crate::monitoring::events::Event;
 use crate::mqi::verb::{Effect, Now};
 
 /// IBM MQ's name for a listener that was started without a LISTENER object.
-const OWN_LISTENER: &str = "SYSTEM.LISTENER.TCP.1";
+const UNNAMED_LISTENER: &str = "SYSTEM.LISTENER.TCP.1";
 
 /// The state of a listener or service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub struct RunRequest {
 
 /// A running listener, service or channel initiator.
 #[derive(Debug)]
-pub(crate) struct Run {
+pub(crate) struct RunningObject {
     state: RunState,
     since_ms: u64,
     process: u32,
@@ -52,7 +52,7 @@ pub(crate) struct Run {
 }
 
 /// The running objects, by name.
-pub(crate) type Running = BTreeMap<(Space, Name), Run>;
+pub(crate) type RunningObjects = BTreeMap<(Namespace, Name), RunningObject>;
 
 impl QueueManager {
     /// Returns whether SERVICE objects start their programs.
@@ -62,22 +62,22 @@ impl QueueManager {
 
     /// Returns whether other hosts can reach the caller's listener or a running LISTENER object.
     pub fn is_reachable(&self) -> bool {
-        let is_loopback = |run: &Run| {
+        let is_loopback = |run: &RunningObject| {
             let address = run.attributes.text(Attribute::IPADDR).unwrap_or_default();
             address.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback())
         };
         self.settings.exposed
-            || self.running.iter().any(|((space, _), run)| *space == Space::Listener && !is_loopback(run))
+            || self.running.iter().any(|((space, _), run)| *space == Namespace::Listener && !is_loopback(run))
     }
 
-    pub(crate) fn start_other(
+    pub(crate) fn start_listener_or_service(
         &mut self,
         now: Now,
         start: &Start,
         out: &mut Vec<Effect>,
     ) -> Result<(), Refusal> {
         let (kind, active) = match start.what {
-            Runs::Listener => (ObjectKind::Listener, Amq::LISTENER_ACTIVE),
+            Runnable::Listener => (ObjectKind::Listener, Amq::LISTENER_ACTIVE),
             _ => (ObjectKind::Service, Amq::SERVICE_ACTIVE),
         };
         let name = start.name;
@@ -96,19 +96,19 @@ impl QueueManager {
             out.push(Effect::Run(Box::new(request)));
             return Ok(());
         }
-        if self.running.contains_key(&(kind.space(), name)) {
+        if self.running.contains_key(&(kind.namespace(), name)) {
             if start.ignore_state {
                 return Ok(());
             }
             let why = format!("the {kind} is already running");
             return Err(Refusal::State { name, message: active, why });
         }
-        self.starts(now, (kind, name), attributes, out);
+        self.request_start(now, (kind, name), attributes, out);
         Ok(())
     }
 
     /// Marks an object as starting, and requests the caller to start it.
-    pub(crate) fn starts(
+    pub(crate) fn request_start(
         &mut self,
         now: Now,
         (kind, name): (ObjectKind, Name),
@@ -116,24 +116,24 @@ impl QueueManager {
         out: &mut Vec<Effect>,
     ) {
         let (state, since_ms) = (RunState::Starting, now.wall_ms);
-        let run = Run { state, since_ms, process: 0, attributes: attributes.clone() };
-        self.running.insert((kind.space(), name), run);
+        let run = RunningObject { state, since_ms, process: 0, attributes: attributes.clone() };
+        self.running.insert((kind.namespace(), name), run);
         out.push(Effect::Run(Box::new(RunRequest { kind, name, start: Some(Box::new(attributes)) })));
     }
 
-    pub(crate) fn stop_other(
+    pub(crate) fn stop_listener_or_service(
         &mut self,
-        what: Runs,
+        what: Runnable,
         name: Name,
         ignore_state: bool,
         out: &mut Vec<Effect>,
     ) -> Result<(), Refusal> {
         let (kind, not_active) = match what {
-            Runs::Listener => (ObjectKind::Listener, Amq::LISTENER_NOT_ACTIVE),
+            Runnable::Listener => (ObjectKind::Listener, Amq::LISTENER_NOT_ACTIVE),
             _ => (ObjectKind::Service, Amq::SERVICE_NOT_ACTIVE),
         };
         let is_defined = self.definition(kind, name).is_some();
-        match self.running.get_mut(&(kind.space(), name)) {
+        match self.running.get_mut(&(kind.namespace(), name)) {
             Some(run) => {
                 run.state = RunState::Stopping;
                 out.push(Effect::Run(Box::new(RunRequest { kind, name, start: None })));
@@ -150,8 +150,8 @@ impl QueueManager {
 
     /// Records that a listener, service or channel initiator is running with this process id, or that it has
     /// stopped if `process` is `None`.
-    pub fn runs(&mut self, now: Now, kind: ObjectKind, name: Name, process: Option<u32>) {
-        let key = (kind.space(), name);
+    pub fn set_running_process(&mut self, now: Now, kind: ObjectKind, name: Name, process: Option<u32>) {
+        let key = (kind.namespace(), name);
         let Some(process) = process else {
             self.running.remove(&key);
             return;
@@ -169,7 +169,7 @@ impl QueueManager {
             Entry::Vacant(free) => {
                 let found = self.others.get(&key).map(|definition| definition.attributes.clone());
                 let attributes = found.unwrap_or_default();
-                free.insert(Run { state: RunState::Running, since_ms, process, attributes });
+                free.insert(RunningObject { state: RunState::Running, since_ms, process, attributes });
             }
         }
     }
@@ -177,7 +177,7 @@ impl QueueManager {
     /// Raises the start event and starts everything that starts with the queue manager: the channel
     /// initiator, and listeners and services with CONTROL(QMGR) or CONTROL(STARTONLY).
     pub fn start_with_queue_manager(&mut self, now: Now, out: &mut Vec<Effect>) {
-        self.tell(Event::new(Attribute::STRSTPEV, Reason::Q_MGR_ACTIVE));
+        self.raise_event(Event::new(Attribute::STRSTPEV, Reason::Q_MGR_ACTIVE));
         self.start_default_initiator(now, out);
         self.channels.is_initiator_due = true;
         let controlled = |attributes: &Attributes| {
@@ -188,24 +188,26 @@ impl QueueManager {
             .others
             .iter()
             .filter(|((space, _), definition)| {
-                matches!(space, Space::Listener | Space::Service) && controlled(&definition.attributes)
+                matches!(space, Namespace::Listener | Namespace::Service)
+                    && controlled(&definition.attributes)
             })
             .map(|((space, name), _)| {
-                (if *space == Space::Listener { Runs::Listener } else { Runs::Service }, *name)
+                (if *space == Namespace::Listener { Runnable::Listener } else { Runnable::Service }, *name)
             })
             .collect();
         for (what, name) in found {
             // An object that cannot start is shown as not running, and the caller logs the reason.
-            let _ = self.start_other(now, &Start { what, name, ignore_state: true }, out);
+            let _ = self.start_listener_or_service(now, &Start { what, name, ignore_state: true }, out);
         }
     }
 
     /// Runs DISPLAY LSSTATUS and DISPLAY SVSTATUS, which list only running objects.
     pub(crate) fn display_running(&self, display: &Display) -> Vec<DisplayedObject> {
         let mut objects = Vec::new();
-        for (kind, space) in
-            [(ObjectKind::ListenerStatus, Space::Listener), (ObjectKind::ServiceStatus, Space::Service)]
-        {
+        for (kind, space) in [
+            (ObjectKind::ListenerStatus, Namespace::Listener),
+            (ObjectKind::ServiceStatus, Namespace::Service),
+        ] {
             if !display.kinds.contains(kind) {
                 continue;
             }
@@ -215,8 +217,10 @@ impl QueueManager {
                 display.object(kind, *name, |attribute| run.value(attribute))
             }));
         }
-        let (kind, name) =
-            (ObjectKind::ListenerStatus, Name::from(mq_wire::QName(mq_wire::Chars::cut(OWN_LISTENER))));
+        let (kind, name) = (
+            ObjectKind::ListenerStatus,
+            Name::from(mq_wire::QName(mq_wire::Chars::truncated(UNNAMED_LISTENER))),
+        );
         if let Some(address) =
             self.settings.listener.filter(|_| display.kinds.contains(kind) && display.pattern.matches(name))
         {
@@ -224,14 +228,15 @@ impl QueueManager {
             attributes.set(Attribute::CONTROL, Value::Keyword(Keyword::QMGR));
             attributes.set(Attribute::IPADDR, Value::Text(address.ip().to_string()));
             attributes.set(Attribute::PORT, Value::Int(address.port().into()));
-            let run = Run { state: RunState::Running, since_ms: self.started_ms, process: 0, attributes };
+            let run =
+                RunningObject { state: RunState::Running, since_ms: self.started_ms, process: 0, attributes };
             objects.extend(display.object(kind, name, |attribute| run.value(attribute)));
         }
         objects
     }
 }
 
-impl Run {
+impl RunningObject {
     fn value(&self, attribute: Attribute) -> Option<Value> {
         let (date, time) = definition_date_time(self.since_ms);
         Some(match attribute {

@@ -7,7 +7,7 @@ use crate::clock::definition_date_time;
 use crate::manager::QueueManager;
 use crate::mqi::connection::{Connection, Handle, Target};
 use crate::mqi::verb::{ConnId, Now};
-use crate::queue::{Local, Object};
+use crate::queue::{LocalQueue, QueueObject};
 
 /// The names of the MQOPEN options, for OPENOPTS.
 const OPEN_OPTIONS: &[(OpenOptions, &str)] = &[
@@ -41,7 +41,7 @@ impl QueueManager {
             for (_, connection, (number, handle)) in all() {
                 let Target::Queue(route) = &handle.target else { continue };
                 let Some(object) =
-                    self.directory.get(route.used).filter(|object| named(object.definition.name))
+                    self.directory.get(route.local_queue).filter(|object| named(object.definition.name))
                 else {
                     continue;
                 };
@@ -77,19 +77,19 @@ impl QueueManager {
     pub(crate) fn queue_status(
         &self,
         now: Now,
-        object: &Object,
-        local: &Local,
+        object: &QueueObject,
+        local: &LocalQueue,
         attribute: Attribute,
     ) -> Option<Value> {
-        let is_monitored = self.asked.monitoring.is_on(object.facts.monitoring);
-        let figures = &local.figures;
+        let is_monitored = self.monitoring.queue_monitoring.is_on(object.attrs.monitoring);
+        let figures = &local.stats;
         let count = |number: u64| Value::Int(i32::try_from(number).unwrap_or(i32::MAX));
         Some(match attribute {
             Attribute::CURDEPTH => count(local.depth()),
             Attribute::IPPROCS => count(local.open_input.into()),
             Attribute::OPPROCS => count(local.open_output.into()),
             Attribute::UNCOM => yes_no(local.uncommitted() > 0),
-            Attribute::MONQ => Value::Keyword(self.monitoring(object)),
+            Attribute::MONQ => Value::Keyword(self.monitoring_level(object)),
             _ if is_file_size(ObjectKind::QueueStatus, attribute) => Value::Int(0),
             _ if !is_monitored => blank(),
             Attribute::LPUTDATE => date(figures.last_put_ms),
@@ -103,7 +103,7 @@ impl QueueManager {
                 },
                 None => Value::Int(0),
             },
-            Attribute::QTIME => match figures.stay {
+            Attribute::QTIME => match figures.time_on_queue {
                 Some((short, long)) => Value::List(vec![count(short), count(long)]),
                 None => blank(),
             },
@@ -118,9 +118,9 @@ impl QueueManager {
         Some(match attribute {
             Attribute::EXTCONN => Value::Text(self.external_name()),
             Attribute::APPLTAG => Value::Text(connection.appl_name.to_string()),
-            Attribute::APPLTYPE => application(connection),
+            Attribute::APPLTYPE => appl_type_value(connection),
             Attribute::USERID => Value::Text(connection.user.to_string()),
-            Attribute::CHANNEL | Attribute::CONNAME => came_from(connection, attribute),
+            Attribute::CHANNEL | Attribute::CONNAME => origin_value(connection, attribute),
             Attribute::UOWSTATE => {
                 let state = if since_ms.is_some() { Keyword::ACTIVE } else { Keyword::NONE };
                 Value::Keyword(state)
@@ -146,10 +146,12 @@ impl QueueManager {
     ) -> Option<Value> {
         let (kind, name) = match &handle.target {
             Target::QueueManager => (Keyword::QMGR, ObjectName(self.settings.name.0)),
-            Target::Other(space, name) if *space == mqsc::Space::Process => (Keyword::PROCESS, name.object()),
+            Target::Other(space, name) if *space == mqsc::Namespace::Process => {
+                (Keyword::PROCESS, name.object())
+            }
             Target::Other(_, name) => (Keyword::NAMELIST, name.object()),
             Target::Queue(route) => {
-                let object = self.directory.get(route.first)?;
+                let object = self.directory.get(route.named_object)?;
                 (Keyword::QUEUE, object.definition.name.object())
             }
         };
@@ -198,9 +200,9 @@ impl QueueManager {
         let opened = |option| yes_no(handle.options.contains(option));
         Some(match attribute {
             Attribute::APPLTAG => Value::Text(connection.appl_name.to_string()),
-            Attribute::APPLTYPE => application(connection),
+            Attribute::APPLTYPE => appl_type_value(connection),
             Attribute::USERID => Value::Text(connection.user.to_string()),
-            Attribute::CHANNEL | Attribute::CONNAME => came_from(connection, attribute),
+            Attribute::CHANNEL | Attribute::CONNAME => origin_value(connection, attribute),
             Attribute::BROWSE => opened(OpenOptions::BROWSE),
             Attribute::INQUIRE => opened(OpenOptions::INQUIRE),
             Attribute::OUTPUT => opened(OpenOptions::OUTPUT),
@@ -245,19 +247,19 @@ impl QueueManager {
 
 /// Returns the connection identifier that DISPLAY CONN shows and STOP CONN accepts.
 pub(crate) fn conn_name(id: ConnId) -> Name {
-    Name::from(mq_wire::QName(mq_wire::Chars::cut(&format!("{:016X}", id.0))))
+    Name::from(mq_wire::QName(mq_wire::Chars::truncated(&format!("{:016X}", id.0))))
 }
 
 /// Returns a client's channel or address, or an empty text for an in-process connection.
-fn came_from(connection: &Connection, attribute: Attribute) -> Value {
-    let text = connection.from.map(|(channel, address)| match attribute {
+fn origin_value(connection: &Connection, attribute: Attribute) -> Value {
+    let text = connection.origin.map(|(channel, address)| match attribute {
         Attribute::CHANNEL => channel.to_string(),
         _ => address.to_string(),
     });
     Value::Text(text.unwrap_or_default())
 }
 
-fn application(connection: &Connection) -> Value {
+fn appl_type_value(connection: &Connection) -> Value {
     Value::Keyword(match connection.appl_type {
         ApplType::QMGR => Keyword::QMGR,
         _ => Keyword::USER,

@@ -18,7 +18,7 @@ use mq_wire::{ChannelName, UserId};
 use mqsc::{AddressPattern, Attribute, Keyword, Name, ObjectKind, Unmatchable, Value};
 
 use super::profile;
-use super::tls::{TlsSession, parsed};
+use super::tls::{TlsSession, parse_attribute};
 use crate::object::Definition;
 
 pub(crate) const PREFIX: &[u8] = b"qH";
@@ -51,7 +51,7 @@ pub(crate) struct ChannelRule {
 
 /// The properties of a connection that records are matched against.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Shown<'a> {
+pub(crate) struct PeerInfo<'a> {
     pub(crate) channel: ChannelName,
     pub(crate) address: IpAddr,
     pub(crate) user: &'a str,
@@ -71,7 +71,7 @@ impl ChannelRule {
         let unmatchable =
             Unmatchable::in_channel_rule(definition.kind, definition.name, attributes).map(Box::new);
         let [peer, issuer] =
-            [Attribute::SSLPEER, Attribute::SSLCERTI].map(|name| parsed(attributes, name).ok());
+            [Attribute::SSLPEER, Attribute::SSLCERTI].map(|name| parse_attribute(attributes, name).ok());
         Self { addresses, certificate: peer.flatten().zip(issuer), definition, unmatchable }
     }
 
@@ -89,18 +89,18 @@ impl ChannelRule {
 
     /// Returns the user that the record maps to, or `None` if the channel decides.
     pub(crate) fn user(&self) -> Option<UserId> {
-        let leaves = self.definition.attributes.is(Attribute::USERSRC, Keyword::CHANNEL);
-        (!leaves).then(|| UserId::cut(self.text(Attribute::MCAUSER)))
+        let uses_channel_user = self.definition.attributes.is(Attribute::USERSRC, Keyword::CHANNEL);
+        (!uses_channel_user).then(|| UserId::truncated(self.text(Attribute::MCAUSER)))
     }
 
     /// Returns whether the record names queue managers or specific addresses. A record for all addresses is
     /// usually meant for clients with passwords.
-    pub(crate) fn names_caller(&self) -> bool {
+    pub(crate) fn identifies_peer(&self) -> bool {
         self.kind() == ObjectKind::QueueManagerMap || self.addresses.iter().any(Option::is_some)
     }
 
     /// Returns whether the record only warns instead of refusing.
-    pub(crate) fn warns(&self) -> bool {
+    pub(crate) fn is_warn_only(&self) -> bool {
         self.definition.attributes.is(Attribute::WARN, Keyword::YES)
     }
 
@@ -129,7 +129,7 @@ impl ChannelRule {
     }
 
     /// Returns a command that would admit a connection that this record refuses.
-    pub(crate) fn lifted_for(&self, channel: ChannelName, address: IpAddr) -> String {
+    pub(crate) fn unblock_command(&self, channel: ChannelName, address: IpAddr) -> String {
         let (_, kind) = self.kind().type_words().unwrap_or_default();
         match self.kind() {
             ObjectKind::BlockAddress => {
@@ -159,7 +159,7 @@ impl ChannelRule {
     }
 
     /// Returns whether the record's profile matches the channel name.
-    pub(crate) fn is_about(&self, channel: ChannelName) -> bool {
+    pub(crate) fn matches_channel(&self, channel: ChannelName) -> bool {
         profile::matches_text(self.definition.name.object().0.trimmed(), channel.trimmed())
     }
 
@@ -170,26 +170,26 @@ impl ChannelRule {
     }
 
     /// Returns whether the record is a mapping that matches the connection.
-    fn maps(&self, shown: &Shown<'_>) -> bool {
+    fn matches_mapping(&self, peer_info: &PeerInfo<'_>) -> bool {
         let who = match self.kind() {
             ObjectKind::AddressMap => true,
-            ObjectKind::UserMap => self.text(Attribute::CLNTUSER) == shown.user,
-            ObjectKind::QueueManagerMap => shown.q_mgr.is_some_and(|q_mgr| {
+            ObjectKind::UserMap => self.text(Attribute::CLNTUSER) == peer_info.user,
+            ObjectKind::QueueManagerMap => peer_info.q_mgr.is_some_and(|q_mgr| {
                 profile::matches_text(self.text(Attribute::QMNAME).as_bytes(), q_mgr.as_bytes())
             }),
             ObjectKind::SslPeerMap => {
-                shown.tls.zip(self.certificate.as_ref()).is_some_and(|(tls, (peer, issuer))| {
+                peer_info.tls.zip(self.certificate.as_ref()).is_some_and(|(tls, (peer, issuer))| {
                     peer.matches(&tls.peer)
                         && issuer.as_ref().is_none_or(|issuer| issuer.matches(&tls.issuer))
                 })
             }
             _ => false,
         };
-        who && self.is_about(shown.channel) && self.matches_address(shown.address)
+        who && self.matches_channel(peer_info.channel) && self.matches_address(peer_info.address)
     }
 
     /// Orders two records by precedence. The one that applies compares as less.
-    fn before(&self, other: &Self) -> Ordering {
+    fn cmp_precedence(&self, other: &Self) -> Ordering {
         let profile = |rule: &Self| rule.definition.name.object();
         let is_generic = |rule: &Self| profile::is_generic(profile(rule).0.trimmed());
         let rank =
@@ -219,13 +219,14 @@ impl ChannelRule {
 impl ChannelRules {
     /// Returns the record that blocks the address on all channels.
     pub(crate) fn blocked_address(&self, address: IpAddr) -> Option<&ChannelRule> {
-        self.of(ObjectKind::BlockAddress).find(|rule| rule.matches_address(address))
+        self.of_kind(ObjectKind::BlockAddress).find(|rule| rule.matches_address(address))
     }
 
     /// Returns the matching mappings in order of precedence.
-    pub(crate) fn mappings(&self, shown: &Shown<'_>) -> Vec<&ChannelRule> {
-        let mut found: Vec<_> = self.by_number.values().filter(|rule| rule.maps(shown)).collect();
-        found.sort_by(|one, other| one.before(other));
+    pub(crate) fn mappings(&self, peer_info: &PeerInfo<'_>) -> Vec<&ChannelRule> {
+        let mut found: Vec<_> =
+            self.by_number.values().filter(|rule| rule.matches_mapping(peer_info)).collect();
+        found.sort_by(|one, other| one.cmp_precedence(other));
         found
     }
 
@@ -237,20 +238,25 @@ impl ChannelRules {
         user: UserId,
         administrator: bool,
     ) -> Option<&ChannelRule> {
-        let about = self.of(ObjectKind::BlockUser).filter(|rule| rule.is_about(channel));
-        let rule = about.min_by(|one, other| one.before(other))?;
+        let matching = self.of_kind(ObjectKind::BlockUser).filter(|rule| rule.matches_channel(channel));
+        let rule = matching.min_by(|one, other| one.cmp_precedence(other))?;
         let users = texts(rule.definition.attributes.list(Attribute::USERLIST).unwrap_or_default());
         let name = user.to_string();
         let blocks = |blocked: &str| blocked == name || (administrator && blocked == ALL_ADMINISTRATORS);
         users.into_iter().any(blocks).then_some(rule)
     }
 
-    fn of(&self, kind: ObjectKind) -> impl Iterator<Item = &ChannelRule> {
+    fn of_kind(&self, kind: ObjectKind) -> impl Iterator<Item = &ChannelRule> {
         self.by_number.values().filter(move |rule| rule.kind() == kind)
     }
 
     /// Returns the number of the record with the same identity, which is the one that SET CHLAUTH changes.
-    pub(crate) fn same(&self, kind: ObjectKind, profile: Name, attributes: &mqsc::Attributes) -> Option<u64> {
+    pub(crate) fn find_by_identity(
+        &self,
+        kind: ObjectKind,
+        profile: Name,
+        attributes: &mqsc::Attributes,
+    ) -> Option<u64> {
         self.by_identity.get(&(profile, kind, identity_of(attributes))).copied()
     }
 

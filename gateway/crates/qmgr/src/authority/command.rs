@@ -2,12 +2,12 @@
 //! each command requires (IBM MQ, "Authorizations for MQSC commands in escape PCFs").
 
 use mq_wire::{Reason, UserId};
-use mqsc::{Command, Define, DisplayedObject, Name, ObjectKind, Outcome, Pattern, Refusal, Runs, Stop};
+use mqsc::{Command, Define, DisplayedObject, Name, ObjectKind, Outcome, Pattern, Refusal, Runnable, Stop};
 use store::Batch;
 
-use super::connect::self_name;
-use super::granted::{Granted, ObjectType};
-use super::{Refused, RefusedCall};
+use super::connect::queue_manager_profile;
+use super::granted::{AuthoritySet, ObjectType};
+use super::{AccessRefusal, RefusedCall};
 use crate::manager::QueueManager;
 use crate::mqi::verb::{Effect, Now};
 
@@ -23,66 +23,74 @@ impl QueueManager {
         out: &mut Vec<Effect>,
     ) -> Outcome {
         if let Err(refusal) = self.may_run(user, command) {
-            self.finish(now, batch, out);
+            self.finish_step(now, batch, out);
             return Outcome::Failed(refusal);
         }
-        self.giver = Some(user);
+        self.command_user = Some(user);
         match (command, self.run(now, command, batch, out)) {
             (Command::Display(display), Outcome::Displayed(objects)) => {
-                Outcome::displayed(self.visible(user, objects), display.kinds, display.pattern)
+                Outcome::displayed(self.filter_visible(user, objects), display.kinds, display.pattern)
             }
             (_, outcome) => outcome,
         }
     }
 
-    /// Checks whether the user may run a command. Filter the results of a DISPLAY with [`Self::visible`].
+    /// Checks whether the user may run a command. Filter the results of a DISPLAY with [`Self::filter_visible`].
     pub fn may_run(&mut self, user: UserId, command: &Command) -> Result<(), Refusal> {
-        self.rules.authorities.learn(user, &*self.settings.accounts);
-        let first = needs(command, |kind, name| self.definition(kind, name).is_some());
+        self.rules.authorities.cache_user(user, &*self.settings.accounts);
+        let first = required_authority(command, |kind, name| self.definition(kind, name).is_some());
         let further = match command {
             // LIKE copies everything that DISPLAY would show, and passwords too.
             Command::Define(Define { kind, like: Some(like), .. }) => {
-                Some((ObjectType::of(*kind), *like, Granted::DSP))
+                Some((ObjectType::of(*kind), *like, AuthoritySet::DSP))
             }
-            Command::Move { to, .. } => Some((ObjectType::QUEUE, *to, Granted::PUT | Granted::PASSALL)),
+            Command::Move { to, .. } => {
+                Some((ObjectType::QUEUE, *to, AuthoritySet::PUT | AuthoritySet::PASSALL))
+            }
             _ => None,
         };
-        std::iter::once(first).chain(further).try_for_each(|needed| self.command_needs(user, needed))
+        std::iter::once(first)
+            .chain(further)
+            .try_for_each(|needed| self.check_command_authority(user, needed))
     }
 
     /// Returns whether the user of the current command may reset the statistics of a queue.
     pub(crate) fn may_reset(&self, queue: Name) -> bool {
         let granted = |user| self.rules.authorities.granted(user, ObjectType::QUEUE, queue);
-        self.giver.is_none_or(|user| granted(user).contains(Granted::DSP | Granted::CHG))
+        self.command_user.is_none_or(|user| granted(user).contains(AuthoritySet::DSP | AuthoritySet::CHG))
     }
 
-    fn command_needs(
+    fn check_command_authority(
         &mut self,
         user: UserId,
-        (of, name, needs): (ObjectType, Name, Granted),
+        (object_type, name, required): (ObjectType, Name, AuthoritySet),
     ) -> Result<(), Refusal> {
-        let granted = match needs.contains(Granted::CRT) {
-            true => self.rules.authorities.granted_with_class(user, of, name),
-            false => self.rules.authorities.granted(user, of, name),
+        let granted = match required.contains(AuthoritySet::CRT) {
+            true => self.rules.authorities.granted_with_class(user, object_type, name),
+            false => self.rules.authorities.granted(user, object_type, name),
         };
-        let missing = needs.without(granted);
-        if missing == Granted::NONE {
+        let missing = required.without(granted);
+        if missing == AuthoritySet::NONE {
             return Ok(());
         }
-        let (rule, remedy) = self.why_not(user, of, name, needs);
-        let asked = format!("{needs} {} {name}", of.to_string().to_lowercase());
-        self.refused(Refused::new(RefusedCall::Command, user, asked, rule, remedy));
+        let (rule, remedy) = self.explain_refusal(user, object_type, name, required);
+        let asked = format!("{required} {} {name}", object_type.to_string().to_lowercase());
+        self.record_refusal(AccessRefusal::new(RefusedCall::Command, user, asked, rule, remedy));
         Err(Refusal::Reason { name, reason: Reason::NOT_AUTHORIZED })
     }
 
     /// Filters the results of a DISPLAY down to the objects that the user may display.
-    pub fn visible(&mut self, user: UserId, mut objects: Vec<DisplayedObject>) -> Vec<DisplayedObject> {
-        self.rules.authorities.learn(user, &*self.settings.accounts);
+    pub fn filter_visible(
+        &mut self,
+        user: UserId,
+        mut objects: Vec<DisplayedObject>,
+    ) -> Vec<DisplayedObject> {
+        self.rules.authorities.cache_user(user, &*self.settings.accounts);
         let authorities = &self.rules.authorities;
         let may_see = |object: &DisplayedObject| {
-            let of = ObjectType::of(object.kind);
-            let name = if of == ObjectType::QMGR { self_name() } else { object.name };
-            authorities.granted(user, of, name).contains(Granted::DSP)
+            let object_type = ObjectType::of(object.kind);
+            let name = if object_type == ObjectType::QMGR { queue_manager_profile() } else { object.name };
+            authorities.granted(user, object_type, name).contains(AuthoritySet::DSP)
         };
         objects.retain(may_see);
         objects
@@ -90,48 +98,51 @@ impl QueueManager {
 }
 
 /// Returns the object that a command is checked against, and the authorities that it requires.
-fn needs(command: &Command, exists: impl Fn(ObjectKind, Name) -> bool) -> (ObjectType, Name, Granted) {
-    let this = |granted| (ObjectType::QMGR, self_name(), granted);
+fn required_authority(
+    command: &Command,
+    exists: impl Fn(ObjectKind, Name) -> bool,
+) -> (ObjectType, Name, AuthoritySet) {
+    let this = |granted| (ObjectType::QMGR, queue_manager_profile(), granted);
     let object = |kind: ObjectKind, name: Name, granted| match ObjectType::of(kind) {
         ObjectType::QMGR => this(granted),
-        of => (of, name, granted),
+        object_type => (object_type, name, granted),
     };
-    let runs = |what: Runs, name: Name| match what {
-        Runs::Channel => object(ObjectKind::Sender, name, Granted::CTRL),
-        Runs::Listener => object(ObjectKind::Listener, name, Granted::CTRL),
-        Runs::Service => object(ObjectKind::Service, name, Granted::CTRL),
-        Runs::ChannelInitiator | Runs::CommandServer => this(Granted::CHG),
+    let runs = |what: Runnable, name: Name| match what {
+        Runnable::Channel => object(ObjectKind::Sender, name, AuthoritySet::CTRL),
+        Runnable::Listener => object(ObjectKind::Listener, name, AuthoritySet::CTRL),
+        Runnable::Service => object(ObjectKind::Service, name, AuthoritySet::CTRL),
+        Runnable::ChannelInitiator | Runnable::CommandServer => this(AuthoritySet::CHG),
     };
     match command {
         Command::Define(define) => {
             let replaces = define.replace && exists(define.kind, define.name);
-            object(define.kind, define.name, if replaces { Granted::CHG } else { Granted::CRT })
+            object(define.kind, define.name, if replaces { AuthoritySet::CHG } else { AuthoritySet::CRT })
         }
-        Command::Alter(alter) => object(alter.kind, alter.name, Granted::CHG),
+        Command::Alter(alter) => object(alter.kind, alter.name, AuthoritySet::CHG),
         Command::Delete(delete) => {
             let kind = delete.kinds.iter().next().unwrap_or(ObjectKind::LocalQueue);
-            object(kind, delete.name, Granted::DLT)
+            object(kind, delete.name, AuthoritySet::DLT)
         }
-        Command::Clear { queue } => object(ObjectKind::LocalQueue, *queue, Granted::CLR),
-        Command::Move { from, .. } => object(ObjectKind::LocalQueue, *from, Granted::GET),
+        Command::Clear { queue } => object(ObjectKind::LocalQueue, *queue, AuthoritySet::CLR),
+        Command::Move { from, .. } => object(ObjectKind::LocalQueue, *from, AuthoritySet::GET),
         Command::ResetQueueStatistics { pattern: Pattern::Specific(queue) } => {
-            object(ObjectKind::LocalQueue, *queue, Granted::DSP | Granted::CHG)
+            object(ObjectKind::LocalQueue, *queue, AuthoritySet::DSP | AuthoritySet::CHG)
         }
         Command::Start(start) => runs(start.what, start.name),
-        Command::Stop(Stop::Channel(stop)) => runs(Runs::Channel, stop.name),
+        Command::Stop(Stop::Channel(stop)) => runs(Runnable::Channel, stop.name),
         Command::Stop(Stop::Other { what, name, .. }) => runs(*what, *name),
-        Command::PingChannel { channel, .. } => object(ObjectKind::Sender, *channel, Granted::CTRL),
+        Command::PingChannel { channel, .. } => object(ObjectKind::Sender, *channel, AuthoritySet::CTRL),
         Command::ResetChannel { channel, .. } | Command::ResolveChannel { channel, .. } => {
-            object(ObjectKind::Sender, *channel, Granted::CTRLX)
+            object(ObjectKind::Sender, *channel, AuthoritySet::CTRLX)
         }
         // Each object that the command finds is checked separately.
-        Command::Display(_) | Command::ResetQueueStatistics { .. } | Command::End => this(Granted::NONE),
-        Command::PingQueueManager => this(Granted::DSP),
+        Command::Display(_) | Command::ResetQueueStatistics { .. } | Command::End => this(AuthoritySet::NONE),
+        Command::PingQueueManager => this(AuthoritySet::DSP),
         Command::Stop(Stop::Connection { .. })
         | Command::ResetStatistics
         | Command::RefreshSecurity
         | Command::SetChannelAuth(_)
         | Command::SetAuthority(_)
-        | Command::NoEffect { .. } => this(Granted::CHG),
+        | Command::NoEffect { .. } => this(AuthoritySet::CHG),
     }
 }

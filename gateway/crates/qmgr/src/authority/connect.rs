@@ -17,12 +17,12 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use mq_wire::{ChannelName, UserId};
-use mqsc::{Attribute, Keyword, Name, ObjectKind, Space};
+use mqsc::{Attribute, Keyword, Name, Namespace, ObjectKind};
 
-use super::channels::{ChannelRule, ChannelRules, Shown};
-use super::granted::{Granted, ObjectType};
+use super::channels::{ChannelRule, ChannelRules, PeerInfo};
+use super::granted::{AuthoritySet, ObjectType};
 use super::records::SELF;
-use super::{Refused, RefusedCall, Rights, TlsSession};
+use super::{AccessRefusal, RefusedCall, Rights, TlsSession};
 use crate::manager::QueueManager;
 use crate::mqi::verb::Connect;
 use crate::object::defaults;
@@ -42,7 +42,7 @@ pub enum Login {
 
 /// How a client connected, and the result of its authentication.
 #[derive(Debug, Clone, Copy)]
-pub struct Arrival {
+pub struct ConnectionOrigin {
     /// The channel that the client connected through.
     pub channel: ChannelName,
     /// The client's address.
@@ -57,11 +57,11 @@ pub struct Arrival {
 
 /// The CONNAUTH settings that apply to clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct ConnAuthPolicy {
     /// The effective CHCKCLNT.
     pub(crate) check: Keyword,
     /// Whether ADOPTCTX is enabled.
-    adopts: bool,
+    adopt_context: bool,
     /// FAILDLAY in seconds.
     pub(crate) delay_s: u32,
 }
@@ -74,17 +74,17 @@ pub(crate) struct Decision<'a> {
     /// The record that maps or blocks the connection.
     pub(crate) record: Option<&'a ChannelRule>,
     /// The reason, if the connection is refused.
-    pub(crate) refused: Option<Box<Refused>>,
+    pub(crate) refusal: Option<Box<AccessRefusal>>,
     /// The refusals by records that only warn.
-    pub(crate) warned: Vec<Refused>,
+    pub(crate) warnings: Vec<AccessRefusal>,
 }
 
 impl QueueManager {
     /// Returns the effective CONNAUTH settings. If CONNAUTH names an object that does not exist, credentials
     /// are required.
-    pub(crate) fn wanted_of_clients(&self, exposed: bool) -> Wanted {
-        let name = self.this.attributes.name(Attribute::CONNAUTH).unwrap_or_default();
-        let object = self.others.get(&(Space::AuthInfo, Name::from(mq_wire::QName(name.0))));
+    pub(crate) fn conn_auth_policy(&self, exposed: bool) -> ConnAuthPolicy {
+        let name = self.own_definition.attributes.name(Attribute::CONNAUTH).unwrap_or_default();
+        let object = self.others.get(&(Namespace::AuthInfo, Name::from(mq_wire::QName(name.0))));
         let object = object.filter(|object| matches!(object.kind, ObjectKind::IdpwOs | ObjectKind::IdpwLdap));
         let keyword = |attribute| object.and_then(|object| object.attributes.keyword(attribute));
         let check = match keyword(Attribute::CHCKCLNT) {
@@ -94,27 +94,27 @@ impl QueueManager {
             None => Keyword::REQUIRED,
         };
         let delay = object.and_then(|object| object.attributes.int(Attribute::FAILDLAY)).unwrap_or(1);
-        Wanted {
+        ConnAuthPolicy {
             check,
-            adopts: keyword(Attribute::ADOPTCTX) != Some(Keyword::NO),
+            adopt_context: keyword(Attribute::ADOPTCTX) != Some(Keyword::NO),
             delay_s: delay.try_into().unwrap_or_default(),
         }
     }
 
     /// Returns how long the response to invalid credentials is delayed (FAILDLAY).
     pub fn fail_delay(&self) -> Duration {
-        Duration::from_secs(self.wanted_of_clients(false).delay_s.into())
+        Duration::from_secs(self.conn_auth_policy(false).delay_s.into())
     }
 
     /// Returns whether a developer queue manager treats the client as a guest, because it is local and its
     /// asserted name is unknown.
-    fn is_guest(&self, user: UserId, arrival: &Arrival) -> bool {
+    fn is_guest(&self, user: UserId, origin: &ConnectionOrigin) -> bool {
         self.settings.dev_objects
-            && arrival.address.to_canonical().is_loopback()
-            && !arrival.channel.trimmed().starts_with(b"SYSTEM.")
+            && origin.address.to_canonical().is_loopback()
+            && !origin.channel.trimmed().starts_with(b"SYSTEM.")
             && !self.is_administrator(user)
             && !self.settings.accounts.is_defined(&user)
-            && !self.rules.authorities.names(user)
+            && !self.rules.authorities.has_principal(user)
     }
 
     /// Returns whether credentials are required because other hosts can reach the listener. With
@@ -128,94 +128,98 @@ impl QueueManager {
     pub(crate) fn admit(
         &mut self,
         connect: &Connect,
-        arrival: &Arrival,
+        origin: &ConnectionOrigin,
         tls: Option<&TlsSession>,
     ) -> Option<Rights> {
-        let Decision { user, refused, warned, .. } = self.decide_entrance(connect.user, arrival, tls);
-        let refused = self.recheck_tls(user, arrival, tls).err().or(refused);
+        let Decision { user, refusal: refused, warnings, .. } =
+            self.decide_admission(connect.user, origin, tls);
+        let refused = self.recheck_tls(user, origin, tls).err().or(refused);
         let is_refused = refused.is_some();
-        for refused in warned.into_iter().chain(refused.map(|refused| *refused)) {
-            self.refused(Refused { appl_name: connect.appl_name, ..refused });
+        for refused in warnings.into_iter().chain(refused.map(|refused| *refused)) {
+            self.record_refusal(AccessRefusal { appl_name: connect.appl_name, ..refused });
         }
         (!is_refused).then_some(Rights::User(user))
     }
 
-    pub(crate) fn decide_entrance(
+    pub(crate) fn decide_admission(
         &self,
-        flowed: UserId,
-        arrival: &Arrival,
+        asserted_user: UserId,
+        origin: &ConnectionOrigin,
         tls: Option<&TlsSession>,
     ) -> Decision<'_> {
-        let mut decision = Decision::of(flowed);
-        decision.refused = self.judge(arrival, tls, &mut decision).err();
+        let mut decision = Decision::new(asserted_user);
+        decision.refusal = self.check_client(origin, tls, &mut decision).err();
         decision
     }
 
     /// Returns the CHLAUTH records if CHLAUTH is enabled.
     pub(super) fn channel_rules(&self) -> Option<&ChannelRules> {
-        let in_force = self.this.attributes.is(Attribute::CHLAUTH, Keyword::ENABLED);
+        let in_force = self.own_definition.attributes.is(Attribute::CHLAUTH, Keyword::ENABLED);
         in_force.then_some(&self.rules.channels)
     }
 
     /// Runs the steps in the module documentation, and stops at the first refusal.
-    fn judge<'a>(
+    fn check_client<'a>(
         &'a self,
-        arrival: &Arrival,
+        origin: &ConnectionOrigin,
         tls: Option<&TlsSession>,
         decision: &mut Decision<'a>,
-    ) -> Result<(), Box<Refused>> {
-        let (flowed, address) = (decision.user, arrival.address);
+    ) -> Result<(), Box<AccessRefusal>> {
+        let (asserted_user, address) = (decision.user, origin.address);
         let rules = self.channel_rules();
         if let Some(rule) = rules.and_then(|rules| rules.blocked_address(address)) {
-            decision.blocked(rule, arrival)?;
+            decision.apply_block(rule, origin)?;
         }
-        let wanted = self.wanted_of_clients(arrival.exposed);
-        if arrival.login == Login::Wrong && wanted.check != Keyword::NONE {
+        let policy = self.conn_auth_policy(origin.exposed);
+        if origin.login == Login::Wrong && policy.check != Keyword::NONE {
             let remedy = format!(
-                "use the correct password, or set a new one with `mqe-gateway users passwd {flowed}`"
+                "use the correct password, or set a new one with `mqe-gateway users passwd {asserted_user}`"
             );
-            return Err(arrival.refused(flowed, "the password is wrong".to_owned(), remedy));
+            return Err(origin.refusal(asserted_user, "the password is wrong".to_owned(), remedy));
         }
-        if arrival.login == Login::Unknown
-            && wanted.check != Keyword::NONE
+        if origin.login == Login::Unknown
+            && policy.check != Keyword::NONE
             && !self.settings.accounts.is_empty()
         {
-            let remedy =
-                format!("correct the user name, or create the user with `mqe-gateway users add {flowed}`");
-            return Err(arrival.refused(
-                flowed,
+            let remedy = format!(
+                "correct the user name, or create the user with `mqe-gateway users add {asserted_user}`"
+            );
+            return Err(origin.refusal(
+                asserted_user,
                 "a password was sent for a user that is not defined".to_owned(),
                 remedy,
             ));
         }
-        let logged_in = arrival.login == Login::Right && wanted.check != Keyword::NONE;
-        let of_channel = self.others.get(&(Space::Channel, Name::from(arrival.channel)));
-        let of_channel = of_channel.and_then(|channel| channel.attributes.text(Attribute::MCAUSER));
-        let of_channel = of_channel.filter(|user| !user.is_empty()).map(UserId::cut);
-        let mut vouched = if logged_in && wanted.adopts { Some(flowed) } else { of_channel };
-        decision.user = vouched.unwrap_or(flowed);
-        let mut checks = vec![(wanted.check, "CHCKCLNT of CONNAUTH".to_owned())];
-        let text = flowed.to_string();
-        let shown = Shown { channel: arrival.channel, address, user: &text, q_mgr: None, tls };
-        let mapping = decision.mapping(rules, &shown, arrival)?;
+        let logged_in = origin.login == Login::Right && policy.check != Keyword::NONE;
+        let channel_user = self.others.get(&(Namespace::Channel, Name::from(origin.channel)));
+        let channel_user = channel_user.and_then(|channel| channel.attributes.text(Attribute::MCAUSER));
+        let channel_user = channel_user.filter(|user| !user.is_empty()).map(UserId::truncated);
+        let mut trusted_user =
+            if logged_in && policy.adopt_context { Some(asserted_user) } else { channel_user };
+        decision.user = trusted_user.unwrap_or(asserted_user);
+        let mut checks = vec![(policy.check, "CHCKCLNT of CONNAUTH".to_owned())];
+        let text = asserted_user.to_string();
+        let peer_info = PeerInfo { channel: origin.channel, address, user: &text, q_mgr: None, tls };
+        let mapping = decision.apply_mapping(rules, &peer_info, origin)?;
         if let Some(rule) = mapping {
-            vouched = rule.user().or(vouched);
+            trusted_user = rule.user().or(trusted_user);
             let check = rule.definition.attributes.keyword(Attribute::CHCKCLNT);
             checks.extend(check.map(|check| (check, format!("CHCKCLNT of {}", rule.describe()))));
         }
-        let exposed =
-            arrival.exposed && !(vouched.is_some() && self.is_certified(arrival.channel, tls, mapping));
-        checks[0].0 = self.wanted_of_clients(exposed).check;
-        let user = match arrival.exit_user.or(vouched) {
+        let exposed = origin.exposed
+            && !(trusted_user.is_some() && self.has_named_certificate(origin.channel, tls, mapping));
+        checks[0].0 = self.conn_auth_policy(exposed).check;
+        let user = match origin.exit_user.or(trusted_user) {
             Some(user) => user,
-            None if self.is_guest(flowed, arrival) => UserId::cut(defaults::APPLICATIONS),
-            None => flowed,
+            None if self.is_guest(asserted_user, origin) => UserId::truncated(defaults::APP_USER),
+            None => asserted_user,
         };
         decision.user = user;
         let administrator = self.is_administrator(user);
-        let wants =
+        let requires_login =
             |check: Keyword| check == Keyword::REQUIRED || (check == Keyword::REQDADM && administrator);
-        if let Some((check, of)) = checks.into_iter().find(|(check, _)| wants(*check) && !logged_in) {
+        if let Some((check, of)) = checks.into_iter().find(|(check, _)| requires_login(*check) && !logged_in)
+        {
             let rule = match self.are_credentials_required(exposed) {
                 true => "credentials are required because other machines can reach the listener".to_owned(),
                 false => format!("credentials are required: {of} is {check}"),
@@ -223,71 +227,76 @@ impl QueueManager {
             let mut remedy =
                 "connect with the name and password of a user created by `mqe-gateway users add`".to_owned();
             if let Some(tls) = tls.filter(|tls| exposed && !tls.peer.is_empty()) {
-                let (channel, peer) = (arrival.channel, tls.peer.replace('\'', "''"));
+                let (channel, peer) = (origin.channel, tls.peer.replace('\'', "''"));
                 remedy += &format!(
                     ", or SET CHLAUTH('{channel}') TYPE(SSLPEERMAP) SSLPEER('{peer}') MCAUSER('user')"
                 );
             }
-            return Err(arrival.refused(user, rule, remedy));
+            return Err(origin.refusal(user, rule, remedy));
         }
-        let blocked = rules.and_then(|rules| rules.blocked_user(arrival.channel, user, administrator));
+        let blocked = rules.and_then(|rules| rules.blocked_user(origin.channel, user, administrator));
         if let Some(rule) = blocked {
-            decision.blocked(rule, arrival)?;
+            decision.apply_block(rule, origin)?;
         }
-        let this = self_name();
-        if !self.may_now(user, ObjectType::QMGR, this).contains(Granted::CONNECT) {
-            let (rule, remedy) = self.why_not(user, ObjectType::QMGR, this, Granted::CONNECT);
-            return Err(arrival.refused(user, rule, remedy));
+        let this = queue_manager_profile();
+        if !self.effective_authorities_uncached(user, ObjectType::QMGR, this).contains(AuthoritySet::CONNECT)
+        {
+            let (rule, remedy) = self.explain_refusal(user, ObjectType::QMGR, this, AuthoritySet::CONNECT);
+            return Err(origin.refusal(user, rule, remedy));
         }
         Ok(())
     }
 }
 
-impl Arrival {
-    pub(super) fn refused(&self, user: UserId, rule: String, remedy: String) -> Box<Refused> {
+impl ConnectionOrigin {
+    pub(super) fn refusal(&self, user: UserId, rule: String, remedy: String) -> Box<AccessRefusal> {
         let asked = format!("connect through channel {} from {}", self.channel, self.address);
-        Box::new(Refused {
+        Box::new(AccessRefusal {
             channel: self.channel,
-            ..Refused::new(RefusedCall::Connect, user, asked, rule, remedy)
+            ..AccessRefusal::new(RefusedCall::Connect, user, asked, rule, remedy)
         })
     }
 }
 
 /// Returns the profile name of the queue manager's own authority records.
-pub(crate) fn self_name() -> Name {
-    Name::from(mq_wire::QName(mq_wire::Chars::cut(SELF)))
+pub(crate) fn queue_manager_profile() -> Name {
+    Name::from(mq_wire::QName(mq_wire::Chars::truncated(SELF)))
 }
 
 impl<'a> Decision<'a> {
     /// Creates a decision to which no record has been applied yet.
-    pub(super) fn of(user: UserId) -> Self {
-        Self { user, record: None, refused: None, warned: Vec::new() }
+    pub(super) fn new(user: UserId) -> Self {
+        Self { user, record: None, refusal: None, warnings: Vec::new() }
     }
 
     /// Returns the applicable mapping, if there is one, or an error if it denies access.
-    pub(super) fn mapping(
+    pub(super) fn apply_mapping(
         &mut self,
         rules: Option<&'a ChannelRules>,
-        shown: &Shown<'_>,
-        arrival: &Arrival,
-    ) -> Result<Option<&'a ChannelRule>, Box<Refused>> {
-        for rule in rules.map(|rules| rules.mappings(shown)).unwrap_or_default() {
+        peer_info: &PeerInfo<'_>,
+        origin: &ConnectionOrigin,
+    ) -> Result<Option<&'a ChannelRule>, Box<AccessRefusal>> {
+        for rule in rules.map(|rules| rules.mappings(peer_info)).unwrap_or_default() {
             if !rule.definition.attributes.is(Attribute::USERSRC, Keyword::NOACCESS) {
                 self.record = Some(rule);
                 return Ok(Some(rule));
             }
             // A record that only warns falls through to the next one.
-            self.blocked(rule, arrival)?;
+            self.apply_block(rule, origin)?;
         }
         Ok(None)
     }
 
     /// Applies a blocking record. Returns an error unless the record only warns.
-    pub(super) fn blocked(&mut self, rule: &'a ChannelRule, arrival: &Arrival) -> Result<(), Box<Refused>> {
-        let remedy = rule.lifted_for(arrival.channel, arrival.address);
-        let refused = arrival.refused(self.user, rule.describe(), remedy);
-        if rule.warns() {
-            self.warned.push(Refused { only_warned: true, ..*refused });
+    pub(super) fn apply_block(
+        &mut self,
+        rule: &'a ChannelRule,
+        origin: &ConnectionOrigin,
+    ) -> Result<(), Box<AccessRefusal>> {
+        let remedy = rule.unblock_command(origin.channel, origin.address);
+        let refused = origin.refusal(self.user, rule.describe(), remedy);
+        if rule.is_warn_only() {
+            self.warnings.push(AccessRefusal { only_warned: true, ..*refused });
             return Ok(());
         }
         self.record = Some(rule);

@@ -7,17 +7,17 @@ use mqsc::{Keyword, ObjectKind, Value};
 
 /// A set of authorities for an object.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Granted(u32);
+pub(crate) struct AuthoritySet(u32);
 
 macro_rules! authorities {
     ($($name:ident = $bit:literal)+) => {
-        impl Granted {
+        impl AuthoritySet {
             $(pub(crate) const $name: Self = Self(1 << $bit);)+
         }
 
         /// Each authority with its keyword, in display order. The bits are stored in records, so they must
         /// never change.
-        const WORDS: &[(Granted, Keyword)] = &[$((Granted::$name, Keyword::$name)),+];
+        const KEYWORDS: &[(AuthoritySet, Keyword)] = &[$((AuthoritySet::$name, Keyword::$name)),+];
     };
 }
 
@@ -46,7 +46,7 @@ authorities! {
     SYSTEM = 21
 }
 
-impl Granted {
+impl AuthoritySet {
     pub(crate) const NONE: Self = Self(0);
     pub(crate) const EVERYTHING: Self = Self(u32::MAX);
     const CONTEXT: Self = Self(Self::PASSALL.0 | Self::PASSID.0 | Self::SETALL.0 | Self::SETID.0);
@@ -70,13 +70,13 @@ impl Granted {
 
     /// Parses a list of authority keywords. `ALL`, `ALLMQI` and `ALLADM` expand to the authorities of the
     /// object type.
-    pub(crate) fn read(of: ObjectType, words: &[Value]) -> Self {
+    pub(crate) fn from_keywords(object_type: ObjectType, words: &[Value]) -> Self {
         let one = |value: &Value| match value {
-            Value::Keyword(Keyword::ALL) => of.calls() | of.administration(),
-            Value::Keyword(Keyword::ALLMQI) => of.calls(),
-            Value::Keyword(Keyword::ALLADM) => of.administration(),
+            Value::Keyword(Keyword::ALL) => object_type.all_mqi() | object_type.all_admin(),
+            Value::Keyword(Keyword::ALLMQI) => object_type.all_mqi(),
+            Value::Keyword(Keyword::ALLADM) => object_type.all_admin(),
             Value::Keyword(word) => {
-                WORDS.iter().find(|(_, known)| known == word).map_or(Self::NONE, |(granted, _)| *granted)
+                KEYWORDS.iter().find(|(_, known)| known == word).map_or(Self::NONE, |(granted, _)| *granted)
             }
             _ => Self::NONE,
         };
@@ -84,8 +84,8 @@ impl Granted {
     }
 
     /// Returns the keywords that AUTHLIST shows.
-    pub(crate) fn words(self) -> Value {
-        let words = WORDS.iter().filter(|(granted, _)| self.contains(*granted));
+    pub(crate) fn to_keywords(self) -> Value {
+        let words = KEYWORDS.iter().filter(|(granted, _)| self.contains(*granted));
         let mut list: Vec<Value> = words.map(|(_, word)| Value::Keyword(*word)).collect();
         if list.is_empty() {
             list.push(Value::Keyword(Keyword::NONE));
@@ -94,16 +94,16 @@ impl Granted {
     }
 }
 
-impl BitOr for Granted {
+impl BitOr for AuthoritySet {
     type Output = Self;
     fn bitor(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 }
 
-impl fmt::Display for Granted {
+impl fmt::Display for AuthoritySet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let words: Vec<_> = WORDS
+        let words: Vec<_> = KEYWORDS
             .iter()
             .filter(|(granted, _)| self.contains(*granted))
             .map(|(_, word)| word.word())
@@ -113,7 +113,7 @@ impl fmt::Display for Granted {
     }
 }
 
-impl fmt::Debug for Granted {
+impl fmt::Debug for AuthoritySet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
@@ -150,8 +150,8 @@ impl ObjectType {
     }
 
     /// Returns the authorities that ALLMQI grants.
-    fn calls(self) -> Granted {
-        use Granted as G;
+    fn all_mqi(self) -> AuthoritySet {
+        use AuthoritySet as G;
         match self.0 {
             Keyword::QUEUE => G::CONTEXT | G::BROWSE | G::GET | G::INQ | G::PUT | G::SET,
             Keyword::QMGR => G::ALTUSR | G::CONNECT | G::INQ | G::SET | G::SETALL | G::SETID | G::SYSTEM,
@@ -163,8 +163,8 @@ impl ObjectType {
     }
 
     /// Returns the authorities that ALLADM grants.
-    fn administration(self) -> Granted {
-        use Granted as G;
+    fn all_admin(self) -> AuthoritySet {
+        use AuthoritySet as G;
         match self.0 {
             Keyword::QUEUE => G::ADMINISTRATION | G::CLR,
             Keyword::CHANNEL => G::ADMINISTRATION | G::CTRL | G::CTRLX,

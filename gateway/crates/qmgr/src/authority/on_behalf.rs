@@ -4,9 +4,9 @@
 
 use mq_wire::{Mqod, OpenOptions, QMgrName, QName, Reason, UserId};
 
-use super::{EVERYBODY, Rights};
+use super::{PUBLIC_GROUP, Rights};
 use crate::manager::QueueManager;
-use crate::object::Dynamic;
+use crate::object::DefinitionType;
 
 impl QueueManager {
     /// Checks a put that a message from `user` requests. It is allowed if the user may put to the queue, or
@@ -15,13 +15,21 @@ impl QueueManager {
     /// authorized as a whole.
     pub fn may_put_for(&mut self, user: UserId, queue: QName, q_mgr: QMgrName) -> Result<(), Reason> {
         let user = match user {
-            user if user.is_blank() => UserId::cut(EVERYBODY),
-            user if self.settings.accounts.is_defined(&user) || self.rules.authorities.names(user) => user,
+            user if user.is_blank() => UserId::truncated(PUBLIC_GROUP),
+            user if self.settings.accounts.is_defined(&user)
+                || self.rules.authorities.has_principal(user) =>
+            {
+                user
+            }
             _ => return Ok(()),
         };
         let od = Mqod { object_name: queue.into(), object_q_mgr_name: q_mgr, ..Mqod::default() };
-        let used = self.route(&od, OpenOptions::OUTPUT, Rights::Admin)?.used;
-        if self.directory.get(used).is_some_and(|queue| queue.definition.dynamic != Dynamic::Predefined) {
+        let used = self.route(&od, OpenOptions::OUTPUT, Rights::Admin)?.local_queue;
+        if self
+            .directory
+            .get(used)
+            .is_some_and(|queue| queue.definition.dynamic != DefinitionType::Predefined)
+        {
             return Ok(());
         }
         self.route(&od, OpenOptions::OUTPUT, Rights::User(user)).map(drop)

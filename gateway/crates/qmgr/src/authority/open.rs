@@ -5,16 +5,16 @@
 use mq_wire::{OpenOptions, Reason, UserId};
 use mqsc::Name;
 
-use super::connect::self_name;
-use super::granted::{Granted, ObjectType};
+use super::connect::queue_manager_profile;
+use super::granted::{AuthoritySet, ObjectType};
 use super::records::Entity;
-use super::{ADMINISTRATORS, Refused, RefusedCall, Rights, profile};
+use super::{ADMINISTRATORS, AccessRefusal, RefusedCall, Rights, profile};
 use crate::manager::QueueManager;
 
 /// The object and options of an open that needs authorization.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Asked {
-    pub(crate) of: ObjectType,
+pub(crate) struct AccessRequest {
+    pub(crate) object_type: ObjectType,
     pub(crate) name: Name,
     pub(crate) options: OpenOptions,
     /// The AlternateUserId of the object descriptor.
@@ -22,18 +22,18 @@ pub(crate) struct Asked {
 }
 
 /// Each open option, with the authorities that it requires on the object and on the queue manager.
-const OPTIONS: &[(OpenOptions, Granted, Granted)] = &[
-    (OpenOptions::INPUT_AS_Q_DEF, Granted::GET, Granted::NONE),
-    (OpenOptions::INPUT_SHARED, Granted::GET, Granted::NONE),
-    (OpenOptions::INPUT_EXCLUSIVE, Granted::GET, Granted::NONE),
-    (OpenOptions::BROWSE, Granted::BROWSE, Granted::NONE),
-    (OpenOptions::OUTPUT, Granted::PUT, Granted::NONE),
-    (OpenOptions::INQUIRE, Granted::INQ, Granted::NONE),
-    (OpenOptions::SET, Granted::SET, Granted::NONE),
-    (OpenOptions::PASS_IDENTITY_CONTEXT, Granted::PASSID, Granted::NONE),
-    (OpenOptions::PASS_ALL_CONTEXT, Granted::PASSALL, Granted::NONE),
-    (OpenOptions::SET_IDENTITY_CONTEXT, Granted::SETID, Granted::SETID),
-    (OpenOptions::SET_ALL_CONTEXT, Granted::SETALL, Granted::SETALL),
+const OPTIONS: &[(OpenOptions, AuthoritySet, AuthoritySet)] = &[
+    (OpenOptions::INPUT_AS_Q_DEF, AuthoritySet::GET, AuthoritySet::NONE),
+    (OpenOptions::INPUT_SHARED, AuthoritySet::GET, AuthoritySet::NONE),
+    (OpenOptions::INPUT_EXCLUSIVE, AuthoritySet::GET, AuthoritySet::NONE),
+    (OpenOptions::BROWSE, AuthoritySet::BROWSE, AuthoritySet::NONE),
+    (OpenOptions::OUTPUT, AuthoritySet::PUT, AuthoritySet::NONE),
+    (OpenOptions::INQUIRE, AuthoritySet::INQ, AuthoritySet::NONE),
+    (OpenOptions::SET, AuthoritySet::SET, AuthoritySet::NONE),
+    (OpenOptions::PASS_IDENTITY_CONTEXT, AuthoritySet::PASSID, AuthoritySet::NONE),
+    (OpenOptions::PASS_ALL_CONTEXT, AuthoritySet::PASSALL, AuthoritySet::NONE),
+    (OpenOptions::SET_IDENTITY_CONTEXT, AuthoritySet::SETID, AuthoritySet::SETID),
+    (OpenOptions::SET_ALL_CONTEXT, AuthoritySet::SETALL, AuthoritySet::SETALL),
 ];
 
 /// The options that devices and reports may never use.
@@ -44,7 +44,7 @@ const NOT_FOR_DEVICES: OpenOptions = OpenOptions::SET_IDENTITY_CONTEXT
 
 impl QueueManager {
     /// Checks whether the object may be opened with these options (2035).
-    pub(crate) fn authorise(&mut self, rights: Rights, asked: Asked) -> Result<(), Reason> {
+    pub(crate) fn authorise(&mut self, rights: Rights, asked: AccessRequest) -> Result<(), Reason> {
         let (device, user) = match rights {
             Rights::Admin => return Ok(()),
             Rights::Device => (true, None),
@@ -55,38 +55,51 @@ impl QueueManager {
             return Err(self.refuse_device(rights, asked.name));
         }
         let Some(mut user) = user else { return Ok(()) };
-        let mut needs = Granted::NONE;
-        for (option, authority, of_queue_manager) in OPTIONS {
+        let mut required = AuthoritySet::NONE;
+        for (option, authority, queue_manager_authority) in OPTIONS {
             if asked.options.contains(*option) {
-                needs = needs | *authority;
-                self.needs(user, ObjectType::QMGR, self_name(), *of_queue_manager, &asked)?;
+                required = required | *authority;
+                self.check_open_authority(
+                    user,
+                    ObjectType::QMGR,
+                    queue_manager_profile(),
+                    *queue_manager_authority,
+                    &asked,
+                )?;
             }
         }
         if asked.options.contains(OpenOptions::ALTERNATE_USER_AUTHORITY) && !asked.alternate.is_blank() {
-            self.needs(user, ObjectType::QMGR, self_name(), Granted::ALTUSR, &asked)?;
+            self.check_open_authority(
+                user,
+                ObjectType::QMGR,
+                queue_manager_profile(),
+                AuthoritySet::ALTUSR,
+                &asked,
+            )?;
             user = asked.alternate;
         }
-        self.needs(user, asked.of, asked.name, needs, &asked)
+        self.check_open_authority(user, asked.object_type, asked.name, required, &asked)
     }
 
-    fn needs(
+    fn check_open_authority(
         &mut self,
         user: UserId,
-        of: ObjectType,
+        object_type: ObjectType,
         name: Name,
-        needs: Granted,
-        asked: &Asked,
+        required: AuthoritySet,
+        asked: &AccessRequest,
     ) -> Result<(), Reason> {
-        if needs == Granted::NONE {
+        if required == AuthoritySet::NONE {
             return Ok(());
         }
-        let missing = needs.without(self.may(user, of, name));
-        if missing == Granted::NONE {
+        let missing = required.without(self.effective_authorities(user, object_type, name));
+        if missing == AuthoritySet::NONE {
             return Ok(());
         }
-        let (rule, remedy) = self.why_not(user, of, name, needs);
-        let asked = format!("open {} {} for {needs}", asked.of.to_string().to_lowercase(), asked.name);
-        self.refused(Refused::new(RefusedCall::Open, user, asked, rule, remedy));
+        let (rule, remedy) = self.explain_refusal(user, object_type, name, required);
+        let asked =
+            format!("open {} {} for {required}", asked.object_type.to_string().to_lowercase(), asked.name);
+        self.record_refusal(AccessRefusal::new(RefusedCall::Open, user, asked, rule, remedy));
         Err(Reason::NOT_AUTHORIZED)
     }
 
@@ -97,7 +110,7 @@ impl QueueManager {
         if let Rights::DeviceAs(user) = rights {
             let rule = "devices cannot use SYSTEM, initiation or transmission queues".to_owned();
             let asked = format!("put to {name}");
-            self.refused(Refused::new(RefusedCall::Open, user, asked, rule, String::new()));
+            self.record_refusal(AccessRefusal::new(RefusedCall::Open, user, asked, rule, String::new()));
         }
         Reason::NOT_AUTHORIZED
     }
@@ -114,28 +127,33 @@ impl QueueManager {
         };
         let rule = "names that begin with SYSTEM. are reserved for administrators".to_owned();
         let asked = format!("make queue {name}");
-        self.refused(Refused::new(RefusedCall::Open, user, asked, rule, String::new()));
+        self.record_refusal(AccessRefusal::new(RefusedCall::Open, user, asked, rule, String::new()));
         Err(Reason::NOT_AUTHORIZED)
     }
 
     /// Checks whether a permanent dynamic queue may be deleted by closing it (2035).
     pub(crate) fn authorise_delete(&mut self, rights: Rights, name: Name, purge: bool) -> Result<(), Reason> {
         let Rights::User(user) = rights else { return Ok(()) };
-        let needs = if purge { Granted::DLT | Granted::CLR } else { Granted::DLT };
-        let missing = needs.without(self.may(user, ObjectType::QUEUE, name));
-        if missing == Granted::NONE {
+        let required = if purge { AuthoritySet::DLT | AuthoritySet::CLR } else { AuthoritySet::DLT };
+        let missing = required.without(self.effective_authorities(user, ObjectType::QUEUE, name));
+        if missing == AuthoritySet::NONE {
             return Ok(());
         }
-        let (rule, remedy) = self.why_not(user, ObjectType::QUEUE, name, needs);
+        let (rule, remedy) = self.explain_refusal(user, ObjectType::QUEUE, name, required);
         let asked = format!("delete queue {name}");
-        self.refused(Refused::new(RefusedCall::Close, user, asked, rule, remedy));
+        self.record_refusal(AccessRefusal::new(RefusedCall::Close, user, asked, rule, remedy));
         Err(Reason::NOT_AUTHORIZED)
     }
 
     /// Returns the user's effective authorities for an object.
-    pub(crate) fn may(&mut self, user: UserId, of: ObjectType, name: Name) -> Granted {
-        self.rules.authorities.learn(user, &*self.settings.accounts);
-        self.rules.authorities.granted(user, of, name)
+    pub(crate) fn effective_authorities(
+        &mut self,
+        user: UserId,
+        object_type: ObjectType,
+        name: Name,
+    ) -> AuthoritySet {
+        self.rules.authorities.cache_user(user, &*self.settings.accounts);
+        self.rules.authorities.granted(user, object_type, name)
     }
 
     /// Returns whether the user is an administrator.
@@ -147,23 +165,23 @@ impl QueueManager {
     /// Returns a description of the deciding record, and a command that would grant the access. The command
     /// creates a record for exactly this object, so it must repeat the authorities that a generic profile
     /// granted.
-    pub(crate) fn why_not(
+    pub(crate) fn explain_refusal(
         &self,
         user: UserId,
-        of: ObjectType,
+        object_type: ObjectType,
         name: Name,
-        needs: Granted,
+        required: AuthoritySet,
     ) -> (String, String) {
         let groups = self.settings.accounts.groups(&user);
-        let is_theirs = |entity: &Entity| match entity {
+        let applies_to_user = |entity: &Entity| match entity {
             Entity::Principal(principal) => user.text() == *principal,
-            Entity::Group(group) => groups.contains(group) || group == super::EVERYBODY,
+            Entity::Group(group) => groups.contains(group) || group == super::PUBLIC_GROUP,
         };
         let object = name.object();
         let records = self.rules.authorities.iter().filter(|(key, _)| {
             let profile = key.profile.object();
-            let about = profile == object || profile::matches(profile.0.trimmed(), object.0.trimmed());
-            key.of == of && about && is_theirs(&key.entity)
+            let is_match = profile == object || profile::matches(profile.0.trimmed(), object.0.trimmed());
+            key.object_type == object_type && is_match && applies_to_user(&key.entity)
         });
         let first = records.min_by(|(one, _), (other, _)| {
             let (a, b) = (one.profile.object(), other.profile.object());
@@ -171,13 +189,17 @@ impl QueueManager {
         });
         let rule = match first {
             Some((key, granted)) => {
-                format!("AUTHREC PROFILE({}) OBJTYPE({of}) {} gives {granted}", key.profile, key.entity)
+                format!(
+                    "AUTHREC PROFILE({}) OBJTYPE({object_type}) {} gives {granted}",
+                    key.profile, key.entity
+                )
             }
             None => "no authority record grants it".to_owned(),
         };
-        let profile = if of == ObjectType::QMGR { String::new() } else { format!("PROFILE('{name}') ") };
-        let add = self.rules.authorities.granted_to_user(user, of, name) | needs;
-        (rule, format!("SET AUTHREC {profile}OBJTYPE({of}) PRINCIPAL('{user}') AUTHADD({add})"))
+        let profile =
+            if object_type == ObjectType::QMGR { String::new() } else { format!("PROFILE('{name}') ") };
+        let add = self.rules.authorities.granted_to_user(user, object_type, name) | required;
+        (rule, format!("SET AUTHREC {profile}OBJTYPE({object_type}) PRINCIPAL('{user}') AUTHADD({add})"))
     }
 }
 

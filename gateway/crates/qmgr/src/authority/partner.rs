@@ -13,111 +13,119 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use mq_wire::{ChannelName, UserId};
-use mqsc::{Attribute, Name, Space};
+use mqsc::{Attribute, Name, Namespace};
 
-use super::channels::{ChannelRule, Shown};
+use super::channels::{ChannelRule, PeerInfo};
 use super::connect::Decision;
-use super::{Arrival, Login, Refused, TlsSession};
+use super::{AccessRefusal, ConnectionOrigin, Login, TlsSession};
 use crate::channels::{CallRefusal, PartnerCall};
 use crate::manager::QueueManager;
 
 impl QueueManager {
     /// Authorizes a partner, and returns the user that its messages are put as. Blank means the queue
-    /// manager. `agent` is the channel's MCAUSER.
+    /// manager. `mca_user` is the channel's MCAUSER.
     pub(crate) fn admit_partner(
         &mut self,
         call: &PartnerCall,
         tls: Option<&TlsSession>,
-        agent: UserId,
+        mca_user: UserId,
     ) -> Result<UserId, CallRefusal> {
-        let mut decision = Decision::of(agent);
+        let mut decision = Decision::new(mca_user);
         let refused = self
-            .recheck_tls(agent, &arrival(call), tls)
-            .and_then(|()| self.judge_partner(&arrival(call), tls, &call.partner.to_string(), &mut decision))
+            .recheck_tls(mca_user, &partner_origin(call), tls)
+            .and_then(|()| {
+                self.check_partner(&partner_origin(call), tls, &call.partner.to_string(), &mut decision)
+            })
             .err();
-        let Decision { user, warned, .. } = decision;
+        let Decision { user, warnings, .. } = decision;
         let outcome = if refused.is_some() { Err(CallRefusal::Blocked) } else { Ok(user) };
-        for refused in warned.into_iter().chain(refused.map(|refused| *refused)) {
-            self.refused(refused);
+        for refused in warnings.into_iter().chain(refused.map(|refused| *refused)) {
+            self.record_refusal(refused);
         }
         outcome
     }
 
     /// Checks a partner before the security exit has run. Records a refusal, but no warnings.
-    pub(crate) fn preview_partner(
+    pub(crate) fn precheck_partner(
         &mut self,
         call: &PartnerCall,
         tls: Option<&TlsSession>,
-        agent: UserId,
+        mca_user: UserId,
     ) -> Result<(), CallRefusal> {
-        let Err(refused) =
-            self.judge_partner(&arrival(call), tls, &call.partner.to_string(), &mut Decision::of(agent))
-        else {
+        let Err(refused) = self.check_partner(
+            &partner_origin(call),
+            tls,
+            &call.partner.to_string(),
+            &mut Decision::new(mca_user),
+        ) else {
             return Ok(());
         };
-        self.refused(*refused);
+        self.record_refusal(*refused);
         Err(CallRefusal::Blocked)
     }
 
     /// Returns whether a client may cause a channel to be defined automatically. It has sent no password yet,
     /// so only its address can be checked.
-    pub(crate) fn may_have_defined(&self, channel: ChannelName, address: IpAddr, exposed: bool) -> bool {
-        let arrival = Arrival { channel, address, login: Login::None, exposed, exit_user: None };
-        let (rules, mut decision) = (self.channel_rules(), Decision::of(UserId::BLANK));
-        if rules.and_then(|rules| rules.blocked_address(address)).is_some_and(|rule| !rule.warns()) {
+    pub(crate) fn may_auto_define(&self, channel: ChannelName, address: IpAddr, exposed: bool) -> bool {
+        let origin = ConnectionOrigin { channel, address, login: Login::None, exposed, exit_user: None };
+        let (rules, mut decision) = (self.channel_rules(), Decision::new(UserId::BLANK));
+        if rules.and_then(|rules| rules.blocked_address(address)).is_some_and(|rule| !rule.is_warn_only()) {
             return false;
         }
-        let mapping =
-            decision.mapping(rules, &Shown { channel, address, user: "", q_mgr: None, tls: None }, &arrival);
-        self.is_expected(&arrival, mapping.unwrap_or_default())
+        let mapping = decision.apply_mapping(
+            rules,
+            &PeerInfo { channel, address, user: "", q_mgr: None, tls: None },
+            &origin,
+        );
+        self.is_partner_trusted(&origin, mapping.unwrap_or_default())
     }
 
     /// Returns whether the partner is admitted without a certificate (step 3 in the module documentation).
-    fn is_expected(&self, arrival: &Arrival, mapping: Option<&ChannelRule>) -> bool {
-        let definition = self.others.get(&(Space::Channel, Name::from(arrival.channel)));
+    fn is_partner_trusted(&self, origin: &ConnectionOrigin, mapping: Option<&ChannelRule>) -> bool {
+        let definition = self.others.get(&(Namespace::Channel, Name::from(origin.channel)));
         let exit = definition.and_then(|definition| definition.attributes.text(Attribute::SCYEXIT));
-        !self.are_credentials_required(arrival.exposed)
-            || mapping.is_some_and(ChannelRule::names_caller)
+        !self.are_credentials_required(origin.exposed)
+            || mapping.is_some_and(ChannelRule::identifies_peer)
             || exit.is_some_and(|exit| !exit.is_empty())
     }
 
-    pub(super) fn judge_partner<'a>(
+    pub(super) fn check_partner<'a>(
         &'a self,
-        arrival: &Arrival,
+        origin: &ConnectionOrigin,
         tls: Option<&TlsSession>,
         partner: &str,
         decision: &mut Decision<'a>,
-    ) -> Result<(), Box<Refused>> {
+    ) -> Result<(), Box<AccessRefusal>> {
         let rules = self.channel_rules();
-        if let Some(rule) = rules.and_then(|rules| rules.blocked_address(arrival.address)) {
-            decision.blocked(rule, arrival)?;
+        if let Some(rule) = rules.and_then(|rules| rules.blocked_address(origin.address)) {
+            decision.apply_block(rule, origin)?;
         }
-        let Arrival { channel, address, .. } = *arrival;
-        let mapping = decision.mapping(
+        let ConnectionOrigin { channel, address, .. } = *origin;
+        let mapping = decision.apply_mapping(
             rules,
-            &Shown { channel, address, user: "", q_mgr: Some(partner), tls },
-            arrival,
+            &PeerInfo { channel, address, user: "", q_mgr: Some(partner), tls },
+            origin,
         )?;
-        decision.user = arrival.exit_user.or(mapping.and_then(ChannelRule::user)).unwrap_or(decision.user);
+        decision.user = origin.exit_user.or(mapping.and_then(ChannelRule::user)).unwrap_or(decision.user);
         let user = decision.user;
-        if !self.is_expected(arrival, mapping) && !self.is_certified(channel, tls, mapping) {
+        if !self.is_partner_trusted(origin, mapping) && !self.has_named_certificate(channel, tls, mapping) {
             let rule = "other machines can reach the listener, and neither an active CHLAUTH record nor SCYEXIT authenticates the partner";
             let remedy = format!(
                 "SET CHLAUTH('{channel}') TYPE(QMGRMAP) QMNAME('{partner}') ADDRESS('{address}') USERSRC(CHANNEL)"
             );
-            return Err(arrival.refused(user, rule.to_owned(), remedy));
+            return Err(origin.refusal(user, rule.to_owned(), remedy));
         }
         let blocked = rules.filter(|_| !user.is_blank());
         match blocked.and_then(|rules| rules.blocked_user(channel, user, self.is_administrator(user))) {
-            Some(rule) => decision.blocked(rule, arrival),
+            Some(rule) => decision.apply_block(rule, origin),
             None => Ok(()),
         }
     }
 }
 
-fn arrival(call: &PartnerCall) -> Arrival {
+fn partner_origin(call: &PartnerCall) -> ConnectionOrigin {
     let address = call.connection.parse().unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-    Arrival {
+    ConnectionOrigin {
         channel: call.channel,
         address,
         login: Login::None,

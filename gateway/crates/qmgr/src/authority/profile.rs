@@ -62,7 +62,7 @@ mod tests {
 
     /// The examples of IBM MQ's "Using OAM generic profiles", and edge cases that it omits.
     #[test]
-    fn what_profiles_are_about() {
+    fn generic_profiles_match_by_qualifier() {
         let check = |profile: &str, yes: &[&str], no: &[&str]| {
             for name in yes {
                 assert!(matches(profile.as_bytes(), name.as_bytes()), "{profile} {name}");
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn text_with_stars() {
+    fn star_matches_any_characters() {
         for (pattern, text, expected) in [
             ("*", "", true),
             ("*", "ANY.THING", true),
@@ -104,7 +104,7 @@ mod tests {
 
     /// Follows IBM MQ's "Profile priorities".
     #[test]
-    fn the_most_specific_comes_first() {
+    fn most_specific_profile_sorts_first() {
         for (first, second) in [
             ("AB.C*", "AB.*"),
             ("AB.CD", "AB.C*"),

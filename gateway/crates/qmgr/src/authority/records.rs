@@ -7,7 +7,7 @@
 //! # Format
 //!
 //! Key: `q` `R`, entity type (u8: 0 user, 1 group), length of the profile (u8), the profile, length of the
-//! object type's keyword (u8), that keyword, the entity. Value: version (u8, 1), the bits of the [`Granted`]
+//! object type's keyword (u8), that keyword, the entity. Value: version (u8, 1), the bits of the [`AuthoritySet`]
 //! (u32, little-endian).
 
 use std::collections::BTreeMap;
@@ -18,14 +18,14 @@ use mq_wire::UserId;
 use mqsc::{Keyword, Name};
 use store::Commit;
 
-use super::granted::{Granted, ObjectType};
-use super::{ADMINISTRATORS, Accounts, EVERYBODY, profile};
+use super::granted::{AuthoritySet, ObjectType};
+use super::{ADMINISTRATORS, Accounts, PUBLIC_GROUP, profile};
 use crate::error::RecordError;
 
 pub(crate) const PREFIX: &[u8] = b"qR";
 const VERSION: u8 = 1;
 /// The maximum number of users whose authorities are cached.
-const KNOWN_MAX: usize = 10_000;
+const CACHED_USERS_MAX: usize = 10_000;
 
 /// The profile of the queue manager's own records, as MQ shows it.
 pub(crate) const SELF: &str = "SELF";
@@ -47,7 +47,7 @@ impl Entity {
     }
 
     /// Returns the ENTTYPE keyword.
-    pub(crate) fn word(&self) -> Keyword {
+    pub(crate) fn keyword(&self) -> Keyword {
         match self {
             Self::Principal(_) => Keyword::PRINCIPAL,
             Self::Group(_) => Keyword::GROUP,
@@ -57,7 +57,7 @@ impl Entity {
 
 impl fmt::Display for Entity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}('{}')", self.word(), self.name())
+        write!(f, "{}('{}')", self.keyword(), self.name())
     }
 }
 
@@ -65,7 +65,7 @@ impl fmt::Display for Entity {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RecordKey {
     pub(crate) profile: Name,
-    pub(crate) of: ObjectType,
+    pub(crate) object_type: ObjectType,
     pub(crate) entity: Entity,
 }
 
@@ -75,7 +75,7 @@ impl RecordKey {
             Entity::Principal(name) => (0, name),
             Entity::Group(name) => (1, name),
         };
-        let (object, word) = (self.profile.object(), self.of.0.word());
+        let (object, word) = (self.profile.object(), self.object_type.0.word());
         let profile = object.0.trimmed();
         // Both lengths fit in a byte, because profiles have at most 48 characters and keywords are shorter.
         let mut key = [PREFIX, &[kind, profile.len() as u8], profile, &[word.len() as u8]].concat();
@@ -92,8 +92,10 @@ impl RecordKey {
         let (word, entity) = rest.split_at_checked(usize::from(*length))?;
         let entity = std::str::from_utf8(entity).ok()?.to_owned();
         Some(Self {
-            profile: Name::from(mq_wire::QName(mq_wire::Chars::cut(std::str::from_utf8(profile).ok()?))),
-            of: ObjectType(Keyword::from_word(std::str::from_utf8(word).ok()?)?),
+            profile: Name::from(mq_wire::QName(mq_wire::Chars::truncated(
+                std::str::from_utf8(profile).ok()?,
+            ))),
+            object_type: ObjectType(Keyword::from_word(std::str::from_utf8(word).ok()?)?),
             entity: if *kind == 0 { Entity::Principal(entity) } else { Entity::Group(entity) },
         })
     }
@@ -102,92 +104,92 @@ impl RecordKey {
 /// All authority records.
 #[derive(Debug, Default)]
 pub(crate) struct Authorities {
-    records: BTreeMap<RecordKey, Granted>,
-    /// The cached authorities of each user. `accounts` is the version of the accounts that they were computed
+    records: BTreeMap<RecordKey, AuthoritySet>,
+    /// The cached authorities of each user. `accounts_version` is the version of the accounts that they were computed
     /// with.
-    known: BTreeMap<UserId, Known>,
-    accounts: u64,
+    cache: BTreeMap<UserId, UserAuthorities>,
+    accounts_version: u64,
 }
 
 /// The effective authorities of a user.
 #[derive(Debug, Default)]
-struct Known {
+struct UserAuthorities {
     administrator: bool,
     /// The records of the user, and of each of the user's groups that has any.
-    of: Vec<OfEntity>,
+    entities: Vec<EntityAuthorities>,
 }
 
-impl Known {
-    fn granted(&self, of: ObjectType, name: Name) -> Granted {
+impl UserAuthorities {
+    fn granted(&self, of: ObjectType, name: Name) -> AuthoritySet {
         if self.administrator {
-            return Granted::EVERYTHING;
+            return AuthoritySet::EVERYTHING;
         }
-        self.of.iter().map(|entity| entity.granted(of, name)).fold(Granted::NONE, BitOr::bitor)
+        self.entities.iter().map(|entity| entity.granted(of, name)).fold(AuthoritySet::NONE, BitOr::bitor)
     }
 }
 
 /// The records of one user or group.
 #[derive(Debug, Default)]
-struct OfEntity {
-    exact: BTreeMap<(ObjectType, Name), Granted>,
+struct EntityAuthorities {
+    exact: BTreeMap<(ObjectType, Name), AuthoritySet>,
     /// The generic profiles, most specific first.
-    generic: Vec<(ObjectType, Name, Granted)>,
+    generic: Vec<(ObjectType, Name, AuthoritySet)>,
 }
 
-impl OfEntity {
-    fn granted(&self, of: ObjectType, name: Name) -> Granted {
+impl EntityAuthorities {
+    fn granted(&self, of: ObjectType, name: Name) -> AuthoritySet {
         if let Some(granted) = self.exact.get(&(of, name)) {
             return *granted;
         }
         let object = name.object();
         let text = object.0.trimmed();
-        let about = |profile: &Name| profile::matches(profile.object().0.trimmed(), text);
-        let found = self.generic.iter().find(|(known, profile, _)| *known == of && about(profile));
-        found.map_or(Granted::NONE, |(.., granted)| *granted)
+        let is_match = |profile: &Name| profile::matches(profile.object().0.trimmed(), text);
+        let found = self.generic.iter().find(|(known, profile, _)| *known == of && is_match(profile));
+        found.map_or(AuthoritySet::NONE, |(.., granted)| *granted)
     }
 }
 
 impl Authorities {
     /// Computes and caches a user's authorities, unless they are already cached.
-    pub(crate) fn learn(&mut self, user: UserId, accounts: &dyn Accounts) {
+    pub(crate) fn cache_user(&mut self, user: UserId, accounts: &dyn Accounts) {
         let version = accounts.version();
-        if self.accounts != version || self.known.len() >= KNOWN_MAX {
-            self.known.clear();
-            self.accounts = version;
+        if self.accounts_version != version || self.cache.len() >= CACHED_USERS_MAX {
+            self.cache.clear();
+            self.accounts_version = version;
         }
-        if !self.known.contains_key(&user) {
-            let known = self.work_out(user, accounts);
-            self.known.insert(user, known);
+        if !self.cache.contains_key(&user) {
+            let known = self.compute_for_user(user, accounts);
+            self.cache.insert(user, known);
         }
     }
 
-    fn work_out(&self, user: UserId, accounts: &dyn Accounts) -> Known {
+    fn compute_for_user(&self, user: UserId, accounts: &dyn Accounts) -> UserAuthorities {
         let name = user.to_string();
         let mut groups = accounts.groups(&user);
         let administrator = name == ADMINISTRATORS || groups.iter().any(|group| group == ADMINISTRATORS);
-        groups.push(EVERYBODY.to_owned());
-        Known { administrator, of: self.of(Some(&name), &groups) }
+        groups.push(PUBLIC_GROUP.to_owned());
+        UserAuthorities { administrator, entities: self.entity_authorities(Some(&name), &groups) }
     }
 
     /// Returns the records of a user and of these groups, grouped by entity.
-    fn of(&self, user: Option<&str>, groups: &[String]) -> Vec<OfEntity> {
-        let mut entities: BTreeMap<&Entity, OfEntity> = BTreeMap::new();
+    fn entity_authorities(&self, user: Option<&str>, groups: &[String]) -> Vec<EntityAuthorities> {
+        let mut entities: BTreeMap<&Entity, EntityAuthorities> = BTreeMap::new();
         for (key, granted) in &self.records {
-            let concerned = match &key.entity {
+            let applies = match &key.entity {
                 Entity::Principal(principal) => Some(principal.as_str()) == user,
                 Entity::Group(group) => groups.contains(group),
             };
-            if !concerned {
+            if !applies {
                 continue;
             }
             let of = entities.entry(&key.entity).or_default();
             if profile::is_generic(key.profile.object().0.trimmed()) {
-                of.generic.push((key.of, key.profile, *granted));
+                of.generic.push((key.object_type, key.profile, *granted));
             } else {
-                of.exact.insert((key.of, key.profile), *granted);
+                of.exact.insert((key.object_type, key.profile), *granted);
             }
         }
-        let mut of: Vec<OfEntity> = entities.into_values().collect();
+        let mut of: Vec<EntityAuthorities> = entities.into_values().collect();
         for entity in &mut of {
             entity.generic.sort_by(|(_, one, _), (_, other, _)| {
                 profile::by_specificity(one.object().0.trimmed(), other.object().0.trimmed())
@@ -196,64 +198,72 @@ impl Authorities {
         of
     }
 
-    /// Returns a user's authorities for an object. The user must have been cached with [`Self::learn`].
-    pub(crate) fn granted(&self, user: UserId, of: ObjectType, name: Name) -> Granted {
-        match self.known.get(&user) {
+    /// Returns a user's authorities for an object. The user must have been cached with [`Self::cache_user`].
+    pub(crate) fn granted(&self, user: UserId, of: ObjectType, name: Name) -> AuthoritySet {
+        match self.cache.get(&user) {
             Some(known) => known.granted(of, name),
-            None => Granted::NONE,
+            None => AuthoritySet::NONE,
         }
     }
 
     /// Returns a user's authorities for an object, and computes them if they are not cached.
-    pub(crate) fn granted_now(
+    pub(crate) fn granted_or_compute(
         &self,
         user: UserId,
         of: ObjectType,
         name: Name,
         accounts: &dyn Accounts,
-    ) -> Granted {
-        let known = self.known.get(&user).filter(|_| self.accounts == accounts.version());
-        known.map_or_else(|| self.work_out(user, accounts).granted(of, name), |known| known.granted(of, name))
+    ) -> AuthoritySet {
+        let known = self.cache.get(&user).filter(|_| self.accounts_version == accounts.version());
+        known.map_or_else(
+            || self.compute_for_user(user, accounts).granted(of, name),
+            |known| known.granted(of, name),
+        )
     }
 
     /// Returns the authorities from records that name the user, ignoring the user's groups.
-    pub(crate) fn granted_to_user(&self, user: UserId, of: ObjectType, name: Name) -> Granted {
-        Known { administrator: false, of: self.of(Some(&user.to_string()), &[]) }.granted(of, name)
+    pub(crate) fn granted_to_user(&self, user: UserId, of: ObjectType, name: Name) -> AuthoritySet {
+        UserAuthorities {
+            administrator: false,
+            entities: self.entity_authorities(Some(&user.to_string()), &[]),
+        }
+        .granted(of, name)
     }
 
     /// Returns the authorities that a group gives its members.
-    pub(crate) fn granted_to_group(&self, group: &str, of: ObjectType, name: Name) -> Granted {
+    pub(crate) fn granted_to_group(&self, group: &str, of: ObjectType, name: Name) -> AuthoritySet {
         let administrator = group == ADMINISTRATORS;
-        Known { administrator, of: self.of(None, &[group.to_owned()]) }.granted(of, name)
+        UserAuthorities { administrator, entities: self.entity_authorities(None, &[group.to_owned()]) }
+            .granted(of, name)
     }
 
     /// Like [`Self::granted`], but includes the right to create objects that `@class` grants.
-    pub(crate) fn granted_with_class(&self, user: UserId, of: ObjectType, name: Name) -> Granted {
-        let class = Name::from(mq_wire::QName(mq_wire::Chars::cut(CLASS)));
+    pub(crate) fn granted_with_class(&self, user: UserId, of: ObjectType, name: Name) -> AuthoritySet {
+        let class = Name::from(mq_wire::QName(mq_wire::Chars::truncated(CLASS)));
         self.granted(user, of, name) | self.granted(user, of, class)
     }
 
     /// Returns whether any record names the user.
-    pub(crate) fn names(&self, user: UserId) -> bool {
-        let is_theirs =
+    pub(crate) fn has_principal(&self, user: UserId) -> bool {
+        let names_user =
             |key: &RecordKey| matches!(&key.entity, Entity::Principal(name) if *name == user.text());
-        self.records.keys().any(is_theirs)
+        self.records.keys().any(names_user)
     }
 
-    pub(crate) fn get(&self, key: &RecordKey) -> Option<Granted> {
+    pub(crate) fn get(&self, key: &RecordKey) -> Option<AuthoritySet> {
         self.records.get(key).copied()
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&RecordKey, Granted)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&RecordKey, AuthoritySet)> {
         self.records.iter().map(|(key, granted)| (key, *granted))
     }
 
-    pub(crate) fn set(&mut self, key: RecordKey, granted: Granted, commit: &mut Commit) {
+    pub(crate) fn set(&mut self, key: RecordKey, granted: AuthoritySet, commit: &mut Commit) {
         let mut value = vec![VERSION];
         value.extend_from_slice(&granted.bits().to_le_bytes());
         commit.set(key.encode(), value);
         self.records.insert(key, granted);
-        self.known.clear();
+        self.cache.clear();
     }
 
     /// Removes a record, and returns whether it existed.
@@ -261,24 +271,24 @@ impl Authorities {
         let removed = self.records.remove(key).is_some();
         if removed {
             commit.remove(key.encode());
-            self.known.clear();
+            self.cache.clear();
         }
         removed
     }
 
     /// Loads a record from the store.
     pub(crate) fn recover(&mut self, key: &[u8], value: &[u8]) -> Result<(), RecordError> {
-        let shown = || String::from_utf8_lossy(key).into_owned();
+        let key_text = || String::from_utf8_lossy(key).into_owned();
         match value.first() {
             Some(&VERSION) => {}
-            Some(version) => return Err(RecordError::Version { key: shown(), version: *version }),
-            None => return Err(RecordError::Damaged { key: shown(), what: "it is empty" }),
+            Some(version) => return Err(RecordError::Version { key: key_text(), version: *version }),
+            None => return Err(RecordError::Damaged { key: key_text(), what: "it is empty" }),
         }
         let bits = value.get(1..5).and_then(|bits| bits.try_into().ok()).map(u32::from_le_bytes);
         let (Some(found), Some(bits)) = (RecordKey::decode(key), bits) else {
-            return Err(RecordError::Damaged { key: shown(), what: "it is not an authority record" });
+            return Err(RecordError::Damaged { key: key_text(), what: "it is not an authority record" });
         };
-        self.records.insert(found, Granted::from_bits(bits));
+        self.records.insert(found, AuthoritySet::from_bits(bits));
         Ok(())
     }
 }
@@ -288,10 +298,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_read_back_and_every_truncation_is_refused() {
+    fn keys_round_trip_and_reject_truncation() {
         for entity in [Entity::Principal("app".to_owned()), Entity::Group("a group".to_owned())] {
-            let profile = Name::from(mq_wire::QName(mq_wire::Chars::cut("SYSTEM.**")));
-            let key = RecordKey { profile, of: ObjectType::QUEUE, entity };
+            let profile = Name::from(mq_wire::QName(mq_wire::Chars::truncated("SYSTEM.**")));
+            let key = RecordKey { profile, object_type: ObjectType::QUEUE, entity };
             let bytes = key.encode();
             assert_eq!(RecordKey::decode(&bytes), Some(key));
             // Truncation within the entity name cannot be detected.

@@ -21,7 +21,7 @@ pub enum RefusedCall {
 
 /// A request that was refused with 2035, or that would have been without WARN(YES).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refused {
+pub struct AccessRefusal {
     /// The kind of call.
     pub call: RefusedCall,
     /// The requesting user, as far as it was known at the time.
@@ -40,14 +40,14 @@ pub struct Refused {
     pub only_warned: bool,
 }
 
-impl Refused {
+impl AccessRefusal {
     pub(crate) fn new(call: RefusedCall, user: UserId, asked: String, rule: String, remedy: String) -> Self {
         let (appl_name, channel) = (ApplName::default(), ChannelName::BLANK);
         Self { call, user, appl_name, channel, asked, rule, remedy, only_warned: false }
     }
 }
 
-impl fmt::Display for Refused {
+impl fmt::Display for AccessRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { user, asked, rule, remedy, .. } = self;
         let user = if user.is_blank() { "an unnamed user".to_owned() } else { format!("user {user}") };

@@ -8,24 +8,24 @@ use mqsc::{
 use store::Commit;
 
 use super::channels::{self, ChannelRule, texts};
-use super::connect::self_name;
-use super::granted::{Granted, ObjectType};
+use super::connect::queue_manager_profile;
+use super::granted::{AuthoritySet, ObjectType};
 use super::records::{Entity, RecordKey};
 use crate::error::RecordError;
 use crate::manager::QueueManager;
-use crate::object::{Definition, Dynamic};
+use crate::object::{Definition, DefinitionType};
 
 impl QueueManager {
     pub(crate) fn set_authority(&mut self, set: &SetAuthority, commit: &mut Commit) -> Result<(), Refusal> {
         let attributes = &set.attributes;
-        let of = ObjectType(attributes.keyword(Attribute::OBJTYPE).unwrap_or(Keyword::QUEUE));
-        let profile = if of == ObjectType::QMGR { self_name() } else { set.profile };
+        let object_type = ObjectType(attributes.keyword(Attribute::OBJTYPE).unwrap_or(Keyword::QUEUE));
+        let profile = if object_type == ObjectType::QMGR { queue_manager_profile() } else { set.profile };
         let list = |attribute| texts(attributes.list(attribute).unwrap_or_default());
         let principals =
             list(Attribute::PRINCIPAL).into_iter().map(|name| Entity::Principal(name.to_owned()));
         let groups = list(Attribute::GROUP).into_iter().map(|name| Entity::Group(name.to_owned()));
         let keys: Vec<RecordKey> =
-            principals.chain(groups).map(|entity| RecordKey { profile, of, entity }).collect();
+            principals.chain(groups).map(|entity| RecordKey { profile, object_type, entity }).collect();
         let authorities = &mut self.rules.authorities;
         if set.delete {
             if keys.iter().any(|key| authorities.get(key).is_none()) {
@@ -36,7 +36,9 @@ impl QueueManager {
             }
             return Ok(());
         }
-        let read = |attribute| Granted::read(of, attributes.list(attribute).unwrap_or_default());
+        let read = |attribute| {
+            AuthoritySet::from_keywords(object_type, attributes.list(attribute).unwrap_or_default())
+        };
         let (removed, added) = (read(Attribute::AUTHRMV), read(Attribute::AUTHADD));
         for key in keys {
             let granted = authorities.get(&key).unwrap_or_default().without(removed) | added;
@@ -61,7 +63,7 @@ impl QueueManager {
             numbers.into_iter().for_each(|number| self.remove_rule(number, commit));
             return Ok(());
         };
-        let existing = self.rules.channels.same(kind, name, &set.attributes);
+        let existing = self.rules.channels.find_by_identity(kind, name, &set.attributes);
         let old = existing.and_then(|number| self.rules.channels.by_number.get(&number));
         let old = old.map(|rule| rule.definition.attributes.clone());
         let list = [Attribute::ADDRLIST, Attribute::USERLIST]
@@ -108,12 +110,12 @@ impl QueueManager {
             number: 0,
             created_ms: now_ms,
             altered_ms: now_ms,
-            dynamic: Dynamic::Predefined,
+            dynamic: DefinitionType::Predefined,
             attributes,
         };
         let rule = ChannelRule::new(definition);
         // Nothing can fail after this point, so the commit may safely reserve a new number.
-        let number = existing.unwrap_or_else(|| self.new_number(commit));
+        let number = existing.unwrap_or_else(|| self.new_object_number(commit));
         commit.set(key(number), encode(&rule.definition));
         self.rules.channels.insert(number, rule);
         Ok(())
@@ -126,18 +128,27 @@ impl QueueManager {
     }
 
     /// Grants all authorities for a permanent dynamic queue to the user who created it.
-    pub(crate) fn owns_queue(&mut self, user: mq_wire::UserId, name: Name, commit: &mut Commit) {
-        let all = Granted::read(ObjectType::QUEUE, &[Value::Keyword(Keyword::ALL)]);
-        let key =
-            RecordKey { profile: name, of: ObjectType::QUEUE, entity: Entity::Principal(user.to_string()) };
+    pub(crate) fn grant_to_creator(&mut self, user: mq_wire::UserId, name: Name, commit: &mut Commit) {
+        let all = AuthoritySet::from_keywords(ObjectType::QUEUE, &[Value::Keyword(Keyword::ALL)]);
+        let key = RecordKey {
+            profile: name,
+            object_type: ObjectType::QUEUE,
+            entity: Entity::Principal(user.to_string()),
+        };
         self.rules.authorities.set(key, all, commit);
     }
 
     /// Removes the records for exactly this object when it is deleted, because the next object with its name
     /// may belong to another user.
-    pub(crate) fn forget_owners(&mut self, of: ObjectType, name: Name, commit: &mut Commit) {
+    pub(crate) fn remove_object_authorities(
+        &mut self,
+        object_type: ObjectType,
+        name: Name,
+        commit: &mut Commit,
+    ) {
         let authorities = &mut self.rules.authorities;
-        let keys = authorities.iter().filter(|(key, _)| key.of == of && key.profile == name);
+        let keys =
+            authorities.iter().filter(|(key, _)| key.object_type == object_type && key.profile == name);
         let keys: Vec<RecordKey> = keys.map(|(key, _)| key.clone()).collect();
         for key in &keys {
             authorities.remove(key, commit);
@@ -160,7 +171,7 @@ fn encode(definition: &Definition) -> bytes::Bytes {
 /// Decodes a stored CHLAUTH record, and returns it with its number.
 pub(crate) fn recover(key: &[u8], value: &[u8]) -> Result<(u64, ChannelRule), RecordError> {
     let damaged = |what| RecordError::Damaged { key: String::from_utf8_lossy(key).into_owned(), what };
-    let number = crate::object::key::number_of(key).ok_or_else(|| damaged("its key has no number"))?;
+    let number = crate::object::key::parse_number(key).ok_or_else(|| damaged("its key has no number"))?;
     let mut definition = Definition::decode(key, value)?;
     let profile =
         definition.attributes.name(Attribute::CHANNEL).ok_or_else(|| damaged("it has no profile"))?;

@@ -4,14 +4,16 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use mq_wire::UserId;
-use mqsc::{Attribute, Display, DisplayedObject, Kinds, Matching, Name, ObjectKind, Pattern, Space, Value};
+use mqsc::{
+    Attribute, Display, DisplayedObject, Kinds, Matching, Name, Namespace, ObjectKind, Pattern, Value,
+};
 
 use super::channels::{ChannelRule, texts};
-use super::connect::{Decision, self_name};
-use super::granted::{Granted, ObjectType};
+use super::connect::{Decision, queue_manager_profile};
+use super::granted::{AuthoritySet, ObjectType};
 use super::profile;
 use super::records::{Entity, RecordKey};
-use super::{Arrival, Login, TlsSession};
+use super::{ConnectionOrigin, Login, TlsSession};
 use crate::clock::definition_date_time;
 use crate::manager::QueueManager;
 
@@ -28,12 +30,12 @@ impl QueueManager {
             rules.sort_by_key(|rule| (rule.definition.name, rule.kind()));
             let shown = rules.into_iter().filter(|rule| kinds.contains(rule.kind()));
             let shown =
-                shown.filter(|rule| is_asked_for(display, rule.definition.name, profile::matches_text));
+                shown.filter(|rule| is_selected(display, rule.definition.name, profile::matches_text));
             objects.extend(shown.filter_map(|rule| show_rule(display, rule)));
         }
         if kinds.contains(ObjectKind::AuthorityRecord) {
             let records = self.rules.authorities.iter();
-            let shown = records.filter(|(key, _)| is_asked_for(display, key.profile, profile::matches));
+            let shown = records.filter(|(key, _)| is_selected(display, key.profile, profile::matches));
             objects.extend(shown.filter_map(|(key, granted)| show_record(display, key, granted)));
         }
         if kinds.contains(ObjectKind::EntityAuthority) {
@@ -55,11 +57,11 @@ impl QueueManager {
         };
         let exposed = self.settings.exposed;
         // Credentials are not under test, so assume that any required ones are valid.
-        let login = match self.wanted_of_clients(exposed).check {
+        let login = match self.conn_auth_policy(exposed).check {
             mqsc::Keyword::REQUIRED => Login::Right,
             _ => Login::None,
         };
-        let arrival = Arrival {
+        let origin = ConnectionOrigin {
             channel: name.channel(),
             address: text(Attribute::ADDRESS).parse().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)),
             login,
@@ -69,19 +71,19 @@ impl QueueManager {
         let (peer, issuer) = (text(Attribute::SSLPEER).to_owned(), text(Attribute::SSLCERTI).to_owned());
         let tls = Some(TlsSession { suite: 0, peer, issuer }).filter(|tls| !tls.peer.is_empty());
         let decision = match text(Attribute::QMNAME) {
-            "" => self.decide_entrance(UserId::cut(text(Attribute::CLNTUSER)), &arrival, tls.as_ref()),
+            "" => self.decide_admission(UserId::truncated(text(Attribute::CLNTUSER)), &origin, tls.as_ref()),
             partner => {
-                let channel = self.others.get(&(Space::Channel, name));
-                let agent = channel.and_then(|channel| channel.attributes.text(Attribute::MCAUSER));
-                let mut decision = Decision::of(UserId::cut(agent.unwrap_or_default()));
-                decision.refused = self.judge_partner(&arrival, tls.as_ref(), partner, &mut decision).err();
+                let channel = self.others.get(&(Namespace::Channel, name));
+                let mca_user = channel.and_then(|channel| channel.attributes.text(Attribute::MCAUSER));
+                let mut decision = Decision::new(UserId::truncated(mca_user.unwrap_or_default()));
+                decision.refusal = self.check_partner(&origin, tls.as_ref(), partner, &mut decision).err();
                 decision
             }
         };
         let whole = Display::of(display.kinds, display.pattern, mqsc::Show::All);
         let mut objects: Vec<_> =
             decision.record.and_then(|rule| show_rule(&whole, rule)).into_iter().collect();
-        let outcome = match &decision.refused {
+        let outcome = match &decision.refusal {
             Some(refused) => format!("refused: {refused}"),
             None => "let in".to_owned(),
         };
@@ -101,53 +103,61 @@ impl QueueManager {
             Some(Value::List(list)) => texts(list).first().map(|text| (*text).to_owned()),
             _ => None,
         };
-        let of = match selected(Attribute::OBJTYPE) {
+        let object_type = match selected(Attribute::OBJTYPE) {
             Some(Value::Keyword(word)) => ObjectType(*word),
             _ => ObjectType::QMGR,
         };
         let name = match display.pattern {
-            _ if of == ObjectType::QMGR => self_name(),
+            _ if object_type == ObjectType::QMGR => queue_manager_profile(),
             Pattern::Specific(name) | Pattern::Generic(name) => name,
         };
         let (entity, granted) = match (first(Attribute::PRINCIPAL), first(Attribute::GROUP)) {
             // Truncating a name that is too long would show another user's authority.
-            (Some(user), _) if UserId::cut(&user).text() != user => (Entity::Principal(user), Granted::NONE),
+            (Some(user), _) if UserId::truncated(&user).text() != user => {
+                (Entity::Principal(user), AuthoritySet::NONE)
+            }
             (Some(user), _) => {
-                let granted = self.may_now(UserId::cut(&user), of, name);
+                let granted =
+                    self.effective_authorities_uncached(UserId::truncated(&user), object_type, name);
                 (Entity::Principal(user), granted)
             }
             (None, Some(group)) => {
-                let granted = self.rules.authorities.granted_to_group(&group, of, name);
+                let granted = self.rules.authorities.granted_to_group(&group, object_type, name);
                 (Entity::Group(group), granted)
             }
             (None, None) => return None,
         };
-        let all = Granted::read(of, &[Value::Keyword(mqsc::Keyword::ALL)]);
-        let granted = if granted == Granted::EVERYTHING { all } else { granted };
+        let all = AuthoritySet::from_keywords(object_type, &[Value::Keyword(mqsc::Keyword::ALL)]);
+        let granted = if granted == AuthoritySet::EVERYTHING { all } else { granted };
         let value = |attribute| match attribute {
-            Attribute::OBJTYPE => Some(Value::Keyword(of.0)),
-            Attribute::AUTHLIST => Some(granted.words()),
+            Attribute::OBJTYPE => Some(Value::Keyword(object_type.0)),
+            Attribute::AUTHLIST => Some(granted.to_keywords()),
             attribute => entity_value(&entity, attribute),
         };
         let whole = Display::of(display.kinds, display.pattern, display.show.clone());
         whole.object(ObjectKind::EntityAuthority, name, value)
     }
 
-    /// Like [`Self::may`], but does not cache the result.
-    pub(crate) fn may_now(&self, user: UserId, of: ObjectType, name: Name) -> Granted {
-        self.rules.authorities.granted_now(user, of, name, &*self.settings.accounts)
+    /// Like [`Self::effective_authorities`], but does not cache the result.
+    pub(crate) fn effective_authorities_uncached(
+        &self,
+        user: UserId,
+        object_type: ObjectType,
+        name: Name,
+    ) -> AuthoritySet {
+        self.rules.authorities.granted_or_compute(user, object_type, name, &*self.settings.accounts)
     }
 }
 
 /// Returns whether the DISPLAY selects a record with this profile.
-fn is_asked_for(display: &Display, name: Name, is_about: fn(&[u8], &[u8]) -> bool) -> bool {
+fn is_selected(display: &Display, name: Name, matches_profile: fn(&[u8], &[u8]) -> bool) -> bool {
     let (object, pattern) = (name.object(), display.pattern);
     let profile = object.0.trimmed();
     match display.matching {
         Matching::Exact => pattern.to_string().as_bytes() == profile,
         Matching::All => {
             let asked = pattern.to_string();
-            pattern.matches(name) || is_about(profile, asked.as_bytes())
+            pattern.matches(name) || matches_profile(profile, asked.as_bytes())
         }
         _ => pattern.matches(name),
     }
@@ -163,24 +173,24 @@ fn show_rule(display: &Display, rule: &ChannelRule) -> Option<DisplayedObject> {
     })
 }
 
-fn show_record(display: &Display, key: &RecordKey, granted: Granted) -> Option<DisplayedObject> {
+fn show_record(display: &Display, key: &RecordKey, granted: AuthoritySet) -> Option<DisplayedObject> {
     // The requested principals and groups are given as lists.
-    let is_theirs = |attribute: Attribute, value: &Value| match (attribute, value, &key.entity) {
+    let matches_filter = |attribute: Attribute, value: &Value| match (attribute, value, &key.entity) {
         (Attribute::PRINCIPAL, Value::List(names), Entity::Principal(name))
         | (Attribute::GROUP, Value::List(names), Entity::Group(name)) => {
             texts(names).contains(&name.as_str())
         }
         (Attribute::PRINCIPAL | Attribute::GROUP, ..) => false,
-        (_, Value::Keyword(word), _) => *word == key.of.0,
+        (_, Value::Keyword(word), _) => *word == key.object_type.0,
         _ => true,
     };
-    if !display.select.iter().all(|(attribute, value)| is_theirs(*attribute, value)) {
+    if !display.select.iter().all(|(attribute, value)| matches_filter(*attribute, value)) {
         return None;
     }
     let selected = Display { select: Vec::new(), ..display.clone() };
     selected.object(ObjectKind::AuthorityRecord, key.profile, |attribute| match attribute {
-        Attribute::OBJTYPE => Some(Value::Keyword(key.of.0)),
-        Attribute::AUTHLIST => Some(granted.words()),
+        Attribute::OBJTYPE => Some(Value::Keyword(key.object_type.0)),
+        Attribute::AUTHLIST => Some(granted.to_keywords()),
         attribute => entity_value(&key.entity, attribute),
     })
 }
@@ -188,7 +198,7 @@ fn show_record(display: &Display, key: &RecordKey, granted: Granted) -> Option<D
 fn entity_value(entity: &Entity, attribute: Attribute) -> Option<Value> {
     match attribute {
         Attribute::ENTITY => Some(Value::Text(entity.name().to_owned())),
-        Attribute::ENTTYPE => Some(Value::Keyword(entity.word())),
+        Attribute::ENTTYPE => Some(Value::Keyword(entity.keyword())),
         _ => None,
     }
 }

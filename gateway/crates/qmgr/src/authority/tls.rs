@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use mq_wire::tls::{CipherSpec, PeerName};
 use mq_wire::{ChannelName, StatusCode, UserId};
-use mqsc::{Attribute, Attributes, Keyword, Name, ObjectKind, Refusal, Space, Value};
+use mqsc::{Attribute, Attributes, Keyword, Name, Namespace, ObjectKind, Refusal, Value};
 
 use super::channels::ChannelRule;
-use super::{Arrival, Refused};
+use super::{AccessRefusal, ConnectionOrigin};
 use crate::channels::ChannelRun;
 use crate::manager::QueueManager;
 use crate::mqi::verb::ConnId;
@@ -78,10 +78,10 @@ impl TlsRefusal {
 
 /// Returns a channel's SSLCIPH and SSLPEER, or `None` if it does not require TLS.
 pub fn tls_of_channel(channel: &Attributes) -> Result<Option<(CipherSpec, Option<PeerName>)>, TlsRefusal> {
-    let Some(cipher) = parsed(channel, Attribute::SSLCIPH).map_err(TlsRefusal::Definition)? else {
+    let Some(cipher) = parse_attribute(channel, Attribute::SSLCIPH).map_err(TlsRefusal::Definition)? else {
         return Ok(None);
     };
-    Ok(Some((cipher, parsed(channel, Attribute::SSLPEER).map_err(TlsRefusal::Definition)?)))
+    Ok(Some((cipher, parse_attribute(channel, Attribute::SSLPEER).map_err(TlsRefusal::Definition)?)))
 }
 
 /// Checks an incoming connection against its channel. A channel without SSLCIPH accepts any.
@@ -109,7 +109,7 @@ impl TlsSession {
     }
 
     /// Returns an attribute of DISPLAY CHSTATUS.
-    pub(crate) fn shown(&self, attribute: Attribute) -> Option<Value> {
+    pub(crate) fn status_value(&self, attribute: Attribute) -> Option<Value> {
         Some(Value::Text(match attribute {
             Attribute::SSLCIPH => self.cipher(),
             Attribute::SSLPEER => self.peer.clone(),
@@ -120,7 +120,7 @@ impl TlsSession {
 }
 
 /// Parses an attribute unless it is blank.
-pub(super) fn parsed<T: FromStr<Err: ToString>>(
+pub(super) fn parse_attribute<T: FromStr<Err: ToString>>(
     attributes: &Attributes,
     attribute: Attribute,
 ) -> Result<Option<T>, String> {
@@ -136,9 +136,9 @@ pub(crate) fn check_definition(kind: ObjectKind, name: Name, attributes: &Attrib
         return Ok(());
     }
     let refusal = |attribute| move |why| Refusal::Attribute { name, attribute, why };
-    parsed::<CipherSpec>(attributes, Attribute::SSLCIPH).map_err(refusal(Attribute::SSLCIPH))?;
+    parse_attribute::<CipherSpec>(attributes, Attribute::SSLCIPH).map_err(refusal(Attribute::SSLCIPH))?;
     for attribute in [Attribute::SSLPEER, Attribute::SSLCERTI] {
-        parsed::<PeerName>(attributes, attribute).map_err(refusal(attribute))?;
+        parse_attribute::<PeerName>(attributes, attribute).map_err(refusal(attribute))?;
     }
     Ok(())
 }
@@ -151,7 +151,7 @@ impl QueueManager {
 
     /// Records the TLS session, if any, of a channel that this end started.
     pub fn channel_secured(&mut self, run: ChannelRun, session: Option<Arc<TlsSession>>) {
-        if let Some(run) = self.channels.runs.get_mut(&run) {
+        if let Some(run) = self.channels.instances.get_mut(&run) {
             run.tls = session;
         }
     }
@@ -161,18 +161,18 @@ impl QueueManager {
     pub(super) fn recheck_tls(
         &self,
         user: UserId,
-        arrival: &Arrival,
+        origin: &ConnectionOrigin,
         session: Option<&TlsSession>,
-    ) -> Result<(), Box<Refused>> {
-        let Some(channel) = self.channel_attributes(arrival.channel) else { return Ok(()) };
+    ) -> Result<(), Box<AccessRefusal>> {
+        let Some(channel) = self.channel_attributes(origin.channel) else { return Ok(()) };
         check_tls(channel, session).map_err(|refusal| {
-            arrival.refused(user, refusal.to_string(), "reconnect with the channel's TLS settings".to_owned())
+            origin.refusal(user, refusal.to_string(), "reconnect with the channel's TLS settings".to_owned())
         })
     }
 
     /// Returns whether an SSLPEERMAP record or the channel's SSLPEER names the peer's certificate. Being
     /// signed by the client CA is not enough, because that CA may also sign a fleet of devices.
-    pub(super) fn is_certified(
+    pub(super) fn has_named_certificate(
         &self,
         channel: ChannelName,
         session: Option<&TlsSession>,
@@ -185,6 +185,6 @@ impl QueueManager {
     }
 
     fn channel_attributes(&self, channel: ChannelName) -> Option<&Attributes> {
-        self.others.get(&(Space::Channel, Name::from(channel))).map(|definition| &definition.attributes)
+        self.others.get(&(Namespace::Channel, Name::from(channel))).map(|definition| &definition.attributes)
     }
 }

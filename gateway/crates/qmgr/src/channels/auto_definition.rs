@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use mq_wire::pcf::ParameterId;
 use mq_wire::{ChannelName, Chars, QName, Reason};
-use mqsc::{Attribute, Attributes, Keyword, Name, ObjectKind, Space, Value};
+use mqsc::{Attribute, Attributes, Keyword, Name, Namespace, ObjectKind, Value};
 use store::{Batch, Commit};
 
 use crate::manager::QueueManager;
@@ -36,7 +36,7 @@ impl QueueManager {
         address: IpAddr,
         exposed: bool,
     ) -> Option<AutoDefinition> {
-        if !self.may_have_defined(channel, address, exposed) {
+        if !self.may_auto_define(channel, address, exposed) {
             return None;
         }
         let connection = &address.to_string();
@@ -57,16 +57,18 @@ impl QueueManager {
     ) -> Option<AutoDefinition> {
         // The name comes from the network, so check that MQSC can express it.
         ChannelName::new(&channel.to_string()).ok().filter(|read| *read == channel)?;
-        if !self.this.attributes.is(Attribute::CHAD, Keyword::ENABLED) || self.has_channel(channel) {
+        if !self.own_definition.attributes.is(Attribute::CHAD, Keyword::ENABLED) || self.has_channel(channel)
+        {
             return None;
         }
-        let mut attributes = self.definition(kind, Name::from(QName(Chars::cut(model))))?.attributes.clone();
+        let mut attributes =
+            self.definition(kind, Name::from(QName(Chars::truncated(model))))?.attributes.clone();
         let caller = caller.replace(|character: char| !character.is_ascii_graphic(), "?");
         attributes.set(
             Attribute::DESCR,
             Value::Text(format!("Auto-defined by {caller:.48}").trim_end().to_owned()),
         );
-        let exit = self.this.attributes.text(Attribute::CHADEXIT).unwrap_or_default().to_owned();
+        let exit = self.own_definition.attributes.text(Attribute::CHADEXIT).unwrap_or_default().to_owned();
         Some(AutoDefinition { channel, kind, connection: connection.to_owned(), attributes, exit })
     }
 
@@ -89,7 +91,7 @@ impl QueueManager {
                 .int(ParameterId::IACH_CHANNEL_TYPE, kind.type_number().unwrap_or_default())
                 .text(ParameterId::CACH_CONNECTION_NAME, &connection)
         };
-        let outcome = verdict.and_then(|()| self.may_define());
+        let outcome = verdict.and_then(|()| self.check_space_for_definition());
         match outcome {
             Ok(()) => {
                 let mut commit = Commit::default();
@@ -102,19 +104,19 @@ impl QueueManager {
                     &mut commit,
                 );
                 batch.commit(commit);
-                self.tell(event(Reason::CHANNEL_AUTO_DEF_OK));
+                self.raise_event(event(Reason::CHANNEL_AUTO_DEF_OK));
             }
-            Err(reason) => self.tell(
+            Err(reason) => self.raise_event(
                 event(Reason::CHANNEL_AUTO_DEF_ERROR)
                     .int(ParameterId::IACF_ERROR_IDENTIFIER, reason.0)
                     .int(ParameterId::IACF_AUX_ERROR_DATA_INT_1, 0),
             ),
         }
-        self.finish(now, batch, out);
+        self.finish_step(now, batch, out);
         outcome
     }
 
     fn has_channel(&self, channel: ChannelName) -> bool {
-        self.others.contains_key(&(Space::Channel, Name::from(channel)))
+        self.others.contains_key(&(Namespace::Channel, Name::from(channel)))
     }
 }

@@ -59,7 +59,7 @@ impl QueueManager {
     pub(super) fn client_instances(&self) -> impl Iterator<Item = ClientInstance<'_>> {
         let mut instances = BTreeMap::new();
         for (conn, connection) in &self.connections {
-            let Some((channel, _)) = connection.from else { continue };
+            let Some((channel, _)) = connection.origin else { continue };
             let socket = self.client_sockets.get(conn).map(Arc::as_ref);
             let new =
                 || ClientInstance { name: channel.into(), conn: *conn, connections: Vec::new(), socket };
@@ -71,7 +71,7 @@ impl QueueManager {
 }
 
 impl ClientInstance<'_> {
-    pub(super) fn shown(&self, attribute: Attribute) -> Option<Value> {
+    pub(super) fn status_value(&self, attribute: Attribute) -> Option<Value> {
         let (first, all) = (self.connections.first()?, || self.connections.iter());
         Some(match attribute {
             Attribute::CURRENT => Value::Flag(true),
@@ -80,19 +80,19 @@ impl ClientInstance<'_> {
                 Value::Keyword(Keyword::RECEIVE)
             }
             Attribute::SUBSTATE => Value::Keyword(Keyword::MQGET),
-            Attribute::CONNAME => Value::Text(first.from?.1.to_string()),
+            Attribute::CONNAME => Value::Text(first.origin?.1.to_string()),
             Attribute::CHLTYPE => channel_type(ObjectKind::ServerConnection)?,
             Attribute::MCAUSER => Value::Text(first.user.to_string()),
             Attribute::RAPPLTAG => Value::Text(first.appl_name.to_string()),
             Attribute::CURSHCNV => count(self.connections.len() as u64),
             Attribute::STOPREQ => yes_no(first.quiescing),
-            _ => return self.socket?.shown(attribute),
+            _ => return self.socket?.status_value(attribute),
         })
     }
 }
 
 impl ClientSocket {
-    fn shown(&self, attribute: Attribute) -> Option<Value> {
+    fn status_value(&self, attribute: Attribute) -> Option<Value> {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let (started, last) = (self.started_ms, read(&self.last_call_ms));
         Some(match attribute {

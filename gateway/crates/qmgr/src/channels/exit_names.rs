@@ -13,10 +13,10 @@ impl ExitNames {
     /// Refuses an exit of the wrong kind in DEFINE and ALTER. An unknown exit is accepted because a later
     /// build may provide it, just as an MQ exit library can be installed later.
     pub(crate) fn check_definition(&self, name: Name, attributes: &Attributes) -> Result<(), Refusal> {
-        for (attribute, exit) in self.misfits(attributes) {
+        for (attribute, exit) in self.unavailable_exits(attributes) {
             if let Some((right, _)) = self.0.iter().find(|(_, known)| known.iter().any(|known| known == exit))
             {
-                let why = format!("'{exit}' is an exit for {right}; {}", self.offer(attribute));
+                let why = format!("'{exit}' is an exit for {right}; {}", self.describe_available(attribute));
                 return Err(Refusal::Attribute { name, attribute, why });
             }
         }
@@ -25,12 +25,15 @@ impl ExitNames {
 
     /// Checks that every named exit exists, as START requires.
     pub(crate) fn check_start(&self, name: Name, attributes: &Attributes) -> Result<(), Refusal> {
-        let Some((attribute, exit)) = self.misfits(attributes).next() else { return Ok(()) };
-        let why = format!("there is no exit '{exit}'; {}", self.offer(attribute));
+        let Some((attribute, exit)) = self.unavailable_exits(attributes).next() else { return Ok(()) };
+        let why = format!("there is no exit '{exit}'; {}", self.describe_available(attribute));
         Err(Refusal::State { name, message: Amq::CHANNEL_EXIT_NOT_VALID, why })
     }
 
-    fn misfits<'a>(&'a self, attributes: &'a Attributes) -> impl Iterator<Item = (Attribute, &'a str)> {
+    fn unavailable_exits<'a>(
+        &'a self,
+        attributes: &'a Attributes,
+    ) -> impl Iterator<Item = (Attribute, &'a str)> {
         self.0.iter().flat_map(|(attribute, known)| {
             let misfits = attributes
                 .texts(*attribute)
@@ -39,7 +42,7 @@ impl ExitNames {
         })
     }
 
-    fn offer(&self, attribute: Attribute) -> String {
+    fn describe_available(&self, attribute: Attribute) -> String {
         match self.0.get(&attribute).filter(|known| !known.is_empty()) {
             Some(known) => format!("for {attribute} this program has '{}'", known.join("', '")),
             None => format!("for {attribute} this program has none"),

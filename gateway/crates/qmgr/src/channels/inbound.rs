@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use mq_wire::{ChannelName, QMgrName, Reason, StatusCode, UserId};
-use mqsc::{Attribute, Attributes, Name, ObjectKind, Space, Value};
+use mqsc::{Attribute, Attributes, Name, Namespace, ObjectKind, Value};
 use store::Batch;
 
-use super::record::Rest;
-use super::{AutoDefinition, ChannelEnding, ChannelRequest, ChannelRun, Run, StartedBy, sends};
+use super::record::IdleState;
+use super::{AutoDefinition, ChannelEnding, ChannelInstance, ChannelRequest, ChannelRun, StartedBy, sends};
 use crate::TlsSession;
 use crate::manager::QueueManager;
 use crate::mqi::verb::{Effect, Now};
@@ -114,11 +114,11 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Result<CalledChannel, CallRefusal> {
-        self.called_channel_over(now, call, None, batch, out)
+        self.called_channel_with_tls(now, call, None, batch, out)
     }
 
     /// Like [`Self::called_channel`], for a connection that may use TLS.
-    pub fn called_channel_over(
+    pub fn called_channel_with_tls(
         &mut self,
         now: Now,
         call: &PartnerCall,
@@ -139,11 +139,11 @@ impl QueueManager {
             definition.attributes.set(Attribute::SEQWRAP, Value::Int(wrap));
             CalledChannel::Automatic(definition)
         } else {
-            let (kind, attributes) = self.defined_for(call)?;
+            let (kind, attributes) = self.compatible_definition(call)?;
             CalledChannel::Defined(kind, attributes)
         };
-        let admitted = self.preview_partner(call, tls, self.agent_of(call.channel));
-        self.finish(now, batch, out);
+        let admitted = self.precheck_partner(call, tls, self.mca_user(call.channel));
+        self.finish_step(now, batch, out);
         admitted.map(|()| found)
     }
 
@@ -156,11 +156,11 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> CallOutcome {
-        self.channel_called_over(now, call, None, batch, out)
+        self.channel_called_with_tls(now, call, None, batch, out)
     }
 
     /// Like [`Self::channel_called`], for a connection that may use TLS.
-    pub fn channel_called_over(
+    pub fn channel_called_with_tls(
         &mut self,
         now: Now,
         call: &PartnerCall,
@@ -172,22 +172,24 @@ impl QueueManager {
             Ok(outcome) => outcome,
             Err(refusal) => {
                 // Report the reason for the refusal in this step.
-                self.finish(now, batch, out);
+                self.finish_step(now, batch, out);
                 CallOutcome::Refused(refusal)
             }
         }
     }
 
     /// Returns the channel's MCAUSER.
-    fn agent_of(&self, channel: ChannelName) -> UserId {
-        let found = self.others.get(&(Space::Channel, Name::from(channel)));
-        UserId::cut(found.and_then(|found| found.attributes.text(Attribute::MCAUSER)).unwrap_or_default())
+    fn mca_user(&self, channel: ChannelName) -> UserId {
+        let found = self.others.get(&(Namespace::Channel, Name::from(channel)));
+        UserId::truncated(
+            found.and_then(|found| found.attributes.text(Attribute::MCAUSER)).unwrap_or_default(),
+        )
     }
 
     /// Returns the channel's type and attributes, if the type is compatible with the partner's.
-    fn defined_for(&self, call: &PartnerCall) -> Result<(ObjectKind, Attributes), CallRefusal> {
+    fn compatible_definition(&self, call: &PartnerCall) -> Result<(ObjectKind, Attributes), CallRefusal> {
         let found =
-            self.others.get(&(Space::Channel, Name::from(call.channel))).ok_or(CallRefusal::Unknown)?;
+            self.others.get(&(Namespace::Channel, Name::from(call.channel))).ok_or(CallRefusal::Unknown)?;
         match (found.kind, call.requests) {
             (ObjectKind::Receiver | ObjectKind::Requester, false)
             | (ObjectKind::Server | ObjectKind::Sender, true) => Ok((found.kind, found.attributes.clone())),
@@ -196,13 +198,13 @@ impl QueueManager {
     }
 
     /// Returns whether the inbound connection replaces this running instance.
-    fn gives_way(&self, work: &Run, call: &PartnerCall) -> bool {
-        if work.calls && work.bound.is_none() {
+    fn is_replaced_by(&self, instance: &ChannelInstance, call: &PartnerCall) -> bool {
+        if instance.is_outbound && instance.negotiated.is_none() {
             // Both ends are connecting at the same time. If each yielded, no connection would remain, so the
             // sending end's connection wins.
-            return !work.sends;
+            return !instance.sends;
         }
-        self.settings.adopts_channels && work.partner == call.partner
+        self.settings.adopts_channels && instance.partner == call.partner
     }
 
     fn accept_call(
@@ -214,14 +216,14 @@ impl QueueManager {
         out: &mut Vec<Effect>,
     ) -> Result<CallOutcome, CallRefusal> {
         let name = Name::from(call.channel);
-        let agent = self.admit_partner(call, tls.as_deref(), self.agent_of(call.channel))?;
-        let (kind, attributes) = self.defined_for(call)?;
+        let mca_user = self.admit_partner(call, tls.as_deref(), self.mca_user(call.channel))?;
+        let (kind, attributes) = self.compatible_definition(call)?;
         let mut attributes = Box::new(attributes);
-        if !agent.is_blank() {
-            attributes.set(Attribute::MCAUSER, Value::Text(agent.to_string()));
+        if !mca_user.is_blank() {
+            attributes.set(Attribute::MCAUSER, Value::Text(mca_user.to_string()));
         }
         if self.is_channel_stopped(&call.channel)
-            || self.channels.runs_of(name).any(|(_, run)| run.stop == Some(true))
+            || self.channels.instances_of(name).any(|(_, run)| run.stop == Some(true))
         {
             return Err(CallRefusal::Stopped);
         }
@@ -230,36 +232,40 @@ impl QueueManager {
             return started.map(|()| CallOutcome::CallsBack).map_err(|_| CallRefusal::Stopped);
         }
         // A receiver has one instance for each partner. Other types have only one instance.
-        let same = |run: &Run| kind != ObjectKind::Receiver || run.partner == call.partner;
-        let olds: Vec<ChannelRun> =
-            self.channels.runs_of(name).filter(|(_, run)| same(run)).map(|(id, _)| id).collect();
+        let same = |run: &ChannelInstance| kind != ObjectKind::Receiver || run.partner == call.partner;
+        let existing: Vec<ChannelRun> =
+            self.channels.instances_of(name).filter(|(_, run)| same(run)).map(|(id, _)| id).collect();
         let mut tries = None;
-        for old in olds {
-            let work = self
+        for old in existing {
+            let instance = self
                 .channels
-                .runs
+                .instances
                 .get(&old)
-                .filter(|work| self.gives_way(work, call))
+                .filter(|instance| self.is_replaced_by(instance, call))
                 .ok_or(CallRefusal::InUse)?;
-            tries = (work.sends && work.calls && work.stop.is_none()).then_some(work.tries);
+            tries = (instance.sends && instance.is_outbound && instance.stop.is_none())
+                .then_some(instance.retries_left);
             // The old connection is closed or about to be. Its batch is resolved when the two ends
             // resynchronize.
             self.channel_ended(now, old, ChannelEnding::Failed { in_doubt: true }, batch, out);
             out.push(Effect::Channel(Box::new(ChannelRequest::Stop { run: old, at_once: true })));
         }
-        if matches!(self.channels.rests.get(&name), Some(Rest::Requesting { .. } | Rest::Retrying { .. })) {
-            self.channels.rests.remove(&name);
-            self.forget_rest(name, batch);
+        if matches!(
+            self.channels.idle.get(&name),
+            Some(IdleState::Requesting { .. } | IdleState::Retrying { .. })
+        ) {
+            self.channels.idle.remove(&name);
+            self.remove_saved_state(name, batch);
         }
         let sends = sends(kind);
         let connection = call.connection.clone();
-        let run = self.new_run(name, (kind, attributes.clone()), (sends, false), connection, now);
-        if let Some(run) = self.channels.runs.get_mut(&run) {
+        let run = self.add_instance(name, (kind, attributes.clone()), (sends, false), connection, now);
+        if let Some(run) = self.channels.instances.get_mut(&run) {
             (run.partner, run.tls) = (call.partner, tls);
             // A server that was started locally keeps retrying, because the requester may have abandoned this
             // connection in favour of ours.
             if let Some(tries) = tries {
-                (run.calls, run.tries) = (true, tries);
+                (run.is_outbound, run.retries_left) = (true, tries);
             }
         }
         if let Err(reason) = self.open_channel(now, run, batch) {

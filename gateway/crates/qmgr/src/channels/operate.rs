@@ -1,16 +1,16 @@
 //! RESET, RESOLVE and PING CHANNEL, and the details that an operator needs to resolve a batch in doubt.
 
 use mq_wire::{LastBatch, QMgrName};
-use mqsc::{Amq, Attribute, Attributes, Name, ObjectKind, Refusal, Space};
+use mqsc::{Amq, Attribute, Attributes, Name, Namespace, ObjectKind, Refusal};
 use store::{Batch, Commit};
 
-use super::{End, sends};
+use super::{ChannelEnd, sends};
 use crate::manager::QueueManager;
 use crate::mqi::verb::{Effect, Now};
 
 /// Describes a batch in doubt for the operator who has to resolve it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DoubtReport {
+pub struct InDoubtReport {
     /// The partner that may have committed the batch.
     pub partner: QMgrName,
     /// The batch's LUWID and last sequence number.
@@ -30,12 +30,12 @@ pub struct PingPlan {
 
 impl QueueManager {
     pub(crate) fn channel_kind(&self, name: Name) -> Result<ObjectKind, Refusal> {
-        let found = self.others.get(&(Space::Channel, name)).map(|definition| definition.kind);
+        let found = self.others.get(&(Namespace::Channel, name)).map(|definition| definition.kind);
         found.ok_or(Refusal::NotFound { kind: ObjectKind::Sender, name })
     }
 
     /// Returns the channel's type, or an error unless it is a sender or a server.
-    fn sending_channel(&self, name: Name) -> Result<ObjectKind, Refusal> {
+    fn sending_channel_kind(&self, name: Name) -> Result<ObjectKind, Refusal> {
         let kind = self.channel_kind(name)?;
         if sends(kind) {
             return Ok(kind);
@@ -44,8 +44,8 @@ impl QueueManager {
         Err(Refusal::Attribute { name, attribute: Attribute::CHLTYPE, why })
     }
 
-    fn is_idle(&self, name: Name) -> Result<(), Refusal> {
-        if self.channels.runs_of(name).next().is_none() {
+    fn check_not_running(&self, name: Name) -> Result<(), Refusal> {
+        if self.channels.instances_of(name).next().is_none() {
             return Ok(());
         }
         let why = "the channel is running; STOP it first".to_owned();
@@ -53,29 +53,29 @@ impl QueueManager {
     }
 
     /// Returns whether the channel is running or has a batch in doubt, either of which prevents DELETE.
-    pub(crate) fn uses_channel(&self, name: Name) -> bool {
-        self.channels.runs_of(name).next().is_some() || !self.channel_doubts(name).is_empty()
+    pub(crate) fn is_channel_in_use(&self, name: Name) -> bool {
+        self.channels.instances_of(name).next().is_some() || !self.in_doubt_batches(name).is_empty()
     }
 
     /// Removes the durable state of a channel that is being deleted.
-    pub(crate) fn forget_channel(&mut self, name: Name, commit: &mut Commit) {
+    pub(crate) fn remove_channel_state(&mut self, name: Name, commit: &mut Commit) {
         for sends in [true, false] {
-            let ends: Vec<End> = self.channels.syncs_of(name, sends).map(|(end, _)| *end).collect();
+            let ends: Vec<ChannelEnd> = self.channels.sync_states(name, sends).map(|(end, _)| *end).collect();
             for end in ends {
                 self.channels.syncs.remove(&end);
                 commit.remove(end.key());
             }
         }
-        if self.channels.rests.remove(&name).is_some() {
-            commit.remove(super::record::rest_key(name));
+        if self.channels.idle.remove(&name).is_some() {
+            commit.remove(super::record::state_key(name));
         }
     }
 
     /// Returns the channel's batches in doubt, at most one for each partner.
-    pub fn channel_doubts(&self, name: Name) -> Vec<DoubtReport> {
-        let doubts = self.channels.syncs_of(name, true).filter_map(|(end, sync)| {
-            let doubt = sync.doubt.as_ref()?;
-            Some(DoubtReport { partner: end.partner, batch: doubt.batch, messages: doubt.ids.len() })
+    pub fn in_doubt_batches(&self, name: Name) -> Vec<InDoubtReport> {
+        let doubts = self.channels.sync_states(name, true).filter_map(|(end, sync)| {
+            let doubt = sync.in_doubt.as_ref()?;
+            Some(InDoubtReport { partner: end.partner, batch: doubt.batch, messages: doubt.ids.len() })
         });
         doubts.collect()
     }
@@ -89,21 +89,21 @@ impl QueueManager {
         batch: &mut Batch,
     ) -> Result<(), Refusal> {
         let sends = sends(self.channel_kind(name)?);
-        self.is_idle(name)?;
-        if let Some(doubt) = self.channel_doubts(name).first() {
+        self.check_not_running(name)?;
+        if let Some(doubt) = self.in_doubt_batches(name).first() {
             let why = format!(
                 "a batch is in doubt with {}; START CHANNEL resolves it, or use RESOLVE CHANNEL to resolve it manually",
                 doubt.partner
             );
             return Err(Refusal::State { name, message: Amq::CHANNEL_DOUBT, why });
         }
-        let mut ends: Vec<End> = self.channels.syncs_of(name, sends).map(|(end, _)| *end).collect();
+        let mut ends: Vec<ChannelEnd> = self.channels.sync_states(name, sends).map(|(end, _)| *end).collect();
         if ends.is_empty() {
-            ends.push(End { channel: name, sends, partner: QMgrName::BLANK });
+            ends.push(ChannelEnd { channel: name, sends, partner: QMgrName::BLANK });
         }
         let mut commit = Commit::default();
         for end in ends {
-            let sync = self.channels.sync(end);
+            let sync = self.channels.sync_state(end);
             sync.next = u32::try_from(sequence).ok();
             commit.set(end.key(), sync.encode());
         }
@@ -121,12 +121,12 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Result<(), Refusal> {
-        self.sending_channel(name)?;
-        self.is_idle(name)?;
-        let ends: Vec<End> = self
+        self.sending_channel_kind(name)?;
+        self.check_not_running(name)?;
+        let ends: Vec<ChannelEnd> = self
             .channels
-            .syncs_of(name, true)
-            .filter(|(_, sync)| sync.doubt.is_some())
+            .sync_states(name, true)
+            .filter(|(_, sync)| sync.in_doubt.is_some())
             .map(|(end, _)| *end)
             .collect();
         if ends.is_empty() {
@@ -134,17 +134,17 @@ impl QueueManager {
             return Err(Refusal::State { name, message: Amq::CHANNEL_DOUBT, why });
         }
         for end in ends {
-            self.resolve_doubt(now, end, commit, batch, out);
+            self.resolve_in_doubt(now, end, commit, batch, out);
         }
         Ok(())
     }
 
     /// Returns the definition for contacting the partner, and the batch in doubt, if any. Fails if the
     /// channel is running, because the new connection would replace the running instance at the partner.
-    pub fn channel_in_doubt(&self, name: Name) -> Result<(PingPlan, Option<DoubtReport>), Refusal> {
+    pub fn channel_in_doubt(&self, name: Name) -> Result<(PingPlan, Option<InDoubtReport>), Refusal> {
         let plan = self.ping_plan(name).ok_or(Refusal::NotFound { kind: ObjectKind::Sender, name })?;
-        self.is_idle(name)?;
-        Ok((plan, self.channel_doubts(name).pop()))
+        self.check_not_running(name)?;
+        Ok((plan, self.in_doubt_batches(name).pop()))
     }
 
     /// Resolves the specific batch that the partner was asked about. Fails if it is not in doubt any more,
@@ -152,19 +152,19 @@ impl QueueManager {
     pub fn resolve_batch(
         &mut self,
         now: Now,
-        (name, doubt): (Name, &DoubtReport),
+        (name, doubt): (Name, &InDoubtReport),
         commit: bool,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Result<(), Refusal> {
-        self.is_idle(name)?;
-        if !self.channel_doubts(name).contains(doubt) {
+        self.check_not_running(name)?;
+        if !self.in_doubt_batches(name).contains(doubt) {
             let why = "that batch has already been resolved; nothing was changed".to_owned();
             return Err(Refusal::State { name, message: Amq::CHANNEL_DOUBT, why });
         }
-        self.resolve_doubt(
+        self.resolve_in_doubt(
             now,
-            End { channel: name, sends: true, partner: doubt.partner },
+            ChannelEnd { channel: name, sends: true, partner: doubt.partner },
             commit,
             batch,
             out,
@@ -174,14 +174,15 @@ impl QueueManager {
 
     /// Checks whether PING CHANNEL is possible. The caller performs the ping with [`Self::ping_plan`].
     pub(crate) fn check_ping(&self, name: Name) -> Result<(), Refusal> {
-        let kind = self.sending_channel(name)?;
-        self.is_idle(name)?;
-        if !self.channels.served_by_owner {
+        let kind = self.sending_channel_kind(name)?;
+        self.check_not_running(name)?;
+        if !self.channels.can_start {
             let why = "the queue manager is not running, so it cannot contact the partner".to_owned();
             return Err(Refusal::State { name, message: Amq::NO_ANSWER, why });
         }
-        let attributes = self.others.get(&(Space::Channel, name)).map(|definition| &definition.attributes);
-        match attributes.is_some_and(|attributes| super::may_call(kind, attributes)) {
+        let attributes =
+            self.others.get(&(Namespace::Channel, name)).map(|definition| &definition.attributes);
+        match attributes.is_some_and(|attributes| super::can_connect(kind, attributes)) {
             true => Ok(()),
             false => Err(Refusal::Missing { kind, name, attribute: Attribute::CONNAME }),
         }
@@ -189,7 +190,7 @@ impl QueueManager {
 
     /// Returns the definition with which to contact a channel's partner for a check.
     pub fn ping_plan(&self, name: Name) -> Option<PingPlan> {
-        let definition = self.others.get(&(Space::Channel, name))?;
+        let definition = self.others.get(&(Namespace::Channel, name))?;
         Some(PingPlan { kind: definition.kind, attributes: Box::new(definition.attributes.clone()) })
     }
 }

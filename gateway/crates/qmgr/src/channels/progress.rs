@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use mqsc::{Keyword, Name, ObjectKind, Space};
+use mqsc::{Keyword, Name, Namespace, ObjectKind};
 
-use super::record::Rest;
-use super::{ChannelState, Run, sends};
+use super::record::IdleState;
+use super::{ChannelInstance, ChannelState, sends};
 use crate::manager::QueueManager;
 use crate::mqi::verb::Now;
-use crate::queue::Local;
+use crate::queue::LocalQueue;
 
 /// The state of one defined message channel.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,18 +30,19 @@ impl QueueManager {
     /// message has waited for `patience` and nothing was taken from its queue in that time. A receiving
     /// channel is stalled while it waits to retry a put.
     pub fn channel_progress(&self, now: Now, patience: Duration) -> Vec<ChannelProgress> {
-        let runs: BTreeMap<Name, &Run> = self.channels.runs.values().map(|run| (run.name, run)).collect();
+        let runs: BTreeMap<Name, &ChannelInstance> =
+            self.channels.instances.values().map(|run| (run.name, run)).collect();
         let channels = self.others.iter().filter(|((space, _), definition)| {
             use ObjectKind::{Receiver, Requester, Sender, Server};
-            *space == Space::Channel && matches!(definition.kind, Sender | Server | Receiver | Requester)
+            *space == Namespace::Channel && matches!(definition.kind, Sender | Server | Receiver | Requester)
         });
         let progress = channels.filter_map(|(&(_, name), definition)| {
             let run = runs.get(&name).copied();
-            let state = match (run, self.channels.rests.get(&name)) {
+            let state = match (run, self.channels.idle.get(&name)) {
                 (Some(run), _) => Some(run.state),
-                (None, Some(Rest::Stopped { .. })) => Some(ChannelState::Stopped),
-                (None, Some(Rest::Retrying { .. })) => Some(ChannelState::Retrying),
-                (None, Some(Rest::Requesting { .. })) => Some(ChannelState::Requesting),
+                (None, Some(IdleState::Stopped { .. })) => Some(ChannelState::Stopped),
+                (None, Some(IdleState::Retrying { .. })) => Some(ChannelState::Retrying),
+                (None, Some(IdleState::Requesting { .. })) => Some(ChannelState::Requesting),
                 (None, None) if name.to_string().starts_with("SYSTEM.") => return None,
                 (None, None) => None,
             };
@@ -50,17 +51,16 @@ impl QueueManager {
             let is_stuck = local.is_some_and(|local| {
                 // Another channel or an application may be the one that reads the queue.
                 let is_responsible = run.is_some() || local.open_input == 0;
-                let oldest = run.and_then(|run| run.flight.ids.first().copied()).or(local.index.oldest());
+                let oldest = run.and_then(|run| run.in_flight.ids.first().copied()).or(local.index.oldest());
                 let age =
                     oldest.map(|id| self.ages.age(now, id).map_or(Duration::MAX, Duration::from_micros));
-                let idle_ms =
-                    now.wall_ms.saturating_sub(local.figures.last_get_ms.unwrap_or(self.started_ms));
+                let idle_ms = now.wall_ms.saturating_sub(local.stats.last_get_ms.unwrap_or(self.started_ms));
                 is_responsible && age >= Some(patience) && Duration::from_millis(idle_ms) >= patience
             });
             Some(ChannelProgress {
                 name,
                 state: state.map_or(Keyword::INACTIVE, ChannelState::keyword),
-                waiting: local.map_or(0, |local: &Local| local.depth() - local.delayed),
+                waiting: local.map_or(0, |local: &LocalQueue| local.depth() - local.delayed),
                 stalled: is_stuck || state == Some(ChannelState::Paused),
             })
         });

@@ -15,42 +15,42 @@ use mq_wire::{Chars, LastBatch, Luwid, QMgrName, QName};
 use mqsc::Name;
 use store::Id;
 
-use super::{Channels, End};
+use super::{ChannelEnd, Channels};
 use crate::error::RecordError;
-use crate::local::Holder;
+use crate::local::LockOwner;
 
-pub(crate) const SYNC: &[u8] = b"qy";
-pub(crate) const REST: &[u8] = b"qz";
+pub(crate) const SYNC_PREFIX: &[u8] = b"qy";
+pub(crate) const STATE_PREFIX: &[u8] = b"qz";
 const VERSION: u8 = 1;
 
 /// The synchronization state of one channel end with one partner.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Sync {
+pub(crate) struct SyncState {
     /// The last batch that both ends committed.
     pub(crate) last: LastBatch,
     /// The next sequence number, if an operator has set it.
     pub(crate) next: Option<u32>,
     /// The batch in doubt, if any.
-    pub(crate) doubt: Option<Doubt>,
+    pub(crate) in_doubt: Option<InDoubtBatch>,
     /// The owner of the locks on the batch's messages.
-    pub(crate) holder: Holder,
+    pub(crate) lock_owner: LockOwner,
 }
 
 /// A batch that the partner may or may not have committed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Doubt {
+pub(crate) struct InDoubtBatch {
     pub(crate) batch: LastBatch,
     pub(crate) ids: Vec<Id>,
 }
 
-impl Sync {
-    pub(crate) fn new(holder: Holder) -> Self {
-        Self { last: LastBatch::default(), next: None, doubt: None, holder }
+impl SyncState {
+    pub(crate) fn new(lock_owner: LockOwner) -> Self {
+        Self { last: LastBatch::default(), next: None, in_doubt: None, lock_owner }
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        let none = Doubt { batch: LastBatch::default(), ids: Vec::new() };
-        let doubt = self.doubt.as_ref().unwrap_or(&none);
+        let none = InDoubtBatch { batch: LastBatch::default(), ids: Vec::new() };
+        let doubt = self.in_doubt.as_ref().unwrap_or(&none);
         let mut out = BytesMut::with_capacity(33 + 8 * doubt.ids.len());
         out.put_u8(VERSION);
         put_batch(&mut out, self.last);
@@ -61,7 +61,7 @@ impl Sync {
         out.freeze()
     }
 
-    fn decode(mut record: &[u8], holder: Holder) -> Option<Self> {
+    fn decode(mut record: &[u8], lock_owner: LockOwner) -> Option<Self> {
         record.advance(1);
         let (last, next, batch) =
             (take_batch(&mut record)?, record.try_get_u32_le().ok()?, take_batch(&mut record)?);
@@ -73,9 +73,14 @@ impl Sync {
             .take(count)
             .map(|id| Id::from_u64(u64::from_le_bytes(*id)))
             .collect();
-        let doubt = (batch != LastBatch::default()).then_some(Doubt { batch, ids });
+        let doubt = (batch != LastBatch::default()).then_some(InDoubtBatch { batch, ids });
         let whole = doubt.as_ref().is_none_or(|doubt| doubt.ids.len() == count);
-        whole.then_some(Self { last, next: Some(next).filter(|next| *next != 0), doubt, holder })
+        whole.then_some(Self {
+            last,
+            next: Some(next).filter(|next| *next != 0),
+            in_doubt: doubt,
+            lock_owner,
+        })
     }
 }
 
@@ -90,24 +95,28 @@ fn take_batch(record: &mut &[u8]) -> Option<LastBatch> {
     Some(LastBatch { luwid: Luwid(*luwid), sequence: record.try_get_u32_le().ok()? })
 }
 
-impl End {
+impl ChannelEnd {
     pub(crate) fn key(&self) -> Vec<u8> {
         let end: &[u8] = if self.sends { b"S" } else { b"R" };
-        [SYNC, end, self.channel.object().0.trimmed(), &[0], self.partner.0.trimmed()].concat()
+        [SYNC_PREFIX, end, self.channel.object().0.trimmed(), &[0], self.partner.0.trimmed()].concat()
     }
 
-    fn of_key(key: &[u8]) -> Option<Self> {
+    fn from_key(key: &[u8]) -> Option<Self> {
         let (end, names) = key.get(2..)?.split_first()?;
         let at = names.iter().position(|byte| *byte == 0)?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let channel = Name::from(QName(Chars::cut(&text(&names[..at]))));
-        Some(Self { channel, sends: *end == b'S', partner: QMgrName(Chars::cut(&text(&names[at + 1..]))) })
+        let channel = Name::from(QName(Chars::truncated(&text(&names[..at]))));
+        Some(Self {
+            channel,
+            sends: *end == b'S',
+            partner: QMgrName(Chars::truncated(&text(&names[at + 1..]))),
+        })
     }
 }
 
 /// The state of a channel that is neither running nor inactive.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Rest {
+pub(crate) enum IdleState {
     /// Only START CHANNEL can start the channel.
     Stopped {
         /// Whether the transmission queue had triggering on, so that START must turn it on again.
@@ -120,7 +129,7 @@ pub(crate) enum Rest {
         /// The time of the next attempt.
         at: Instant,
         /// The remaining SHORTRTY and LONGRTY retries.
-        tries: (u32, u32),
+        retries_left: (u32, u32),
         /// The connection name that DISPLAY shows.
         connection: String,
     },
@@ -133,28 +142,28 @@ pub(crate) enum Rest {
 
 /// A channel's state as stored in its record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Remembered {
+pub(crate) enum SavedState {
     /// The channel was running, so it restarts with the queue manager.
-    Ran,
+    Running,
     Retrying,
     Stopped,
 }
 
-impl Rest {
+impl IdleState {
     pub(crate) fn due(&self) -> Option<Instant> {
         if let Self::Retrying { at, .. } = self { Some(*at) } else { None }
     }
 }
 
-pub(crate) fn rest_key(channel: Name) -> Vec<u8> {
-    [REST, channel.object().0.trimmed()].concat()
+pub(crate) fn state_key(channel: Name) -> Vec<u8> {
+    [STATE_PREFIX, channel.object().0.trimmed()].concat()
 }
 
-pub(crate) fn encode_rest(state: Remembered, tries: (u32, u32), triggered: bool) -> Bytes {
+pub(crate) fn encode_state(state: SavedState, tries: (u32, u32), triggered: bool) -> Bytes {
     let state = match state {
-        Remembered::Ran => 3,
-        Remembered::Retrying => 5,
-        Remembered::Stopped => 6,
+        SavedState::Running => 3,
+        SavedState::Retrying => 5,
+        SavedState::Stopped => 6,
     };
     let mut out = BytesMut::with_capacity(11);
     out.put_slice(&[VERSION, state]);
@@ -167,38 +176,39 @@ pub(crate) fn encode_rest(state: Remembered, tries: (u32, u32), triggered: bool)
 impl Channels {
     /// Loads a record from the store. `now` is the queue manager's start time, at which retries become due.
     pub(crate) fn recover(&mut self, key: &[u8], value: &[u8], now: Instant) -> Result<(), RecordError> {
-        let shown = || String::from_utf8_lossy(key).into_owned();
+        let key_text = || String::from_utf8_lossy(key).into_owned();
         match value.first() {
             Some(&VERSION) => {}
-            Some(&version) => return Err(RecordError::Version { key: shown(), version }),
-            None => return Err(RecordError::Damaged { key: shown(), what: "it is empty" }),
+            Some(&version) => return Err(RecordError::Version { key: key_text(), version }),
+            None => return Err(RecordError::Damaged { key: key_text(), what: "it is empty" }),
         }
-        let read = if key.starts_with(SYNC) {
-            let sync = Sync::decode(value, self.new_holder());
-            End::of_key(key).zip(sync).map(|(end, sync)| drop(self.syncs.insert(end, sync)))
+        let read = if key.starts_with(SYNC_PREFIX) {
+            let sync = SyncState::decode(value, self.new_lock_owner());
+            ChannelEnd::from_key(key).zip(sync).map(|(end, sync)| drop(self.syncs.insert(end, sync)))
         } else {
-            let name = Name::from(QName(Chars::cut(&String::from_utf8_lossy(&key[REST.len()..]))));
-            decode_rest(value, now).map(|rest| drop(self.rests.insert(name, rest)))
+            let name =
+                Name::from(QName(Chars::truncated(&String::from_utf8_lossy(&key[STATE_PREFIX.len()..]))));
+            decode_state(value, now).map(|rest| drop(self.idle.insert(name, rest)))
         };
-        read.ok_or_else(|| RecordError::Damaged { key: shown(), what: "it is truncated" })
+        read.ok_or_else(|| RecordError::Damaged { key: key_text(), what: "it is truncated" })
     }
 
     /// Returns the messages that are in doubt, each with its lock owner.
-    pub(crate) fn in_doubt(&self) -> BTreeMap<Id, Holder> {
-        let doubts = self.syncs.values().filter_map(|sync| Some((sync.holder, sync.doubt.as_ref()?)));
+    pub(crate) fn in_doubt(&self) -> BTreeMap<Id, LockOwner> {
+        let doubts = self.syncs.values().filter_map(|sync| Some((sync.lock_owner, sync.in_doubt.as_ref()?)));
         doubts.flat_map(|(holder, doubt)| doubt.ids.iter().map(move |id| (*id, holder))).collect()
     }
 }
 
-fn decode_rest(value: &[u8], now: Instant) -> Option<Rest> {
+fn decode_state(value: &[u8], now: Instant) -> Option<IdleState> {
     let [_, state, rest @ ..] = value else { return None };
     let mut rest = rest;
-    let tries = (rest.try_get_u32_le().ok()?, rest.try_get_u32_le().ok()?);
+    let retries_left = (rest.try_get_u32_le().ok()?, rest.try_get_u32_le().ok()?);
     let triggered = rest.try_get_u8().ok()? != 0;
     let connection = String::new();
     Some(match state {
-        6 => Rest::Stopped { triggered, connection },
-        _ => Rest::Retrying { at: now, tries, connection },
+        6 => IdleState::Stopped { triggered, connection },
+        _ => IdleState::Retrying { at: now, retries_left, connection },
     })
 }
 
@@ -207,34 +217,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_read_back_and_every_truncation_is_refused() {
-        let end = End {
-            channel: Name::from(QName(Chars::cut("QM1.TO.QM2"))),
+    fn records_round_trip_and_reject_truncation() {
+        let end = ChannelEnd {
+            channel: Name::from(QName(Chars::truncated("QM1.TO.QM2"))),
             sends: true,
-            partner: QMgrName(Chars::cut("QM2")),
+            partner: QMgrName(Chars::truncated("QM2")),
         };
         let batch = |number: u8| LastBatch { luwid: Luwid([number; 8]), sequence: number.into() };
-        let doubt = Doubt { batch: batch(2), ids: vec![Id::new(1, 2), Id::new(1, 3)] };
+        let doubt = InDoubtBatch { batch: batch(2), ids: vec![Id::new(1, 2), Id::new(1, 3)] };
         let now = Instant::now();
         let recovered = |key: &[u8], value: &[u8]| {
             let mut channels = Channels::default();
             channels.recover(key, value, now).map(|()| channels)
         };
         for doubt in [None, Some(doubt)] {
-            let sync = Sync { last: batch(1), next: Some(5), doubt, holder: Holder(0) };
+            let sync = SyncState { last: batch(1), next: Some(5), in_doubt: doubt, lock_owner: LockOwner(0) };
             let record = sync.encode();
             let channels = recovered(&end.key(), &record).unwrap();
             let found = &channels.syncs[&end];
-            assert_eq!(*found, Sync { holder: found.holder, ..sync });
+            assert_eq!(*found, SyncState { lock_owner: found.lock_owner, ..sync });
             for length in 0..record.len() {
                 assert!(recovered(&end.key(), &record[..length]).is_err(), "{length}");
             }
         }
-        let key = rest_key(end.channel);
-        let record = encode_rest(Remembered::Retrying, (3, 4), false);
+        let key = state_key(end.channel);
+        let record = encode_state(SavedState::Retrying, (3, 4), false);
         let channels = recovered(&key, &record).unwrap();
-        let retrying = Rest::Retrying { at: now, tries: (3, 4), connection: String::new() };
-        assert_eq!(channels.rests[&end.channel], retrying);
+        let retrying = IdleState::Retrying { at: now, retries_left: (3, 4), connection: String::new() };
+        assert_eq!(channels.idle[&end.channel], retrying);
         assert!(recovered(&key, &record[..9]).is_err());
     }
 }

@@ -1,14 +1,17 @@
 //! Starts channels by command, by trigger or on retry, and records what the two ends negotiate.
 
 use mq_wire::{ApplType, Chars, LastBatch, Luwid, Mqod, OpenOptions, QMgrName, QName, Reason, UserId};
-use mqsc::{Amq, Attribute, Attributes, Keyword, Name, ObjectKind, Refusal, Space, Value};
+use mqsc::{Amq, Attribute, Attributes, Keyword, Name, Namespace, ObjectKind, Refusal, Value};
 use store::{Batch, Commit};
 
-use super::record::{Remembered, Rest, encode_rest, rest_key};
-use super::{ChannelRequest, ChannelRun, ChannelState, End, Figures, Flight, Run, may_call, sends};
+use super::record::{IdleState, SavedState, encode_state, state_key};
+use super::{
+    ChannelEnd, ChannelInstance, ChannelRequest, ChannelRun, ChannelState, InFlightBatch, InstanceStats,
+    can_connect, sends,
+};
 use crate::manager::QueueManager;
 use crate::mqi::connection::Connection;
-use crate::mqi::verb::{ConnId, Connect, Effect, Entrance, Now, OpenRequest, Rights};
+use crate::mqi::verb::{ConnId, Connect, ConnectionKind, Effect, Now, OpenRequest, Rights};
 
 /// The source of a request to start a channel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,7 +27,7 @@ pub enum StartedBy {
 
 /// The parameters that the two ends of a channel negotiated.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ChannelBound {
+pub struct NegotiatedParameters {
     /// The partner's queue manager.
     pub partner: QMgrName,
     /// The partner's product and version.
@@ -41,7 +44,7 @@ pub struct ChannelBound {
 
 /// The synchronization state of a channel end when the channel opens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Standing {
+pub struct ResyncInfo {
     /// The last batch that both ends committed.
     pub last: LastBatch,
     /// The next sequence number, if an operator has set it.
@@ -103,11 +106,11 @@ impl QueueManager {
     ) -> Result<(), Refusal> {
         let definition = self
             .others
-            .get(&(Space::Channel, name))
+            .get(&(Namespace::Channel, name))
             .ok_or(Refusal::NotFound { kind: ObjectKind::Sender, name })?;
         let (kind, attributes) = (definition.kind, definition.attributes.clone());
-        let calls = may_call(kind, &attributes);
-        if calls && self.channels.runs_of(name).next().is_some() {
+        let calls = can_connect(kind, &attributes);
+        if calls && self.channels.instances_of(name).next().is_some() {
             return match by {
                 StartedBy::Operator => {
                     let why = "the channel is already running".to_owned();
@@ -116,19 +119,21 @@ impl QueueManager {
                 StartedBy::Initiator | StartedBy::Partner => Ok(()),
             };
         }
-        match (self.channels.rests.get(&name), by) {
-            (Some(Rest::Stopped { .. } | Rest::Retrying { .. }), StartedBy::Initiator) => return Ok(()),
-            (Some(Rest::Stopped { .. }), StartedBy::Partner) => {
+        match (self.channels.idle.get(&name), by) {
+            (Some(IdleState::Stopped { .. } | IdleState::Retrying { .. }), StartedBy::Initiator) => {
+                return Ok(());
+            }
+            (Some(IdleState::Stopped { .. }), StartedBy::Partner) => {
                 let why = "the channel is stopped".to_owned();
                 return Err(Refusal::State { name, message: Amq::CHANNEL_NOT_ACTIVE, why });
             }
             _ => {}
         }
         self.settings.exits.check_start(name, &attributes)?;
-        self.enable(now, name, &attributes, batch, out);
+        self.enable_channel(now, name, &attributes, batch, out);
         if calls {
-            let tries = all_tries(&attributes);
-            self.call_partner(name, (kind, attributes), tries, now, batch, out);
+            let tries = retry_limits(&attributes);
+            self.connect_to_partner(name, (kind, attributes), tries, now, batch, out);
         }
         Ok(())
     }
@@ -136,11 +141,11 @@ impl QueueManager {
     /// Declares that the caller starts channels from now on. The first ones are those that were running when
     /// the queue manager ended, and those whose retry is due.
     pub fn serve_channels(&mut self) {
-        self.channels.served_by_owner = true;
+        self.channels.can_start = true;
     }
 
     /// Undoes STOP CHANNEL, so that the channel may start and its transmission queue allows gets again.
-    pub(super) fn enable(
+    pub(super) fn enable_channel(
         &mut self,
         now: Now,
         name: Name,
@@ -148,11 +153,11 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
-        let rest = self.channels.rests.remove(&name);
-        if rest.is_some() {
-            self.forget_rest(name, batch);
+        let idle_state = self.channels.idle.remove(&name);
+        if idle_state.is_some() {
+            self.remove_saved_state(name, batch);
         }
-        if let Some(Rest::Stopped { triggered, .. }) = rest
+        if let Some(IdleState::Stopped { triggered, .. }) = idle_state
             && let Some(queue) = self.transmission_queue(attributes)
         {
             let mut enabled = Attributes::new();
@@ -170,7 +175,7 @@ impl QueueManager {
     }
 
     /// Creates an instance, and requests the caller to connect it to the partner.
-    fn call_partner(
+    fn connect_to_partner(
         &mut self,
         name: Name,
         (kind, attributes): (ObjectKind, Attributes),
@@ -181,72 +186,73 @@ impl QueueManager {
     ) {
         let connection = attributes.text(Attribute::CONNAME).unwrap_or_default().to_owned();
         let attributes = Box::new(attributes);
-        let run = self.new_run(name, (kind, attributes.clone()), (sends(kind), true), connection, now);
-        if let Some(run) = self.channels.runs.get_mut(&run) {
-            run.tries = tries;
+        let run = self.add_instance(name, (kind, attributes.clone()), (sends(kind), true), connection, now);
+        if let Some(run) = self.channels.instances.get_mut(&run) {
+            run.retries_left = tries;
         }
         let mut commit = Commit::default();
-        commit.set(rest_key(name), encode_rest(Remembered::Ran, tries, false));
+        commit.set(state_key(name), encode_state(SavedState::Running, tries, false));
         batch.commit(commit);
         let name = name.channel();
         out.push(Effect::Channel(Box::new(ChannelRequest::Start { run, kind, name, attributes })));
     }
 
-    pub(super) fn new_run(
+    pub(super) fn add_instance(
         &mut self,
         name: Name,
         (kind, attributes): (ObjectKind, Box<Attributes>),
-        (sends, calls): (bool, bool),
+        (sends, is_outbound): (bool, bool),
         connection: String,
         now: Now,
     ) -> ChannelRun {
-        let id = self.channels.new_run();
-        let run = Run {
+        let id = self.channels.new_run_id();
+        let run = ChannelInstance {
             name,
             kind,
             sends,
-            calls,
-            state: if calls { ChannelState::Initializing } else { ChannelState::Binding },
+            is_outbound,
+            state: if is_outbound { ChannelState::Initializing } else { ChannelState::Binding },
             stop: None,
             conn: ConnId(FIRST_CONNECTION + id.0),
             queue: None,
-            tries: all_tries(&attributes),
+            retries_left: retry_limits(&attributes),
             attributes,
             partner: QMgrName::BLANK,
             connection,
             tls: None,
-            bound: None,
-            flight: Flight::default(),
-            figures: Figures { since_ms: now.wall_ms, ..Figures::default() },
+            negotiated: None,
+            in_flight: InFlightBatch::default(),
+            stats: InstanceStats { since_ms: now.wall_ms, ..InstanceStats::default() },
         };
-        self.channels.runs.insert(id, run);
+        self.channels.instances.insert(id, run);
         id
     }
 
     /// Prepares an instance when the caller starts to connect. A sending end opens its transmission queue for
     /// exclusive input.
     pub fn open_channel(&mut self, now: Now, run: ChannelRun, batch: &mut Batch) -> Result<(), Reason> {
-        let Some(work) = self.channels.runs.get_mut(&run) else { return Err(Reason::HCONN_ERROR) };
-        if work.state == ChannelState::Initializing {
-            work.state = ChannelState::Starting;
+        let Some(instance) = self.channels.instances.get_mut(&run) else { return Err(Reason::HCONN_ERROR) };
+        if instance.state == ChannelState::Initializing {
+            instance.state = ChannelState::Starting;
         }
-        let (conn, sends) = (work.conn, work.sends);
-        let user = work.attributes.text(Attribute::MCAUSER).unwrap_or_default();
+        let (conn, sends) = (instance.conn, instance.sends);
+        let user = instance.attributes.text(Attribute::MCAUSER).unwrap_or_default();
         let connect = Connect {
             q_mgr: QMgrName::BLANK,
-            user: UserId::cut(user),
-            appl_name: Chars::cut(&work.name.to_string()),
+            user: UserId::truncated(user),
+            appl_name: Chars::truncated(&instance.name.to_string()),
             appl_type: ApplType::QMGR,
-            entrance: Entrance::Owner(Rights::Admin),
+            entrance: ConnectionKind::Owner(Rights::Admin),
         };
-        let queue = work.attributes.name(Attribute::XMITQ).filter(|_| sends);
+        let queue = instance.attributes.name(Attribute::XMITQ).filter(|_| sends);
         if self.connections.len() >= self.settings.limits.connections_max {
             return Err(Reason::MAX_CONNS_LIMIT_REACHED);
         }
         self.connections.entry(conn).or_insert_with(|| Connection::new(&connect, Rights::Admin, now.wall_ms));
         let Some(queue) = queue else { return Ok(()) };
         let number = self.directory.number(queue.into()).ok_or(Reason::UNKNOWN_OBJECT_NAME)?;
-        let facts = self.directory.get(number).map(|object| (object.facts.transmission, object.facts.get));
+        let facts =
+            self.directory.get(number).map(|object| (object.attrs.transmission, object.attrs.get_enabled));
         match facts {
             Some((true, true)) => {}
             Some((true, false)) => return Err(Reason::GET_INHIBITED),
@@ -254,16 +260,16 @@ impl QueueManager {
         }
         let od = Mqod { object_name: queue, ..Mqod::default() };
         self.open(now, conn, OpenRequest { od, options: OpenOptions::INPUT_EXCLUSIVE }, None, batch)?;
-        self.channels.served.insert(number, run);
-        if let Some(work) = self.channels.runs.get_mut(&run) {
-            work.queue = Some(number);
+        self.channels.queue_readers.insert(number, run);
+        if let Some(instance) = self.channels.instances.get_mut(&run) {
+            instance.queue = Some(number);
         }
         Ok(())
     }
 
     /// Records that the partner was reached at this address.
-    pub fn channel_binds(&mut self, run: ChannelRun, connection: String) {
-        if let Some(run) = self.channels.runs.get_mut(&run) {
+    pub fn channel_connected(&mut self, run: ChannelRun, connection: String) {
+        if let Some(run) = self.channels.instances.get_mut(&run) {
             run.connection = connection;
             if run.stop.is_none() {
                 run.state = ChannelState::Binding;
@@ -280,82 +286,90 @@ impl QueueManager {
     pub fn channel_bound(
         &mut self,
         run: ChannelRun,
-        bound: ChannelBound,
+        bound: NegotiatedParameters,
         batch: &mut Batch,
-    ) -> Option<Result<Standing, QMgrName>> {
-        let work = self.channels.runs.get_mut(&run).filter(|work| work.stop.is_none())?;
+    ) -> Option<Result<ResyncInfo, QMgrName>> {
+        let instance = self.channels.instances.get_mut(&run).filter(|instance| instance.stop.is_none())?;
         let partner = bound.partner;
-        let end = End { channel: work.name, sends: work.sends, partner };
-        (work.bound, work.partner) = (Some(bound), partner);
-        work.state = ChannelState::Running;
+        let end = ChannelEnd { channel: instance.name, sends: instance.sends, partner };
+        (instance.negotiated, instance.partner) = (Some(bound), partner);
+        instance.state = ChannelState::Running;
         // This applies to servers too. RESOLVE CHANNEL gives one outcome, so only one batch may be in doubt.
         if end.sends {
-            let others = self.channels.syncs_of(end.channel, true);
+            let others = self.channels.sync_states(end.channel, true);
             let mut in_doubt =
-                others.filter(|(other, sync)| other.partner != partner && sync.doubt.is_some());
+                others.filter(|(other, sync)| other.partner != partner && sync.in_doubt.is_some());
             if let Some((other, _)) = in_doubt.next() {
                 return Some(Err(other.partner));
             }
         }
-        if let Some(work) = self.channels.runs.get(&run) {
-            let event = work.event(Reason::CHANNEL_STARTED);
-            self.tell(event);
+        if let Some(instance) = self.channels.instances.get(&run) {
+            let event = instance.event(Reason::CHANNEL_STARTED);
+            self.raise_event(event);
         }
-        let first = End { partner: QMgrName::BLANK, ..end };
-        let given = !self.channels.syncs.contains_key(&end) && self.channels.syncs.contains_key(&first);
-        let sync = self.channels.sync(end);
-        let standing = Standing {
+        let first = ChannelEnd { partner: QMgrName::BLANK, ..end };
+        let inherits_reset =
+            !self.channels.syncs.contains_key(&end) && self.channels.syncs.contains_key(&first);
+        let sync = self.channels.sync_state(end);
+        let status = ResyncInfo {
             last: sync.last,
             next: sync.next,
-            doubt: sync.doubt.as_ref().map(|doubt| doubt.batch),
+            doubt: sync.in_doubt.as_ref().map(|doubt| doubt.batch),
         };
         // Write the state even if it is unchanged. The previous connection may have left a batch that is not
         // durable yet, and waiting for this record's position covers it.
         let mut commit = Commit::default();
         commit.set(end.key(), sync.encode());
-        if given {
+        if inherits_reset {
             commit.remove(first.key());
         }
         batch.commit(commit);
-        Some(Ok(standing))
+        Some(Ok(status))
     }
 
     /// Records the traffic totals since the connection opened.
     pub fn channel_traffic(&mut self, run: ChannelRun, traffic: Traffic) {
-        if let Some(run) = self.channels.runs.get_mut(&run) {
-            run.figures.traffic = traffic;
+        if let Some(run) = self.channels.instances.get_mut(&run) {
+            run.stats.traffic = traffic;
         }
     }
 
     /// Starts the channels whose retry is due. After a restart of the queue manager, these include the
     /// channels that were running.
-    pub(crate) fn try_channels(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<Effect>) {
-        let due = |rest: &Rest| rest.due().is_some_and(|at| at <= now.instant);
-        let names: Vec<Name> =
-            self.channels.rests.iter().filter(|(_, rest)| due(rest)).map(|(name, _)| *name).collect();
+    pub(crate) fn retry_due_channels(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<Effect>) {
+        let due = |idle_state: &IdleState| idle_state.due().is_some_and(|at| at <= now.instant);
+        let names: Vec<Name> = self
+            .channels
+            .idle
+            .iter()
+            .filter(|(_, idle_state)| due(idle_state))
+            .map(|(name, _)| *name)
+            .collect();
         for name in names {
-            let Some(Rest::Retrying { tries, .. }) = self.channels.rests.remove(&name) else { continue };
-            let found = self.others.get(&(Space::Channel, name));
-            let Some((kind, attributes)) = found.map(|found| (found.kind, found.attributes.clone())) else {
-                self.forget_rest(name, batch);
+            let Some(IdleState::Retrying { retries_left, .. }) = self.channels.idle.remove(&name) else {
                 continue;
             };
-            self.call_partner(name, (kind, attributes), tries, now, batch, out);
+            let found = self.others.get(&(Namespace::Channel, name));
+            let Some((kind, attributes)) = found.map(|found| (found.kind, found.attributes.clone())) else {
+                self.remove_saved_state(name, batch);
+                continue;
+            };
+            self.connect_to_partner(name, (kind, attributes), retries_left, now, batch, out);
         }
     }
 
-    pub(super) fn forget_rest(&mut self, name: Name, batch: &mut Batch) {
+    pub(super) fn remove_saved_state(&mut self, name: Name, batch: &mut Batch) {
         let mut commit = Commit::default();
-        commit.remove(rest_key(name));
+        commit.remove(state_key(name));
         batch.commit(commit);
     }
 
     /// Begins a batch. Fails while another batch is in doubt, because its message list is the only record of
     /// what the partner may have.
-    pub(super) fn begin_flight(&mut self, now: Now, run: ChannelRun) -> Option<()> {
-        let work = self.channels.runs.get(&run)?;
-        let (end, wrap) = (work.end(), work.bound.as_ref()?.wrap);
-        let sync = self.channels.syncs.get(&end).filter(|sync| sync.doubt.is_none())?;
+    pub(super) fn begin_batch(&mut self, now: Now, run: ChannelRun) -> Option<()> {
+        let instance = self.channels.instances.get(&run)?;
+        let (end, wrap) = (instance.channel_end(), instance.negotiated.as_ref()?.wrap);
+        let sync = self.channels.syncs.get(&end).filter(|sync| sync.in_doubt.is_none())?;
         // The operator sets the number of the next message, so start from the number before it.
         let sequence = match sync.next {
             Some(1) => wrap,
@@ -364,14 +378,14 @@ impl QueueManager {
         };
         let before = sync.last.luwid;
         let luwid: Luwid = self.channels.new_luwid(now.wall_ms, before);
-        let work = self.channels.runs.get_mut(&run)?;
-        work.flight = Flight { luwid, sequence, ..Flight::default() };
+        let instance = self.channels.instances.get_mut(&run)?;
+        instance.in_flight = InFlightBatch { luwid, sequence, ..InFlightBatch::default() };
         Some(())
     }
 }
 
 /// Returns the configured SHORTRTY and LONGRTY.
-pub(super) fn all_tries(attributes: &Attributes) -> (u32, u32) {
+pub(super) fn retry_limits(attributes: &Attributes) -> (u32, u32) {
     let count =
         |attribute| attributes.int(attribute).and_then(|count| u32::try_from(count).ok()).unwrap_or_default();
     (count(Attribute::SHORTRTY), count(Attribute::LONGRTY))

@@ -9,10 +9,10 @@ use mq_wire::{LastBatch, Luwid, Reason};
 use mqsc::Attribute;
 use store::{Batch, Commit, Id};
 
-use super::record::Doubt;
-use super::statistics::Counted;
-use super::{ChannelLetter, ChannelRun, Disposal, Flight, NowhereToGo};
-use crate::local::Locked;
+use super::record::InDoubtBatch;
+use super::statistics::ChannelActivity;
+use super::{ChannelRun, Disposal, DisposalError, InFlightBatch, UndeliverableMessage};
+use crate::local::LockedMessage;
 use crate::manager::QueueManager;
 use crate::mqi::verb::{Effect, Now};
 
@@ -30,7 +30,7 @@ pub struct ChannelBatch {
     pub before: u32,
     /// The messages. On a fast channel, non-persistent ones are outside the batch and have already been
     /// deleted.
-    pub messages: Vec<Locked>,
+    pub messages: Vec<LockedMessage>,
     /// Whether nothing more can be added now, because the batch is full or the queue is empty.
     pub last: bool,
     /// Whether the batch is full.
@@ -49,66 +49,75 @@ impl QueueManager {
         run: ChannelRun,
         batch: &mut Batch,
     ) -> Result<Option<ChannelBatch>, Reason> {
-        let work = self.channels.runs.get(&run).ok_or(Reason::HCONN_ERROR)?;
-        let (end, Some(bound), Some(queue)) = (work.end(), work.bound.as_ref(), work.queue) else {
+        let instance = self.channels.instances.get(&run).ok_or(Reason::HCONN_ERROR)?;
+        let (end, Some(bound), Some(queue)) =
+            (instance.channel_end(), instance.negotiated.as_ref(), instance.queue)
+        else {
             return Err(Reason::HCONN_ERROR);
         };
         let (messages_max, fast, wrap) = (u32::from(bound.batch_messages), bound.fast, bound.wrap);
-        let limit = work.attributes.int(Attribute::BATCHLIM).unwrap_or_default();
+        let limit = instance.attributes.int(Attribute::BATCHLIM).unwrap_or_default();
         let bytes_max =
             u64::try_from(limit).ok().filter(|limit| *limit > 0).map_or(u64::MAX, |limit| limit * KILOBYTE);
-        if work.flight.luwid.is_none() && self.begin_flight(now, run).is_none() {
+        if instance.in_flight.luwid.is_none() && self.begin_batch(now, run).is_none() {
             return Err(Reason::HCONN_ERROR);
         }
-        let Some(work) = self.channels.runs.get(&run) else { return Err(Reason::HCONN_ERROR) };
-        let (room, before) = (messages_max.saturating_sub(work.flight.messages), work.flight.sequence);
-        let step_bytes = bytes_max.saturating_sub(work.flight.bytes).min(STEP_BYTES_MAX as u64) as usize;
-        let holder = self.channels.sync(end).holder;
+        let Some(instance) = self.channels.instances.get(&run) else { return Err(Reason::HCONN_ERROR) };
+        let (capacity, before) =
+            (messages_max.saturating_sub(instance.in_flight.messages), instance.in_flight.sequence);
+        let step_bytes =
+            bytes_max.saturating_sub(instance.in_flight.bytes).min(STEP_BYTES_MAX as u64) as usize;
+        let lock_owner = self.channels.sync_state(end).lock_owner;
         let name = self.directory.get(queue).ok_or(Reason::Q_DELETED)?.definition.queue_name();
-        let locked = self.lock_next_as_opener(now, &name, holder, room.max(1) as usize, step_bytes)?;
+        let locked =
+            self.lock_next_as_opener(now, &name, lock_owner, capacity.max(1) as usize, step_bytes)?;
         if locked.is_empty() {
-            if let Some(work) = self.channels.runs.get_mut(&run).filter(|work| work.flight.messages == 0) {
-                work.has_recovered();
+            if let Some(instance) =
+                self.channels.instances.get_mut(&run).filter(|instance| instance.in_flight.messages == 0)
+            {
+                instance.reset_retries();
             }
             return Ok(None);
         }
         let more = self.directory.local(queue).is_some_and(|local| local.index.len() > 0);
-        let (inside, outside): (Vec<Locked>, Vec<Locked>) =
+        let (batched, unbatched): (Vec<LockedMessage>, Vec<LockedMessage>) =
             locked.iter().copied().partition(|locked| locked.persistent || !fast);
-        if !outside.is_empty() {
-            let ids: Vec<Id> = outside.iter().map(|locked| locked.id).collect();
+        if !unbatched.is_empty() {
+            let ids: Vec<Id> = unbatched.iter().map(|locked| locked.id).collect();
             let mut commit = Commit::default();
-            self.take_locked(holder, &ids, &mut commit);
+            self.take_locked(lock_owner, &ids, &mut commit);
             batch.commit(commit);
         }
-        let work = self.channels.runs.get_mut(&run).ok_or(Reason::HCONN_ERROR)?;
-        let flight = &mut work.flight;
-        for locked in &inside {
-            flight.sequence = if flight.sequence >= wrap { 1 } else { flight.sequence + 1 };
-            flight.messages += 1;
-            flight.bytes += u64::from(locked.body_length);
-            flight.ids.push(locked.id);
+        let instance = self.channels.instances.get_mut(&run).ok_or(Reason::HCONN_ERROR)?;
+        let in_flight = &mut instance.in_flight;
+        for locked in &batched {
+            in_flight.sequence = if in_flight.sequence >= wrap { 1 } else { in_flight.sequence + 1 };
+            in_flight.messages += 1;
+            in_flight.bytes += u64::from(locked.body_length);
+            in_flight.ids.push(locked.id);
         }
-        work.figures.messages += locked.len() as u64;
-        work.figures.last_message_ms = now.wall_ms;
-        let full = flight.messages >= messages_max || flight.bytes >= bytes_max;
-        let next = ChannelBatch { luwid: flight.luwid, before, messages: locked, last: full || !more, full };
-        if !inside.is_empty() {
-            self.note_flight(run, batch);
+        instance.stats.messages += locked.len() as u64;
+        instance.stats.last_message_ms = now.wall_ms;
+        let full = in_flight.messages >= messages_max || in_flight.bytes >= bytes_max;
+        let next =
+            ChannelBatch { luwid: in_flight.luwid, before, messages: locked, last: full || !more, full };
+        if !batched.is_empty() {
+            self.store_in_doubt(run, batch);
         }
         let bytes = next.messages.iter().map(|locked| u64::from(locked.body_length)).sum();
-        self.count_for_channel(run, Counted::Messages { count: next.messages.len() as u64, bytes });
+        self.count_for_channel(run, ChannelActivity::Messages { count: next.messages.len() as u64, bytes });
         Ok(Some(next))
     }
 
     /// Stores the current batch as in doubt.
-    fn note_flight(&mut self, run: ChannelRun, batch: &mut Batch) {
-        let Some(work) = self.channels.runs.get(&run) else { return };
-        let (end, flight) = (work.end(), &work.flight);
-        let noted = LastBatch { luwid: flight.luwid, sequence: flight.sequence };
-        let doubt = (!flight.ids.is_empty()).then(|| Doubt { batch: noted, ids: flight.ids.clone() });
-        let sync = self.channels.sync(end);
-        sync.doubt = doubt;
+    fn store_in_doubt(&mut self, run: ChannelRun, batch: &mut Batch) {
+        let Some(instance) = self.channels.instances.get(&run) else { return };
+        let (end, in_flight) = (instance.channel_end(), &instance.in_flight);
+        let noted = LastBatch { luwid: in_flight.luwid, sequence: in_flight.sequence };
+        let doubt =
+            (!in_flight.ids.is_empty()).then(|| InDoubtBatch { batch: noted, ids: in_flight.ids.clone() });
+        let sync = self.channels.sync_state(end);
+        sync.in_doubt = doubt;
         let mut commit = Commit::default();
         commit.set(end.key(), sync.encode());
         batch.commit(commit);
@@ -116,26 +125,26 @@ impl QueueManager {
 
     /// Disposes of a locked message that cannot be sent, and removes it from the transmission queue. After an
     /// error, the message stays and the channel cannot continue. Returns `None` if the instance has ended.
-    pub fn channel_sets_aside(
+    pub fn channel_dispose_unsendable(
         &mut self,
         now: Now,
         run: ChannelRun,
         id: Id,
-        letter: ChannelLetter,
+        letter: UndeliverableMessage,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
-    ) -> Option<Result<Disposal, NowhereToGo>> {
-        let work = self.channels.runs.get(&run)?;
-        let (end, in_batch) = (work.end(), work.flight.ids.contains(&id));
+    ) -> Option<Result<Disposal, DisposalError>> {
+        let instance = self.channels.instances.get(&run)?;
+        let (end, in_batch) = (instance.channel_end(), instance.in_flight.ids.contains(&id));
         let unit = batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
         let outcome = self.dispose(now, run, (letter, in_batch), &mut commit, batch);
         if outcome.is_ok() {
-            let holder = self.channels.sync(end).holder;
-            self.take_locked(holder, &[id], &mut commit);
+            let lock_owner = self.channels.sync_state(end).lock_owner;
+            self.take_locked(lock_owner, &[id], &mut commit);
             batch.commit(commit);
-            self.unit_is_real(now, unit, batch, out);
-            self.channel_skips(run, id, batch);
+            self.on_commit(now, unit, batch, out);
+            self.channel_skip_message(run, id, batch);
         } else {
             self.unit_dropped(unit, batch);
         }
@@ -144,33 +153,34 @@ impl QueueManager {
 
     /// Removes a message from the current batch. If it is still on its queue because it is unreadable, it
     /// stays locked until the queue manager restarts.
-    pub fn channel_skips(&mut self, run: ChannelRun, id: Id, batch: &mut Batch) {
-        let Some(work) = self.channels.runs.get_mut(&run) else { return };
-        let (wrap, flight) = (work.bound.as_ref().map_or(u32::MAX, |bound| bound.wrap), &mut work.flight);
-        let Some(at) = flight.ids.iter().position(|other| *other == id) else { return };
-        flight.ids.remove(at);
-        flight.messages -= 1;
-        flight.sequence = if flight.sequence <= 1 { wrap } else { flight.sequence - 1 };
-        self.note_flight(run, batch);
+    pub fn channel_skip_message(&mut self, run: ChannelRun, id: Id, batch: &mut Batch) {
+        let Some(instance) = self.channels.instances.get_mut(&run) else { return };
+        let (wrap, in_flight) =
+            (instance.negotiated.as_ref().map_or(u32::MAX, |bound| bound.wrap), &mut instance.in_flight);
+        let Some(at) = in_flight.ids.iter().position(|other| *other == id) else { return };
+        in_flight.ids.remove(at);
+        in_flight.messages -= 1;
+        in_flight.sequence = if in_flight.sequence <= 1 { wrap } else { in_flight.sequence - 1 };
+        self.store_in_doubt(run, batch);
     }
 
     /// Records that the partner is being asked to confirm the current batch.
-    pub fn channel_asks(&mut self, run: ChannelRun) {
-        if let Some(run) = self.channels.runs.get_mut(&run) {
-            run.flight.asked = true;
+    pub fn channel_confirm_requested(&mut self, run: ChannelRun) {
+        if let Some(run) = self.channels.instances.get_mut(&run) {
+            run.in_flight.confirm_requested = true;
         }
     }
 
     /// Deletes the messages of the current batch, which the partner has confirmed.
     pub fn channel_committed(&mut self, run: ChannelRun, batch: &mut Batch) {
-        let Some(work) = self.channels.runs.get_mut(&run) else { return };
-        let flight = std::mem::take(&mut work.flight);
-        work.figures.batches += 1;
-        work.has_recovered();
-        let end = work.end();
-        let Flight { luwid, sequence, ids, messages, .. } = flight;
-        self.count_for_channel(run, Counted::Batch { messages });
-        self.end_doubt(end, Some(LastBatch { luwid, sequence }), ids, batch);
+        let Some(instance) = self.channels.instances.get_mut(&run) else { return };
+        let in_flight = std::mem::take(&mut instance.in_flight);
+        instance.stats.batches += 1;
+        instance.reset_retries();
+        let end = instance.channel_end();
+        let InFlightBatch { luwid, sequence, ids, messages, .. } = in_flight;
+        self.count_for_channel(run, ChannelActivity::Batch { messages });
+        self.clear_in_doubt(end, Some(LastBatch { luwid, sequence }), ids, batch);
     }
 
     /// Resolves the batch that was in doubt when the channel opened.
@@ -182,41 +192,47 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
-        if let Some(work) = self.channels.runs.get(&run) {
-            self.resolve_doubt(now, work.end(), committed, batch, out);
+        if let Some(instance) = self.channels.instances.get(&run) {
+            self.resolve_in_doubt(now, instance.channel_end(), committed, batch, out);
         }
     }
 
     /// Resolves a batch in doubt by deleting its messages or returning them to their queue. Returns the
     /// number of messages.
-    pub(super) fn resolve_doubt(
+    pub(super) fn resolve_in_doubt(
         &mut self,
         now: Now,
-        end: super::End,
+        end: super::ChannelEnd,
         committed: bool,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Option<usize> {
-        let Doubt { batch: doubted, ids } = self.channels.syncs.get(&end)?.doubt.clone()?;
+        let InDoubtBatch { batch: in_doubt, ids } = self.channels.syncs.get(&end)?.in_doubt.clone()?;
         let count = ids.len();
         if committed {
-            self.end_doubt(end, Some(doubted), ids, batch);
+            self.clear_in_doubt(end, Some(in_doubt), ids, batch);
         } else {
-            self.end_doubt(end, None, Vec::new(), batch);
-            let holder = self.channels.sync(end).holder;
-            self.unlock(now, holder, &ids, batch, out);
+            self.clear_in_doubt(end, None, Vec::new(), batch);
+            let lock_owner = self.channels.sync_state(end).lock_owner;
+            self.unlock(now, lock_owner, &ids, batch, out);
         }
         Some(count)
     }
 
     /// Clears the batch in doubt. One record deletes the messages `ids` and stores `last`, if given, as the
     /// last committed batch.
-    fn end_doubt(&mut self, end: super::End, last: Option<LastBatch>, ids: Vec<Id>, batch: &mut Batch) {
+    fn clear_in_doubt(
+        &mut self,
+        end: super::ChannelEnd,
+        last: Option<LastBatch>,
+        ids: Vec<Id>,
+        batch: &mut Batch,
+    ) {
         let mut commit = Commit::default();
-        let holder = self.channels.sync(end).holder;
-        self.take_locked(holder, &ids, &mut commit);
-        let sync = self.channels.sync(end);
-        sync.doubt = None;
+        let lock_owner = self.channels.sync_state(end).lock_owner;
+        self.take_locked(lock_owner, &ids, &mut commit);
+        let sync = self.channels.sync_state(end);
+        sync.in_doubt = None;
         if let Some(last) = last {
             (sync.last, sync.next) = (last, None);
         }
@@ -232,10 +248,10 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
-        let Some(work) = self.channels.runs.get_mut(&run) else { return };
-        work.flight = Flight::default();
-        let end = work.end();
-        self.resolve_doubt(now, end, false, batch, out);
+        let Some(instance) = self.channels.instances.get_mut(&run) else { return };
+        instance.in_flight = InFlightBatch::default();
+        let end = instance.channel_end();
+        self.resolve_in_doubt(now, end, false, batch, out);
     }
 
     /// Returns the sending instances that have messages available. Each is returned once.

@@ -4,9 +4,9 @@
 use mq_wire::pcf::{Parameter, ParameterId, ParameterValue};
 use mqsc::Attribute;
 
-use super::{ChannelRun, End};
+use super::{ChannelEnd, ChannelRun};
 use crate::manager::QueueManager;
-use crate::monitoring::settings::own;
+use crate::monitoring::settings::own_setting;
 
 /// The statistics of one channel and partner for the current interval.
 #[derive(Debug, Default)]
@@ -17,13 +17,13 @@ pub(crate) struct ChannelStatistics {
     bytes: u64,
     full_batches: u64,
     incomplete_batches: u64,
-    in_batches: u64,
+    batched_messages: u64,
     put_retries: u64,
 }
 
 /// An occurrence that channel statistics count.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Counted {
+pub(super) enum ChannelActivity {
     /// Transferred messages. The byte count includes transmission headers.
     Messages {
         count: u64,
@@ -36,36 +36,38 @@ pub(super) enum Counted {
 }
 
 impl QueueManager {
-    pub(super) fn count_for_channel(&mut self, run: ChannelRun, counted: Counted) {
-        let Some(work) = self.channels.runs.get(&run) else { return };
-        if !self.asked.channel_statistics.is_on(own(&work.attributes, Attribute::STATCHL)) {
+    pub(super) fn count_for_channel(&mut self, run: ChannelRun, activity: ChannelActivity) {
+        let Some(instance) = self.channels.instances.get(&run) else { return };
+        if !self.monitoring.channel_statistics.is_on(own_setting(&instance.attributes, Attribute::STATCHL)) {
             return;
         }
-        let sums = self.statistics.channels.entry(work.end()).or_insert_with(|| ChannelStatistics {
-            channel_type: work.kind.type_number().unwrap_or_default(),
-            connection: work.connection.clone(),
-            ..ChannelStatistics::default()
-        });
-        match counted {
-            Counted::Messages { count, bytes } => {
+        let sums =
+            self.statistics.channels.entry(instance.channel_end()).or_insert_with(|| ChannelStatistics {
+                channel_type: instance.kind.type_number().unwrap_or_default(),
+                connection: instance.connection.clone(),
+                ..ChannelStatistics::default()
+            });
+        match activity {
+            ChannelActivity::Messages { count, bytes } => {
                 sums.messages += count;
                 sums.bytes += bytes;
             }
-            Counted::Batch { messages } => {
-                let full = work.bound.as_ref().is_some_and(|bound| messages >= bound.batch_messages.into());
+            ChannelActivity::Batch { messages } => {
+                let full =
+                    instance.negotiated.as_ref().is_some_and(|bound| messages >= bound.batch_messages.into());
                 sums.full_batches += u64::from(full);
                 sums.incomplete_batches += u64::from(!full);
-                sums.in_batches += u64::from(messages);
+                sums.batched_messages += u64::from(messages);
             }
-            Counted::PutRetry => sums.put_retries += 1,
+            ChannelActivity::PutRetry => sums.put_retries += 1,
         }
-        self.statistics_due();
+        self.schedule_statistics();
     }
 }
 
 impl ChannelStatistics {
     /// Returns the PCF group for this channel in a statistics message.
-    pub(crate) fn group(&self, end: &End) -> Parameter {
+    pub(crate) fn to_pcf_group(&self, end: &ChannelEnd) -> Parameter {
         let count = |id, count: u64| Parameter::int(id, i32::try_from(count).unwrap_or(i32::MAX));
         let members = [
             Parameter::text(ParameterId::CACH_CHANNEL_NAME, end.channel.to_string()),
@@ -81,7 +83,7 @@ impl ChannelStatistics {
             count(ParameterId::IAMO_INCOMPLETE_BATCHES, self.incomplete_batches),
             count(
                 ParameterId::IAMO_AVG_BATCH_SIZE,
-                self.in_batches / (self.full_batches + self.incomplete_batches).max(1),
+                self.batched_messages / (self.full_batches + self.incomplete_batches).max(1),
             ),
             count(ParameterId::IAMO_PUT_RETRIES, self.put_retries),
         ];

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use mq_wire::{ChannelName, Reason};
 use mqsc::{
-    Amq, Attribute, Attributes, Keyword, Name, ObjectKind, Refusal, Space, StopChannel, StopMode, Value,
+    Amq, Attribute, Attributes, Keyword, Name, Namespace, ObjectKind, Refusal, StopChannel, StopMode, Value,
 };
 use store::{Batch, Commit};
 
-use super::record::{Remembered, Rest, encode_rest, rest_key};
-use super::{ChannelEnding, ChannelRequest, ChannelRun, ChannelState, Flight, Run};
+use super::record::{IdleState, SavedState, encode_state, state_key};
+use super::{ChannelEnding, ChannelInstance, ChannelRequest, ChannelRun, ChannelState, InFlightBatch};
 use crate::manager::QueueManager;
 use crate::monitoring::events::Qualifier;
 use crate::mqi::verb::{Effect, Now};
@@ -29,20 +29,20 @@ impl QueueManager {
         out: &mut Vec<Effect>,
     ) -> Result<(), Refusal> {
         let name = stop.name;
-        let found = self.others.get(&(Space::Channel, name));
+        let found = self.others.get(&(Namespace::Channel, name));
         let attributes =
             found.ok_or(Refusal::NotFound { kind: ObjectKind::Sender, name })?.attributes.clone();
-        let meant = |run: &Run| {
+        let is_selected = |run: &ChannelInstance| {
             stop.queue_manager.is_none_or(|wanted| wanted == Name::from(run.partner))
-                && stop.connection.as_ref().is_none_or(|wanted| is_at(&run.connection, wanted))
+                && stop.connection.as_ref().is_none_or(|wanted| matches_conname(&run.connection, wanted))
         };
         let runs: Vec<ChannelRun> =
-            self.channels.runs_of(name).filter(|(_, run)| meant(run)).map(|(id, _)| id).collect();
+            self.channels.instances_of(name).filter(|(_, run)| is_selected(run)).map(|(id, _)| id).collect();
         for run in &runs {
-            if let Some(work) = self.channels.runs.get_mut(run) {
-                (work.state, work.stop) = (ChannelState::Stopping, Some(stop.stays_stopped));
-                let event = work.event(Reason::CHANNEL_STOPPED_BY_USER);
-                self.tell(event.qualified(Qualifier::ChannelStoppedDisabled));
+            if let Some(instance) = self.channels.instances.get_mut(run) {
+                (instance.state, instance.stop) = (ChannelState::Stopping, Some(stop.stays_stopped));
+                let event = instance.event(Reason::CHANNEL_STOPPED_BY_USER);
+                self.raise_event(event.qualified(Qualifier::ChannelStoppedDisabled));
             }
             let at_once = stop.mode != StopMode::Quiesce;
             out.push(Effect::Channel(Box::new(ChannelRequest::Stop { run: *run, at_once })));
@@ -52,21 +52,21 @@ impl QueueManager {
             }
         }
         let had_clients = self.stop_clients(now, stop, batch, out);
-        let rests = self.channels.rests.contains_key(&name);
+        let is_idle = self.channels.idle.contains_key(&name);
         if stop.stays_stopped {
             // A channel that is not running is disabled too, so that it cannot start.
-            if !runs.iter().any(|run| self.channels.runs.contains_key(run)) {
-                self.disable(now, name, &attributes, String::new(), batch, out);
-            } else if !rests && self.channels.runs_of(name).count() == runs.len() {
+            if !runs.iter().any(|run| self.channels.instances.contains_key(run)) {
+                self.disable_channel(now, name, &attributes, String::new(), batch, out);
+            } else if !is_idle && self.channels.instances_of(name).count() == runs.len() {
                 // Store the state now, so that a crash during STOPPING does not restart the channel.
                 let mut commit = Commit::default();
-                commit.set(rest_key(name), encode_rest(Remembered::Stopped, (0, 0), false));
+                commit.set(state_key(name), encode_state(SavedState::Stopped, (0, 0), false));
                 batch.commit(commit);
             }
-        } else if rests {
-            self.enable(now, name, &attributes, batch, out);
+        } else if is_idle {
+            self.enable_channel(now, name, &attributes, batch, out);
         } else if !runs.is_empty() {
-            self.forget_rest(name, batch);
+            self.remove_saved_state(name, batch);
         } else if !had_clients && !stop.ignore_state {
             let why = "the channel is not running".to_owned();
             return Err(Refusal::State { name, message: Amq::CHANNEL_NOT_ACTIVE, why });
@@ -84,32 +84,33 @@ impl QueueManager {
         out: &mut Vec<Effect>,
     ) -> bool {
         let channel = stop.name.channel();
-        let meant = |(through, address): &(ChannelName, IpAddr)| {
+        let is_selected = |(through, address): &(ChannelName, IpAddr)| {
             *through == channel
                 && stop.queue_manager.is_none()
-                && stop.connection.as_ref().is_none_or(|wanted| is_at(&address.to_string(), wanted))
+                && stop.connection.as_ref().is_none_or(|wanted| matches_conname(&address.to_string(), wanted))
         };
         let clients: Vec<_> = self
             .connections
             .iter()
-            .filter_map(|(conn, client)| Some((*conn, client.from.filter(meant)?.1)))
+            .filter_map(|(conn, client)| Some((*conn, client.origin.filter(is_selected)?.1)))
             .collect();
-        let mut cut = BTreeSet::new();
+        let mut addresses = BTreeSet::new();
         for &(conn, address) in &clients {
             if stop.mode == StopMode::Quiesce {
                 self.quiesce_connection(conn, out);
             } else {
                 // Fail the waiting gets of all clients before backing out any of them. Otherwise a backed-out
                 // message could be delivered to the next client's get, and be lost with that client.
-                self.end_waits_of(|waiter, _| waiter.conn == conn, Reason::CONNECTION_BROKEN, out);
-                cut.insert(address);
+                self.end_waits_where(|waiter, _| waiter.conn == conn, Reason::CONNECTION_BROKEN, out);
+                addresses.insert(address);
             }
         }
         if stop.mode != StopMode::Quiesce {
             clients.iter().for_each(|(conn, _)| self.break_connection(now, *conn, batch, out));
         }
         out.extend(
-            cut.into_iter()
+            addresses
+                .into_iter()
                 .map(|address| Effect::Channel(Box::new(ChannelRequest::HangUp { channel, address }))),
         );
         !clients.is_empty()
@@ -117,12 +118,12 @@ impl QueueManager {
 
     /// Returns whether the channel was stopped by an operator or has run out of retries.
     pub fn is_channel_stopped(&self, channel: &ChannelName) -> bool {
-        matches!(self.channels.rests.get(&Name::from(*channel)), Some(Rest::Stopped { .. }))
+        matches!(self.channels.idle.get(&Name::from(*channel)), Some(IdleState::Stopped { .. }))
     }
 
     /// Puts the channel in the STOPPED state. Neither a trigger nor the partner can start it, and gets from
     /// its transmission queue are inhibited.
-    fn disable(
+    fn disable_channel(
         &mut self,
         now: Now,
         name: Name,
@@ -131,7 +132,7 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
-        if matches!(self.channels.rests.get(&name), Some(Rest::Stopped { .. })) {
+        if matches!(self.channels.idle.get(&name), Some(IdleState::Stopped { .. })) {
             return;
         }
         let queue = self.transmission_queue(attributes);
@@ -146,9 +147,9 @@ impl QueueManager {
             disabled.set(Attribute::TRIGGER, Value::Flag(false));
             self.alter_queue(now, queue, &disabled, batch, out);
         }
-        self.channels.rests.insert(name, Rest::Stopped { triggered, connection });
+        self.channels.idle.insert(name, IdleState::Stopped { triggered, connection });
         let mut commit = Commit::default();
-        commit.set(rest_key(name), encode_rest(Remembered::Stopped, (0, 0), triggered));
+        commit.set(state_key(name), encode_state(SavedState::Stopped, (0, 0), triggered));
         batch.commit(commit);
     }
 
@@ -162,36 +163,37 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
-        let Some(work) = self.channels.runs.get_mut(&run) else { return };
-        let flight = std::mem::take(&mut work.flight);
-        let end = work.end();
-        if work.sends {
+        let Some(instance) = self.channels.instances.get_mut(&run) else { return };
+        let in_flight = std::mem::take(&mut instance.in_flight);
+        let end = instance.channel_end();
+        if instance.sends {
             let in_doubt = matches!(
                 ending,
                 ChannelEnding::Failed { in_doubt: true }
                     | ChannelEnding::ByExit { in_doubt: true }
                     | ChannelEnding::WithQueueManager { in_doubt: true }
             );
-            if !in_doubt && !flight.luwid.is_none() {
-                self.resolve_doubt(now, end, false, batch, out);
+            if !in_doubt && !in_flight.luwid.is_none() {
+                self.resolve_in_doubt(now, end, false, batch, out);
             }
         } else {
-            let Flight { commit, .. } = flight;
-            self.drop_flight(commit, batch);
+            let InFlightBatch { commit, .. } = in_flight;
+            self.back_out_received(commit, batch);
         }
-        let Some(work) = self.channels.runs.remove(&run) else { return };
+        let Some(instance) = self.channels.instances.remove(&run) else { return };
         self.channels.ready.remove(&run);
-        if let Some(queue) = work.queue {
-            self.channels.served.remove(&queue);
+        if let Some(queue) = instance.queue {
+            self.channels.queue_readers.remove(&queue);
         }
-        self.closed(now, work.conn, batch, out);
+        self.closed(now, instance.conn, batch, out);
         // A receiver stays active while it has an instance for another partner.
-        if self.channels.runs_of(work.name).next().is_some() {
+        if self.channels.instances_of(instance.name).next().is_some() {
             return;
         }
-        let retries = work.sends && work.calls && work.tries != (0, 0);
-        let stopped_by_exit = work.sends && work.calls && matches!(ending, ChannelEnding::ByExit { .. });
-        let stop = work.stop.or(stopped_by_exit.then_some(true));
+        let retries = instance.sends && instance.is_outbound && instance.retries_left != (0, 0);
+        let stopped_by_exit =
+            instance.sends && instance.is_outbound && matches!(ending, ChannelEnding::ByExit { .. });
+        let stop = instance.stop.or(stopped_by_exit.then_some(true));
         let qualifier = match (stop, ending) {
             (Some(true), _) => Qualifier::ChannelStoppedDisabled,
             (None, ChannelEnding::Failed { .. }) if retries => Qualifier::ChannelStoppedRetry,
@@ -200,46 +202,61 @@ impl QueueManager {
             }
             _ => Qualifier::ChannelStoppedOk,
         };
-        self.tell(work.event(Reason::CHANNEL_STOPPED).qualified(qualifier));
+        self.raise_event(instance.event(Reason::CHANNEL_STOPPED).qualified(qualifier));
         match (stop, ending) {
-            (Some(true), _) => self.disable(now, work.name, &work.attributes, work.connection, batch, out),
+            (Some(true), _) => self.disable_channel(
+                now,
+                instance.name,
+                &instance.attributes,
+                instance.connection,
+                batch,
+                out,
+            ),
             (_, ChannelEnding::WithQueueManager { .. }) => {}
             (None, ChannelEnding::CallsBack) => {
-                let connection = work.connection;
-                self.channels.rests.insert(work.name, Rest::Requesting { connection });
+                let connection = instance.connection;
+                self.channels.idle.insert(instance.name, IdleState::Requesting { connection });
             }
-            (None, ChannelEnding::Failed { .. }) if work.sends && work.calls => {
-                self.try_again(now, work, batch, out);
+            (None, ChannelEnding::Failed { .. }) if instance.sends && instance.is_outbound => {
+                self.schedule_retry(now, instance, batch, out);
             }
-            _ if work.calls => self.forget_rest(work.name, batch),
+            _ if instance.is_outbound => self.remove_saved_state(instance.name, batch),
             _ => {}
         }
     }
 
     /// Schedules the next attempt after an error, according to SHORTRTY and LONGRTY. Stops the channel if no
     /// retries remain.
-    fn try_again(&mut self, now: Now, work: Run, batch: &mut Batch, out: &mut Vec<Effect>) {
-        let Run { name, attributes, connection, tries, .. } = work;
+    fn schedule_retry(
+        &mut self,
+        now: Now,
+        instance: ChannelInstance,
+        batch: &mut Batch,
+        out: &mut Vec<Effect>,
+    ) {
+        let ChannelInstance { name, attributes, connection, retries_left, .. } = instance;
         // Retries require a running channel initiator.
         if self.channels.is_initiator_due && !self.has_initiator() {
-            return self.forget_rest(name, batch);
+            return self.remove_saved_state(name, batch);
         }
-        let (tries, timer) = match tries {
-            (0, 0) => return self.disable(now, name, &attributes, connection, batch, out),
+        let (retries_left, timer) = match retries_left {
+            (0, 0) => return self.disable_channel(now, name, &attributes, connection, batch, out),
             (0, long) => ((0, long - 1), Attribute::LONGTMR),
             (short, long) => ((short - 1, long), Attribute::SHORTTMR),
         };
         let seconds =
             attributes.int(timer).and_then(|seconds| u64::try_from(seconds).ok()).unwrap_or_default();
         let after = Duration::from_secs(seconds.min(999_999)).max(RETRY_AFTER_MIN);
-        self.channels.rests.insert(name, Rest::Retrying { at: now.instant + after, tries, connection });
+        self.channels
+            .idle
+            .insert(name, IdleState::Retrying { at: now.instant + after, retries_left, connection });
         let mut commit = Commit::default();
-        commit.set(rest_key(name), encode_rest(Remembered::Retrying, tries, false));
+        commit.set(state_key(name), encode_state(SavedState::Retrying, retries_left, false));
         batch.commit(commit);
     }
 }
 
 /// Returns whether a command's CONNAME, which may omit the port, matches this connection.
-fn is_at(connection: &str, wanted: &str) -> bool {
+fn matches_conname(connection: &str, wanted: &str) -> bool {
     connection.strip_prefix(wanted).is_some_and(|rest| rest.is_empty() || rest.starts_with(['(', ',']))
 }

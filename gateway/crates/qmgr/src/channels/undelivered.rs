@@ -8,14 +8,14 @@ use mq_wire::{ApplType, Chars, Feedback, Mqmd, QMgrName, QName, Reason, ReportOp
 use mqsc::{Attribute, Keyword};
 use store::{Batch, Commit};
 
-use super::{AGENT, ChannelRun};
+use super::{ChannelRun, MCA_APPL_NAME};
 use crate::manager::QueueManager;
 use crate::message::report::ReportKind;
 use crate::mqi::verb::Now;
 
 /// A message that a channel cannot send or put.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ChannelLetter {
+pub struct UndeliverableMessage {
     /// The reason for the failure.
     pub reason: Reason,
     /// The destination queue.
@@ -36,7 +36,7 @@ pub enum Disposal {
     /// The message was discarded, as it requested (MQRO_DISCARD_MSG).
     Discarded,
     /// The message was dropped, because disposal failed and it was in no batch that could be backed out.
-    Dropped(NowhereToGo),
+    Dropped(DisposalError),
 }
 
 impl fmt::Display for Disposal {
@@ -55,7 +55,7 @@ impl fmt::Display for Disposal {
 
 /// Why a message cannot be disposed of. The error text includes a remedy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum NowhereToGo {
+pub enum DisposalError {
     /// The requested report cannot be put, so the message must be kept.
     #[error(
         "neither its reply-to queue nor the dead-letter queue accepts the report that it requests; free space on one of them"
@@ -83,7 +83,7 @@ pub struct UndeliveredCounts {
     pub discarded: u64,
     /// The number of [`Disposal::Dropped`] outcomes.
     pub dropped: u64,
-    /// The number of messages that failed with [`NowhereToGo`] and caused a batch to be backed out.
+    /// The number of messages that failed with [`DisposalError`] and caused a batch to be backed out.
     pub backed_out: u64,
 }
 
@@ -94,38 +94,38 @@ impl QueueManager {
         &mut self,
         now: Now,
         run: ChannelRun,
-        (letter, in_batch): (ChannelLetter, bool),
+        (letter, in_batch): (UndeliverableMessage, bool),
         commit: &mut Commit,
         batch: &mut Batch,
-    ) -> Result<Disposal, NowhereToGo> {
-        let ChannelLetter { reason, queue, q_mgr, md, body } = letter;
+    ) -> Result<Disposal, DisposalError> {
+        let UndeliverableMessage { reason, queue, q_mgr, md, body } = letter;
         let unit = *commit.unit.get_or_insert_with(|| batch.new_unit());
         let (kind, mut held) = (ReportKind::Exception(Feedback(reason.0)), Vec::new());
         let outcome = if kind.is_wanted(&md)
             && self.report(now, kind, (&md, &body), md.expiry, Some(unit), batch, &mut held).is_some()
         {
-            Err(NowhereToGo::Report)
+            Err(DisposalError::Report)
         } else if md.report.contains(ReportOptions::DISCARD_MSG) {
             Ok(Disposal::Discarded)
         } else if self
             .channels
-            .runs
+            .instances
             .get(&run)
-            .is_some_and(|work| work.attributes.is(Attribute::USEDLQ, Keyword::NO))
+            .is_some_and(|instance| instance.attributes.is(Attribute::USEDLQ, Keyword::NO))
         {
-            Err(NowhereToGo::NotUsed)
+            Err(DisposalError::NotUsed)
         } else {
-            let by = (ApplType::UNIX, Chars::cut(AGENT));
-            self.dead_letter_by(now, by, (queue, q_mgr), reason, (md, body), Some(unit), batch, &mut held)
+            let by = (ApplType::UNIX, Chars::truncated(MCA_APPL_NAME));
+            self.dead_letter_as(now, by, (queue, q_mgr), reason, (md, body), Some(unit), batch, &mut held)
                 .map(|()| Disposal::DeadLetter)
-                .map_err(NowhereToGo::DeadLetterQueue)
+                .map_err(DisposalError::DeadLetterQueue)
         };
-        self.hold_for_owner(unit, held, commit);
+        self.hold_until_commit(unit, held, commit);
         let outcome = outcome.or_else(|why| if in_batch { Err(why) } else { Ok(Disposal::Dropped(why)) });
         match outcome {
-            Ok(Disposal::DeadLetter) => self.tallies.of(unit).dead_letters += 1,
-            Ok(Disposal::Discarded) => self.tallies.of(unit).discarded += 1,
-            Ok(Disposal::Dropped(_)) => self.tallies.of(unit).dropped += 1,
+            Ok(Disposal::DeadLetter) => self.tallies.for_unit(unit).dead_letters += 1,
+            Ok(Disposal::Discarded) => self.tallies.for_unit(unit).discarded += 1,
+            Ok(Disposal::Dropped(_)) => self.tallies.for_unit(unit).dropped += 1,
             Err(_) => self.channels.backed_out += 1,
         }
         outcome

@@ -12,12 +12,12 @@ pub(crate) struct Sender<'a> {
     pub(crate) user: UserId,
     pub(crate) appl_name: ApplName,
     pub(crate) appl_type: ApplType,
-    pub(crate) context: Chosen<'a>,
+    pub(crate) context: ContextSource<'a>,
 }
 
 /// The source of a message's context fields.
 #[derive(Debug)]
-pub(crate) enum Chosen<'a> {
+pub(crate) enum ContextSource<'a> {
     Default,
     None,
     SetIdentity,
@@ -48,24 +48,24 @@ pub(crate) fn check_context(handle: &Handle, options: PutOptions) -> Result<(), 
 }
 
 /// Selects the source of the context from the put options (2097, 2098).
-pub(crate) fn choose<'a>(
+pub(crate) fn select_context<'a>(
     from: Option<&Handle>,
     options: PutOptions,
     passed: Option<&'a Context>,
-) -> Result<Chosen<'a>, Reason> {
+) -> Result<ContextSource<'a>, Reason> {
     if options.intersects(PutOptions::PASS_ALL_CONTEXT | PutOptions::PASS_IDENTITY_CONTEXT) {
         if !from.is_some_and(|handle| handle.options.contains(OpenOptions::SAVE_ALL_CONTEXT)) {
             return Err(Reason::CONTEXT_HANDLE_ERROR);
         }
         let context = passed.ok_or(Reason::CONTEXT_NOT_AVAILABLE)?;
         let all = options.contains(PutOptions::PASS_ALL_CONTEXT);
-        return Ok(if all { Chosen::PassAll(context) } else { Chosen::PassIdentity(context) });
+        return Ok(if all { ContextSource::PassAll(context) } else { ContextSource::PassIdentity(context) });
     }
     Ok(match options {
-        options if options.contains(PutOptions::SET_ALL_CONTEXT) => Chosen::SetAll,
-        options if options.contains(PutOptions::SET_IDENTITY_CONTEXT) => Chosen::SetIdentity,
-        options if options.contains(PutOptions::NO_CONTEXT) => Chosen::None,
-        _ => Chosen::Default,
+        options if options.contains(PutOptions::SET_ALL_CONTEXT) => ContextSource::SetAll,
+        options if options.contains(PutOptions::SET_IDENTITY_CONTEXT) => ContextSource::SetIdentity,
+        options if options.contains(PutOptions::NO_CONTEXT) => ContextSource::None,
+        _ => ContextSource::Default,
     })
 }
 
@@ -89,12 +89,12 @@ pub(crate) fn set_context(now: Now, sender: &Sender<'_>, md: &mut Mqmd) {
         ..own.clone()
     };
     let context = match sender.context {
-        Chosen::Default => own,
-        Chosen::None => Context { put_appl_type: ApplType::NO_CONTEXT, ..Context::default() },
-        Chosen::SetIdentity => identity_of(&given),
-        Chosen::PassIdentity(passed) => identity_of(passed),
-        Chosen::SetAll => given,
-        Chosen::PassAll(passed) => passed.clone(),
+        ContextSource::Default => own,
+        ContextSource::None => Context { put_appl_type: ApplType::NO_CONTEXT, ..Context::default() },
+        ContextSource::SetIdentity => identity_of(&given),
+        ContextSource::PassIdentity(passed) => identity_of(passed),
+        ContextSource::SetAll => given,
+        ContextSource::PassAll(passed) => passed.clone(),
     };
     write_context(md, &context);
 }
@@ -112,8 +112,8 @@ fn write_context(md: &mut Mqmd, context: &Context) {
 
 /// Returns the descriptor to give back to the application: its own, updated with the stored message's ids,
 /// context, and position in its group and logical message.
-pub(crate) fn given_back(asked: Mqmd, stored: &Mqmd) -> Mqmd {
-    let mut md = Mqmd { msg_id: stored.msg_id, correl_id: stored.correl_id, ..asked };
+pub(crate) fn returned_descriptor(requested: Mqmd, stored: &Mqmd) -> Mqmd {
+    let mut md = Mqmd { msg_id: stored.msg_id, correl_id: stored.correl_id, ..requested };
     if md.version >= 2 {
         (md.group_id, md.msg_seq_number, md.offset) = (stored.group_id, stored.msg_seq_number, stored.offset);
     }

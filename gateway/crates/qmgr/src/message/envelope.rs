@@ -14,14 +14,14 @@ use crate::mqi::verb::Now;
 const ACCEPT_UNSUP_IF_XMIT: u32 = 0x0003_FF00;
 
 /// Encodes a descriptor for the store, as version 2 in the native coding.
-pub(crate) fn envelope(md: &Mqmd) -> Bytes {
+pub(crate) fn encode_envelope(md: &Mqmd) -> Bytes {
     let mut out = BytesMut::with_capacity(Mqmd::length(2));
     md.encode(&mut Writer::new(&mut out, Coding::NATIVE));
     out.freeze()
 }
 
 /// Converts a descriptor to version 2. Fields that version 1 lacks get their defaults.
-pub(crate) fn version_2(md: Mqmd) -> Mqmd {
+pub(crate) fn to_version_2(md: Mqmd) -> Mqmd {
     if md.version >= 2 {
         return Mqmd { version: 2, ..md };
     }
@@ -47,15 +47,15 @@ pub(crate) fn without_extension(md: Mqmd) -> Mqmd {
 /// not in the queue manager's encoding and character set is treated as data. A malformed one is an error
 /// (2248).
 pub(crate) fn take_extension(md: &Mqmd, body: &Bytes, ccsid: Ccsid) -> Result<Option<(Mqmd, Bytes)>, Reason> {
-    let own = md.encoding == Encoding::NATIVE && (md.ccsid == Ccsid::Q_MGR || md.ccsid == ccsid);
-    let said = md.version >= 2 && is_extended(md);
-    if said || md.format != FormatName::MD_EXTENSION || !own {
+    let is_native = md.encoding == Encoding::NATIVE && (md.ccsid == Ccsid::Q_MGR || md.ccsid == ccsid);
+    let has_version_2_fields = md.version >= 2 && is_extended(md);
+    if has_version_2_fields || md.format != FormatName::MD_EXTENSION || !is_native {
         return Ok(None);
     }
     let mut reader = Reader::new(body, Coding::of_header(md.encoding, ccsid, body));
     let extension = Mqmde::decode(&mut reader).map_err(|_| Reason::MDE_ERROR)?;
-    let whole = extension.version == 2 && extension.struc_length as usize == Mqmde::length(2);
-    if !whole || extension.flags != 0 {
+    let is_valid = extension.version == 2 && extension.struc_length as usize == Mqmde::length(2);
+    if !is_valid || extension.flags != 0 {
         return Err(Reason::MDE_ERROR);
     }
     let md = Mqmd {
@@ -74,7 +74,7 @@ pub(crate) fn take_extension(md: &Mqmd, body: &Bytes, ccsid: Ccsid) -> Result<Op
 }
 
 /// Wraps a message for a transmission queue. Returns the outer descriptor, and the data with its MQXQH.
-pub(crate) fn wrap(
+pub(crate) fn wrap_for_transmission(
     now: Now,
     this: QMgrName,
     ccsid: Ccsid,
@@ -96,7 +96,7 @@ pub(crate) fn wrap(
     let mut writer = Writer::new(&mut out, Coding::of(Encoding::NATIVE, ccsid));
     header.encode(&mut writer);
     if extended {
-        Mqmde::of(md).encode(&mut writer);
+        Mqmde::from_md(md).encode(&mut writer);
     }
     writer.raw(body);
     let (put_date, put_time) = put_date_time(now.wall_ms);
@@ -109,11 +109,11 @@ pub(crate) fn wrap(
         msg_id,
         correl_id: CorrelId::from(md.msg_id),
         put_appl_type: ApplType::QMGR,
-        put_appl_name: Chars::cut(&this.0.text()),
+        put_appl_name: Chars::truncated(&this.0.text()),
         put_date,
         put_time,
         appl_origin_data: Chars::BLANK,
-        ..version_2(Mqmd { version: 1, ..md.clone() })
+        ..to_version_2(Mqmd { version: 1, ..md.clone() })
     };
     (outer, out.freeze())
 }
@@ -148,16 +148,16 @@ mod tests {
             expiry: 600,
             encoding: Encoding::BIG,
             ccsid: Ccsid::UTF_8,
-            format: Chars::cut("MQSTR"),
+            format: Chars::truncated("MQSTR"),
             priority: 5,
             persistence: Persistence::PERSISTENT,
             reply_to_q: QName::new("REPLY").unwrap(),
             reply_to_q_mgr: QMgrName::new("QM1").unwrap(),
-            user_identifier: Chars::cut("app"),
+            user_identifier: Chars::truncated("app"),
             put_appl_type: ApplType::JAVA,
-            put_appl_name: Chars::cut("orders.Main"),
-            put_date: Chars::cut("20250102"),
-            put_time: Chars::cut("03040506"),
+            put_appl_name: Chars::truncated("orders.Main"),
+            put_date: Chars::truncated("20250102"),
+            put_time: Chars::truncated("03040506"),
             ..Mqmd::default()
         };
         md.msg_id.0[0] = 0xA1;
@@ -171,12 +171,12 @@ mod tests {
         let this = QMgrName::new("QM1").unwrap();
         let mut msg_id = MsgId::NONE;
         msg_id.0[0] = 0xC3;
-        wrap(now, this, Ccsid::LATIN_1, to, msg_id, md, &Bytes::from_static(b"data"))
+        wrap_for_transmission(now, this, Ccsid::LATIN_1, to, msg_id, md, &Bytes::from_static(b"data"))
     }
 
     /// Checks the MQXQH and the descriptor inside it.
     #[test]
-    fn golden_header() {
+    fn transmission_header_matches_golden_bytes() {
         let (_, data) = wrapped(&md());
         let blanks = [b' '; 48];
         let mut expected = Vec::new();
@@ -210,27 +210,27 @@ mod tests {
 
     /// Checks the outer descriptor on the transmission queue.
     #[test]
-    fn golden_descriptor() {
+    fn outer_descriptor_has_expected_fields() {
         let (outer, _) = wrapped(&md());
         let mut expected = Mqmd {
             report: ReportOptions::EXPIRATION,
             encoding: Encoding::NATIVE,
             ccsid: Ccsid::LATIN_1,
-            format: Chars::cut("MQXMIT"),
+            format: Chars::truncated("MQXMIT"),
             put_appl_type: ApplType::QMGR,
-            put_appl_name: Chars::cut("QM1"),
-            put_date: Chars::cut("20250101"),
-            put_time: Chars::cut("00000000"),
+            put_appl_name: Chars::truncated("QM1"),
+            put_date: Chars::truncated("20250101"),
+            put_time: Chars::truncated("00000000"),
             ..md()
         };
         expected.msg_id.0[0] = 0xC3;
         expected.correl_id.0[0] = 0xA1;
         assert_eq!(outer, expected);
-        assert_eq!(envelope(&outer).len(), 364);
+        assert_eq!(encode_envelope(&outer).len(), 364);
     }
 
     #[test]
-    fn what_version_1_cannot_say_travels_in_an_extension() {
+    fn version_2_fields_are_sent_in_mqmde() {
         let mut grouped = md();
         grouped.msg_flags = MessageFlags::MSG_IN_GROUP;
         grouped.msg_seq_number = 3;

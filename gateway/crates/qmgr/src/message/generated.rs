@@ -10,21 +10,21 @@ use store::{Batch, UnitId};
 
 use crate::clock::put_date_time;
 use crate::manager::QueueManager;
-use crate::message::context::{Chosen, Sender};
+use crate::message::context::{ContextSource, Sender};
 use crate::message::envelope::{is_extended, without_extension};
 use crate::mqi::put::Message;
 use crate::mqi::verb::{Now, Properties, Rights};
-use crate::queue::held::Held;
+use crate::queue::held::HeldMessage;
 
 /// The number of header bytes by which a generated message may exceed the queue manager's MAXMSGL.
-const HEADERS_MAX: u32 = 4_000;
+const HEADER_ALLOWANCE: u32 = 4_000;
 
 impl QueueManager {
     /// Puts a generated message with its descriptor unchanged, using normal name resolution. The message is
     /// written in `unit`, if given, and added to `held`. It stays hidden until the caller makes it visible or
     /// holds it for a unit.
     #[expect(clippy::too_many_arguments, reason = "a message, where it goes, and where it is written")]
-    pub(crate) fn put_own(
+    pub(crate) fn put_generated(
         &mut self,
         now: Now,
         (queue, q_mgr): (QName, QMgrName),
@@ -32,7 +32,7 @@ impl QueueManager {
         (md, body): (Mqmd, Bytes),
         unit: Option<UnitId>,
         batch: &mut Batch,
-        held: &mut Vec<Held>,
+        held: &mut Vec<HeldMessage>,
     ) -> Result<(), Reason> {
         let od = Mqod { object_name: queue.into(), object_q_mgr_name: q_mgr, ..Mqod::default() };
         let route = self.route(&od, OpenOptions::OUTPUT, rights)?;
@@ -41,16 +41,16 @@ impl QueueManager {
             user: md.user_identifier,
             appl_name: md.put_appl_name,
             appl_type: md.put_appl_type,
-            context: Chosen::SetAll,
+            context: ContextSource::SetAll,
         };
         let message = Message {
             md,
             body,
             file: None,
             options: PutOptions::empty(),
-            kept: None,
-            headers: HEADERS_MAX,
-            any_descriptor: true,
+            put_order: None,
+            header_allowance: HEADER_ALLOWANCE,
+            skip_descriptor_checks: true,
             check_headers: false,
             properties: Properties::default(),
         };
@@ -72,15 +72,15 @@ impl QueueManager {
         (md, body): (Mqmd, Bytes),
         unit: Option<UnitId>,
         batch: &mut Batch,
-        held: &mut Vec<Held>,
+        held: &mut Vec<HeldMessage>,
     ) -> Result<(), Reason> {
-        let by = (ApplType::QMGR, Chars::cut(&self.settings.name.0.text()));
-        self.dead_letter_by(now, by, (queue, q_mgr), reason, (md, body), unit, batch, held)
+        let by = (ApplType::QMGR, Chars::truncated(&self.settings.name.0.text()));
+        self.dead_letter_as(now, by, (queue, q_mgr), reason, (md, body), unit, batch, held)
     }
 
     /// Like [`Self::dead_letter`], but names another application, such as a channel agent, in the MQDLH.
     #[expect(clippy::too_many_arguments, reason = "the same, and who does it")]
-    pub(crate) fn dead_letter_by(
+    pub(crate) fn dead_letter_as(
         &mut self,
         now: Now,
         (put_appl_type, put_appl_name): (ApplType, ApplName),
@@ -89,7 +89,7 @@ impl QueueManager {
         (md, body): (Mqmd, Bytes),
         unit: Option<UnitId>,
         batch: &mut Batch,
-        held: &mut Vec<Held>,
+        held: &mut Vec<HeldMessage>,
     ) -> Result<(), Reason> {
         let dead_letter_queue = self.dead_letter_queue().ok_or(Reason::UNKNOWN_OBJECT_NAME)?;
         let (put_date, put_time) = put_date_time(now.wall_ms);
@@ -111,7 +111,7 @@ impl QueueManager {
         let mut writer = Writer::new(&mut out, Coding::of(Encoding::NATIVE, self.ccsid()));
         header.encode(&mut writer);
         if extended {
-            Mqmde::of(&md).encode(&mut writer);
+            Mqmde::from_md(&md).encode(&mut writer);
         }
         writer.raw(&body);
         let md = Mqmd {
@@ -121,6 +121,6 @@ impl QueueManager {
             ..without_extension(md)
         };
         let to = (dead_letter_queue, QMgrName::BLANK);
-        self.put_own(now, to, Rights::Admin, (md, out.freeze()), unit, batch, held)
+        self.put_generated(now, to, Rights::Admin, (md, out.freeze()), unit, batch, held)
     }
 }

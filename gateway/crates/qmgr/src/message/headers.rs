@@ -26,7 +26,7 @@ const VARIABLE_MIN: usize = 28;
 
 impl Headers {
     /// Finds the headers of a message. Anything that is not a valid header is treated as data.
-    pub(crate) fn of(md: &Mqmd, data: &[u8]) -> Self {
+    pub(crate) fn parse(md: &Mqmd, data: &[u8]) -> Self {
         let mut found = Self { length: 0, format: md.format, encoding: md.encoding, ccsid: md.ccsid };
         for _ in 0..HEADERS_MAX {
             let Some(next) = found.next(data) else { break };
@@ -36,8 +36,9 @@ impl Headers {
     }
 
     /// Returns whether data of this format starts with a header.
-    pub(crate) fn is_announced_by(format: FormatName) -> bool {
-        [FormatName::DEAD_LETTER_HEADER, FormatName::XMIT_Q_HEADER].contains(&format) || is_variable(format)
+    pub(crate) fn is_header_format(format: FormatName) -> bool {
+        [FormatName::DEAD_LETTER_HEADER, FormatName::XMIT_Q_HEADER].contains(&format)
+            || has_length_field(format)
     }
 
     fn next(self, data: &[u8]) -> Option<Self> {
@@ -49,15 +50,15 @@ impl Headers {
             (Mqdlh::length(1), [108, 112, 116])
         } else if self.format == FormatName::XMIT_Q_HEADER {
             (Mqxqh::LENGTH, [128, 132, 136])
-        } else if is_variable(self.format) {
-            (usize::try_from(number(rest, 8, order)?).ok()?, [12, 16, 20])
+        } else if has_length_field(self.format) {
+            (usize::try_from(read_i32(rest, 8, order)?).ok()?, [12, 16, 20])
         } else {
             return None;
         };
         if length < VARIABLE_MIN || rest.len() < length {
             return None;
         }
-        let ccsid = match number(rest, ccsid, order)? {
+        let ccsid = match read_i32(rest, ccsid, order)? {
             // The character set is unspecified or inherited.
             0 | -2 => self.ccsid,
             number => Ccsid(number),
@@ -65,7 +66,7 @@ impl Headers {
         Some(Self {
             length: self.length + length,
             format: FormatName::read(rest.get(format..format + 8)?, coding),
-            encoding: Encoding(number(rest, encoding, order)?),
+            encoding: Encoding(read_i32(rest, encoding, order)?),
             ccsid,
         })
     }
@@ -121,11 +122,11 @@ pub(crate) fn check(md: &Mqmd, data: &[u8]) -> Result<(), Reason> {
             // An unknown character set may be an EBCDIC code page.
             let may_be_ebcdic = at.ccsid.is_ebcdic() || !at.ccsid.is_known();
             let reader = Reader::new(rest, Coding::of_header(at.encoding, at.ccsid, rest));
-            let named = rest.starts_with(rule.id) || (may_be_ebcdic && reader.at_struc_id(*rule.id));
-            let whole = rest.len() >= rule.length && number(rest, 4, order) == Some(rule.version);
-            let says =
-                !is_variable(rule.format) || next.is_some_and(|next| next.length - at.length >= rule.length);
-            if !(named && whole && says) {
+            let id_matches = rest.starts_with(rule.id) || (may_be_ebcdic && reader.at_struc_id(*rule.id));
+            let whole = rest.len() >= rule.length && read_i32(rest, 4, order) == Some(rule.version);
+            let length_is_valid = !has_length_field(rule.format)
+                || next.is_some_and(|next| next.length - at.length >= rule.length);
+            if !(id_matches && whole && length_is_valid) {
                 return Err(rule.reason);
             }
         }
@@ -138,11 +139,11 @@ pub(crate) fn check(md: &Mqmd, data: &[u8]) -> Result<(), Reason> {
 /// Checks that consecutive PCF structures, each with its length at offset 4, exactly cover the data (2149).
 fn check_pcf(data: &[u8], order: ByteOrder) -> Result<(), Reason> {
     /// The size of the type and length fields.
-    const LEAST: usize = 8;
+    const LENGTH_MIN: usize = 8;
     let mut rest = data;
     while !rest.is_empty() {
-        let length = number(rest, 4, order).and_then(|length| usize::try_from(length).ok());
-        let next = length.filter(|length| *length >= LEAST).and_then(|length| rest.get(length..));
+        let length = read_i32(rest, 4, order).and_then(|length| usize::try_from(length).ok());
+        let next = length.filter(|length| *length >= LENGTH_MIN).and_then(|length| rest.get(length..));
         rest = next.ok_or(Reason::PCF_ERROR)?;
     }
     Ok(())
@@ -150,17 +151,17 @@ fn check_pcf(data: &[u8], order: ByteOrder) -> Result<(), Reason> {
 
 /// Returns whether headers of this format have the layout of all `MQH*` headers: the length at offset 8, and
 /// the next encoding, character set and format at 12, 16 and 20.
-fn is_variable(format: FormatName) -> bool {
+fn has_length_field(format: FormatName) -> bool {
     format.as_bytes().starts_with(b"MQH") || format == FormatName::IMS || format == FormatName::CICS
 }
 
 /// Returns whether data of this format can be split anywhere, which is true of text, unformatted data and
 /// application formats.
-pub(crate) fn may_be_cut(format: FormatName) -> bool {
+pub(crate) fn can_be_segmented(format: FormatName) -> bool {
     format == FormatName::STRING || !format.as_bytes().starts_with(b"MQ")
 }
 
-fn number(bytes: &[u8], at: usize, order: ByteOrder) -> Option<i32> {
+fn read_i32(bytes: &[u8], at: usize, order: ByteOrder) -> Option<i32> {
     let bytes: [u8; 4] = bytes.get(at..at + 4)?.try_into().ok()?;
     Some(match order {
         ByteOrder::Big => i32::from_be_bytes(bytes),
@@ -177,7 +178,7 @@ mod tests {
 
     fn dead_letter(format: &str, data: &[u8]) -> Vec<u8> {
         let header = Mqdlh {
-            format: Chars::cut(format),
+            format: Chars::truncated(format),
             encoding: Encoding::BIG,
             ccsid: Ccsid::UTF_8,
             ..Mqdlh::default()
@@ -198,31 +199,31 @@ mod tests {
     }
 
     fn check(format: &str, data: &[u8], expected: (usize, &str)) {
-        let md = Mqmd { format: Chars::cut(format), ..Mqmd::default() };
-        let found = Headers::of(&md, data);
+        let md = Mqmd { format: Chars::truncated(format), ..Mqmd::default() };
+        let found = Headers::parse(&md, data);
         assert_eq!((found.length, found.format.text().as_str()), expected);
     }
 
     #[test]
-    fn headers_one_behind_the_other() {
+    fn follows_chained_headers() {
         check("", b"data", (0, ""));
         check("MQSTR", b"data", (0, "MQSTR"));
         check("MQDEAD", &dead_letter("MQSTR", b"data"), (172, "MQSTR"));
         let chain = dead_letter("MQHRF2", &properties(b"MQSTR   ", b"data"));
         check("MQDEAD", &chain, (172 + 36, "MQSTR"));
-        let md = Mqmd { format: Chars::cut("MQDEAD"), ..Mqmd::default() };
-        let found = Headers::of(&md, &chain);
+        let md = Mqmd { format: Chars::truncated("MQDEAD"), ..Mqmd::default() };
+        let found = Headers::parse(&md, &chain);
         assert_eq!((found.encoding, found.ccsid), (Encoding::BIG, Ccsid::UTF_8), "inherited");
     }
 
     /// Returns the reason code of the header check, or 0 if it passes.
-    fn checked(format: FormatName, data: &[u8]) -> i32 {
+    fn reason_code(format: FormatName, data: &[u8]) -> i32 {
         let md = Mqmd { format, encoding: Encoding::BIG, ..Mqmd::default() };
         super::check(&md, data).map_or_else(|reason| reason.0, |()| 0)
     }
 
     #[test]
-    fn a_header_is_what_its_format_says() {
+    fn headers_must_match_their_format() {
         let native = Mqmd { format: FormatName::DEAD_LETTER_HEADER, ..Mqmd::default() };
         let chain = dead_letter("MQHRF2", &properties(b"MQSTR   ", b"data"));
         assert_eq!(super::check(&native, &chain), Ok(()));
@@ -237,34 +238,37 @@ mod tests {
         other[..4].copy_from_slice(&[0xC4, 0xD3, 0xC8, 0x40]);
         assert_eq!(super::check(&ebcdic, &other), Ok(()));
         let good = properties(b"MQSTR   ", b"data");
-        assert_eq!(checked(FormatName::RF_HEADER_2, &good), 0);
+        assert_eq!(reason_code(FormatName::RF_HEADER_2, &good), 0);
         for (at, byte) in [(0, b'X'), (7, 9), (11, 0xFF), (11, 20), (8, 0xFF)] {
-            let mut wrong = good.clone();
-            wrong[at] = byte;
-            assert_eq!(checked(FormatName::RF_HEADER_2, &wrong), 2334, "{at}");
+            let mut corrupted = good.clone();
+            corrupted[at] = byte;
+            assert_eq!(reason_code(FormatName::RF_HEADER_2, &corrupted), 2334, "{at}");
         }
-        assert_eq!(checked(FormatName::RF_HEADER, &good), 2334, "version 2");
-        assert_eq!(checked(FormatName::XMIT_Q_HEADER, &[0; 428]), 2260);
-        assert_eq!(checked(FormatName::TRIGGER, &[0; 684]), 2265);
-        assert_eq!(checked(FormatName::IMS, &[0; 84]), 2148);
-        assert_eq!(checked(FormatName::STRING, &[0; 9]), 0);
+        assert_eq!(reason_code(FormatName::RF_HEADER, &good), 2334, "version 2");
+        assert_eq!(reason_code(FormatName::XMIT_Q_HEADER, &[0; 428]), 2260);
+        assert_eq!(reason_code(FormatName::TRIGGER, &[0; 684]), 2265);
+        assert_eq!(reason_code(FormatName::IMS, &[0; 84]), 2148);
+        assert_eq!(reason_code(FormatName::STRING, &[0; 9]), 0);
     }
 
     #[test]
-    fn pcf_structures_take_all_of_the_data() {
+    fn pcf_structures_must_cover_all_data() {
         let header = [0, 0, 0, 1, 0, 0, 0, 12, 0, 0, 0, 3];
         let twice = [header, header].concat();
         for format in [FormatName::PCF, FormatName::ADMIN, FormatName::EVENT] {
-            assert_eq!((checked(format, &header), checked(format, &twice), checked(format, &[])), (0, 0, 0));
-            assert_eq!(checked(format, &[0; 36]), 2149);
+            assert_eq!(
+                (reason_code(format, &header), reason_code(format, &twice), reason_code(format, &[])),
+                (0, 0, 0)
+            );
+            assert_eq!(reason_code(format, &[0; 36]), 2149);
             for length in (1..twice.len()).filter(|length| *length != header.len()) {
-                assert_eq!(checked(format, &twice[..length]), 2149, "{length}");
+                assert_eq!(reason_code(format, &twice[..length]), 2149, "{length}");
             }
         }
     }
 
     #[test]
-    fn what_is_no_header_is_data() {
+    fn invalid_header_is_treated_as_data() {
         let whole = dead_letter("MQHRF2", &properties(b"MQSTR   ", b""));
         for length in 0..172 {
             check("MQDEAD", &whole[..length], (0, "MQDEAD"));
@@ -276,7 +280,7 @@ mod tests {
         negative[172 + 8..172 + 12].fill(0xFF);
         check("MQDEAD", &negative, (172, "MQHRF2"));
         let endless = properties(b"MQHRF2  ", b"").repeat(50);
-        let md = Mqmd { format: Chars::cut("MQHRF2"), encoding: Encoding::BIG, ..Mqmd::default() };
-        assert_eq!(Headers::of(&md, &endless).length, 36 * HEADERS_MAX);
+        let md = Mqmd { format: Chars::truncated("MQHRF2"), encoding: Encoding::BIG, ..Mqmd::default() };
+        assert_eq!(Headers::parse(&md, &endless).length, 36 * HEADERS_MAX);
     }
 }

@@ -5,7 +5,7 @@
 use mq_wire::{GroupId, MessageFlags, Mqmd, MsgType, Reason};
 
 /// The maximum sequence number and the maximum offset.
-pub(crate) const PLACE_MAX: i32 = 999_999_999;
+pub(crate) const POSITION_MAX: i32 = 999_999_999;
 
 const GROUP: MessageFlags = MessageFlags::MSG_IN_GROUP.union(MessageFlags::LAST_MSG_IN_GROUP);
 const SEGMENT: MessageFlags = MessageFlags::SEGMENT.union(MessageFlags::LAST_SEGMENT);
@@ -31,19 +31,19 @@ pub(crate) struct PutOrder {
 
 impl PutOrder {
     /// Returns 2242 for an incomplete logical message, or 2241 for an incomplete group.
-    pub(crate) fn incomplete(&self) -> Reason {
+    pub(crate) fn incomplete_reason(&self) -> Reason {
         if self.next_offset.is_some() { Reason::INCOMPLETE_MSG } else { Reason::INCOMPLETE_GROUP }
     }
 
-    /// Returns [`Self::incomplete`] if the last put was in logical order. A close reports it as a warning.
-    pub(crate) fn left_incomplete(&self) -> Option<Reason> {
-        self.logical.then(|| self.incomplete())
+    /// Returns [`Self::incomplete_reason`] if the last put was in logical order. A close reports it as a warning.
+    pub(crate) fn incomplete_warning(&self) -> Option<Reason> {
+        self.logical.then(|| self.incomplete_reason())
     }
 }
 
 /// The properties of a put that affect groups and segments.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Manner {
+pub(crate) struct PutMode {
     /// Whether MQPMO_LOGICAL_ORDER is set.
     pub(crate) logical: bool,
     pub(crate) persistent: bool,
@@ -70,10 +70,10 @@ pub(crate) fn check_numbers(md: &Mqmd, logical: bool) -> Result<(), Reason> {
     if logical {
         return Ok(());
     }
-    if !(1..=PLACE_MAX).contains(&md.msg_seq_number) {
+    if !(1..=POSITION_MAX).contains(&md.msg_seq_number) {
         return Err(Reason::MSG_SEQ_NUMBER_ERROR);
     }
-    if !(0..=PLACE_MAX).contains(&md.offset) {
+    if !(0..=POSITION_MAX).contains(&md.offset) {
         return Err(Reason::OFFSET_ERROR);
     }
     Ok(())
@@ -82,10 +82,10 @@ pub(crate) fn check_numbers(md: &Mqmd, logical: bool) -> Result<(), Reason> {
 /// Writes a message's position in its group and logical message into `md`, which must be a validated version
 /// 2 descriptor. Returns a warning, and the state for the handle to keep. `new_id` generates a unique group
 /// id.
-pub(crate) fn arrange(
-    kept: Option<&PutOrder>,
+pub(crate) fn assign_group_position(
+    previous: Option<&PutOrder>,
     md: &mut Mqmd,
-    how: Manner,
+    mode: PutMode,
     new_id: impl FnOnce() -> GroupId,
 ) -> Result<(Reason, Option<PutOrder>), Reason> {
     let flags = md.msg_flags;
@@ -93,17 +93,17 @@ pub(crate) fn arrange(
     let last = flags.contains(MessageFlags::LAST_SEGMENT);
     let grouped = flags.contains(MessageFlags::MSG_IN_GROUP);
     // A report on a segment may have no data, because it carries the segment's length in OriginalLength.
-    if segment && !last && how.length == 0 && md.msg_type != MsgType::REPORT {
+    if segment && !last && mode.length == 0 && md.msg_type != MsgType::REPORT {
         return Err(Reason::SEGMENT_LENGTH_ZERO);
     }
     let mut warning = Reason::NONE;
-    match kept {
-        Some(kept) if how.logical => goes_on(kept, md, how)?,
-        _ if how.logical => {
+    match previous {
+        Some(previous) if mode.logical => continue_logical_order(previous, md, mode)?,
+        _ if mode.logical => {
             (md.group_id, md.msg_seq_number, md.offset) = (GroupId::NONE, 1, 0);
         }
-        kept => {
-            warning = kept.and_then(PutOrder::left_incomplete).unwrap_or(Reason::NONE);
+        previous => {
+            warning = previous.and_then(PutOrder::incomplete_warning).unwrap_or(Reason::NONE);
             if !grouped {
                 md.msg_seq_number = 1;
             }
@@ -117,11 +117,11 @@ pub(crate) fn arrange(
     } else if md.group_id.is_none() {
         md.group_id = new_id();
     }
-    set_original_length(md, how.length)?;
+    set_original_length(md, mode.length)?;
     // A report on a segment represents the whole segment, however much of its data it contains.
-    let length = if segment { Some(md.original_length) } else { i32::try_from(how.length).ok() };
+    let length = if segment { Some(md.original_length) } else { i32::try_from(mode.length).ok() };
     let end = length.and_then(|length| md.offset.checked_add(length));
-    let end = end.filter(|end| *end <= PLACE_MAX).ok_or(Reason::OFFSET_ERROR)?;
+    let end = end.filter(|end| *end <= POSITION_MAX).ok_or(Reason::OFFSET_ERROR)?;
     let whole = !segment || last;
     let closed = !grouped || (whole && flags.contains(MessageFlags::LAST_MSG_IN_GROUP));
     let next = (!(whole && closed)).then(|| PutOrder {
@@ -129,17 +129,17 @@ pub(crate) fn arrange(
         seq_number: md.msg_seq_number,
         next_offset: (!whole).then_some(end),
         flags,
-        persistent: how.persistent,
-        in_unit: how.in_unit,
-        logical: how.logical,
+        persistent: mode.persistent,
+        in_unit: mode.in_unit,
+        logical: mode.logical,
     });
     Ok((warning, next))
 }
 
 /// Continues an incomplete group or logical message in logical order.
-fn goes_on(kept: &PutOrder, md: &mut Mqmd, how: Manner) -> Result<(), Reason> {
-    let same = |flag| kept.flags.contains(flag) == md.msg_flags.contains(flag);
-    match kept.next_offset {
+fn continue_logical_order(previous: &PutOrder, md: &mut Mqmd, mode: PutMode) -> Result<(), Reason> {
+    let same = |flag| previous.flags.contains(flag) == md.msg_flags.contains(flag);
+    match previous.next_offset {
         Some(offset) => {
             let fits = md.msg_flags.contains(MessageFlags::SEGMENT)
                 && same(MessageFlags::MSG_IN_GROUP)
@@ -147,25 +147,25 @@ fn goes_on(kept: &PutOrder, md: &mut Mqmd, how: Manner) -> Result<(), Reason> {
             if !fits {
                 return Err(Reason::INCOMPLETE_MSG);
             }
-            (md.msg_seq_number, md.offset) = (kept.seq_number, offset);
+            (md.msg_seq_number, md.offset) = (previous.seq_number, offset);
         }
         None => {
             if !md.msg_flags.contains(MessageFlags::MSG_IN_GROUP) {
                 return Err(Reason::INCOMPLETE_GROUP);
             }
-            if kept.seq_number >= PLACE_MAX {
+            if previous.seq_number >= POSITION_MAX {
                 return Err(Reason::MSG_SEQ_NUMBER_ERROR);
             }
-            (md.msg_seq_number, md.offset) = (kept.seq_number + 1, 0);
+            (md.msg_seq_number, md.offset) = (previous.seq_number + 1, 0);
         }
     }
-    if kept.persistent != how.persistent {
+    if previous.persistent != mode.persistent {
         return Err(Reason::INCONSISTENT_PERSISTENCE);
     }
-    if kept.in_unit != how.in_unit {
+    if previous.in_unit != mode.in_unit {
         return Err(Reason::INCONSISTENT_UOW);
     }
-    md.group_id = kept.group_id;
+    md.group_id = previous.group_id;
     Ok(())
 }
 
@@ -190,14 +190,14 @@ fn set_original_length(md: &mut Mqmd, length: usize) -> Result<(), Reason> {
 mod tests {
     use super::*;
 
-    const FREE: Manner = Manner { logical: false, persistent: true, in_unit: false, length: 10 };
-    const ORDERED: Manner = Manner { logical: true, ..FREE };
+    const UNORDERED: PutMode = PutMode { logical: false, persistent: true, in_unit: false, length: 10 };
+    const ORDERED: PutMode = PutMode { logical: true, ..UNORDERED };
 
     /// Runs the puts in order. Each expected result is `group seq offset reason`, or only the reason if the
     /// put is refused.
-    fn check(puts: &[(u32, Manner)], expected: &[&str]) {
-        let (mut kept, mut ids, mut found) = (None, 0, Vec::new());
-        for (flags, how) in puts {
+    fn check(puts: &[(u32, PutMode)], expected: &[&str]) {
+        let (mut previous, mut ids, mut found) = (None, 0, Vec::new());
+        for (flags, mode) in puts {
             let msg_flags = check_flags(MessageFlags::from_bits_retain(*flags), false).unwrap();
             let mut md = Mqmd { version: 2, msg_flags, group_id: GroupId([0; 24]), ..Mqmd::default() };
             (md.msg_seq_number, md.offset) = (7, 70);
@@ -205,9 +205,9 @@ mod tests {
                 ids += 1;
                 GroupId([ids; 24])
             };
-            match arrange(kept.as_ref(), &mut md, *how, new_id) {
+            match assign_group_position(previous.as_ref(), &mut md, *mode, new_id) {
                 Ok((warning, next)) => {
-                    kept = next;
+                    previous = next;
                     let (group, seq, offset) = (md.group_id.0[0], md.msg_seq_number, md.offset);
                     found.push(format!("{group} {seq} {offset} {}", warning.0));
                 }
@@ -224,16 +224,16 @@ mod tests {
     const LAST_MEMBER: u32 = 16;
 
     #[test]
-    fn without_logical_order_the_application_says_where() {
-        check(&[(0, FREE)], &["0 1 0 0"]);
-        check(&[(ALLOWED, FREE)], &["1 1 0 0"]);
-        check(&[(MEMBER, FREE), (LAST_MEMBER, FREE)], &["1 7 0 0", "2 7 0 0"]);
-        check(&[(PART, FREE), (LAST_PART, FREE)], &["1 1 70 0", "2 1 70 0"]);
-        check(&[(MEMBER | PART, FREE)], &["1 7 70 0"]);
+    fn application_sets_position_without_logical_order() {
+        check(&[(0, UNORDERED)], &["0 1 0 0"]);
+        check(&[(ALLOWED, UNORDERED)], &["1 1 0 0"]);
+        check(&[(MEMBER, UNORDERED), (LAST_MEMBER, UNORDERED)], &["1 7 0 0", "2 7 0 0"]);
+        check(&[(PART, UNORDERED), (LAST_PART, UNORDERED)], &["1 1 70 0", "2 1 70 0"]);
+        check(&[(MEMBER | PART, UNORDERED)], &["1 7 70 0"]);
     }
 
     #[test]
-    fn in_logical_order_the_queue_manager_counts() {
+    fn logical_order_assigns_positions() {
         check(&[(0, ORDERED), (ALLOWED, ORDERED)], &["0 1 0 0", "1 1 0 0"]);
         let group = [(MEMBER, ORDERED), (MEMBER, ORDERED), (LAST_MEMBER, ORDERED), (MEMBER, ORDERED)];
         check(&group, &["1 1 0 0", "1 2 0 0", "1 3 0 0", "2 1 0 0"]);
@@ -250,59 +250,65 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_go_on_is_refused() {
+    fn rejects_put_that_breaks_logical_order() {
         check(&[(MEMBER, ORDERED), (0, ORDERED), (PART, ORDERED)], &["1 1 0 0", "2241", "2241"]);
         check(&[(PART, ORDERED), (0, ORDERED), (MEMBER, ORDERED)], &["1 1 0 0", "2242", "2242"]);
         let other_group =
             [(MEMBER | PART, ORDERED), (LAST_MEMBER | LAST_PART, ORDERED), (LAST_PART, ORDERED)];
         check(&other_group, &["1 1 0 0", "2242", "2242"]);
-        let not_persistent = Manner { persistent: false, ..ORDERED };
+        let not_persistent = PutMode { persistent: false, ..ORDERED };
         check(&[(MEMBER, ORDERED), (MEMBER, not_persistent)], &["1 1 0 0", "2185"]);
-        let in_unit = Manner { in_unit: true, ..ORDERED };
+        let in_unit = PutMode { in_unit: true, ..ORDERED };
         check(&[(MEMBER, ORDERED), (MEMBER, in_unit)], &["1 1 0 0", "2245"]);
     }
 
     #[test]
-    fn leaving_the_order_is_warned_of_once_and_it_can_be_taken_up_again() {
+    fn leaving_logical_order_warns_once() {
         check(
-            &[(MEMBER, ORDERED), (MEMBER, FREE), (MEMBER, FREE), (LAST_MEMBER, ORDERED)],
+            &[(MEMBER, ORDERED), (MEMBER, UNORDERED), (MEMBER, UNORDERED), (LAST_MEMBER, ORDERED)],
             &["1 1 0 0", "2 7 0 2241", "3 7 0 0", "3 8 0 0"],
         );
-        check(&[(PART, ORDERED), (0, FREE), (0, FREE)], &["1 1 0 0", "0 1 0 2242", "0 1 0 0"]);
-        check(&[(PART, FREE), (LAST_PART, ORDERED)], &["1 1 70 0", "1 1 80 0"]);
+        check(&[(PART, ORDERED), (0, UNORDERED), (0, UNORDERED)], &["1 1 0 0", "0 1 0 2242", "0 1 0 0"]);
+        check(&[(PART, UNORDERED), (LAST_PART, ORDERED)], &["1 1 70 0", "1 1 80 0"]);
     }
 
     #[test]
-    fn segments_have_a_length_and_an_end() {
-        let empty = Manner { length: 0, ..FREE };
+    fn rejects_empty_segments_and_offset_overflow() {
+        let empty = PutMode { length: 0, ..UNORDERED };
         check(&[(PART, empty), (MEMBER | PART, empty), (LAST_PART, empty)], &["2253", "2253", "1 1 70 0"]);
-        let long = Manner { length: 999_999_999, ..ORDERED };
-        check(&[(PART, long), (PART, ORDERED), (PART, FREE)], &["1 1 0 0", "2251", "2 1 70 2242"]);
+        let long = PutMode { length: 999_999_999, ..ORDERED };
+        check(&[(PART, long), (PART, ORDERED), (PART, UNORDERED)], &["1 1 0 0", "2251", "2 1 70 2242"]);
     }
 
     #[test]
-    fn a_report_on_a_segment_stands_for_all_of_it() {
+    fn segment_report_advances_by_original_length() {
         let flags = MessageFlags::SEGMENT;
         let mut md = Mqmd { version: 2, msg_type: MsgType::REPORT, msg_flags: flags, ..Mqmd::default() };
         md.original_length = 500;
-        let how = Manner { length: 0, ..ORDERED };
-        let (_, kept) = arrange(None, &mut md, how, || GroupId([1; 24])).unwrap();
-        arrange(kept.as_ref(), &mut md, how, || GroupId([2; 24])).unwrap();
+        let mode = PutMode { length: 0, ..ORDERED };
+        let (_, previous) = assign_group_position(None, &mut md, mode, || GroupId([1; 24])).unwrap();
+        assign_group_position(previous.as_ref(), &mut md, mode, || GroupId([2; 24])).unwrap();
         assert_eq!(md.offset, 500);
     }
 
     #[test]
-    fn flags() {
+    fn validates_and_completes_message_flags() {
         let check =
             |bits, remote| check_flags(MessageFlags::from_bits_retain(bits), remote).map(|f| f.bits());
         assert_eq!(check(LAST_PART | LAST_MEMBER, false), Ok(LAST_PART | PART | MEMBER | LAST_MEMBER));
-        for (bits, here, there) in [(0x20, false, false), (0x1000, false, true), (0x10_0000, true, true)] {
-            assert_eq!((check(bits, false).is_ok(), check(bits, true).is_ok()), (here, there), "{bits:x}");
+        for (bits, valid_locally, valid_remotely) in
+            [(0x20, false, false), (0x1000, false, true), (0x10_0000, true, true)]
+        {
+            assert_eq!(
+                (check(bits, false).is_ok(), check(bits, true).is_ok()),
+                (valid_locally, valid_remotely),
+                "{bits:x}"
+            );
         }
     }
 
     #[test]
-    fn the_length_of_what_a_report_is_about() {
+    fn sets_and_validates_original_length() {
         let check = |msg_type, flags: u32, original_length, length| {
             let msg_flags = check_flags(MessageFlags::from_bits_retain(flags), false).unwrap();
             let mut md = Mqmd { version: 2, msg_type, msg_flags, original_length, ..Mqmd::default() };

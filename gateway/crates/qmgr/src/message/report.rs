@@ -17,17 +17,17 @@ use store::{Batch, Commit, UnitId};
 
 use crate::clock::put_date_time;
 use crate::manager::QueueManager;
-use crate::message::envelope::{take_extension, version_2};
+use crate::message::envelope::{take_extension, to_version_2};
 use crate::message::headers::Headers;
 use crate::mqi::verb::{ConnId, Effect, Now, Rights};
-use crate::queue::held::Held;
+use crate::queue::held::HeldMessage;
 
 /// The number of bytes of application data in a report with data.
 const DATA_LENGTH: usize = 100;
 
 /// The expiry that an expired message passes on to its report, in tenths of a second. It is one minute, so
 /// that the report does not expire immediately.
-const EXPIRED: i32 = 600;
+const EXPIRY_REPORT_LIFETIME: i32 = 600;
 
 /// The kind of a report message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub enum ReportKind {
 
 /// The action that an undeliverable message requests (MQRO_DEAD_LETTER_Q, MQRO_DISCARD_MSG).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Undelivered {
+pub enum UndeliveredAction {
     /// Put the message to the dead-letter queue.
     DeadLetter,
     /// Discard the message.
@@ -78,8 +78,9 @@ impl ReportKind {
     /// which are recognized by their format, get no arrival or delivery reports.
     pub fn is_wanted(self, md: &Mqmd) -> bool {
         let confirms = matches!(self, Self::Arrival | Self::Delivery);
-        let elsewhere = md.format == FormatName::XMIT_Q_HEADER || md.format == FormatName::DEAD_LETTER_HEADER;
-        md.report.contains(self.options()[0]) && !(confirms && elsewhere)
+        let is_wrapped =
+            md.format == FormatName::XMIT_Q_HEADER || md.format == FormatName::DEAD_LETTER_HEADER;
+        md.report.contains(self.options()[0]) && !(confirms && is_wrapped)
     }
 
     fn feedback(self) -> Feedback {
@@ -97,7 +98,7 @@ impl ReportKind {
         if md.report.contains(all) {
             data.clone()
         } else if md.report.contains(some) {
-            let headers = Headers::of(md, data).length;
+            let headers = Headers::parse(md, data).length;
             data.slice(..data.len().min(headers + DATA_LENGTH))
         } else {
             Bytes::new()
@@ -167,7 +168,7 @@ pub fn report_message(
     kind.is_wanted(md).then(|| ReportMessage {
         queue: md.reply_to_q,
         q_mgr: md.reply_to_q_mgr,
-        md: describe(now, this, kind, md, data.len(), expiry, MsgId::NONE),
+        md: report_descriptor(now, this, kind, md, data.len(), expiry, MsgId::NONE),
         body: kind.data(md, data),
     })
 }
@@ -205,7 +206,7 @@ impl QueueManager {
         let unit = commit.unit.filter(|_| kind.is_wanted(md))?;
         let mut held = Vec::new();
         let refused = self.report(now, kind, (md, body), expiry, Some(unit), batch, &mut held);
-        self.hold_for_owner(unit, held, commit);
+        self.hold_until_commit(unit, held, commit);
         refused
     }
 
@@ -220,16 +221,16 @@ impl QueueManager {
         feedback: Feedback,
         commit: &mut Commit,
         batch: &mut Batch,
-    ) -> Result<Undelivered, Reason> {
+    ) -> Result<UndeliveredAction, Reason> {
         let unit = commit.unit.ok_or(Reason::UOW_NOT_AVAILABLE)?;
         let mut held = Vec::new();
         let kind = ReportKind::Exception(feedback);
         if kind.is_wanted(md) {
             self.report(now, kind, (md, body), md.expiry, Some(unit), batch, &mut held);
         }
-        self.hold_for_owner(unit, held, commit);
+        self.hold_until_commit(unit, held, commit);
         let discard = md.report.contains(ReportOptions::DISCARD_MSG);
-        Ok(if discard { Undelivered::Discard } else { Undelivered::DeadLetter })
+        Ok(if discard { UndeliveredAction::Discard } else { UndeliveredAction::DeadLetter })
     }
 
     /// Puts the exception report, if requested, of a message that the same unit of work is to discard. If no
@@ -249,9 +250,9 @@ impl QueueManager {
         }
         let mut held = Vec::new();
         match self.put_report(now, kind, (md, body), md.expiry, Some(unit), batch, &mut held) {
-            Err(refused) if !is_dispensable(md) => return Err(refused.reason),
+            Err(refused) if !is_report_discardable(md) => return Err(refused.reason),
             Err(refused) => self.tallies.drop_report(Some(unit), refused),
-            Ok(()) => self.hold_for_owner(unit, held, commit),
+            Ok(()) => self.hold_until_commit(unit, held, commit),
         }
         Ok(())
     }
@@ -268,7 +269,7 @@ impl QueueManager {
     }
 
     /// Puts a delivery report, either in the unit of work of the connection that got the message, or
-    /// immediately together with the deletion in `end`. `expiry` is the message's remaining lifetime in
+    /// immediately together with the deletion in `deletion`. `expiry` is the message's remaining lifetime in
     /// tenths of a second. Returns whether a persistent report was committed.
     #[expect(
         clippy::too_many_arguments,
@@ -281,62 +282,70 @@ impl QueueManager {
         in_unit: bool,
         record: Option<(&Bytes, &Bytes)>,
         expiry: i32,
-        end: Commit,
+        deletion: Commit,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> bool {
         if !in_unit {
-            return self.end_with_report(now, ReportKind::Delivery, record, expiry, end, batch, out);
+            return self.delete_with_report(now, ReportKind::Delivery, record, expiry, deletion, batch, out);
         }
-        let Some((md, body)) = asking(ReportKind::Delivery, record) else { return false };
+        let Some((md, body)) = decode_if_requested(ReportKind::Delivery, record) else { return false };
         let Some(connection) = self.connections.get(&conn) else { return false };
         let unit = connection.unit.id.unwrap_or_else(|| batch.new_unit());
         let mut held = Vec::new();
         self.report(now, ReportKind::Delivery, (&md, &body), expiry, Some(unit), batch, &mut held);
         if let Some(connection) = self.connections.get_mut(&conn) {
             connection.unit.id = Some(unit);
-            connection.unit.triggers += self.triggers.made_by(&held);
+            connection.unit.triggers += self.triggers.count_caused_by(&held);
             connection.unit.puts.extend(held.into_iter().map(|held| self.held.add(held)));
         }
         false
     }
 
-    /// Puts an expiry report together with the message's deletion in `end`.
+    /// Puts an expiry report together with the message's deletion in `deletion`.
     pub(crate) fn report_expiration(
         &mut self,
         now: Now,
         record: Option<(&Bytes, &Bytes)>,
-        end: Commit,
+        deletion: Commit,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
-        self.end_with_report(now, ReportKind::Expiration, record, EXPIRED, end, batch, out);
+        self.delete_with_report(
+            now,
+            ReportKind::Expiration,
+            record,
+            EXPIRY_REPORT_LIFETIME,
+            deletion,
+            batch,
+            out,
+        );
     }
 
     /// Writes a message's deletion and its report atomically. Returns whether a persistent report was
     /// written.
     #[expect(clippy::too_many_arguments, reason = "the message, the report on it, and where it is written")]
-    fn end_with_report(
+    fn delete_with_report(
         &mut self,
         now: Now,
         kind: ReportKind,
         record: Option<(&Bytes, &Bytes)>,
         expiry: i32,
-        mut end: Commit,
+        mut deletion: Commit,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> bool {
         let mut held = Vec::new();
-        if let Some((md, body)) = asking(kind, record) {
+        if let Some((md, body)) = decode_if_requested(kind, record) {
             let unit = batch.new_unit();
             self.report(now, kind, (&md, &body), expiry, Some(unit), batch, &mut held);
             self.tallies.commit(unit);
-            end.unit = (!held.is_empty()).then_some(unit);
+            deletion.unit = (!held.is_empty()).then_some(unit);
         }
         for held in &held {
-            self.specials.write(&held.entry, &mut end);
+            self.specials.write(&held.entry, &mut deletion);
         }
-        batch.commit(end);
+        batch.commit(deletion);
         let persistent = held.iter().any(|held| held.entry.persistent());
         let position = persistent.then(|| batch.position());
         self.make_visible(now, held, position, batch, out);
@@ -354,12 +363,12 @@ impl QueueManager {
         expiry: i32,
         unit: Option<UnitId>,
         batch: &mut Batch,
-        held: &mut Vec<Held>,
+        held: &mut Vec<HeldMessage>,
     ) -> Option<Reason> {
         let refused = self.put_report(now, kind, (md, data), expiry, unit, batch, held).err()?;
         let reason = refused.reason;
         self.tallies.drop_report(unit, refused);
-        (!is_dispensable(md)).then_some(reason)
+        (!is_report_discardable(md)).then_some(reason)
     }
 
     /// Puts a report to its reply-to queue, or else to the dead-letter queue.
@@ -373,41 +382,53 @@ impl QueueManager {
         expiry: i32,
         unit: Option<UnitId>,
         batch: &mut Batch,
-        held: &mut Vec<Held>,
+        held: &mut Vec<HeldMessage>,
     ) -> Result<(), DroppedReport> {
         let report_data = kind.data(md, data);
         let msg_id = self.new_msg_id(batch.start());
-        let report = describe(now, self.settings.name, kind, md, data.len(), expiry, msg_id);
+        let report = report_descriptor(now, self.settings.name, kind, md, data.len(), expiry, msg_id);
         let to = (md.reply_to_q, md.reply_to_q_mgr);
         // Without context there is no user to authorize, and without data the report contains nothing from
         // the sender.
         let is_bare = md.user_identifier.is_blank() && report_data.is_empty();
         let allowed = if is_bare { Ok(()) } else { self.may_put_for(md.user_identifier, to.0, to.1) };
         let put = allowed.and_then(|()| {
-            self.put_own(now, to, Rights::Device, (report.clone(), report_data.clone()), unit, batch, held)
+            self.put_generated(
+                now,
+                to,
+                Rights::Device,
+                (report.clone(), report_data.clone()),
+                unit,
+                batch,
+                held,
+            )
         });
         let Err(reason) = put else { return Ok(()) };
         let refused = DroppedReport::new(&report, to, reason);
-        if is_dispensable(md) {
+        if is_report_discardable(md) {
             return Err(refused);
         }
         let is_blocked = |reason| matches!(reason, Reason::Q_FULL | Reason::PUT_INHIBITED);
-        self.dead_letter(now, to, reason, (report, report_data), unit, batch, held).map_err(|of_letter| {
-            DroppedReport {
-                reason: if is_blocked(of_letter) && !is_blocked(reason) { of_letter } else { reason },
+        self.dead_letter(now, to, reason, (report, report_data), unit, batch, held).map_err(
+            |dead_letter_reason| DroppedReport {
+                reason: if is_blocked(dead_letter_reason) && !is_blocked(reason) {
+                    dead_letter_reason
+                } else {
+                    reason
+                },
                 ..refused
-            }
-        })
+            },
+        )
     }
 }
 
 /// Returns whether a message's reports inherit its MQRO_DISCARD_MSG.
-fn is_dispensable(md: &Mqmd) -> bool {
+fn is_report_discardable(md: &Mqmd) -> bool {
     md.report.contains(ReportOptions::PASS_DISCARD_AND_EXPIRY | ReportOptions::DISCARD_MSG)
 }
 
 /// Decodes the descriptor and data of a stored message, if it requests this report.
-fn asking(kind: ReportKind, record: Option<(&Bytes, &Bytes)>) -> Option<(Mqmd, Bytes)> {
+fn decode_if_requested(kind: ReportKind, record: Option<(&Bytes, &Bytes)>) -> Option<(Mqmd, Bytes)> {
     let (envelope, body) = record?;
     let md = Mqmd::decode(&mut Reader::new(envelope, Coding::NATIVE)).ok()?;
     if !kind.is_wanted(&md) {
@@ -419,14 +440,14 @@ fn asking(kind: ReportKind, record: Option<(&Bytes, &Bytes)>) -> Option<(Mqmd, B
     let Some(header) = header.ok().filter(|_| md.format == FormatName::XMIT_Q_HEADER) else {
         return Some((md, body.clone()));
     };
-    let (inner, data) = (version_2(header.msg_desc), body.slice(Mqxqh::LENGTH..));
+    let (inner, data) = (to_version_2(header.msg_desc), body.slice(Mqxqh::LENGTH..));
     Some(take_extension(&inner, &data, md.ccsid).ok().flatten().unwrap_or((inner, data)))
 }
 
 /// Builds a report's descriptor. `length` is the length of the message's data, and `expiry` its remaining
 /// lifetime. The length is set only for segments, where reassembly needs it (IBM MQ reference,
 /// OriginalLength).
-fn describe(
+fn report_descriptor(
     now: Now,
     this: QMgrName,
     kind: ReportKind,
@@ -451,7 +472,7 @@ fn describe(
         encoding: md.encoding,
         ccsid: md.ccsid,
         // A format that indicates a header would make the empty report unreadable for JMS.
-        format: if has_data || !Headers::is_announced_by(md.format) { md.format } else { FormatName::NONE },
+        format: if has_data || !Headers::is_header_format(md.format) { md.format } else { FormatName::NONE },
         priority: md.priority,
         persistence: md.persistence,
         msg_id: if pass_msg_id { md.msg_id } else { new_msg_id },
@@ -463,7 +484,7 @@ fn describe(
         accounting_token: md.accounting_token,
         appl_identity_data: md.appl_identity_data,
         put_appl_type: ApplType::QMGR,
-        put_appl_name: Chars::cut(&this.0.text()),
+        put_appl_name: Chars::truncated(&this.0.text()),
         put_date,
         put_time,
         appl_origin_data: Chars::BLANK,

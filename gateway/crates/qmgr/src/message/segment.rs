@@ -7,23 +7,23 @@
 use bytes::Bytes;
 use mq_wire::{MessageFlags, Mqmd, MsgId, MsgType};
 
-use crate::message::headers::{Headers, may_be_cut};
+use crate::message::headers::{Headers, can_be_segmented};
 
 /// Every segment but the last has a multiple of this many data bytes.
-const UNIT: usize = 16;
+const ALIGNMENT: usize = 16;
 
 /// Splits a message into segments of at most `max` bytes, or returns `None` if that is impossible. `md` must
 /// already hold the message's position in its group and logical message. `new_id` generates a unique MsgId.
-pub(crate) fn cut(
+pub(crate) fn split(
     md: &Mqmd,
     data: &Bytes,
     max: usize,
     mut new_id: impl FnMut() -> MsgId,
 ) -> Option<Vec<(Mqmd, Bytes)>> {
-    let headers = Headers::of(md, data);
-    let step = max / UNIT * UNIT;
-    let first = headers.length + max.checked_sub(headers.length)? / UNIT * UNIT;
-    if !may_be_cut(headers.format) || step == 0 || first == headers.length {
+    let headers = Headers::parse(md, data);
+    let step = max / ALIGNMENT * ALIGNMENT;
+    let first = headers.length + max.checked_sub(headers.length)? / ALIGNMENT * ALIGNMENT;
+    if !can_be_segmented(headers.format) || step == 0 || first == headers.length {
         return None;
     }
     let was_segment = md.msg_flags.contains(MessageFlags::SEGMENT);
@@ -64,7 +64,7 @@ mod tests {
             ids += 1;
             MsgId([ids; 24])
         };
-        let segments = cut(&md, &data, max, new_id);
+        let segments = split(&md, &data, max, new_id);
         let shown = segments.as_ref().map(|segments| {
             let one = |(md, data): &(Mqmd, Bytes)| {
                 assert_eq!(md.original_length as usize, data.len());
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_are_multiples_of_16() {
+    fn segment_lengths_are_multiples_of_16() {
         let md = Mqmd { msg_id: MsgId([9; 24]), ..Mqmd::default() };
         let parts = check(
             md.clone(),
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_is_cut_further() {
+    fn segment_can_be_split_again() {
         let msg_flags = MessageFlags::SEGMENT;
         let md = Mqmd { version: 2, msg_flags, offset: 1_000, ..Mqmd::default() };
         check(md.clone(), 40, 32, Some(&[(1_000, 32, false), (1_032, 8, false)]));
@@ -106,28 +106,28 @@ mod tests {
     }
 
     #[test]
-    fn what_has_an_inner_form_is_not_cut() {
+    fn structured_formats_are_not_split() {
         for (format, may) in
             [("MQSTR", true), ("", true), ("MINE", true), ("MQADMIN", false), ("MQHRF2", false)]
         {
-            let md = Mqmd { format: Chars::cut(format), ..Mqmd::default() };
+            let md = Mqmd { format: Chars::truncated(format), ..Mqmd::default() };
             let expected: Option<&[_]> = if may { Some(&[(0, 32, false), (32, 8, true)]) } else { None };
             check(md, 40, 32, expected);
         }
     }
 
     #[test]
-    fn headers_stay_in_the_first() {
+    fn headers_stay_in_first_segment() {
         let mut header = Vec::from(*b"RFH \x02\0\0\0\x24\0\0\0\x11\x01\0\0\xB8\x04\0\0MQSTR   ");
         header.extend([0; 8]);
         let data = Bytes::from([&header[..], &[7; 60]].concat());
-        let md = Mqmd { format: Chars::cut("MQHRF2"), ..Mqmd::default() };
-        let segments = cut(&md, &data, 60, || MsgId([1; 24])).unwrap();
+        let md = Mqmd { format: Chars::truncated("MQHRF2"), ..Mqmd::default() };
+        let segments = split(&md, &data, 60, || MsgId([1; 24])).unwrap();
         let lengths: Vec<_> = segments.iter().map(|(_, data)| data.len()).collect();
         assert_eq!(lengths, [36 + 16, 44]);
         let formats: Vec<_> = segments.iter().map(|(md, _)| md.format.text()).collect();
         assert_eq!(formats, ["MQHRF2", "MQSTR"]);
         assert_eq!(segments[1].0.ccsid.0, 1208);
-        assert!(cut(&md, &data, 50, || MsgId([1; 24])).is_none());
+        assert!(split(&md, &data, 50, || MsgId([1; 24])).is_none());
     }
 }

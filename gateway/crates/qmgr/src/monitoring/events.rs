@@ -1,6 +1,6 @@
 //! Event messages in PCF on the SYSTEM.ADMIN.*.EVENT queues (IBM MQ reference, "Event message descriptions").
 //!
-//! Events are raised with [`QueueManager::tell`]. They are buffered until the step ends, and put in the same
+//! Events are raised with [`QueueManager::raise_event`]. They are buffered until the step ends, and put in the same
 //! batch as the step's other writes. As in MQ, an event is lost if its queue refuses it.
 
 mod calls;
@@ -11,14 +11,14 @@ use mq_wire::{ApplType, ChannelName, Chars, Coding, Encoding, FormatName, Mqmd, 
 use mqsc::{Attribute, Keyword};
 use store::Batch;
 
-pub(crate) use self::calls::Subject;
+pub(crate) use self::calls::CallTarget;
 use crate::clock::put_date_time;
 use crate::manager::QueueManager;
 use crate::mqi::verb::{Effect, Now, Rights};
 
 /// An event, statistics or accounting message to put when the step ends.
 #[derive(Debug)]
-pub(crate) struct Told {
+pub(crate) struct PendingEvent {
     /// The name of the destination queue.
     pub(crate) queue: &'static str,
     pub(crate) format: FormatName,
@@ -90,7 +90,7 @@ impl Event {
 
     /// Adds several parameters.
     #[must_use]
-    pub(crate) fn all(mut self, parameters: Vec<Parameter>) -> Self {
+    pub(crate) fn with_parameters(mut self, parameters: Vec<Parameter>) -> Self {
         self.parameters.extend(parameters);
         self
     }
@@ -104,17 +104,17 @@ impl Event {
 
     /// Returns whether CHLEV(EXCEPTION) includes this event, which excludes routine starts and stops.
     fn is_exception(&self) -> bool {
-        let ended_well =
+        let stopped_ok =
             Parameter::int(ParameterId::IACF_REASON_QUALIFIER, Qualifier::ChannelStoppedOk as i32);
         match self.reason {
             Reason::CHANNEL_STARTED => false,
-            Reason::CHANNEL_STOPPED => !self.parameters.contains(&ended_well),
+            Reason::CHANNEL_STOPPED => !self.parameters.contains(&stopped_ok),
             _ => true,
         }
     }
 
     /// Returns the event's queue and PCF command id.
-    fn class(&self) -> (&'static str, CommandId) {
+    fn destination(&self) -> (&'static str, CommandId) {
         match self.switch {
             Attribute::PERFMEV => ("SYSTEM.ADMIN.PERFM.EVENT", CommandId::PERFM_EVENT),
             Attribute::CHLEV | Attribute::CHADEV => ("SYSTEM.ADMIN.CHANNEL.EVENT", CommandId::CHANNEL_EVENT),
@@ -127,54 +127,60 @@ impl Event {
 
 impl QueueManager {
     /// Raises an event, if the queue manager's attributes enable it.
-    pub fn tell(&mut self, event: Event) {
-        let wanted = match self.this.attributes.keyword(event.switch) {
+    pub fn raise_event(&mut self, event: Event) {
+        let wanted = match self.own_definition.attributes.keyword(event.switch) {
             None | Some(Keyword::DISABLED) => false,
             Some(Keyword::EXCEPTION) => event.is_exception(),
             Some(_) => true,
         };
         if wanted {
-            let (queue, command) = event.class();
+            let (queue, command) = event.destination();
             let this =
                 Parameter::text(ParameterId::CA_Q_MGR_NAME, format!("{:48}", self.settings.name.to_string()));
             let parameters = std::iter::once(this).chain(event.parameters).collect();
             let message = Message { header: Header::event(command, event.reason), parameters };
-            self.told.push(Told { queue, format: FormatName::EVENT, message });
+            self.pending_events.push(PendingEvent { queue, format: FormatName::EVENT, message });
         }
     }
 
     /// Returns whether `switch` enables any events. Check this before building an expensive one.
-    pub(crate) fn hears(&self, switch: Attribute) -> bool {
-        !matches!(self.this.attributes.keyword(switch), None | Some(Keyword::DISABLED))
+    pub(crate) fn is_event_enabled(&self, switch: Attribute) -> bool {
+        !matches!(self.own_definition.attributes.keyword(switch), None | Some(Keyword::DISABLED))
     }
 
     /// Puts the pending monitoring messages. These puts may raise further events, such as a depth event for
     /// an event queue. The loop terminates because each such event fires only once until its opposite occurs.
-    pub(crate) fn put_told(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<Effect>) {
-        while !self.told.is_empty() {
-            for told in std::mem::take(&mut self.told) {
-                self.put_one_told(now, &told, batch, out);
+    pub(crate) fn put_pending_events(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<Effect>) {
+        while !self.pending_events.is_empty() {
+            for pending in std::mem::take(&mut self.pending_events) {
+                self.put_pending_event(now, &pending, batch, out);
             }
         }
     }
 
-    fn put_one_told(&mut self, now: Now, told: &Told, batch: &mut Batch, out: &mut Vec<Effect>) {
+    fn put_pending_event(
+        &mut self,
+        now: Now,
+        pending: &PendingEvent,
+        batch: &mut Batch,
+        out: &mut Vec<Effect>,
+    ) {
         let (this, ccsid) = (self.settings.name, self.ccsid());
-        let body = told.message.encode(Coding::of(Encoding::NATIVE, ccsid));
+        let body = pending.message.encode(Coding::of(Encoding::NATIVE, ccsid));
         let (put_date, put_time) = put_date_time(now.wall_ms);
         let md = Mqmd {
             version: 2,
-            format: told.format,
+            format: pending.format,
             ccsid,
             reply_to_q_mgr: this,
             put_appl_type: ApplType::QMGR,
-            put_appl_name: Chars::cut(&this.to_string()),
+            put_appl_name: Chars::truncated(&this.to_string()),
             put_date,
             put_time,
             ..Mqmd::default()
         };
-        let (to, mut held) = ((QName(Chars::cut(told.queue)), QMgrName::BLANK), Vec::new());
-        if self.put_own(now, to, Rights::Admin, (md, body), None, batch, &mut held).is_ok() {
+        let (to, mut held) = ((QName(Chars::truncated(pending.queue)), QMgrName::BLANK), Vec::new());
+        if self.put_generated(now, to, Rights::Admin, (md, body), None, batch, &mut held).is_ok() {
             let persistent = held.iter().any(|held| held.entry.persistent());
             let position = persistent.then(|| batch.position());
             self.make_visible(now, held, position, batch, out);

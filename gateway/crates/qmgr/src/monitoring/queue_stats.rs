@@ -16,31 +16,31 @@ use store::Id;
 use crate::manager::QueueManager;
 use crate::monitoring::events::Event;
 use crate::mqi::verb::Now;
-use crate::queue::Object;
+use crate::queue::QueueObject;
 
 /// The counters of a local queue.
 #[derive(Debug, Default)]
-pub(crate) struct Figures {
-    /// The number of messages put since the reset. `got` and `highest` are the number got and the peak depth
+pub(crate) struct QueueStats {
+    /// The number of messages put since the reset. `got` and `peak_depth` are the number got and the peak depth
     /// in the same period.
     pub(crate) put: u32,
     pub(crate) got: u32,
-    pub(crate) highest: u64,
+    pub(crate) peak_depth: u64,
     reset_ms: u64,
     /// The time of the last put, in wall clock milliseconds.
     pub(crate) last_put_ms: Option<u64>,
     pub(crate) last_get_ms: Option<u64>,
     /// The short-term and long-term averages of the time that messages spent on the queue, in microseconds.
-    pub(crate) stay: Option<(u64, u64)>,
+    pub(crate) time_on_queue: Option<(u64, u64)>,
     /// The armed events, or `None` to derive them from the queue's attributes.
-    armed: Option<Armed>,
+    armed: Option<ArmedEvents>,
     /// The start of the service interval. Since then, the queue has had messages and no get has occurred.
     waits_since: Option<Instant>,
 }
 
 /// The performance events that a queue can raise next.
 #[derive(Debug, Clone, Copy)]
-struct Armed {
+struct ArmedEvents {
     high: bool,
     low: bool,
     full: bool,
@@ -48,8 +48,8 @@ struct Armed {
     service: Keyword,
 }
 
-impl Armed {
-    fn of(attributes: &Attributes) -> Self {
+impl ArmedEvents {
+    fn from_attributes(attributes: &Attributes) -> Self {
         let on = |attribute| attributes.is(attribute, Keyword::ENABLED);
         Self {
             high: on(Attribute::QDPHIEV),
@@ -61,7 +61,7 @@ impl Armed {
 }
 
 /// The attributes that control performance events. Altering any of them resets the armed events.
-const ARMING: &[Attribute] = &[
+const EVENT_ATTRIBUTES: &[Attribute] = &[
     Attribute::QDEPTHHI,
     Attribute::QDEPTHLO,
     Attribute::QDPHIEV,
@@ -79,85 +79,85 @@ enum Change {
     Full,
 }
 
-impl Figures {
+impl QueueStats {
     /// Resets the armed events if `attributes` includes one that controls them.
-    pub(crate) fn altered(&mut self, attributes: &Attributes) {
-        if ARMING.iter().any(|attribute| attributes.contains(*attribute)) {
+    pub(crate) fn on_alter(&mut self, attributes: &Attributes) {
+        if EVENT_ATTRIBUTES.iter().any(|attribute| attributes.contains(*attribute)) {
             self.armed = None;
         }
     }
 
     fn reset(&mut self, now: Now, depth: u64) {
-        (self.put, self.got, self.highest, self.reset_ms) = (0, 0, depth, now.wall_ms);
+        (self.put, self.got, self.peak_depth, self.reset_ms) = (0, 0, depth, now.wall_ms);
     }
 
     /// Counts a put.
-    pub(crate) fn came(&mut self, now: Now, depth: u64) {
+    pub(crate) fn record_put(&mut self, now: Now, depth: u64) {
         self.put = self.put.saturating_add(1);
-        self.highest = self.highest.max(depth);
+        self.peak_depth = self.peak_depth.max(depth);
         self.last_put_ms = Some(now.wall_ms);
     }
 }
 
 /// Returns the moving averages, updated for a message that was on the queue for `us` microseconds.
-fn stayed(before: Option<(u64, u64)>, us: u64) -> (u64, u64) {
-    let near = |average: u64, weight: u64| (average * (weight - 1) + us) / weight;
-    before.map_or((us, us), |(short, long)| (near(short, 8), near(long, 256)))
+fn update_averages(before: Option<(u64, u64)>, us: u64) -> (u64, u64) {
+    let weighted = |average: u64, weight: u64| (average * (weight - 1) + us) / weight;
+    before.map_or((us, us), |(short, long)| (weighted(short, 8), weighted(long, 256)))
 }
 
 impl QueueManager {
-    /// Updates message ages and performance events after a put, which may be uncommitted. [`Figures::came`]
+    /// Updates message ages and performance events after a put, which may be uncommitted. [`QueueStats::record_put`]
     /// has already counted it.
-    pub(crate) fn came(&mut self, now: Now, number: u64, id: Id) {
-        self.ages.came(now, id);
-        self.watch_depth(now, number, Change::Put);
+    pub(crate) fn monitor_put(&mut self, now: Now, number: u64, id: Id) {
+        self.ages.record_arrival(now, id);
+        self.raise_performance_events(now, number, Change::Put);
     }
 
     /// Updates the counters and performance events after gets, which may be uncommitted.
-    pub(crate) fn went(&mut self, now: Now, number: u64, ids: impl Iterator<Item = Id>) {
+    pub(crate) fn monitor_gets(&mut self, now: Now, number: u64, ids: impl Iterator<Item = Id>) {
         let Some(object) = self.directory.get_mut(number) else { return };
-        let is_monitored = self.asked.monitoring.is_on(object.facts.monitoring);
-        let Some(Figures { got, last_get_ms, stay, .. }) =
-            object.local.as_deref_mut().map(|local| &mut local.figures)
+        let is_monitored = self.monitoring.queue_monitoring.is_on(object.attrs.monitoring);
+        let Some(QueueStats { got, last_get_ms, time_on_queue, .. }) =
+            object.local.as_deref_mut().map(|local| &mut local.stats)
         else {
             return;
         };
         for id in ids {
             *got = got.saturating_add(1);
             if is_monitored && let Some(us) = self.ages.age(now, id) {
-                *stay = Some(stayed(*stay, us));
+                *time_on_queue = Some(update_averages(*time_on_queue, us));
             }
         }
         *last_get_ms = Some(now.wall_ms);
-        self.watch_depth(now, number, Change::Got);
+        self.raise_performance_events(now, number, Change::Got);
     }
 
     /// Raises the queue-full event, if armed, after a put found the queue full.
-    pub(crate) fn found_full(&mut self, now: Now, number: u64) {
-        self.watch_depth(now, number, Change::Full);
+    pub(crate) fn monitor_queue_full(&mut self, now: Now, number: u64) {
+        self.raise_performance_events(now, number, Change::Full);
     }
 
     /// Returns the queue's effective MONQ level.
-    pub(crate) fn monitoring(&self, object: &Object) -> Keyword {
-        let of_all = self.this.attributes.keyword(Attribute::MONQ).unwrap_or(Keyword::OFF);
+    pub(crate) fn monitoring_level(&self, object: &QueueObject) -> Keyword {
+        let inherited = self.own_definition.attributes.keyword(Attribute::MONQ).unwrap_or(Keyword::OFF);
         match object.definition.attributes.keyword(Attribute::MONQ) {
-            _ if of_all == Keyword::NONE => Keyword::NONE,
-            Some(Keyword::QMGR) | None => of_all,
+            _ if inherited == Keyword::NONE => Keyword::NONE,
+            Some(Keyword::QMGR) | None => inherited,
             Some(own) => own,
         }
     }
 
     /// Raises the depth and service interval events that a change to the queue triggers.
-    fn watch_depth(&mut self, now: Now, number: u64, change: Change) {
-        if !self.asked.performance {
+    fn raise_performance_events(&mut self, now: Now, number: u64, change: Change) {
+        if !self.monitoring.performance {
             return;
         }
         let Some(object) = self.directory.get_mut(number) else { return };
         let since_ms = self.started_ms.max(object.definition.created_ms);
-        let (attributes, depth_max) = (&object.definition.attributes, object.facts.max_depth);
+        let (attributes, depth_max) = (&object.definition.attributes, object.attrs.max_depth);
         let Some(local) = object.local.as_deref_mut() else { return };
-        let (depth, figures) = (local.depth(), &mut local.figures);
-        let mut armed = figures.armed.unwrap_or_else(|| Armed::of(attributes));
+        let (depth, stats) = (local.depth(), &mut local.stats);
+        let mut armed = stats.armed.unwrap_or_else(|| ArmedEvents::from_attributes(attributes));
         let percent = |attribute| {
             let percent = u64::try_from(attributes.int(attribute).unwrap_or_default()).unwrap_or_default();
             percent * depth_max
@@ -179,10 +179,10 @@ impl QueueManager {
             _ => {}
         }
         let interval = attributes.int(Attribute::QSVCINT).unwrap_or_default().try_into().unwrap_or_default();
-        let waited = figures.waits_since.map(|since| now.instant.saturating_duration_since(since));
+        let waited = stats.waits_since.map(|since| now.instant.saturating_duration_since(since));
         let is_late = waited.map(|waited| waited > Duration::from_millis(interval));
         match (change, armed.service, is_late) {
-            (Change::Put, ..) if depth <= 1 => figures.waits_since = Some(now.instant),
+            (Change::Put, ..) if depth <= 1 => stats.waits_since = Some(now.instant),
             (Change::Put | Change::Got, Keyword::HIGH, Some(true)) => {
                 armed.service = Keyword::OK;
                 reasons.push(Reason::Q_SERVICE_INTERVAL_HIGH);
@@ -194,30 +194,30 @@ impl QueueManager {
             _ => {}
         }
         if change == Change::Got {
-            figures.waits_since = (depth > 0).then_some(now.instant);
+            stats.waits_since = (depth > 0).then_some(now.instant);
         }
-        figures.armed = Some(armed);
+        stats.armed = Some(armed);
         let name = object.definition.queue_name();
         let mut events = Vec::new();
         for reason in reasons {
             let event =
                 Event::new(Attribute::PERFMEV, reason).chars(ParameterId::CA_BASE_OBJECT_NAME, name.0);
-            let counted = figures.counted(now, since_ms);
+            let counted = stats.to_parameters(now, since_ms);
             events.push(counted.into_iter().fold(event, |event, (id, value)| event.int(id, value)));
-            figures.reset(now, depth);
+            stats.reset(now, depth);
         }
         for event in events {
-            self.tell(event);
+            self.raise_event(event);
         }
     }
 
     /// Runs RESET QSTATS, which returns the counters of the matching local queues and resets them.
-    pub(crate) fn reset_figures(&mut self, now: Now, pattern: &Pattern) -> Vec<DisplayedObject> {
+    pub(crate) fn reset_queue_stats(&mut self, now: Now, pattern: &Pattern) -> Vec<DisplayedObject> {
         let (Pattern::Specific(first) | Pattern::Generic(first)) = pattern;
-        let named = self.directory.from(Bound::Included(first.queue()));
+        let named = self.directory.iter_from(Bound::Included(first.queue()));
         let named = named.take_while(|object| pattern.matches(object.definition.name));
         let named = named.filter(|object| self.may_reset(object.definition.name));
-        let numbers: Vec<u64> = named.map(Object::number).collect();
+        let numbers: Vec<u64> = named.map(QueueObject::number).collect();
         let (kind, mut counted) = (ObjectKind::QueueStatistics, Vec::new());
         for number in numbers {
             let Some(object) = self.directory.get_mut(number) else { continue };
@@ -226,23 +226,24 @@ impl QueueManager {
             let attribute = |(id, value): (ParameterId, i32)| {
                 Some((mqsc::row_by_selector(kind, id.0)?.attribute(), Value::Int(value)))
             };
-            let attributes = local.figures.counted(now, since_ms).into_iter().filter_map(attribute).collect();
+            let attributes =
+                local.stats.to_parameters(now, since_ms).into_iter().filter_map(attribute).collect();
             counted.push(DisplayedObject { kind, name: object.definition.name, attributes });
             let depth = local.depth();
-            local.figures.reset(now, depth);
+            local.stats.reset(now, depth);
         }
         counted
     }
 }
 
-impl Figures {
+impl QueueStats {
     /// Returns the counters as PCF parameter ids and values.
-    fn counted(&self, now: Now, since_ms: u64) -> [(ParameterId, i32); 4] {
+    fn to_parameters(&self, now: Now, since_ms: u64) -> [(ParameterId, i32); 4] {
         let seconds = now.wall_ms.saturating_sub(self.reset_ms.max(since_ms)) / 1_000;
         let number = |value: u64| i32::try_from(value).unwrap_or(i32::MAX);
         [
             (ParameterId::IA_TIME_SINCE_RESET, number(seconds)),
-            (ParameterId::IA_HIGH_Q_DEPTH, number(self.highest)),
+            (ParameterId::IA_HIGH_Q_DEPTH, number(self.peak_depth)),
             (ParameterId::IA_MSG_ENQ_COUNT, number(self.put.into())),
             (ParameterId::IA_MSG_DEQ_COUNT, number(self.got.into())),
         ]

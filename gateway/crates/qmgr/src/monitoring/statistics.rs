@@ -13,15 +13,15 @@ use mq_wire::pcf::{CommandId, Header, Message, Parameter, ParameterId, Type};
 use mq_wire::{FormatName, Reason};
 use mqsc::Attribute;
 
-use crate::channels::{ChannelStatistics, End};
+use crate::channels::{ChannelEnd, ChannelStatistics};
 use crate::clock::definition_date_time;
 use crate::manager::QueueManager;
-use crate::monitoring::events::Told;
-use crate::monitoring::traffic::{Objects, Traffic};
+use crate::monitoring::events::PendingEvent;
+use crate::monitoring::traffic::{CallCounters, ObjectCounts};
 use crate::mqi::connection::{Connection, Target};
 use crate::mqi::verb::{ConnId, Now, Reply, Verb};
-use crate::object::Dynamic;
-use crate::queue::Object;
+use crate::object::DefinitionType;
+use crate::queue::QueueObject;
 
 /// The maximum number of queues or channels in one message.
 const OBJECTS_MAX: usize = 100;
@@ -29,8 +29,8 @@ const OBJECTS_MAX: usize = 100;
 /// The queue manager's statistics for the current interval.
 #[derive(Debug, Default)]
 pub(crate) struct Statistics {
-    calls: Traffic,
-    pub(crate) channels: BTreeMap<End, ChannelStatistics>,
+    calls: CallCounters,
+    pub(crate) channels: BTreeMap<ChannelEnd, ChannelStatistics>,
     connects: i32,
     connects_failed: i32,
     connections_max: usize,
@@ -46,15 +46,15 @@ pub(crate) struct Statistics {
 /// A queue's statistics for the current interval.
 #[derive(Debug, Default)]
 pub(crate) struct QueueStatistics {
-    traffic: Traffic,
+    traffic: CallCounters,
     expired_before: u64,
 }
 
 /// The accounting data of a connection.
 #[derive(Debug, Default)]
-pub(crate) struct Account {
-    calls: Traffic,
-    queues: BTreeMap<u64, Traffic>,
+pub(crate) struct Accounting {
+    calls: CallCounters,
+    queues: BTreeMap<u64, CallCounters>,
     /// The time of the connect, in wall clock milliseconds. `since_ms` is the time of the last accounting
     /// message.
     connected_ms: u64,
@@ -62,7 +62,7 @@ pub(crate) struct Account {
     messages: i32,
 }
 
-impl Account {
+impl Accounting {
     pub(crate) fn new(connected_ms: u64) -> Self {
         Self { connected_ms, ..Self::default() }
     }
@@ -70,8 +70,8 @@ impl Account {
 
 /// The kind of a call for statistics, with the MQOT type of its object where that is counted.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Counted {
-    No,
+pub(crate) enum CallKind {
+    NotCounted,
     Connect,
     Open(usize),
     Close(usize),
@@ -86,86 +86,86 @@ pub(crate) enum Counted {
 
 impl QueueManager {
     /// Classifies a call for statistics, before it runs.
-    pub(crate) fn counted(&self, conn: ConnId, verb: &Verb) -> Counted {
-        if !self.asked.calls() {
-            return Counted::No;
+    pub(crate) fn classify_call(&self, conn: ConnId, verb: &Verb) -> CallKind {
+        if !self.monitoring.counts_calls() {
+            return CallKind::NotCounted;
         }
         let of = |handle: &i32| {
             let handle = self.connections.get(&conn).and_then(|connection| connection.handles.get(handle));
             // Map the handle to its MQOT value.
             handle.map_or(0, |handle| match &handle.target {
                 Target::Queue(_) => 1,
-                Target::Other(mqsc::Space::Process, _) => 3,
+                Target::Other(mqsc::Namespace::Process, _) => 3,
                 Target::Other(..) => 2,
                 Target::QueueManager => 5,
             })
         };
         match verb {
-            Verb::Connect(_) => Counted::Connect,
-            Verb::Open(open) => Counted::Open(open.od.object_type.0.try_into().unwrap_or_default()),
-            Verb::Close { handle, .. } => Counted::Close(of(handle)),
-            Verb::Inquire { handle, .. } => Counted::Inquire(of(handle)),
-            Verb::Set(set) => Counted::Set(of(&set.handle)),
-            Verb::Put(_) | Verb::PutFile(..) => Counted::Put,
-            Verb::Put1(_) | Verb::Put1File(..) => Counted::Put1,
-            Verb::Get(_) => Counted::Get,
-            Verb::Commit => Counted::Commit,
-            Verb::Back => Counted::Back,
-            Verb::Reserve | Verb::Disconnect => Counted::No,
+            Verb::Connect(_) => CallKind::Connect,
+            Verb::Open(open) => CallKind::Open(open.od.object_type.0.try_into().unwrap_or_default()),
+            Verb::Close { handle, .. } => CallKind::Close(of(handle)),
+            Verb::Inquire { handle, .. } => CallKind::Inquire(of(handle)),
+            Verb::Set(set) => CallKind::Set(of(&set.handle)),
+            Verb::Put(_) | Verb::PutFile(..) => CallKind::Put,
+            Verb::Put1(_) | Verb::Put1File(..) => CallKind::Put1,
+            Verb::Get(_) => CallKind::Get,
+            Verb::Commit => CallKind::Commit,
+            Verb::Back => CallKind::Back,
+            Verb::Reserve | Verb::Disconnect => CallKind::NotCounted,
         }
     }
 
     /// Counts a completed or failed call. Successful puts and gets are counted elsewhere, where the message
     /// is known.
-    pub(crate) fn count_call(&mut self, conn: ConnId, call: Counted, reply: Result<&Reply, Reason>) {
+    pub(crate) fn count_call(&mut self, conn: ConnId, call: CallKind, reply: Result<&Reply, Reason>) {
         let done = !matches!(reply, Err(_) | Ok(Reply::NotGot(_)));
         let queue = match reply {
-            Ok(Reply::Opened(opened)) => self.queue_of(conn, opened.handle),
+            Ok(Reply::Opened(opened)) => self.handle_queue(conn, opened.handle),
             _ => None,
         };
-        let by_type = |pick: fn(&mut Traffic) -> &mut Objects, of: usize| {
-            move |traffic: &mut Traffic| pick(traffic).count(of, done)
+        let by_type = |pick: fn(&mut CallCounters) -> &mut ObjectCounts, of: usize| {
+            move |traffic: &mut CallCounters| pick(traffic).count(of, done)
         };
         match call {
-            Counted::No => {}
-            Counted::Connect if done => {
+            CallKind::NotCounted => {}
+            CallKind::Connect if done => {
                 self.statistics.connects = self.statistics.connects.saturating_add(1);
                 self.statistics.connections_max = self.statistics.connections_max.max(self.connections.len());
             }
-            Counted::Connect => {
+            CallKind::Connect => {
                 self.statistics.connects_failed = self.statistics.connects_failed.saturating_add(1);
             }
-            Counted::Open(of) => self.count(conn, queue, by_type(|traffic| &mut traffic.opens, of)),
-            Counted::Close(of) => self.count(conn, None, by_type(|traffic| &mut traffic.closes, of)),
-            Counted::Inquire(of) => self.count(conn, None, by_type(|traffic| &mut traffic.inquires, of)),
-            Counted::Set(of) => self.count(conn, None, by_type(|traffic| &mut traffic.sets, of)),
-            Counted::Put if !done => self.count(conn, None, |traffic| traffic.puts.fail()),
-            Counted::Put1 if !done => self.count(conn, None, |traffic| traffic.put1s.fail()),
-            Counted::Get if !done => self.count(conn, None, |traffic| traffic.gets.fail()),
-            Counted::Put | Counted::Put1 | Counted::Get => {}
-            Counted::Commit => self.count(conn, None, |traffic| traffic.commits += 1),
-            Counted::Back => self.count(conn, None, |traffic| traffic.back_outs += 1),
+            CallKind::Open(of) => self.count(conn, queue, by_type(|traffic| &mut traffic.opens, of)),
+            CallKind::Close(of) => self.count(conn, None, by_type(|traffic| &mut traffic.closes, of)),
+            CallKind::Inquire(of) => self.count(conn, None, by_type(|traffic| &mut traffic.inquires, of)),
+            CallKind::Set(of) => self.count(conn, None, by_type(|traffic| &mut traffic.sets, of)),
+            CallKind::Put if !done => self.count(conn, None, |traffic| traffic.puts.fail()),
+            CallKind::Put1 if !done => self.count(conn, None, |traffic| traffic.put1s.fail()),
+            CallKind::Get if !done => self.count(conn, None, |traffic| traffic.gets.fail()),
+            CallKind::Put | CallKind::Put1 | CallKind::Get => {}
+            CallKind::Commit => self.count(conn, None, |traffic| traffic.commits += 1),
+            CallKind::Back => self.count(conn, None, |traffic| traffic.back_outs += 1),
         }
     }
 
-    fn queue_of(&self, conn: ConnId, handle: i32) -> Option<u64> {
+    fn handle_queue(&self, conn: ConnId, handle: i32) -> Option<u64> {
         match &self.connections.get(&conn)?.handles.get(&handle)?.target {
-            Target::Queue(route) => Some(route.used),
+            Target::Queue(route) => Some(route.local_queue),
             _ => None,
         }
     }
 
     /// Applies `add` to all enabled statistics and accounting counters for this connection and queue.
-    pub(crate) fn count(&mut self, conn: ConnId, queue: Option<u64>, add: impl Fn(&mut Traffic)) {
-        let asked = self.asked;
+    pub(crate) fn count(&mut self, conn: ConnId, queue: Option<u64>, add: impl Fn(&mut CallCounters)) {
+        let asked = self.monitoring;
         if asked.call_statistics {
             add(&mut self.statistics.calls);
-            self.statistics_due();
+            self.schedule_statistics();
         }
         let object = queue.and_then(|number| self.directory.get_mut(number));
         let accounts_queue =
-            object.as_ref().is_some_and(|object| asked.queue_accounting.is_on(object.facts.accounting));
-        if let Some(object) = object.filter(|object| asked.queue_statistics.is_on(object.facts.statistics))
+            object.as_ref().is_some_and(|object| asked.queue_accounting.is_on(object.attrs.accounting));
+        if let Some(object) = object.filter(|object| asked.queue_statistics.is_on(object.attrs.statistics))
             && let Some(local) = object.local.as_deref_mut()
         {
             let expired_before = local.expired;
@@ -173,58 +173,58 @@ impl QueueManager {
                 Box::new(QueueStatistics { expired_before, ..QueueStatistics::default() })
             });
             add(&mut counted.traffic);
-            self.statistics_due();
+            self.schedule_statistics();
         }
         if !accounts_queue && !asked.call_accounting {
             return;
         }
         let Some(connection) = self.connections.get_mut(&conn) else { return };
         if asked.call_accounting {
-            add(&mut connection.account.calls);
+            add(&mut connection.accounting.calls);
         }
         if let Some(number) = queue.filter(|_| accounts_queue) {
-            add(connection.account.queues.entry(number).or_default());
+            add(connection.accounting.queues.entry(number).or_default());
         }
-        let seconds = self.number(Attribute::ACCTINT).try_into().unwrap_or_default();
+        let seconds = self.int_attribute(Attribute::ACCTINT).try_into().unwrap_or_default();
         if seconds > 0 {
-            self.statistics.accounts_due.get_or_insert(self.seen + Duration::from_secs(seconds));
+            self.statistics.accounts_due.get_or_insert(self.last_step + Duration::from_secs(seconds));
         }
     }
 
-    pub(crate) fn statistics_due(&mut self) {
+    pub(crate) fn schedule_statistics(&mut self) {
         if self.statistics.due.is_none() {
-            let seconds = self.number(Attribute::STATINT).try_into().unwrap_or_default();
+            let seconds = self.int_attribute(Attribute::STATINT).try_into().unwrap_or_default();
             // With STATINT(0), statistics are published only on request.
-            self.statistics.due = (seconds > 0).then(|| self.seen + Duration::from_secs(seconds));
+            self.statistics.due = (seconds > 0).then(|| self.last_step + Duration::from_secs(seconds));
         }
     }
 
     /// Publishes the statistics and accounting messages that are due.
-    pub(crate) fn tell_counted(&mut self, now: Now) {
+    pub(crate) fn publish_due_statistics(&mut self, now: Now) {
         let is_due = |due: Option<Instant>| due.is_some_and(|due| due <= now.instant);
         if is_due(self.statistics.due) {
-            self.tell_statistics(now);
+            self.publish_statistics(now);
         }
         if is_due(self.statistics.accounts_due) {
             self.statistics.accounts_due = None;
             for conn in self.connections.keys().copied().collect::<Vec<_>>() {
-                self.tell_account(now, conn, None);
+                self.publish_accounting(now, conn, None);
             }
         }
     }
 
     /// Publishes the statistics, and starts a new interval.
-    pub(crate) fn tell_statistics(&mut self, now: Now) {
-        self.seen = now.instant;
+    pub(crate) fn publish_statistics(&mut self, now: Now) {
+        self.last_step = now.instant;
         let counted = std::mem::take(&mut self.statistics);
         self.statistics.since_ms = now.wall_ms;
         self.statistics.accounts_due = counted.accounts_due;
         let since_ms = counted.since_ms.max(self.started_ms);
         let number = |count: usize| i32::try_from(count).unwrap_or(i32::MAX);
-        if self.asked.call_statistics {
+        if self.monitoring.call_statistics {
             // An idle queue manager publishes statistics too.
-            self.statistics_due();
-            let mut parameters = self.interval(since_ms, now);
+            self.schedule_statistics();
+            let mut parameters = self.interval_parameters(since_ms, now);
             parameters.extend([
                 Parameter::int(ParameterId::IAMO_CONNS, counted.connects),
                 Parameter::int(ParameterId::IAMO_CONNS_FAILED, counted.connects_failed),
@@ -235,73 +235,82 @@ impl QueueManager {
                 // The explicit disconnects, the implicit ones, and those forced by the queue manager.
                 Parameter::ints(ParameterId::IAMO_DISCS, [counted.disconnects[0], counted.disconnects[1], 0]),
             ]);
-            parameters.extend(counted.calls.of_calls());
-            self.tell_record(CommandId::STATISTICS_MQI, parameters);
+            parameters.extend(counted.calls.mqi_parameters());
+            self.publish_message(CommandId::STATISTICS_MQI, parameters);
         }
         let mut queues = Vec::new();
         let asked: Vec<u64> =
-            self.directory.iter().filter(|object| has_statistics(object)).map(Object::number).collect();
+            self.directory.iter().filter(|object| has_statistics(object)).map(QueueObject::number).collect();
         for object in asked {
             let Some(object) = self.directory.get_mut(object) else { continue };
-            let mut members = identity(object);
+            let mut members = queue_parameters(object);
             let Some(local) = object.local.as_deref_mut() else { continue };
             let Some(counted) = local.statistics.take() else { continue };
             let expired = local.expired.saturating_sub(counted.expired_before);
-            members.extend(counted.traffic.of_queue());
+            members.extend(counted.traffic.queue_parameters());
             members.push(Parameter::int(ParameterId::IAMO_MSGS_EXPIRED, number(expired as usize)));
             queues.push(Parameter::group(ParameterId::GACF_Q_STATISTICS_DATA, members));
         }
-        self.tell_objects(CommandId::STATISTICS_Q, self.interval(since_ms, now), queues);
-        let channels = counted.channels.iter().map(|(end, sums)| sums.group(end)).collect();
-        self.tell_objects(CommandId::STATISTICS_CHANNEL, self.interval(since_ms, now), channels);
+        self.publish_object_groups(CommandId::STATISTICS_Q, self.interval_parameters(since_ms, now), queues);
+        let channels = counted.channels.iter().map(|(end, sums)| sums.to_pcf_group(end)).collect();
+        self.publish_object_groups(
+            CommandId::STATISTICS_CHANNEL,
+            self.interval_parameters(since_ms, now),
+            channels,
+        );
     }
 
     /// Publishes a connection's accounting data, if any was collected. `ended` is set if the connection has
     /// closed.
-    pub(crate) fn tell_account(&mut self, now: Now, conn: ConnId, ended: Option<Ending>) {
-        if let Some(ending) = ended.filter(|_| self.asked.call_statistics) {
+    pub(crate) fn publish_accounting(&mut self, now: Now, conn: ConnId, ended: Option<DisconnectType>) {
+        if let Some(ending) = ended.filter(|_| self.monitoring.call_statistics) {
             let count = &mut self.statistics.disconnects[ending as usize];
             *count = count.saturating_add(1);
         }
         let Some(connection) = self.connections.get_mut(&conn) else { return };
-        let connected_ms = connection.account.connected_ms;
-        let counted = std::mem::take(&mut connection.account);
+        let connected_ms = connection.accounting.connected_ms;
+        let counted = std::mem::take(&mut connection.accounting);
         let number = counted.messages.saturating_add(1);
-        connection.account =
-            Account { connected_ms, since_ms: now.wall_ms, messages: number, ..Account::default() };
-        let of_calls = self.asked.call_accounting;
-        if !of_calls && counted.queues.is_empty() {
+        connection.accounting =
+            Accounting { connected_ms, since_ms: now.wall_ms, messages: number, ..Accounting::default() };
+        let accounts_calls = self.monitoring.call_accounting;
+        if !accounts_calls && counted.queues.is_empty() {
             return;
         }
-        let mut parameters = self.interval(counted.since_ms.max(connected_ms), now);
+        let mut parameters = self.interval_parameters(counted.since_ms.max(connected_ms), now);
         parameters.push(Parameter::bytes(ParameterId::BACF_CONNECTION_ID, self.connection_id(conn).to_vec()));
         parameters.push(Parameter::int(ParameterId::IACF_SEQUENCE_NUMBER, number - 1));
         if let Some(connection) = self.connections.get(&conn) {
-            parameters.extend(who(connection, now, ended));
+            parameters.extend(connection_parameters(connection, now, ended));
         }
-        if of_calls {
-            let calls = parameters.iter().cloned().chain(counted.calls.of_calls()).collect();
-            self.tell_record(CommandId::ACCOUNTING_MQI, calls);
+        if accounts_calls {
+            let calls = parameters.iter().cloned().chain(counted.calls.mqi_parameters()).collect();
+            self.publish_message(CommandId::ACCOUNTING_MQI, calls);
         }
         let queues = counted.queues.iter().filter_map(|(number, traffic)| {
-            let mut members = identity(self.directory.get(*number)?);
-            members.extend(traffic.of_queue());
+            let mut members = queue_parameters(self.directory.get(*number)?);
+            members.extend(traffic.queue_parameters());
             Some(Parameter::group(ParameterId::GACF_Q_ACCOUNTING_DATA, members))
         });
         let queues = queues.collect();
-        self.tell_objects(CommandId::ACCOUNTING_Q, parameters, queues);
+        self.publish_object_groups(CommandId::ACCOUNTING_Q, parameters, queues);
     }
 
-    fn tell_objects(&mut self, command: CommandId, parameters: Vec<Parameter>, objects: Vec<Parameter>) {
+    fn publish_object_groups(
+        &mut self,
+        command: CommandId,
+        parameters: Vec<Parameter>,
+        objects: Vec<Parameter>,
+    ) {
         for some in objects.chunks(OBJECTS_MAX) {
             let count = i32::try_from(some.len()).unwrap_or(i32::MAX);
             let count = Parameter::int(ParameterId::IAMO_OBJECT_COUNT, count);
             let all = parameters.iter().cloned().chain([count]).chain(some.iter().cloned());
-            self.tell_record(command, all.collect());
+            self.publish_message(command, all.collect());
         }
     }
 
-    fn tell_record(&mut self, command: CommandId, parameters: Vec<Parameter>) {
+    fn publish_message(&mut self, command: CommandId, parameters: Vec<Parameter>) {
         let is_statistics =
             [CommandId::STATISTICS_MQI, CommandId::STATISTICS_Q, CommandId::STATISTICS_CHANNEL]
                 .contains(&command);
@@ -310,11 +319,15 @@ impl QueueManager {
             false => (Type::ACCOUNTING, "SYSTEM.ADMIN.ACCOUNTING.QUEUE"),
         };
         let header = Header { message_type, version: Header::VERSION_MAX, ..Header::command(command) };
-        self.told.push(Told { queue, format: FormatName::ADMIN, message: Message { header, parameters } });
+        self.pending_events.push(PendingEvent {
+            queue,
+            format: FormatName::ADMIN,
+            message: Message { header, parameters },
+        });
     }
 
     /// Returns the parameters that start every statistics and accounting message.
-    fn interval(&self, since_ms: u64, now: Now) -> Vec<Parameter> {
+    fn interval_parameters(&self, since_ms: u64, now: Now) -> Vec<Parameter> {
         let ((start_date, start_time), (end_date, end_time)) =
             (definition_date_time(since_ms), definition_date_time(now.wall_ms));
         vec![
@@ -330,25 +343,25 @@ impl QueueManager {
 
 /// How a connection ended (MQDISCONNECT).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum DisconnectType {
     /// The application called MQDISC.
     Normal = 0,
     /// The application exited or its socket closed.
     Implicit = 1,
 }
 
-fn has_statistics(object: &Object) -> bool {
+fn has_statistics(object: &QueueObject) -> bool {
     object.local.as_ref().is_some_and(|local| local.statistics.is_some())
 }
 
 /// Returns the parameters that identify a queue.
-fn identity(object: &Object) -> Vec<Parameter> {
+fn queue_parameters(object: &QueueObject) -> Vec<Parameter> {
     let (date, time) = definition_date_time(object.definition.created_ms);
     // The MQQDT value.
     let definition = match object.definition.dynamic {
-        Dynamic::Predefined => 1,
-        Dynamic::Permanent => 2,
-        Dynamic::Temporary => 3,
+        DefinitionType::Predefined => 1,
+        DefinitionType::Permanent => 2,
+        DefinitionType::Temporary => 3,
     };
     vec![
         Parameter::text(ParameterId::CA_Q_NAME, format!("{:48}", object.definition.name.to_string())),
@@ -364,15 +377,15 @@ const CREATION_DATE: ParameterId = ParameterId(2004);
 const CREATION_TIME: ParameterId = ParameterId(2005);
 
 /// Returns the parameters that identify a connection's application.
-fn who(connection: &Connection, now: Now, ended: Option<Ending>) -> Vec<Parameter> {
-    let (date, time) = definition_date_time(connection.account.connected_ms);
+fn connection_parameters(connection: &Connection, now: Now, ended: Option<DisconnectType>) -> Vec<Parameter> {
+    let (date, time) = definition_date_time(connection.accounting.connected_ms);
     let mut parameters = vec![
         Parameter::text(ParameterId::CACF_APPL_NAME, format!("{:28}", connection.appl_name)),
         Parameter::text(ParameterId::CACF_USER_IDENTIFIER, format!("{:12}", connection.user)),
         Parameter::text(ParameterId::CAMO_CONN_DATE, date),
         Parameter::text(ParameterId::CAMO_CONN_TIME, time),
     ];
-    if let Some((channel, address)) = connection.from {
+    if let Some((channel, address)) = connection.origin {
         parameters.push(Parameter::text(ParameterId::CACH_CONNECTION_NAME, address.to_string()));
         parameters
             .push(Parameter::text(ParameterId::CACH_CHANNEL_NAME, format!("{:20}", channel.to_string())));

@@ -34,13 +34,13 @@ pub(crate) struct Tallies {
 
 impl Tallies {
     /// Returns the counts of an open unit.
-    pub(crate) fn of(&mut self, unit: UnitId) -> &mut Tally {
+    pub(crate) fn for_unit(&mut self, unit: UnitId) -> &mut Tally {
         self.open.entry(unit).or_default()
     }
 
     pub(crate) fn drop_report(&mut self, unit: Option<UnitId>, report: DroppedReport) {
         match unit {
-            Some(unit) => self.of(unit).reports_dropped += 1,
+            Some(unit) => self.for_unit(unit).reports_dropped += 1,
             None => self.committed.reports_dropped += 1,
         }
         self.list(unit, [report]);

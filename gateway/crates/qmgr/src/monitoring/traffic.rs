@@ -9,30 +9,30 @@ const TYPES: usize = 9;
 /// The call and message counters for one scope: the queue manager, a connection, a queue, or a connection's
 /// use of a queue.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Traffic {
-    pub(crate) opens: Objects,
-    pub(crate) closes: Objects,
-    pub(crate) inquires: Objects,
-    pub(crate) sets: Objects,
-    pub(crate) puts: Messages,
-    pub(crate) put1s: Messages,
-    pub(crate) gets: Messages,
-    pub(crate) browses: Messages,
+pub(crate) struct CallCounters {
+    pub(crate) opens: ObjectCounts,
+    pub(crate) closes: ObjectCounts,
+    pub(crate) inquires: ObjectCounts,
+    pub(crate) sets: ObjectCounts,
+    pub(crate) puts: MessageCounts,
+    pub(crate) put1s: MessageCounts,
+    pub(crate) gets: MessageCounts,
+    pub(crate) browses: MessageCounts,
     pub(crate) commits: i32,
     pub(crate) back_outs: i32,
 }
 
 /// Call counts by object type.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Objects {
+pub(crate) struct ObjectCounts {
     done: [i32; TYPES],
     failed: [i32; TYPES],
 }
 
-impl Objects {
-    pub(crate) fn count(&mut self, of: usize, done: bool) {
+impl ObjectCounts {
+    pub(crate) fn count(&mut self, object_type: usize, done: bool) {
         let counts = if done { &mut self.done } else { &mut self.failed };
-        if let Some(count) = counts.get_mut(of) {
+        if let Some(count) = counts.get_mut(object_type) {
             *count = count.saturating_add(1);
         }
     }
@@ -44,19 +44,19 @@ impl Objects {
 
 /// Message counters. Index 0 is for non-persistent messages, and index 1 for persistent ones.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Messages {
+pub(crate) struct MessageCounts {
     done: [i32; 2],
     failed: i32,
     bytes: [i64; 2],
-    least: [i32; 2],
-    most: [i32; 2],
+    min_bytes: [i32; 2],
+    max_bytes: [i32; 2],
 }
 
-impl Messages {
+impl MessageCounts {
     pub(crate) fn count(&mut self, persistent: bool, bytes: u32) {
         let (at, length) = (usize::from(persistent), i32::try_from(bytes).unwrap_or(i32::MAX));
-        self.least[at] = if self.done[at] == 0 { length } else { self.least[at].min(length) };
-        self.most[at] = self.most[at].max(length);
+        self.min_bytes[at] = if self.done[at] == 0 { length } else { self.min_bytes[at].min(length) };
+        self.max_bytes[at] = self.max_bytes[at].max(length);
         self.done[at] = self.done[at].saturating_add(1);
         self.bytes[at] = self.bytes[at].saturating_add(i64::from(bytes));
     }
@@ -74,9 +74,9 @@ fn sum(one: [i64; 2], other: [i64; 2]) -> [i64; 2] {
     [one[0].saturating_add(other[0]), one[1].saturating_add(other[1])]
 }
 
-impl Traffic {
+impl CallCounters {
     /// Returns the parameters for MQI statistics and MQI accounting messages.
-    pub(crate) fn of_calls(&self) -> Vec<Parameter> {
+    pub(crate) fn mqi_parameters(&self) -> Vec<Parameter> {
         use ParameterId as P;
         let by_type = |id, counts: &[i32; TYPES]| Parameter::ints(id, &counts[..]);
         vec![
@@ -106,7 +106,7 @@ impl Traffic {
     }
 
     /// Returns the parameters for queue statistics and queue accounting messages.
-    pub(crate) fn of_queue(&self) -> Vec<Parameter> {
+    pub(crate) fn queue_parameters(&self) -> Vec<Parameter> {
         use ParameterId as P;
         vec![
             Parameter::int(P::IAMO_OPENS, self.opens.sum()),
@@ -116,18 +116,18 @@ impl Traffic {
             Parameter::ints(P::IAMO_PUT1S, self.put1s.done),
             Parameter::int(P::IAMO_PUT1S_FAILED, self.put1s.failed),
             bytes(P::IAMO64_PUT_BYTES, sum(self.puts.bytes, self.put1s.bytes)),
-            Parameter::ints(P::IAMO_PUT_MIN_BYTES, self.puts.least),
-            Parameter::ints(P::IAMO_PUT_MAX_BYTES, self.puts.most),
+            Parameter::ints(P::IAMO_PUT_MIN_BYTES, self.puts.min_bytes),
+            Parameter::ints(P::IAMO_PUT_MAX_BYTES, self.puts.max_bytes),
             Parameter::ints(P::IAMO_GETS, self.gets.done),
             Parameter::int(P::IAMO_GETS_FAILED, self.gets.failed),
             bytes(P::IAMO64_GET_BYTES, self.gets.bytes),
-            Parameter::ints(P::IAMO_GET_MIN_BYTES, self.gets.least),
-            Parameter::ints(P::IAMO_GET_MAX_BYTES, self.gets.most),
+            Parameter::ints(P::IAMO_GET_MIN_BYTES, self.gets.min_bytes),
+            Parameter::ints(P::IAMO_GET_MAX_BYTES, self.gets.max_bytes),
             Parameter::ints(P::IAMO_BROWSES, self.browses.done),
             Parameter::int(P::IAMO_BROWSES_FAILED, self.browses.failed),
             bytes(P::IAMO64_BROWSE_BYTES, self.browses.bytes),
-            Parameter::ints(P::IAMO_BROWSE_MIN_BYTES, self.browses.least),
-            Parameter::ints(P::IAMO_BROWSE_MAX_BYTES, self.browses.most),
+            Parameter::ints(P::IAMO_BROWSE_MIN_BYTES, self.browses.min_bytes),
+            Parameter::ints(P::IAMO_BROWSE_MAX_BYTES, self.browses.max_bytes),
         ]
     }
 }

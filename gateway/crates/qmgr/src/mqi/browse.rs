@@ -12,23 +12,23 @@ use mqsc::Attribute;
 use store::{Batch, Commit, Id};
 
 use crate::manager::QueueManager;
-use crate::mqi::get::{Outcome, Plan, Which};
-use crate::mqi::marks::Who;
+use crate::mqi::get::{GetAction, GetPlan, Outcome};
+use crate::mqi::marks::HandleId;
 use crate::mqi::verb::{ConnId, Effect, Now};
-use crate::queue::held::Held;
+use crate::queue::held::HeldMessage;
 use crate::queue::index::{Entry, Key};
-use crate::queue::{Local, bury};
+use crate::queue::{LocalQueue, delete_message};
 
 impl QueueManager {
     /// Locks messages for a handle that has browsed them.
-    pub(crate) fn lock_browsed(&mut self, (conn, handle): Who, queue: u64, messages: Vec<(Key, Entry)>) {
+    pub(crate) fn lock_browsed(&mut self, (conn, handle): HandleId, queue: u64, messages: Vec<(Key, Entry)>) {
         let Some(local) = self.directory.local_mut(queue) else { return };
         let mut locked = Vec::with_capacity(messages.len());
         for (key, _) in messages {
             // The message keeps its marks, because it is still on the queue.
             let Some(entry) = local.index.remove(key) else { continue };
-            local.locked.add(entry.priority);
-            locked.push(self.held.add(Held { queue, key, entry }));
+            local.locked.increment(entry.priority);
+            locked.push(self.held.add(HeldMessage { queue, key, entry }));
         }
         if let Some(handle) = self.connections.get_mut(&conn).and_then(|c| c.handles.get_mut(&handle)) {
             handle.locked = locked;
@@ -36,37 +36,37 @@ impl QueueManager {
     }
 
     /// Puts the handle's locked messages back in the index for the duration of its call, and returns them.
-    pub(crate) fn show_locked(&mut self, now: Now, conn: ConnId, plan: &Plan) -> Vec<(Key, Id)> {
+    pub(crate) fn reveal_locked(&mut self, now: Now, conn: ConnId, plan: &GetPlan) -> Vec<(Key, Id)> {
         let handle = self.connections.get_mut(&conn).and_then(|c| c.handles.get_mut(&plan.handle));
         let ids = handle.map(|handle| std::mem::take(&mut handle.locked)).unwrap_or_default();
-        ids.into_iter().filter_map(|id| self.show(now, id)).collect()
+        ids.into_iter().filter_map(|id| self.reveal_message(now, id)).collect()
     }
 
-    fn show(&mut self, now: Now, id: Id) -> Option<(Key, Id)> {
+    fn reveal_message(&mut self, now: Now, id: Id) -> Option<(Key, Id)> {
         let held = self.held.take(id)?;
         let object = self.directory.get_mut(held.queue)?;
         // The queue's delivery order may have been altered in the meantime.
         let key = object.key(held.entry.priority, held.key.order);
         let local = object.local.as_deref_mut()?;
-        local.locked.take(held.entry.priority);
+        local.locked.decrement(held.entry.priority);
         local.insert(key, held.entry, &self.specials);
         if held.entry.is_expired(now.wall_ms) {
-            self.expired.take(held.queue, local, &[key]);
+            self.expired.expire(held.queue, local, &[key]);
             return None;
         }
         // The message may stay in the index after the call, so track its expiry.
-        self.note_expiry(now, held.queue, held.entry.expiry_ms);
+        self.schedule_expiry(now, held.queue, held.entry.expiry_ms);
         Some((key, id))
     }
 
-    /// Locks the messages from [`Self::show_locked`] again after the call, or releases them to other gets.
+    /// Locks the messages from [`Self::reveal_locked`] again after the call, or releases them to other gets.
     #[expect(clippy::too_many_arguments, reason = "a call and its outcome, and where its effects go")]
-    pub(crate) fn settle_lock(
+    pub(crate) fn relock_or_release(
         &mut self,
         now: Now,
         conn: ConnId,
-        plan: &Plan,
-        shown: Vec<(Key, Id)>,
+        plan: &GetPlan,
+        revealed: Vec<(Key, Id)>,
         outcome: &Outcome,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
@@ -75,15 +75,15 @@ impl QueueManager {
             Outcome::Failed(_) => true,
             Outcome::Got { got, .. } if got.reason == Reason::TRUNCATED_MSG_FAILED => true,
             Outcome::Nothing | Outcome::NeedsScan => {
-                !matches!(plan.which, Which::BrowseFirst | Which::BrowseNext)
+                !matches!(plan.action, GetAction::BrowseFirst | GetAction::BrowseNext)
             }
             Outcome::Got { .. } | Outcome::Read { .. } => !plan.browses(),
         };
-        let there = |(key, id): &(Key, Id)| {
+        let present = |(key, id): &(Key, Id)| {
             let local = self.directory.local(plan.queue);
             local.is_some_and(|local| local.index.get(*key).is_some_and(|entry| entry.id == *id))
         };
-        let left: Vec<(Key, Id)> = shown.into_iter().filter(there).collect();
+        let left: Vec<(Key, Id)> = revealed.into_iter().filter(present).collect();
         if keeps {
             let entries = left
                 .into_iter()
@@ -100,29 +100,35 @@ impl QueueManager {
     pub(crate) fn unlock_browsed(
         &mut self,
         now: Now,
-        (conn, handle): Who,
+        (conn, handle): HandleId,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> bool {
         let handle = self.connections.get_mut(&conn).and_then(|c| c.handles.get_mut(&handle));
         let ids = handle.map(|handle| std::mem::take(&mut handle.locked)).unwrap_or_default();
         let locked = !ids.is_empty();
-        self.give_up_locks(now, ids, batch, out);
+        self.release_browse_locks(now, ids, batch, out);
         locked
     }
 
     /// Makes messages that were locked by a browse available again.
-    pub(crate) fn give_up_locks(&mut self, now: Now, ids: Vec<Id>, batch: &mut Batch, out: &mut Vec<Effect>) {
-        self.place_again(now, ids, |local, priority| local.locked.take(priority), batch, out);
+    pub(crate) fn release_browse_locks(
+        &mut self,
+        now: Now,
+        ids: Vec<Id>,
+        batch: &mut Batch,
+        out: &mut Vec<Effect>,
+    ) {
+        self.restore_held(now, ids, |local, priority| local.locked.decrement(priority), batch, out);
     }
 
     /// Makes held messages available again, without counting a back-out. Deletes those whose queue has been
     /// deleted. `uncount` decrements the queue's counter for one held message of the given priority.
-    pub(crate) fn place_again(
+    pub(crate) fn restore_held(
         &mut self,
         now: Now,
         ids: Vec<Id>,
-        uncount: impl Fn(&mut Local, u8),
+        uncount: impl Fn(&mut LocalQueue, u8),
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
@@ -132,62 +138,69 @@ impl QueueManager {
         let (mut placed, mut lost) = (Vec::new(), Commit::default());
         for held in self.held.take_all(ids) {
             let Some(local) = self.directory.local_mut(held.queue) else {
-                bury(&held.entry, &mut lost);
-                self.specials.forget(&held.entry);
+                delete_message(&held.entry, &mut lost);
+                self.specials.remove(&held.entry);
                 continue;
             };
             uncount(local, held.entry.priority);
-            placed.extend(self.place(now, held));
+            placed.extend(self.enqueue(now, held));
         }
         batch.commit(lost);
         self.offer(now, placed, batch, out);
     }
 
     /// Returns when a co-operative mark that is set now expires, according to MARKINT.
-    pub(crate) fn mark_ends(&self, now: Now) -> Option<Instant> {
-        let ms = u64::try_from(self.number(Attribute::MARKINT)).ok()?;
+    pub(crate) fn mark_deadline(&self, now: Now) -> Option<Instant> {
+        let ms = u64::try_from(self.int_attribute(Attribute::MARKINT)).ok()?;
         now.instant.checked_add(Duration::from_millis(ms))
     }
 
     /// Updates the timer for the first mark that expires on a queue.
-    pub(crate) fn note_marks(&mut self, queue: u64) {
+    pub(crate) fn update_mark_timer(&mut self, queue: u64) {
         let Some(local) = self.directory.local_mut(queue) else { return };
-        let first = local.marks.first_end();
-        if first == local.marks_end {
+        let first = local.marks.next_expiry();
+        if first == local.marks_expiry {
             return;
         }
-        let before = std::mem::replace(&mut local.marks_end, first);
+        let before = std::mem::replace(&mut local.marks_expiry, first);
         if let Some(before) = before {
-            self.marks_end.remove(&(before, queue));
+            self.mark_deadlines.remove(&(before, queue));
         }
         if let Some(first) = first {
-            self.marks_end.insert((first, queue));
+            self.mark_deadlines.insert((first, queue));
         }
     }
 
     /// Removes the expired marks of all queues.
-    pub(crate) fn end_marks(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<Effect>) {
-        while let Some((_, queue)) = self.marks_end.first().copied().filter(|(at, _)| *at <= now.instant) {
-            self.marks_end.pop_first();
+    pub(crate) fn expire_marks(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<Effect>) {
+        while let Some((_, queue)) = self.mark_deadlines.first().copied().filter(|(at, _)| *at <= now.instant)
+        {
+            self.mark_deadlines.pop_first();
             if let Some(local) = self.directory.local_mut(queue) {
-                local.marks_end = None;
+                local.marks_expiry = None;
             }
-            self.end_marks_of(now, queue, batch, out);
-            self.note_marks(queue);
+            self.expire_queue_marks(now, queue, batch, out);
+            self.update_mark_timer(queue);
         }
     }
 
     /// Removes the expired marks of one queue.
-    pub(crate) fn end_marks_of(&mut self, now: Now, queue: u64, batch: &mut Batch, out: &mut Vec<Effect>) {
+    pub(crate) fn expire_queue_marks(
+        &mut self,
+        now: Now,
+        queue: u64,
+        batch: &mut Batch,
+        out: &mut Vec<Effect>,
+    ) {
         let Some(local) = self.directory.local_mut(queue).filter(|local| !local.marks.is_empty()) else {
             return;
         };
-        let ended = local.marks.end(now.instant);
-        self.unmarked(now, queue, ended, batch, out);
+        let ended = local.marks.expire(now.instant);
+        self.offer_unmarked(now, queue, ended, batch, out);
     }
 
     /// Offers messages that have lost their marks to waiting gets.
-    pub(crate) fn unmarked(
+    pub(crate) fn offer_unmarked(
         &mut self,
         now: Now,
         queue: u64,
@@ -201,28 +214,28 @@ impl QueueManager {
         let Some(local) = self.directory.local(queue).filter(|local| !local.waiting.is_empty()) else {
             return;
         };
-        let there = keys.into_iter().filter(|key| local.index.get(*key).is_some());
-        let placed = there.map(|key| (queue, key)).collect();
+        let present = keys.into_iter().filter(|key| local.index.get(*key).is_some());
+        let placed = present.map(|key| (queue, key)).collect();
         self.offer(now, placed, batch, out);
     }
 
     /// Releases the locks and marks of a handle that is closed or has lost its connection.
-    pub(crate) fn end_browsing(
+    pub(crate) fn release_browse_state(
         &mut self,
         now: Now,
-        (conn, number): Who,
+        (conn, number): HandleId,
         handle: &crate::mqi::connection::Handle,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
-        self.give_up_locks(now, handle.locked.clone(), batch, out);
+        self.release_browse_locks(now, handle.locked.clone(), batch, out);
         let crate::mqi::connection::Target::Queue(route) = &handle.target else { return };
-        let queue = route.used;
+        let queue = route.local_queue;
         let Some(local) = self.directory.local_mut(queue).filter(|local| !local.marks.is_empty()) else {
             return;
         };
         let unmarked = local.marks.close((conn, number));
-        self.note_marks(queue);
-        self.unmarked(now, queue, unmarked, batch, out);
+        self.update_mark_timer(queue);
+        self.offer_unmarked(now, queue, unmarked, batch, out);
     }
 }

@@ -6,15 +6,15 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use mq_wire::{ApplName, ApplType, ChannelName, OpenOptions, QMgrName, QName, Reason, UserId};
-use mqsc::{Name, Space};
+use mqsc::{Name, Namespace};
 use store::{Id, UnitId};
 
 use crate::authority::Rights;
 use crate::message::order::PutOrder;
-use crate::monitoring::statistics::Account;
-use crate::mqi::get::Progress;
+use crate::monitoring::statistics::Accounting;
+use crate::mqi::get::GroupProgress;
 use crate::mqi::own_puts::OwnPuts;
-use crate::mqi::verb::{Connect, Entrance, Now};
+use crate::mqi::verb::{Connect, ConnectionKind, Now};
 use crate::mqi::waiting::Turn;
 use crate::queue::Directory;
 use crate::queue::index::Key;
@@ -27,7 +27,7 @@ pub(crate) struct Connection {
     pub(crate) appl_type: ApplType,
     pub(crate) rights: Rights,
     /// The channel and address of a client connection.
-    pub(crate) from: Option<(ChannelName, IpAddr)>,
+    pub(crate) origin: Option<(ChannelName, IpAddr)>,
     pub(crate) handles: BTreeMap<i32, Handle>,
     next_handle: i32,
     pub(crate) unit: Unit,
@@ -37,7 +37,7 @@ pub(crate) struct Connection {
     pub(crate) listener_round: u64,
     /// Whether the connection is quiescing, so that calls with FAIL_IF_QUIESCING fail (2202).
     pub(crate) quiescing: bool,
-    pub(crate) account: Account,
+    pub(crate) accounting: Accounting,
 }
 
 /// A unit of work. Its messages are in the queue manager's table of held messages.
@@ -52,16 +52,16 @@ pub(crate) struct Unit {
     /// The number of trigger messages that the unit's puts caused.
     pub(crate) triggers: usize,
     /// The group state from before the unit, for each handle that advanced within it.
-    pub(crate) orders: Vec<Orders>,
+    pub(crate) group_snapshots: Vec<GroupSnapshot>,
     /// The start time of the unit, in wall clock milliseconds.
     pub(crate) since_ms: Option<u64>,
 }
 
 /// A snapshot of a handle's position in its groups, for gets and for puts.
 #[derive(Debug)]
-pub(crate) struct Orders {
+pub(crate) struct GroupSnapshot {
     handle: i32,
-    took: Option<Box<Progress>>,
+    get_progress: Option<Box<GroupProgress>>,
     put_order: Option<Box<PutOrder>>,
 }
 
@@ -86,16 +86,16 @@ pub(crate) struct Handle {
     pub(crate) cursor: Option<Key>,
     /// Whether the last browse was in logical order.
     pub(crate) browsed_logically: Option<bool>,
-    /// The position of destructive gets in their group or logical message. `browsed` is the position of
+    /// The position of destructive gets in their group or logical message. `browse_progress` is the position of
     /// browses.
-    pub(crate) took: Option<Box<Progress>>,
-    pub(crate) browsed: Option<Box<Progress>>,
+    pub(crate) get_progress: Option<Box<GroupProgress>>,
+    pub(crate) browse_progress: Option<Box<GroupProgress>>,
     /// The messages that were browsed with a lock.
     pub(crate) locked: Vec<Id>,
     /// Set if the handle is open for input: `true` if exclusive, `false` if shared.
     pub(crate) input: Option<bool>,
     /// Whether the handle created its temporary dynamic queue, which is deleted when the handle closes.
-    pub(crate) made: bool,
+    pub(crate) created_queue: bool,
     /// The group or logical message that puts have left incomplete.
     pub(crate) put_order: Option<Box<PutOrder>>,
 }
@@ -107,28 +107,28 @@ impl Handle {
             target,
             cursor: None,
             browsed_logically: None,
-            took: None,
-            browsed: None,
+            get_progress: None,
+            browse_progress: None,
             locked: Vec::new(),
             input: None,
-            made: false,
+            created_queue: false,
             put_order: None,
         }
     }
 
     /// Returns the handle's position in a group, for browses or for destructive gets.
-    pub(crate) fn progress(&self, browses: bool) -> Option<&Progress> {
-        if browses { self.browsed.as_deref() } else { self.took.as_deref() }
+    pub(crate) fn progress(&self, browses: bool) -> Option<&GroupProgress> {
+        if browses { self.browse_progress.as_deref() } else { self.get_progress.as_deref() }
     }
 
-    pub(crate) fn progress_mut(&mut self, browses: bool) -> &mut Option<Box<Progress>> {
-        if browses { &mut self.browsed } else { &mut self.took }
+    pub(crate) fn progress_mut(&mut self, browses: bool) -> &mut Option<Box<GroupProgress>> {
+        if browses { &mut self.browse_progress } else { &mut self.get_progress }
     }
 
     /// Returns the warning for a close that leaves a group or logical message incomplete (2241, 2242).
-    pub(crate) fn left_incomplete(&self) -> Option<Reason> {
-        let put = self.put_order.as_ref().and_then(|order| order.left_incomplete());
-        put.or_else(|| self.took.as_ref().and_then(|took| took.left_incomplete()))
+    pub(crate) fn incomplete_warning(&self) -> Option<Reason> {
+        let put = self.put_order.as_ref().and_then(|order| order.incomplete_warning());
+        put.or_else(|| self.get_progress.as_ref().and_then(|get_progress| get_progress.incomplete_warning()))
     }
 }
 
@@ -137,7 +137,7 @@ impl Handle {
 pub(crate) enum Target {
     QueueManager,
     /// A process or a namelist, which supports only MQINQ.
-    Other(Space, Name),
+    Other(Namespace, Name),
     Queue(Arc<Route>),
 }
 
@@ -151,12 +151,12 @@ pub(crate) struct Route {
     /// Whether a transmission queue header is needed.
     pub(crate) remote: bool,
     /// The object number of the local queue that holds the messages.
-    pub(crate) used: u64,
+    pub(crate) local_queue: u64,
     /// The object number and version of every definition that the resolution used.
     pub(crate) path: Vec<(u64, u32)>,
     /// The object number of the definition that the application named. It is used for MQINQ, MQSET and
     /// message defaults.
-    pub(crate) first: u64,
+    pub(crate) named_object: u64,
 }
 
 impl Route {
@@ -164,7 +164,7 @@ impl Route {
     pub(crate) fn check(&self, directory: &Directory) -> Result<(), Reason> {
         for (number, version) in &self.path {
             match directory.get(*number) {
-                None if *number == self.used && !self.remote => return Err(Reason::Q_DELETED),
+                None if *number == self.local_queue && !self.remote => return Err(Reason::Q_DELETED),
                 Some(object) if object.version == *version => {}
                 _ => return Err(Reason::OBJECT_CHANGED),
             }
@@ -172,7 +172,7 @@ impl Route {
         Ok(())
     }
 
-    pub(crate) fn passes(&self, number: u64) -> bool {
+    pub(crate) fn includes(&self, number: u64) -> bool {
         self.path.iter().any(|(other, _)| *other == number)
     }
 }
@@ -184,9 +184,9 @@ impl Connection {
             appl_name: connect.appl_name,
             appl_type: connect.appl_type,
             rights,
-            from: match &connect.entrance {
-                Entrance::Channel(arrival) => Some((arrival.channel, arrival.address)),
-                Entrance::Owner(_) => None,
+            origin: match &connect.entrance {
+                ConnectionKind::Channel(arrival) => Some((arrival.channel, arrival.address)),
+                ConnectionKind::Owner(_) => None,
             },
             handles: BTreeMap::new(),
             next_handle: 1,
@@ -194,13 +194,13 @@ impl Connection {
             waits: BTreeSet::new(),
             listener_round: 0,
             quiescing: false,
-            account: Account::new(connected_ms),
+            accounting: Accounting::new(connected_ms),
         }
     }
 
     /// Adds a handle and returns its number. Numbers that are in use are skipped, and others are reused only
     /// after the counter wraps.
-    pub(crate) fn add(&mut self, handle: Handle) -> i32 {
+    pub(crate) fn add_handle(&mut self, handle: Handle) -> i32 {
         loop {
             let number = self.next_handle;
             self.next_handle = if number == i32::MAX { 1 } else { number + 1 };
@@ -212,21 +212,21 @@ impl Connection {
     }
 
     /// Saves a handle's group state, once for each unit of work, so that a back-out can restore it.
-    pub(crate) fn keep_orders(&mut self, number: i32) {
-        if self.unit.orders.iter().any(|orders| orders.handle == number) {
+    pub(crate) fn save_group_state(&mut self, number: i32) {
+        if self.unit.group_snapshots.iter().any(|orders| orders.handle == number) {
             return;
         }
         if let Some(handle) = self.handles.get(&number) {
-            let (took, put_order) = (handle.took.clone(), handle.put_order.clone());
-            self.unit.orders.push(Orders { handle: number, took, put_order });
+            let (get_progress, put_order) = (handle.get_progress.clone(), handle.put_order.clone());
+            self.unit.group_snapshots.push(GroupSnapshot { handle: number, get_progress, put_order });
         }
     }
 
     /// Restores the saved group state of handles after a back-out.
-    pub(crate) fn restore_orders(&mut self, orders: Vec<Orders>) {
-        for Orders { handle, took, put_order } in orders {
+    pub(crate) fn restore_group_state(&mut self, orders: Vec<GroupSnapshot>) {
+        for GroupSnapshot { handle, get_progress, put_order } in orders {
             if let Some(handle) = self.handles.get_mut(&handle) {
-                (handle.took, handle.put_order) = (took, put_order);
+                (handle.get_progress, handle.put_order) = (get_progress, put_order);
             }
         }
     }

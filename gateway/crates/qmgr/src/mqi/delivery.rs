@@ -6,33 +6,33 @@ use mqsc::{Attribute, row};
 use store::{Batch, Commit, Id, Position};
 
 use crate::manager::QueueManager;
-use crate::mqi::get::{Outcome, Plan, Progress, Which, token};
-use crate::mqi::marks::Owner;
-use crate::mqi::read_first::Reading;
-use crate::mqi::verb::{CallId, ConnId, Got, Now, Part};
-use crate::queue::held::Held;
+use crate::mqi::get::{GetAction, GetPlan, GroupProgress, Outcome, encode_token};
+use crate::mqi::marks::MarkScope;
+use crate::mqi::read_first::PendingRead;
+use crate::mqi::verb::{CallId, ConnId, GetResult, Now, Part};
+use crate::queue::held::HeldMessage;
 use crate::queue::index::{Entry, Flags, Key};
-use crate::queue::special::Special;
-use crate::queue::{Object, bury};
+use crate::queue::special::SpecialAttributes;
+use crate::queue::{QueueObject, delete_message};
 
 /// The length of an MQMDE in bytes.
 const EXTENSION_LENGTH: u32 = 72;
 
 /// The message to deliver: one physical message, or the segments of a logical one.
 #[derive(Debug)]
-struct Found {
+struct FoundMessage {
     key: Key,
     entry: Entry,
-    special: Option<Special>,
+    special: Option<SpecialAttributes>,
     /// The segments after the first.
     rest: Vec<(Key, Entry)>,
     /// Whether this is a complete logical message that is reassembled from one or more segments.
-    whole: bool,
+    reassembled: bool,
     /// The reason why reassembly stopped early (2243, 2244), or `Reason::NONE`.
-    uneven: Reason,
+    reassembly_warning: Reason,
 }
 
-impl Found {
+impl FoundMessage {
     fn entries(&self) -> impl Iterator<Item = &Entry> {
         std::iter::once(&self.entry).chain(self.rest.iter().map(|(_, entry)| entry))
     }
@@ -44,7 +44,7 @@ impl Found {
 
 /// The lengths that determine which bytes the application receives.
 #[derive(Debug, Clone, Copy)]
-struct Delivery {
+struct DeliveryLengths {
     skip: u32,
     extension_length: u32,
     length: u32,
@@ -52,50 +52,52 @@ struct Delivery {
 
 impl QueueManager {
     /// Delivers the message at `key`.
-    pub(crate) fn hand_out(
+    pub(crate) fn deliver_message(
         &mut self,
         now: Now,
         conn: ConnId,
         call: CallId,
-        plan: &Plan,
+        plan: &GetPlan,
         key: Key,
         batch: &mut Batch,
     ) -> Outcome {
-        let found = match self.found(plan, key) {
+        let found = match self.collect_message(plan, key) {
             Ok(Some(found)) if plan.read_ahead && found.entry.persistent() => return Outcome::Nothing,
             Ok(Some(found)) => found,
             Ok(None) => return Outcome::Nothing,
             Err(reason) => return Outcome::Failed(reason),
         };
-        let delivery = self.delivery(plan, &found);
+        let delivery = self.delivery_lengths(plan, &found);
         let fits = delivery.length <= plan.buffer_length;
-        let shown = fits || plan.has(GetOptions::ACCEPT_TRUNCATED_MSG);
-        let taken = shown && !plan.browses();
-        let in_unit = taken && plan.unit.is(found.entry.persistent());
-        if let Err(reason) = self.check_found(conn, plan, &found, shown, taken.then_some(in_unit)) {
+        let is_delivered = fits || plan.has(GetOptions::ACCEPT_TRUNCATED_MSG);
+        let taken = is_delivered && !plan.browses();
+        let in_unit = taken && plan.unit.applies_to(found.entry.persistent());
+        if let Err(reason) =
+            self.check_deliverable(conn, plan, &found, is_delivered, taken.then_some(in_unit))
+        {
             return Outcome::Failed(reason);
         }
-        let warning = shown.then(|| self.keep_progress(conn, plan, &found, in_unit)).flatten();
-        let reason = match (fits, shown, warning) {
+        let warning = is_delivered.then(|| self.update_group_progress(conn, plan, &found, in_unit)).flatten();
+        let reason = match (fits, is_delivered, warning) {
             (true, _, warning) => {
-                if found.uneven == Reason::NONE {
+                if found.reassembly_warning == Reason::NONE {
                     warning.unwrap_or(Reason::NONE)
                 } else {
-                    found.uneven
+                    found.reassembly_warning
                 }
             }
             (false, true, _) => Reason::TRUNCATED_MSG_ACCEPTED,
             (false, false, _) => Reason::TRUNCATED_MSG_FAILED,
         };
         let Some(local) = self.directory.local(plan.queue) else { return Outcome::Nothing };
-        let shown_by = |entry: &Entry| local.needs(entry, batch.start());
-        let mut needs = found.entries().filter_map(shown_by).max();
-        let got = Box::new(self.got(now, plan, &found, delivery, reason, taken));
-        if !shown {
-            if plan.which == Which::BrowseFirst {
-                self.rewind(conn, plan);
+        let required_position = |entry: &Entry| local.required_position(entry, batch.start());
+        let mut after_durable = found.entries().filter_map(required_position).max();
+        let got = Box::new(self.build_get_reply(now, plan, &found, delivery, reason, taken));
+        if !is_delivered {
+            if plan.action == GetAction::BrowseFirst {
+                self.rewind_cursor(conn, plan);
             }
-            return Outcome::Got { got, needs };
+            return Outcome::Got { got, after_durable };
         }
         let (persistent, length) = (found.entry.persistent(), got.deliver_length);
         self.count(conn, Some(plan.queue), |traffic| {
@@ -103,82 +105,93 @@ impl QueueManager {
             messages.count(persistent, length);
         });
         if plan.browses() {
-            self.browsed(now, conn, plan, &found);
-            return Outcome::Got { got, needs };
+            self.record_browse(now, conn, plan, &found);
+            return Outcome::Got { got, after_durable };
         }
         let cod = found.entry.flags.contains(Flags::COD);
         if cod || (got.check.is_some() && !found.rest.is_empty()) {
-            let ids = self.hold(now, plan.queue, &found);
-            let first =
-                self.read_first((conn, call), Reading { ids, in_unit, cod, plan: plan.clone(), got, needs });
-            return Outcome::Read { first, needs };
+            let ids = self.hold_message(now, plan.queue, &found);
+            let first = self.begin_read(
+                (conn, call),
+                PendingRead { ids, in_unit, cod, plan: plan.clone(), got, after_durable },
+            );
+            return Outcome::Read { first, after_durable };
         }
         if in_unit {
-            let ids = self.hold(now, plan.queue, &found);
+            let ids = self.hold_message(now, plan.queue, &found);
             if let Some(connection) = self.connections.get_mut(&conn) {
                 connection.unit.begin(now);
                 connection.unit.gets.extend(ids);
             }
-        } else if let Some(position) = self.take(now, plan.queue, &found, batch) {
-            needs = Some(position);
+        } else if let Some(position) = self.remove_message(now, plan.queue, &found, batch) {
+            after_durable = Some(position);
         }
-        Outcome::Got { got, needs }
+        Outcome::Got { got, after_durable }
     }
 
     /// Returns the message at `key`, with the other segments of its logical message if the get requests them.
-    fn found(&self, plan: &Plan, key: Key) -> Result<Option<Found>, Reason> {
+    fn collect_message(&self, plan: &GetPlan, key: Key) -> Result<Option<FoundMessage>, Reason> {
         let Some(local) = self.directory.local(plan.queue) else { return Ok(None) };
         let Some(entry) = local.index.get(key).copied() else { return Ok(None) };
-        let special = self.specials.of(&entry).copied();
-        let mut found = Found { key, entry, special, rest: Vec::new(), whole: false, uneven: Reason::NONE };
+        let special = self.specials.for_entry(&entry).copied();
+        let mut found = FoundMessage {
+            key,
+            entry,
+            special,
+            rest: Vec::new(),
+            reassembled: false,
+            reassembly_warning: Reason::NONE,
+        };
         let Some((spot, member)) = local.index.member(key) else { return Ok(Some(found)) };
         if !plan.has(GetOptions::COMPLETE_MSG) || !member.is_segment() {
             return Ok(Some(found));
         }
-        if spot.offset > 0 && plan.which.under_cursor() {
+        if spot.offset > 0 && plan.action.under_cursor() {
             return Err(Reason::INVALID_MSG_UNDER_CURSOR);
         }
-        let Some(rest) = local.index.rest_of_message(key) else { return Ok(None) };
-        let like = special.and_then(|special| special.group);
+        let Some(rest) = local.index.remaining_segments(key) else { return Ok(None) };
+        let first_group = special.and_then(|special| special.group);
         for key in rest {
             let Some(entry) = local.index.get(key).copied() else { return Ok(None) };
-            let group = self.specials.of(&entry).and_then(|special| special.group);
-            let differs = match (like, group) {
-                (Some(like), Some(group)) if like.ccsid != group.ccsid => Reason::INCONSISTENT_CCSIDS,
-                (Some(like), Some(group)) if like.encoding != group.encoding => {
+            let group = self.specials.for_entry(&entry).and_then(|special| special.group);
+            let differs = match (first_group, group) {
+                (Some(first_group), Some(group)) if first_group.ccsid != group.ccsid => {
+                    Reason::INCONSISTENT_CCSIDS
+                }
+                (Some(first_group), Some(group)) if first_group.encoding != group.encoding => {
                     Reason::INCONSISTENT_ENCODINGS
                 }
                 _ => Reason::NONE,
             };
             if differs != Reason::NONE {
-                found.uneven = differs;
+                found.reassembly_warning = differs;
                 return Ok(Some(found));
             }
             found.rest.push((key, entry));
         }
-        found.whole = true;
+        found.reassembled = true;
         Ok(Some(found))
     }
 
     /// Checks whether the message may be delivered. `taken` is `None` if it stays on the queue, and otherwise
     /// whether the get is in the unit of work.
-    fn check_found(
+    fn check_deliverable(
         &self,
         conn: ConnId,
-        plan: &Plan,
-        found: &Found,
-        shown: bool,
+        plan: &GetPlan,
+        found: &FoundMessage,
+        is_delivered: bool,
         taken: Option<bool>,
     ) -> Result<(), Reason> {
         let differs = |(must, tag): (Option<u64>, u64)| must.is_some_and(|must| must != tag);
-        if plan.must.into_iter().zip(found.entry.tags).any(differs) {
+        if plan.required_hashes.into_iter().zip(found.entry.tags).any(differs) {
             return Err(Reason::MATCH_OPTIONS_ERROR);
         }
         let marked = || {
             let local = self.directory.local(plan.queue);
-            local.is_some_and(|local| local.marks.is_marked(Owner::CoOp, found.key))
+            local.is_some_and(|local| local.marks.is_marked(MarkScope::CoOp, found.key))
         };
-        if shown && plan.has(GetOptions::MARK_BROWSE_CO_OP) && marked() {
+        if is_delivered && plan.has(GetOptions::MARK_BROWSE_CO_OP) && marked() {
             return Err(crate::error::reason::MSG_MARKED_BROWSE_CO_OP);
         }
         let (Some(in_unit), Some(connection)) = (taken, self.connections.get(&conn)) else { return Ok(()) };
@@ -200,8 +213,8 @@ impl QueueManager {
     }
 
     /// Computes the delivered length, excluding any properties that are stripped.
-    fn delivery(&self, plan: &Plan, found: &Found) -> Delivery {
-        let mut delivery = Delivery { skip: 0, extension_length: 0, length: 0 };
+    fn delivery_lengths(&self, plan: &GetPlan, found: &FoundMessage) -> DeliveryLengths {
+        let mut delivery = DeliveryLengths { skip: 0, extension_length: 0, length: 0 };
         if let Some(special) = &found.special {
             if found.entry.flags.contains(Flags::PROPERTIES) {
                 let control =
@@ -227,38 +240,38 @@ impl QueueManager {
         delivery
     }
 
-    fn got(
+    fn build_get_reply(
         &self,
         now: Now,
-        plan: &Plan,
-        found: &Found,
-        delivery: Delivery,
+        plan: &GetPlan,
+        found: &FoundMessage,
+        delivery: DeliveryLengths,
         reason: Reason,
         taken: bool,
-    ) -> Got {
+    ) -> GetResult {
         let entry = &found.entry;
         let deliver_length = delivery.length.min(plan.buffer_length);
-        let name = |object: &Object| object.definition.queue_name();
+        let name = |object: &QueueObject| object.definition.queue_name();
         let part = |(_, entry): &(Key, Entry)| {
             let Entry { id, place, body_length, .. } = *entry;
             Part { id, place, body_length }
         };
-        let token = token(plan.queue, found.key);
+        let token = encode_token(plan.queue, found.key);
         let flags = found.special.and_then(|special| special.group).map(|group| group.flags);
         let has = |flag| flags.is_some_and(|flags: MessageFlags| flags.contains(flag));
-        Got {
+        GetResult {
             cc: if reason == Reason::NONE { CompCode::OK } else { CompCode::WARNING },
             reason,
             id: entry.id,
             place: entry.place,
             parts: found.rest.iter().map(part).collect(),
-            whole: found.whole,
+            whole: found.reassembled,
             skip: delivery.skip,
             extension_length: delivery.extension_length,
             body_length: delivery.length,
             deliver_length,
             backout_count: entry.backouts.into(),
-            expiry: expiry_left(now, entry),
+            expiry: remaining_expiry(now, entry),
             gmo: Mqgmo {
                 resolved_q_name: self.directory.get(plan.queue).map(name).unwrap_or_default(),
                 group_status: match (has(MessageFlags::LAST_MSG_IN_GROUP), has(MessageFlags::MSG_IN_GROUP)) {
@@ -267,7 +280,7 @@ impl QueueManager {
                     (false, false) => b' ',
                 },
                 segment_status: match (has(MessageFlags::LAST_SEGMENT), has(MessageFlags::SEGMENT)) {
-                    (_, true) if found.whole => b'L',
+                    (_, true) if found.reassembled => b'L',
                     (true, _) => b'L',
                     (false, true) => b'S',
                     (false, false) => b' ',
@@ -287,8 +300,14 @@ impl QueueManager {
 
     /// Updates the handle's position in its group. Returns a warning if the get leaves logical order with an
     /// incomplete group or message.
-    fn keep_progress(&mut self, conn: ConnId, plan: &Plan, found: &Found, in_unit: bool) -> Option<Reason> {
-        if plan.which == Which::BrowseUnderCursor {
+    fn update_group_progress(
+        &mut self,
+        conn: ConnId,
+        plan: &GetPlan,
+        found: &FoundMessage,
+        in_unit: bool,
+    ) -> Option<Reason> {
+        if plan.action == GetAction::BrowseUnderCursor {
             // Browsing under the cursor does not change the position.
             return None;
         }
@@ -306,31 +325,31 @@ impl QueueManager {
         }
         let last = index.member(found.rest.last().map_or(found.key, |(key, _)| *key));
         let next_offset = last.map_or(0, |(spot, member)| index.next_offset(spot, member));
-        let after = Progress::after(before.as_ref(), found.key, last, next_offset, (in_unit, logical));
+        let after = GroupProgress::after(before.as_ref(), found.key, last, next_offset, (in_unit, logical));
         if in_unit {
-            connection.keep_orders(plan.handle);
+            connection.save_group_state(plan.handle);
         }
         let handle = connection.handles.get_mut(&plan.handle)?;
         *handle.progress_mut(plan.browses()) = Some(Box::new(after));
-        if logical { None } else { before.and_then(|before| before.left_incomplete()) }
+        if logical { None } else { before.and_then(|before| before.incomplete_warning()) }
     }
 
     /// Moves the cursor before the first message, as a browse-first that fails with 2080 requires (IBM MQ
     /// reference, 2080).
-    fn rewind(&mut self, conn: ConnId, plan: &Plan) {
+    fn rewind_cursor(&mut self, conn: ConnId, plan: &GetPlan) {
         let handle = self.connections.get_mut(&conn).and_then(|c| c.handles.get_mut(&plan.handle));
         if let Some(handle) = handle {
-            (handle.cursor, handle.browsed, handle.browsed_logically) = (None, None, None);
+            (handle.cursor, handle.browse_progress, handle.browsed_logically) = (None, None, None);
         }
     }
 
     /// Updates the cursor, marks and lock after a browse.
-    fn browsed(&mut self, now: Now, conn: ConnId, plan: &Plan, found: &Found) {
+    fn record_browse(&mut self, now: Now, conn: ConnId, plan: &GetPlan, found: &FoundMessage) {
         let who = (conn, plan.handle);
         if plan.has(GetOptions::LOCK) {
             self.lock_browsed(who, plan.queue, found.all().collect());
         }
-        let until = self.mark_ends(now);
+        let until = self.mark_deadline(now);
         let Some(handle) = self.connections.get_mut(&conn).and_then(|c| c.handles.get_mut(&plan.handle))
         else {
             return;
@@ -341,55 +360,61 @@ impl QueueManager {
         let co_op = handle.options.contains(OpenOptions::CO_OP);
         let Some(local) = self.directory.local_mut(plan.queue) else { return };
         if plan.has(GetOptions::UNMARK_BROWSE_HANDLE) {
-            local.marks.unmark(Owner::Handle(who), found.key);
+            local.marks.unmark(MarkScope::Handle(who), found.key);
         }
         if plan.has(GetOptions::UNMARK_BROWSE_CO_OP) && co_op {
-            local.marks.unmark(Owner::CoOp, found.key);
+            local.marks.unmark(MarkScope::CoOp, found.key);
         }
         if plan.has(GetOptions::MARK_BROWSE_HANDLE) {
-            local.marks.mark(Owner::Handle(who), found.key, who, None);
+            local.marks.mark(MarkScope::Handle(who), found.key, who, None);
         }
         if plan.has(GetOptions::MARK_BROWSE_CO_OP) {
-            local.marks.mark(Owner::CoOp, found.key, who, until);
+            local.marks.mark(MarkScope::CoOp, found.key, who, until);
         }
-        self.note_marks(plan.queue);
+        self.update_mark_timer(plan.queue);
     }
 
     /// Moves messages from their queue to the held table, and returns their ids.
-    fn hold(&mut self, now: Now, queue: u64, found: &Found) -> Vec<Id> {
+    fn hold_message(&mut self, now: Now, queue: u64, found: &FoundMessage) -> Vec<Id> {
         let Some(local) = self.directory.local_mut(queue) else { return Vec::new() };
         let mut ids = Vec::with_capacity(1 + found.rest.len());
         for (key, _) in found.all() {
             let Some(entry) = local.remove(key) else { continue };
             local.uncommitted_gets += 1;
-            ids.push(self.held.add(Held { queue, key, entry }));
+            ids.push(self.held.add(HeldMessage { queue, key, entry }));
         }
-        self.went(now, queue, ids.iter().copied());
+        self.monitor_gets(now, queue, ids.iter().copied());
         ids
     }
 
     /// Deletes messages from their queue. Returns the position that must be durable first, if any of them
     /// would survive a restart.
-    fn take(&mut self, now: Now, queue: u64, found: &Found, batch: &mut Batch) -> Option<Position> {
+    fn remove_message(
+        &mut self,
+        now: Now,
+        queue: u64,
+        found: &FoundMessage,
+        batch: &mut Batch,
+    ) -> Option<Position> {
         let local = self.directory.local_mut(queue)?;
         let mut commit = Commit::default();
         for (key, entry) in found.all() {
             local.remove(key);
-            bury(&entry, &mut commit);
-            self.specials.forget(&entry);
+            delete_message(&entry, &mut commit);
+            self.specials.remove(&entry);
         }
         batch.commit(commit);
-        let survives = found.entries().any(Entry::survives);
+        let survives = found.entries().any(Entry::survives_restart);
         if survives {
             local.changed = batch.position();
         }
-        self.went(now, queue, found.entries().map(|entry| entry.id));
+        self.monitor_gets(now, queue, found.entries().map(|entry| entry.id));
         survives.then(|| batch.position())
     }
 }
 
 /// Returns the queue's PROPCTL.
-fn property_control(object: &Object) -> PropertyControl {
+fn property_control(object: &QueueObject) -> PropertyControl {
     let definition = &object.definition;
     let value = definition.attributes.get(Attribute::PROPCTL);
     let number =
@@ -399,7 +424,7 @@ fn property_control(object: &Object) -> PropertyControl {
 
 /// Returns the remaining lifetime in tenths of a second, or -1 if it is unlimited. It is at least 1, because
 /// a delivered message has not expired.
-pub(crate) fn expiry_left(now: Now, entry: &Entry) -> i32 {
+pub(crate) fn remaining_expiry(now: Now, entry: &Entry) -> i32 {
     if entry.expiry_ms == 0 {
         return -1;
     }

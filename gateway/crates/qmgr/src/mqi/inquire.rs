@@ -6,14 +6,14 @@ use mq_wire::{CompCode, ObjectName, OpenOptions, QName, Reason, Selector};
 use mqsc::{Attribute, Attributes, Keyword, ObjectKind, Value, row, row_by_selector};
 
 use crate::clock::definition_date_time;
-use crate::manager::{Answer, QueueManager};
+use crate::manager::{QueueManager, Response};
 use crate::mqi::connection::Target;
-use crate::mqi::verb::{ConnId, Inquired, Reply};
-use crate::object::{Definition, Dynamic};
-use crate::queue::{Local, needs};
+use crate::mqi::verb::{ConnId, InquireResult, Reply};
+use crate::object::{Definition, DefinitionType};
+use crate::queue::{LocalQueue, position_to_await};
 
 /// The first selector for character attributes (MQCA_FIRST). Integer selectors are lower.
-pub(crate) const FIRST_CHARACTERS: i32 = 2001;
+pub(crate) const FIRST_CHARACTER_SELECTOR: i32 = 2001;
 /// The maximum number of selectors in a call (2066).
 pub(crate) const SELECTORS_MAX: usize = 256;
 /// The value of an integer attribute that does not apply to the queue's type (MQIAV_NOT_APPLICABLE).
@@ -29,7 +29,7 @@ impl QueueManager {
         selectors: &[i32],
         int_count: u32,
         char_length: u32,
-    ) -> Result<Answer, Reason> {
+    ) -> Result<Response, Reason> {
         let connection = self.connections.get(&conn).ok_or(Reason::HCONN_ERROR)?;
         let handle = connection.handle(handle)?;
         if selectors.len() > SELECTORS_MAX {
@@ -39,43 +39,45 @@ impl QueueManager {
             return Err(Reason::NOT_OPEN_FOR_INQUIRE);
         }
         let ((definition, local), position) = match &handle.target {
-            Target::QueueManager => ((&self.this, None), needs(self.this_position)),
+            Target::QueueManager => {
+                ((&self.own_definition, None), position_to_await(self.own_definition_position))
+            }
             Target::Other(space, name) => {
                 let definition = self.others.get(&(*space, *name)).ok_or(Reason::OBJECT_CHANGED)?;
-                ((definition, None), needs(self.this_position))
+                ((definition, None), position_to_await(self.own_definition_position))
             }
             Target::Queue(route) => {
                 route.check(&self.directory)?;
                 // An inquiry on an alias returns the alias's attributes, not its target's.
-                let object = self.directory.get(route.first).ok_or(Reason::OBJECT_CHANGED)?;
-                ((&object.definition, object.local.as_deref()), self.position_of(route.first))
+                let object = self.directory.get(route.named_object).ok_or(Reason::OBJECT_CHANGED)?;
+                ((&object.definition, object.local.as_deref()), self.required_position(route.named_object))
             }
         };
         let (mut integers, mut characters) = (Vec::new(), BytesMut::new());
         // If several warnings apply, the first in this order is returned.
         let (mut for_other_type, mut too_few, mut too_short) = (false, false, false);
         for selector in selectors {
-            let value = match self.selected(definition, local, *selector)? {
-                Selected::NotForType(length) => {
+            let value = match self.selector_value(definition, local, *selector)? {
+                SelectorValue::NotForType(length) => {
                     for_other_type = true;
                     match length {
-                        None => Selected::Integer(NOT_APPLICABLE),
-                        Some(length) => Selected::Characters(vec![b'*'; length]),
+                        None => SelectorValue::Integer(NOT_APPLICABLE),
+                        Some(length) => SelectorValue::Characters(vec![b'*'; length]),
                     }
                 }
                 value => value,
             };
             match value {
-                Selected::Integer(value) if integers.len() < int_count as usize => integers.push(value),
+                SelectorValue::Integer(value) if integers.len() < int_count as usize => integers.push(value),
                 // Values that do not fit are omitted. A character attribute is omitted whole, along with all
                 // later ones.
-                Selected::Characters(value)
+                SelectorValue::Characters(value)
                     if !too_short && characters.len() + value.len() <= char_length as usize =>
                 {
                     characters.put_slice(&value);
                 }
-                Selected::Integer(_) => too_few = true,
-                Selected::Characters(_) | Selected::NotForType(_) => too_short = true,
+                SelectorValue::Integer(_) => too_few = true,
+                SelectorValue::Characters(_) | SelectorValue::NotForType(_) => too_short = true,
             }
         }
         let (cc, reason) = match (for_other_type, too_few, too_short) {
@@ -84,40 +86,43 @@ impl QueueManager {
             (_, _, true) => (CompCode::WARNING, Reason::CHAR_ATTRS_TOO_SHORT),
             _ => (CompCode::OK, Reason::NONE),
         };
-        let inquired = Inquired { cc, reason, integers, characters: characters.freeze() };
-        Ok(Answer::at(position, Reply::Inquired(Box::new(inquired))))
+        let inquired = InquireResult { cc, reason, integers, characters: characters.freeze() };
+        Ok(Response::after(position, Reply::Inquired(Box::new(inquired))))
     }
 
-    fn selected(
+    fn selector_value(
         &self,
         definition: &Definition,
-        local: Option<&Local>,
+        local: Option<&LocalQueue>,
         selector: i32,
-    ) -> Result<Selected, Reason> {
+    ) -> Result<SelectorValue, Reason> {
         let kind = definition.kind;
-        let name = || Selected::Characters(definition.name.object().0.as_bytes().to_vec());
+        let name = || SelectorValue::Characters(definition.name.object().0.as_bytes().to_vec());
         match (Selector(selector), kind) {
             (Selector::CA_Q_MGR_NAME, ObjectKind::QueueManager) => {
-                return Ok(Selected::Characters(self.settings.name.0.as_bytes().to_vec()));
+                return Ok(SelectorValue::Characters(self.settings.name.0.as_bytes().to_vec()));
             }
             // MQ Advanced is not licensed.
-            (Selector::IA_ADVANCED_CAPABILITY, ObjectKind::QueueManager) => return Ok(Selected::Integer(0)),
+            (Selector::IA_ADVANCED_CAPABILITY, ObjectKind::QueueManager) => {
+                return Ok(SelectorValue::Integer(0));
+            }
             (Selector::CA_Q_NAME, kind) if kind.is_queue() => return Ok(name()),
             (Selector::CA_PROCESS_NAME, ObjectKind::Process)
             | (Selector::CA_NAMELIST_NAME, ObjectKind::Namelist) => return Ok(name()),
             (Selector::IA_Q_TYPE, kind) if kind.is_queue() => {
-                return Ok(Selected::Integer(kind.type_number().unwrap_or_default()));
+                return Ok(SelectorValue::Integer(kind.type_number().unwrap_or_default()));
             }
             _ => {}
         }
         if let Some(row) = row_by_selector(kind, selector) {
-            let value = self.value(definition, local, row.attribute()).ok_or(Reason::SELECTOR_ERROR)?;
+            let value =
+                self.attribute_value(definition, local, row.attribute()).ok_or(Reason::SELECTOR_ERROR)?;
             // Concatenate all names, 48 characters each. NAMCOUNT gives their number.
             if let Value::List(names) = &value {
                 let names = names.iter().filter_map(|name| {
                     if let Value::Name(name) = name { Some(name.0.as_bytes()) } else { None }
                 });
-                return Ok(Selected::Characters(names.flatten().copied().collect()));
+                return Ok(SelectorValue::Characters(names.flatten().copied().collect()));
             }
             if let Some(mut characters) = row.characters(&value) {
                 // The queue manager's character set may have characters that ISO 8859-1 lacks.
@@ -126,30 +131,30 @@ impl QueueManager {
                 {
                     characters = mq_wire::text_field(text, characters.len(), self.ccsid());
                 }
-                return Ok(Selected::Characters(characters));
+                return Ok(SelectorValue::Characters(characters));
             }
-            return row.number(&value).map(Selected::Integer).ok_or(Reason::SELECTOR_ERROR);
+            return row.number(&value).map(SelectorValue::Integer).ok_or(Reason::SELECTOR_ERROR);
         }
         // If another type of queue has the attribute, the result is only a warning (2068).
         let others = ObjectKind::ALL.iter().filter(|other| kind.is_queue() && other.is_queue());
         let row =
             others.filter_map(|other| row_by_selector(*other, selector).map(|row| (*other, row))).next();
         let (other, row) = row.ok_or(Reason::SELECTOR_ERROR)?;
-        if selector < FIRST_CHARACTERS {
-            return Ok(Selected::NotForType(None));
+        if selector < FIRST_CHARACTER_SELECTOR {
+            return Ok(SelectorValue::NotForType(None));
         }
         let value = Attributes::defaults(other).get(row.attribute()).cloned();
         let length = value
             .and_then(|value| row.characters(&value))
             .map_or(ObjectName::BLANK.0.as_bytes().len(), |c| c.len());
-        Ok(Selected::NotForType(Some(length)))
+        Ok(SelectorValue::NotForType(Some(length)))
     }
 
     /// Returns the value of an attribute, for MQINQ and DISPLAY.
-    pub(crate) fn value(
+    pub(crate) fn attribute_value(
         &self,
         definition: &Definition,
-        local: Option<&Local>,
+        local: Option<&LocalQueue>,
         attribute: Attribute,
     ) -> Option<Value> {
         // Show the effective CHCKCLNT instead of the defined one.
@@ -170,9 +175,9 @@ impl QueueManager {
             Attribute::IPPROCS => count(local?.open_input.into()),
             Attribute::OPPROCS => count(local?.open_output.into()),
             Attribute::DEFTYPE => Value::Keyword(match definition.dynamic {
-                Dynamic::Predefined => Keyword::PREDEFINED,
-                Dynamic::Permanent => Keyword::PERMDYN,
-                Dynamic::Temporary => Keyword::TEMPDYN,
+                DefinitionType::Predefined => Keyword::PREDEFINED,
+                DefinitionType::Permanent => Keyword::PERMDYN,
+                DefinitionType::Temporary => Keyword::TEMPDYN,
             }),
             Attribute::NAMCOUNT => {
                 count(definition.attributes.list(Attribute::NAMES).unwrap_or_default().len() as u64)
@@ -196,7 +201,7 @@ impl QueueManager {
 /// The name of the command queue, which the COMMANDQ attribute reports.
 pub(crate) const COMMAND_QUEUE: &str = "SYSTEM.ADMIN.COMMAND.QUEUE";
 
-enum Selected {
+enum SelectorValue {
     Integer(i32),
     Characters(Vec<u8>),
     /// The attribute does not apply to this type of queue. Holds the length if it is a character attribute.

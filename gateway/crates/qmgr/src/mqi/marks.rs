@@ -13,37 +13,37 @@ use crate::mqi::verb::ConnId;
 use crate::queue::index::{Index, Key};
 
 /// Identifies a handle by its connection and its number on that connection.
-pub(crate) type Who = (ConnId, i32);
+pub(crate) type HandleId = (ConnId, i32);
 
 /// The scope of a set of marks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Owner {
+pub(crate) enum MarkScope {
     /// Marks shared by the co-operating handles.
     CoOp,
     /// Marks private to one handle.
-    Handle(Who),
+    Handle(HandleId),
 }
 
 /// The browse marks of one queue.
 #[derive(Debug, Default)]
 pub(crate) struct Marks {
-    sets: BTreeMap<Owner, Set>,
+    sets: BTreeMap<MarkScope, MarkSet>,
     /// Co-operative marks, ordered by expiry time.
     by_time: BTreeSet<(Instant, Key)>,
 }
 
 #[derive(Debug, Default)]
-struct Set {
+struct MarkSet {
     marked: BTreeMap<Key, Mark>,
-    /// The high-water mark. All messages up to this key are marked, except those in `open`.
+    /// The high-water mark. All messages up to this key are marked, except those in `unmarked`.
     up_to: Option<Key>,
     /// Keys up to `up_to` whose messages are unmarked or have been removed.
-    open: BTreeSet<Key>,
+    unmarked: BTreeSet<Key>,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Mark {
-    by: Who,
+    by: HandleId,
     until: Option<Instant>,
 }
 
@@ -52,14 +52,14 @@ impl Marks {
         self.sets.is_empty()
     }
 
-    pub(crate) fn is_marked(&self, owner: Owner, key: Key) -> bool {
-        self.sets.get(&owner).is_some_and(|set| set.marked.contains_key(&key))
+    pub(crate) fn is_marked(&self, scope: MarkScope, key: Key) -> bool {
+        self.sets.get(&scope).is_some_and(|set| set.marked.contains_key(&key))
     }
 
-    /// Marks a message for `owner`. A co-operative mark may have an expiry time, `until`.
-    pub(crate) fn mark(&mut self, owner: Owner, key: Key, by: Who, until: Option<Instant>) {
-        let set = self.sets.entry(owner).or_default();
-        set.open.remove(&key);
+    /// Marks a message for `scope`. A co-operative mark may have an expiry time, `until`.
+    pub(crate) fn mark(&mut self, scope: MarkScope, key: Key, by: HandleId, until: Option<Instant>) {
+        let set = self.sets.entry(scope).or_default();
+        set.unmarked.remove(&key);
         let before = set.marked.insert(key, Mark { by, until });
         if let Some(until) = before.and_then(|mark| mark.until) {
             self.by_time.remove(&(until, key));
@@ -70,35 +70,35 @@ impl Marks {
     }
 
     /// Removes a mark. Returns `true` if it existed.
-    pub(crate) fn unmark(&mut self, owner: Owner, key: Key) -> bool {
-        let Some(set) = self.sets.get_mut(&owner) else { return false };
+    pub(crate) fn unmark(&mut self, scope: MarkScope, key: Key) -> bool {
+        let Some(set) = self.sets.get_mut(&scope) else { return false };
         let Some(mark) = set.marked.remove(&key) else { return false };
         if let Some(until) = mark.until {
             self.by_time.remove(&(until, key));
         }
         if set.up_to.is_some_and(|up_to| key <= up_to) {
-            set.open.insert(key);
+            set.unmarked.insert(key);
         }
         if set.marked.is_empty() {
-            self.sets.remove(&owner);
+            self.sets.remove(&scope);
         }
         true
     }
 
     /// Records that a message was inserted at `key`.
-    pub(crate) fn comes(&mut self, key: Key) {
+    pub(crate) fn on_insert(&mut self, key: Key) {
         for set in self.sets.values_mut() {
             if set.up_to.is_some_and(|up_to| key <= up_to) && !set.marked.contains_key(&key) {
-                set.open.insert(key);
+                set.unmarked.insert(key);
             }
         }
     }
 
     /// Drops the marks of the message that was removed from `key`.
-    pub(crate) fn goes(&mut self, key: Key) {
+    pub(crate) fn on_remove(&mut self, key: Key) {
         let by_time = &mut self.by_time;
         self.sets.retain(|_, set| {
-            set.open.remove(&key);
+            set.unmarked.remove(&key);
             if let Some(until) = set.marked.remove(&key).and_then(|mark| mark.until) {
                 by_time.remove(&(until, key));
             }
@@ -108,54 +108,54 @@ impl Marks {
 
     /// Removes the marks of a closed handle, including the co-operative marks that it made. Returns the keys
     /// of those co-operative marks.
-    pub(crate) fn close(&mut self, who: Who) -> Vec<Key> {
-        self.sets.remove(&Owner::Handle(who));
-        let of_who = |(key, mark): (&Key, &Mark)| (mark.by == who).then_some(*key);
-        let co_op = self.sets.get(&Owner::CoOp);
+    pub(crate) fn close(&mut self, handle_id: HandleId) -> Vec<Key> {
+        self.sets.remove(&MarkScope::Handle(handle_id));
+        let made_by_handle = |(key, mark): (&Key, &Mark)| (mark.by == handle_id).then_some(*key);
+        let co_op = self.sets.get(&MarkScope::CoOp);
         let keys: Vec<Key> =
-            co_op.map(|set| set.marked.iter().filter_map(of_who).collect()).unwrap_or_default();
-        keys.iter().for_each(|key| _ = self.unmark(Owner::CoOp, *key));
+            co_op.map(|set| set.marked.iter().filter_map(made_by_handle).collect()).unwrap_or_default();
+        keys.iter().for_each(|key| _ = self.unmark(MarkScope::CoOp, *key));
         keys
     }
 
     /// Returns the earliest expiry time of any mark.
-    pub(crate) fn first_end(&self) -> Option<Instant> {
+    pub(crate) fn next_expiry(&self) -> Option<Instant> {
         self.by_time.first().map(|(until, _)| *until)
     }
 
     /// Removes the expired marks and returns their keys.
-    pub(crate) fn end(&mut self, now: Instant) -> Vec<Key> {
-        let over: Vec<Key> =
+    pub(crate) fn expire(&mut self, now: Instant) -> Vec<Key> {
+        let expired: Vec<Key> =
             self.by_time.iter().take_while(|(until, _)| *until <= now).map(|(_, key)| *key).collect();
-        over.iter().for_each(|key| _ = self.unmark(Owner::CoOp, *key));
-        over
+        expired.iter().for_each(|key| _ = self.unmark(MarkScope::CoOp, *key));
+        expired
     }
 
     /// Returns the key after which to resume the search, or `None` if the message at `key` is not marked for
-    /// any of `owners`.
-    pub(crate) fn step_over(&mut self, owners: &[Owner], index: &Index, key: Key) -> Option<Key> {
-        let mut behind = None;
-        for owner in owners {
-            let Some(set) = self.sets.get_mut(owner) else { continue };
+    /// any of `scopes`.
+    pub(crate) fn skip_marked(&mut self, scopes: &[MarkScope], index: &Index, key: Key) -> Option<Key> {
+        let mut resume_after = None;
+        for scope in scopes {
+            let Some(set) = self.sets.get_mut(scope) else { continue };
             if set.marked.contains_key(&key) {
-                behind = behind.max(Some(set.behind(index, key)));
+                resume_after = resume_after.max(Some(set.resume_key(index, key)));
             }
         }
-        behind
+        resume_after
     }
 }
 
-impl Set {
+impl MarkSet {
     /// Returns the key after which the next unmarked message may be found. The message at `key` must be
     /// marked.
-    fn behind(&mut self, index: &Index, key: Key) -> Key {
+    fn resume_key(&mut self, index: &Index, key: Key) -> Key {
         match self.up_to {
             Some(up_to) if key <= up_to => {
-                let open = self.open.range((Excluded(key), Unbounded)).next();
+                let open = self.unmarked.range((Excluded(key), Unbounded)).next();
                 open.and_then(|open| open.before()).map_or(up_to, |open| open.min(up_to)).max(key)
             }
             up_to => {
-                let next = index.behind(up_to).next().map(|(next, _)| next);
+                let next = index.iter_after(up_to).next().map(|(next, _)| next);
                 if next == Some(key) {
                     self.up_to = Some(key);
                 }
@@ -176,8 +176,8 @@ mod tests {
         Key { class: 9, order }
     }
 
-    const ME: Who = (ConnId(1), 1);
-    const MINE: Owner = Owner::Handle(ME);
+    const HANDLE: HandleId = (ConnId(1), 1);
+    const HANDLE_SCOPE: MarkScope = MarkScope::Handle(HANDLE);
 
     fn queue(messages: u64) -> Index {
         let mut index = Index::default();
@@ -186,63 +186,63 @@ mod tests {
     }
 
     /// Returns the first unmarked message and the number of steps taken to find it.
-    fn first(marks: &mut Marks, index: &Index, owners: &[Owner]) -> (Option<u64>, usize) {
+    fn first_unmarked(marks: &mut Marks, index: &Index, scopes: &[MarkScope]) -> (Option<u64>, usize) {
         let (mut after, mut steps) = (None, 0);
-        while let Some((key, _)) = index.behind(after).next() {
+        while let Some((key, _)) = index.iter_after(after).next() {
             steps += 1;
-            match marks.step_over(owners, index, key) {
+            match marks.skip_marked(scopes, index, key) {
                 None => return (Some(key.order), steps),
-                Some(behind) => after = Some(behind),
+                Some(resume_after) => after = Some(resume_after),
             }
         }
         (None, steps)
     }
 
     #[test]
-    fn marked_messages_are_not_stepped_over_again_and_again() {
+    fn marked_messages_are_not_rescanned() {
         let (mut marks, index) = (Marks::default(), queue(10_000));
         let mut steps = 0;
         for order in 1..=10_000 {
-            let (found, took) = first(&mut marks, &index, &[MINE]);
+            let (found, took) = first_unmarked(&mut marks, &index, &[HANDLE_SCOPE]);
             assert_eq!(found, Some(order));
             steps += took;
-            marks.mark(MINE, key(order), ME, None);
+            marks.mark(HANDLE_SCOPE, key(order), HANDLE, None);
         }
         assert!(steps <= 30_000, "{steps}");
-        assert_eq!(first(&mut marks, &index, &[MINE]).0, None);
-        assert_eq!(first(&mut marks, &index, &[Owner::CoOp]).0, Some(1));
-        assert!(marks.unmark(MINE, key(5_000)) && !marks.unmark(MINE, key(5_000)));
-        assert_eq!(first(&mut marks, &index, &[MINE]), (Some(5_000), 2));
+        assert_eq!(first_unmarked(&mut marks, &index, &[HANDLE_SCOPE]).0, None);
+        assert_eq!(first_unmarked(&mut marks, &index, &[MarkScope::CoOp]).0, Some(1));
+        assert!(marks.unmark(HANDLE_SCOPE, key(5_000)) && !marks.unmark(HANDLE_SCOPE, key(5_000)));
+        assert_eq!(first_unmarked(&mut marks, &index, &[HANDLE_SCOPE]), (Some(5_000), 2));
     }
 
     #[test]
-    fn what_comes_is_not_marked() {
+    fn reinserted_message_is_unmarked() {
         let (mut marks, mut index) = (Marks::default(), queue(10));
         for order in [1, 2, 3, 4] {
-            marks.mark(MINE, key(order), ME, None);
-            first(&mut marks, &index, &[MINE]);
+            marks.mark(HANDLE_SCOPE, key(order), HANDLE, None);
+            first_unmarked(&mut marks, &index, &[HANDLE_SCOPE]);
         }
         index.remove(key(2));
-        marks.goes(key(2));
-        assert_eq!(first(&mut marks, &index, &[MINE]).0, Some(5));
+        marks.on_remove(key(2));
+        assert_eq!(first_unmarked(&mut marks, &index, &[HANDLE_SCOPE]).0, Some(5));
         index.insert(key(2), entry(2, [0; 2], 0), None);
-        marks.comes(key(2));
-        assert_eq!(first(&mut marks, &index, &[MINE]).0, Some(2));
+        marks.on_insert(key(2));
+        assert_eq!(first_unmarked(&mut marks, &index, &[HANDLE_SCOPE]).0, Some(2));
     }
 
     #[test]
-    fn co_operative_marks_end_by_time_and_with_their_handle() {
+    fn timeout_or_close_clears_co_op_marks() {
         let (mut marks, index, start) = (Marks::default(), queue(4), Instant::now());
         let at = |ms| start + Duration::from_millis(ms);
-        marks.mark(Owner::CoOp, key(1), ME, Some(at(5)));
-        marks.mark(Owner::CoOp, key(2), (ConnId(1), 2), Some(at(9)));
-        marks.mark(MINE, key(3), ME, None);
-        assert_eq!(first(&mut marks, &index, &[MINE, Owner::CoOp]).0, Some(4));
-        assert_eq!((marks.first_end(), marks.end(at(4))), (Some(at(5)), vec![]));
-        assert_eq!(marks.end(at(5)), [key(1)]);
-        assert_eq!(first(&mut marks, &index, &[MINE, Owner::CoOp]).0, Some(1));
+        marks.mark(MarkScope::CoOp, key(1), HANDLE, Some(at(5)));
+        marks.mark(MarkScope::CoOp, key(2), (ConnId(1), 2), Some(at(9)));
+        marks.mark(HANDLE_SCOPE, key(3), HANDLE, None);
+        assert_eq!(first_unmarked(&mut marks, &index, &[HANDLE_SCOPE, MarkScope::CoOp]).0, Some(4));
+        assert_eq!((marks.next_expiry(), marks.expire(at(4))), (Some(at(5)), vec![]));
+        assert_eq!(marks.expire(at(5)), [key(1)]);
+        assert_eq!(first_unmarked(&mut marks, &index, &[HANDLE_SCOPE, MarkScope::CoOp]).0, Some(1));
         assert_eq!(marks.close((ConnId(1), 2)), [key(2)]);
-        assert_eq!(marks.close(ME), []);
+        assert_eq!(marks.close(HANDLE), []);
         assert!(marks.is_empty() && marks.by_time.is_empty());
     }
 }

@@ -9,17 +9,17 @@
 use bytes::Bytes;
 use store::{Batch, Commit, Id, NewMessage};
 
-use crate::manager::{Answer, QueueManager, failed};
-use crate::mqi::verb::{CallExtras, CallId, ConnId, Effect, GetRequest, Got, Now};
-use crate::queue::held::Held;
+use crate::manager::{QueueManager, Response, failure_reply};
+use crate::mqi::verb::{CallExtras, CallId, ConnId, Effect, GetRequest, GetResult, Now};
+use crate::queue::held::HeldMessage;
 use crate::queue::index::{Entry, Flags, Key};
-use crate::queue::owner;
+use crate::queue::owner_id;
 
 /// A retrieved message whose ids differ from those requested.
 #[derive(Debug, Clone)]
 pub struct Mismatch {
     /// The reply that named the message. It must not be sent to the client.
-    pub got: Got,
+    pub got: GetResult,
     /// The envelope and body that were read.
     pub record: (Bytes, Bytes),
     /// The original get request.
@@ -29,7 +29,7 @@ pub struct Mismatch {
 impl QueueManager {
     /// Restores the message and resumes the get after it. The result is sent as the reply to the original
     /// get.
-    pub fn mismatched(
+    pub fn handle_mismatch(
         &mut self,
         now: Now,
         conn: ConnId,
@@ -39,25 +39,25 @@ impl QueueManager {
         out: &mut Vec<Effect>,
     ) {
         let Mismatch { got, record, request } = mismatch;
-        let (queue, key) = crate::mqi::get::place_of(got.token);
+        let (queue, key) = crate::mqi::get::decode_token(got.token);
         let ids = std::iter::once(got.id).chain(got.parts.iter().map(|part| part.id)).collect();
-        if got.taken && !self.give_back(now, conn, ids, batch, out) {
+        if got.taken && !self.undo_gets(now, conn, ids, batch, out) {
             self.store_again(now, (queue, key), &got, record, batch, out);
         }
         let answer =
             match self.get(now, conn, call, (&request, &CallExtras::default()), Some(key), batch, out) {
-                Ok(None) => return self.finish(now, batch, out),
+                Ok(None) => return self.finish_step(now, batch, out),
                 Ok(Some(answer)) => answer,
-                Err(reason) => Answer::now(failed(reason)),
+                Err(reason) => Response::immediate(failure_reply(reason)),
             };
-        out.push(Effect::Answer { conn, call, needs: answer.needs, reply: answer.reply });
-        self.finish(now, batch, out);
+        out.push(Effect::Answer { conn, call, needs: answer.after_durable, reply: answer.reply });
+        self.finish_step(now, batch, out);
     }
 
     /// Reports that retrieved messages cannot be read. Those in the connection's unit of work return to their
     /// queues, so that the commit does not delete messages that were never delivered. Messages retrieved
     /// outside a unit of work are already deleted, and stay deleted.
-    pub fn unreadable(
+    pub fn handle_unreadable(
         &mut self,
         now: Now,
         conn: ConnId,
@@ -65,13 +65,13 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
-        self.give_back(now, conn, ids, batch, out);
-        self.finish(now, batch, out);
+        self.undo_gets(now, conn, ids, batch, out);
+        self.finish_step(now, batch, out);
     }
 
     /// Undoes the gets of messages in the connection's unit of work. Returns `false` if the unit holds none
     /// of them.
-    fn give_back(
+    fn undo_gets(
         &mut self,
         now: Now,
         conn: ConnId,
@@ -85,7 +85,7 @@ impl QueueManager {
         if connection.unit.gets.len() == before {
             return false;
         }
-        self.give_back_read(now, conn, ids, batch, out);
+        self.requeue_read_messages(now, conn, ids, batch, out);
         true
     }
 
@@ -93,7 +93,7 @@ impl QueueManager {
         &mut self,
         now: Now,
         (queue, key): (u64, Key),
-        got: &Got,
+        got: &GetResult,
         (envelope, body): (Bytes, Bytes),
         batch: &mut Batch,
         out: &mut Vec<Effect>,
@@ -105,7 +105,7 @@ impl QueueManager {
         else {
             return;
         };
-        let tags = [self.tag(&md.msg_id.0), self.tag(&md.correl_id.0)];
+        let tags = [self.hash_id(&md.msg_id.0), self.hash_id(&md.correl_id.0)];
         let persistent = md.persistence == mq_wire::Persistence::PERSISTENT;
         let priority = md.priority.clamp(0, 9) as u8;
         let expiry_ms = crate::queue::expiry_ms(now, got.expiry);
@@ -114,7 +114,7 @@ impl QueueManager {
         let unit = got.special.is_some().then(|| batch.new_unit());
         let stored = batch.message(NewMessage {
             unit,
-            owner: owner(queue),
+            owner: owner_id(queue),
             order: Some(key.order),
             priority,
             persistent,
@@ -143,7 +143,7 @@ impl QueueManager {
             tags,
             place: stored.place,
             body_length: length,
-            batch: u32::try_from(batch.position().batch).unwrap_or(Entry::LATE),
+            batch: u32::try_from(batch.position().batch).unwrap_or(Entry::BATCH_OVERFLOW),
             backouts,
             priority,
             flags,
@@ -151,7 +151,7 @@ impl QueueManager {
         if let Some(local) = self.directory.local_mut(queue) {
             local.changed = batch.position();
         }
-        let placed = self.place(now, Held { queue, key, entry }).into_iter().collect();
+        let placed = self.enqueue(now, HeldMessage { queue, key, entry }).into_iter().collect();
         self.offer(now, placed, batch, out);
     }
 }

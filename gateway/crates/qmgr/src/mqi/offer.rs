@@ -3,22 +3,22 @@
 use mq_wire::{GroupId, Reason};
 use store::{Batch, Position};
 
-use crate::manager::{QueueManager, failed};
+use crate::manager::{QueueManager, failure_reply};
 use crate::mqi::connection::{Route, Target};
-use crate::mqi::get::{Outcome, Plan};
-use crate::mqi::verb::{CallId, ConnId, Effect, NotGot, Now, Reply};
+use crate::mqi::get::{GetPlan, Outcome};
+use crate::mqi::verb::{CallId, ConnId, Effect, NoMessage, Now, Reply};
 use crate::mqi::waiting::{Candidate, Turn, Waiter};
-use crate::queue::held::Held;
+use crate::queue::held::HeldMessage;
 use crate::queue::index::{Entry, Key};
 
 impl QueueManager {
-    pub(crate) fn wait(&mut self, waiter: Waiter, needs_scan: bool) {
+    pub(crate) fn add_waiter(&mut self, waiter: Waiter, needs_scan: bool) {
         self.next_turn += 1;
         let (turn, queue, conn, deadline) = (self.next_turn, waiter.plan.queue, waiter.conn, waiter.deadline);
         let Some(local) = self.directory.local_mut(queue) else { return };
         local.waiting.add(turn, waiter);
         if needs_scan {
-            local.waiting.waits_for_scan(turn);
+            local.waiting.mark_scanning(turn);
         }
         if let Some(deadline) = deadline {
             self.deadlines.insert((deadline, queue, turn));
@@ -33,26 +33,26 @@ impl QueueManager {
     pub(crate) fn make_visible(
         &mut self,
         now: Now,
-        puts: Vec<Held>,
+        puts: Vec<HeldMessage>,
         position: Option<Position>,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
         let mut placed = Vec::with_capacity(puts.len());
-        for Held { queue, key, mut entry } in puts {
-            self.triggers.settled(entry.id, true);
+        for HeldMessage { queue, key, mut entry } in puts {
+            self.triggers.resolve(entry.id, true);
             let Some(local) = self.directory.local_mut(queue) else {
-                self.specials.forget(&entry);
+                self.specials.remove(&entry);
                 continue;
             };
-            local.uncommitted_puts.take(entry.priority);
+            local.uncommitted_puts.decrement(entry.priority);
             if let Some(position) = position {
                 local.changed = position;
-                entry.batch = u32::try_from(position.batch).unwrap_or(Entry::LATE);
+                entry.batch = u32::try_from(position.batch).unwrap_or(Entry::BATCH_OVERFLOW);
             }
-            match self.specials.due_after(&entry, now) {
-                Some(due_ms) => self.delay(now, Held { queue, key, entry }, due_ms),
-                None => placed.extend(self.place(now, Held { queue, key, entry })),
+            match self.specials.pending_due_time(&entry, now) {
+                Some(due_ms) => self.delay(now, HeldMessage { queue, key, entry }, due_ms),
+                None => placed.extend(self.enqueue(now, HeldMessage { queue, key, entry })),
             }
         }
         self.offer(now, placed, batch, out);
@@ -60,18 +60,18 @@ impl QueueManager {
 
     /// Inserts a message into its queue's index. Returns its queue and key, or `None` if the message has
     /// expired or the queue no longer exists.
-    pub(crate) fn place(&mut self, now: Now, held: Held) -> Option<(u64, Key)> {
-        let Held { queue, key, entry } = held;
+    pub(crate) fn enqueue(&mut self, now: Now, held: HeldMessage) -> Option<(u64, Key)> {
+        let HeldMessage { queue, key, entry } = held;
         let object = self.directory.get_mut(queue)?;
         // The queue's delivery sequence (MSGDLVSQ) may have been altered since the key was computed.
         let key = object.key(entry.priority, key.order);
         let local = object.local.as_deref_mut()?;
         local.insert(key, entry, &self.specials);
         if entry.is_expired(now.wall_ms) {
-            self.expired.take(queue, local, &[key]);
+            self.expired.expire(queue, local, &[key]);
             return None;
         }
-        self.note_expiry(now, queue, entry.expiry_ms);
+        self.schedule_expiry(now, queue, entry.expiry_ms);
         Some((queue, key))
     }
 
@@ -98,8 +98,8 @@ impl QueueManager {
         let object = self.directory.get(queue);
         object.is_some_and(|object| {
             self.watched.contains(&object.definition.queue_name())
-                || self.drained.has(object)
-                || self.channels.served.contains_key(&queue)
+                || self.drained.contains(object)
+                || self.channels.queue_readers.contains_key(&queue)
         })
     }
 
@@ -113,17 +113,17 @@ impl QueueManager {
             self.wake(now, queue, turn, None, batch, out);
         }
         let mut after = None;
-        while let Some(candidate) = self.next_taker(queue, key, group_id, after) {
-            let (turn, fits) = match candidate {
-                Candidate::Fits(turn) => (turn, Some(key)),
-                Candidate::Looks(turn) => (turn, None),
+        while let Some(candidate) = self.next_consumer(queue, key, group_id, after) {
+            let (turn, matched_key) = match candidate {
+                Candidate::Matches(turn) => (turn, Some(key)),
+                Candidate::MustSearch(turn) => (turn, None),
             };
-            self.wake(now, queue, turn, fits, batch, out);
+            self.wake(now, queue, turn, matched_key, batch, out);
             after = Some(turn);
         }
     }
 
-    fn next_taker(
+    fn next_consumer(
         &self,
         queue: u64,
         key: Key,
@@ -131,7 +131,7 @@ impl QueueManager {
         after: Option<Turn>,
     ) -> Option<Candidate> {
         let local = self.directory.local(queue)?;
-        local.waiting.taker(key, local.index.get(key)?, group_id, after)
+        local.waiting.next_candidate(key, local.index.get(key)?, group_id, after)
     }
 
     /// Tries to complete a waiting get with the message at `key`, or with the first matching message if `key`
@@ -151,10 +151,10 @@ impl QueueManager {
         let (conn, call, plan) = (waiter.conn, waiter.call, waiter.plan.clone());
         let outcome = match key {
             Some(key) if plan.after.is_some_and(|after| key <= after) => Outcome::Nothing,
-            Some(key) => self.hand_out(now, conn, call, &plan, key, batch),
-            None => self.attempt(now, conn, call, &plan, batch),
+            Some(key) => self.deliver_message(now, conn, call, &plan, key, batch),
+            None => self.try_get(now, conn, call, &plan, batch),
         };
-        let (needs, reply) = match outcome {
+        let (after_durable, reply) = match outcome {
             // The get was waiting only for a selector scan.
             Outcome::Nothing if !plan.waits() => {
                 return self.end_wait(queue, turn, Reason::NO_MSG_AVAILABLE, out);
@@ -162,23 +162,23 @@ impl QueueManager {
             Outcome::Nothing => return,
             Outcome::NeedsScan => {
                 if let Some(local) = self.directory.local_mut(queue) {
-                    local.waiting.waits_for_scan(turn);
+                    local.waiting.mark_scanning(turn);
                 }
                 return;
             }
-            Outcome::Got { got, needs } => (needs, Reply::Got(got)),
-            Outcome::Read { first, needs } => (needs, Reply::ReadFirst(first)),
-            Outcome::Failed(reason) => (None, failed(reason)),
+            Outcome::Got { got, after_durable } => (after_durable, Reply::Got(got)),
+            Outcome::Read { first, after_durable } => (after_durable, Reply::ReadFirst(first)),
+            Outcome::Failed(reason) => (None, failure_reply(reason)),
         };
         self.remove_wait(queue, turn);
         if !matches!(reply, Reply::Plain { .. }) {
             self.end_round(conn, &plan, out);
         }
-        out.push(Effect::Answer { conn, call, needs, reply });
+        out.push(Effect::Answer { conn, call, needs: after_durable, reply });
     }
 
     /// Cancels the other gets of a listener's round after one of them has been served.
-    pub(crate) fn end_round(&mut self, conn: ConnId, plan: &Plan, out: &mut Vec<Effect>) {
+    pub(crate) fn end_round(&mut self, conn: ConnId, plan: &GetPlan, out: &mut Vec<Effect>) {
         if let Some((connection, round)) = self.connections.get_mut(&conn).zip(plan.listener_round) {
             connection.listener_round = round.saturating_add(1);
             self.cancel_waits(conn, |waiter| waiter.plan.listener_round.is_some(), out);
@@ -199,13 +199,14 @@ impl QueueManager {
         }
     }
 
-    fn cancel_waits(&mut self, conn: ConnId, which: impl Fn(&Waiter) -> bool, out: &mut Vec<Effect>) {
+    fn cancel_waits(&mut self, conn: ConnId, predicate: impl Fn(&Waiter) -> bool, out: &mut Vec<Effect>) {
         let waits = self.connections.get(&conn).map(|connection| connection.waits.clone());
         for (queue, turn) in waits.into_iter().flatten() {
-            if self.directory.local(queue).and_then(|local| local.waiting.get(turn)).is_some_and(&which)
+            if self.directory.local(queue).and_then(|local| local.waiting.get(turn)).is_some_and(&predicate)
                 && let Some(Waiter { call, plan, .. }) = self.remove_wait(queue, turn)
             {
-                let reply = Reply::NotGot(Box::new(NotGot { reason: Reason::XWAIT_CANCELED, gmo: plan.gmo }));
+                let reply =
+                    Reply::NotGot(Box::new(NoMessage { reason: Reason::XWAIT_CANCELED, gmo: plan.gmo }));
                 out.push(Effect::Answer { conn, call, needs: None, reply });
             }
         }
@@ -213,9 +214,9 @@ impl QueueManager {
 
     /// Handles the end of a wait interval. A get with a selector first finishes examining the messages that
     /// are on the queue.
-    pub(crate) fn wait_is_over(&mut self, queue: u64, turn: Turn, out: &mut Vec<Effect>) {
+    pub(crate) fn on_wait_timeout(&mut self, queue: u64, turn: Turn, out: &mut Vec<Effect>) {
         let newest = self.highest_id;
-        if !self.directory.local_mut(queue).is_some_and(|local| local.waiting.finish_scan_first(turn, newest))
+        if !self.directory.local_mut(queue).is_some_and(|local| local.waiting.expire_after_scan(turn, newest))
         {
             self.end_wait(queue, turn, Reason::NO_MSG_AVAILABLE, out);
         }
@@ -237,8 +238,8 @@ impl QueueManager {
         let Some(waiter) = self.remove_wait(queue, turn) else { return };
         let Waiter { conn, call, plan, .. } = waiter;
         self.count(conn, Some(queue), |traffic| traffic.gets.fail());
-        let answer = self.nothing(plan, reason);
-        out.push(Effect::Answer { conn, call, needs: answer.needs, reply: answer.reply });
+        let answer = self.no_message_response(plan, reason);
+        out.push(Effect::Answer { conn, call, needs: answer.after_durable, reply: answer.reply });
     }
 
     /// Fails all waiting gets on a queue with `reason`.
@@ -249,20 +250,20 @@ impl QueueManager {
         }
     }
 
-    /// Fails all waiting gets whose handle's route satisfies `which`.
-    pub(crate) fn end_waits(
+    /// Fails all waiting gets whose handle's route satisfies `predicate`.
+    pub(crate) fn end_waits_by_route(
         &mut self,
-        which: impl Fn(&Route) -> bool,
+        predicate: impl Fn(&Route) -> bool,
         reason: Reason,
         out: &mut Vec<Effect>,
     ) {
-        self.end_waits_of(|_, route| which(route), reason, out);
+        self.end_waits_where(|_, route| predicate(route), reason, out);
     }
 
-    /// Fails all waiting gets for which `which` returns `true`.
-    pub(crate) fn end_waits_of(
+    /// Fails all waiting gets for which `predicate` returns `true`.
+    pub(crate) fn end_waits_where(
         &mut self,
-        which: impl Fn(&Waiter, &Route) -> bool,
+        predicate: impl Fn(&Waiter, &Route) -> bool,
         reason: Reason,
         out: &mut Vec<Effect>,
     ) {
@@ -273,7 +274,7 @@ impl QueueManager {
                 let handle =
                     self.connections.get(&waiter.conn).and_then(|c| c.handles.get(&waiter.plan.handle));
                 if let Some(Target::Queue(route)) = handle.map(|handle| &handle.target)
-                    && which(waiter, route)
+                    && predicate(waiter, route)
                 {
                     ending.push((turn, object.number()));
                 }

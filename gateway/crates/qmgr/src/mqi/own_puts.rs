@@ -12,11 +12,11 @@ use store::{Batch, Id};
 
 use crate::manager::QueueManager;
 use crate::mqi::connection::Unit;
-use crate::mqi::get::{InUnit, Plan};
+use crate::mqi::get::{GetPlan, SyncpointMode};
 use crate::mqi::verb::{CallId, ConnId, Effect, Now};
-use crate::queue::held::Held;
-use crate::queue::index::{Entry, Key, Want};
-use crate::queue::special::Specials;
+use crate::queue::held::HeldMessage;
+use crate::queue::index::{Entry, Key, MatchCriteria};
+use crate::queue::special::SpecialsTable;
 
 /// The uncommitted puts of a unit of work, indexed for its own gets.
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ pub(crate) struct OwnPuts {
 
 /// Uncommitted puts that are temporarily in the index of a queue.
 #[must_use = "other connections see these messages until `hide_own_puts` is called"]
-pub(crate) struct Shown {
+pub(crate) struct VisiblePuts {
     conn: ConnId,
     queue: u64,
     messages: Vec<(Key, Id)>,
@@ -41,34 +41,40 @@ pub(crate) struct Shown {
 impl QueueManager {
     /// Inserts the connection's uncommitted puts that a get or browse may return. `want` includes the browse
     /// cursor.
-    pub(crate) fn show_own_puts(&mut self, now: Now, conn: ConnId, plan: &Plan, want: &Want) -> Shown {
+    pub(crate) fn show_own_puts(
+        &mut self,
+        now: Now,
+        conn: ConnId,
+        plan: &GetPlan,
+        want: &MatchCriteria,
+    ) -> VisiblePuts {
         let is_reassembled = plan.has(GetOptions::COMPLETE_MSG);
-        let is_visible = |entry: &Entry, specials: &Specials| match plan.unit {
-            _ if entry.is_expired(now.wall_ms) || specials.due_after(entry, now).is_some() => false,
+        let is_visible = |entry: &Entry, specials: &SpecialsTable| match plan.unit {
+            _ if entry.is_expired(now.wall_ms) || specials.pending_due_time(entry, now).is_some() => false,
             // A browse lock outlasts the unit of work, so only committed messages can be locked.
             _ if plan.browses() => !plan.has(GetOptions::LOCK),
             // The first segment decides whether the whole message is retrieved in the unit, and that segment
             // may be non-persistent.
-            InUnit::IfPersistent if is_reassembled => false,
-            unit => unit.is(entry.persistent()),
+            SyncpointMode::IfPersistent if is_reassembled => false,
+            unit => unit.applies_to(entry.persistent()),
         };
-        let after = plan.after.filter(|_| !plan.which.under_cursor());
-        let needs_all = is_reassembled || plan.looks_around() || want.group_id.is_some();
+        let after = plan.after.filter(|_| !plan.action.under_cursor());
+        let needs_all = is_reassembled || plan.needs_search() || want.group_id.is_some();
         self.show_puts(conn, plan.queue, (!needs_all).then_some((want, after)), is_visible)
     }
 
     /// Inserts all of the connection's uncommitted puts on a queue, so that its selectors can examine them.
-    pub(crate) fn show_all_own_puts(&mut self, conn: ConnId, queue: u64) -> Shown {
+    pub(crate) fn show_all_own_puts(&mut self, conn: ConnId, queue: u64) -> VisiblePuts {
         self.show_puts(conn, queue, None, |_, _| true)
     }
 
     /// Removes the temporarily inserted puts from the index, and records those that the call has retrieved.
-    pub(crate) fn hide_own_puts(&mut self, Shown { conn, queue, messages }: Shown) {
+    pub(crate) fn hide_own_puts(&mut self, VisiblePuts { conn, queue, messages }: VisiblePuts) {
         for (key, id) in messages {
             let Some(local) = self.directory.local_mut(queue) else { return };
             // Selector results and browse marks are kept for the next call.
             if let Some(entry) = local.index.remove(key) {
-                local.uncommitted_puts.add(entry.priority);
+                local.uncommitted_puts.increment(entry.priority);
             } else if let Some(connection) = self.connections.get_mut(&conn) {
                 connection.unit.own.available.remove(&(queue, key));
                 connection.unit.own.taken.insert(id);
@@ -84,8 +90,8 @@ impl QueueManager {
         own.available.insert((held.queue, held.key), id);
         if let Some(local) = self.directory.local_mut(held.queue) {
             local.uncommitted_gets = local.uncommitted_gets.saturating_sub(1);
-            local.uncommitted_puts.add(held.entry.priority);
-            local.selections.values_mut().for_each(|selection| selection.inserted(held.key));
+            local.uncommitted_puts.increment(held.entry.priority);
+            local.selections.values_mut().for_each(|selection| selection.on_insert(held.key));
         }
         true
     }
@@ -104,7 +110,7 @@ impl QueueManager {
         let lists = calls.map(|(_, reading)| &mut reading.ids);
         let affected = lists.filter(|ids| ids.iter().any(|id| connection.unit.own.taken.contains(id)));
         let ids = affected.flat_map(std::mem::take).collect();
-        self.give_back_read(now, conn, ids, batch, out);
+        self.requeue_read_messages(now, conn, ids, batch, out);
     }
 
     /// Prepares the backout of a unit: the messages that it has put and retrieved are deleted like its other
@@ -128,11 +134,11 @@ impl QueueManager {
         &mut self,
         conn: ConnId,
         queue: u64,
-        first_match: Option<(&Want, Option<Key>)>,
-        is_visible: impl Fn(&Entry, &Specials) -> bool,
-    ) -> Shown {
-        let mut shown = Shown { conn, queue, messages: Vec::new() };
-        let local = self.directory.local_mut(queue).filter(|local| local.uncommitted_puts.all() > 0);
+        first_match: Option<(&MatchCriteria, Option<Key>)>,
+        is_visible: impl Fn(&Entry, &SpecialsTable) -> bool,
+    ) -> VisiblePuts {
+        let mut shown = VisiblePuts { conn, queue, messages: Vec::new() };
+        let local = self.directory.local_mut(queue).filter(|local| local.uncommitted_puts.total() > 0);
         let Some((local, connection)) = local.zip(self.connections.get_mut(&conn)) else { return shown };
         let Unit { puts, own, .. } = &mut connection.unit;
         let new = puts.iter().skip(own.indexed).filter_map(|id| self.held.get(*id));
@@ -142,12 +148,12 @@ impl QueueManager {
         let start = after.map_or(Included((queue, Key { class: 0, order: 0 })), |key| Excluded((queue, key)));
         for ((_, key), id) in own.available.range((start, Unbounded)).take_while(|((of, _), _)| *of == queue)
         {
-            let Some(Held { entry, .. }) = self.held.get(*id) else { continue };
-            let fits = first_match.is_none_or(|(want, _)| local.index.fits(want, *key, entry));
+            let Some(HeldMessage { entry, .. }) = self.held.get(*id) else { continue };
+            let fits = first_match.is_none_or(|(want, _)| local.index.matches(want, *key, entry));
             if fits && is_visible(entry, &self.specials) {
-                local.uncommitted_puts.take(entry.priority);
-                local.index.insert(*key, *entry, self.specials.of(entry));
-                local.marks.comes(*key);
+                local.uncommitted_puts.decrement(entry.priority);
+                local.index.insert(*key, *entry, self.specials.for_entry(entry));
+                local.marks.on_insert(*key);
                 shown.messages.push((*key, *id));
                 if first_match.is_some() {
                     break;

@@ -12,15 +12,15 @@ use mqsc::ObjectKind;
 
 use self::check::{Call, check_options};
 pub(crate) use self::store::Message;
-use crate::manager::{Answer, QueueManager};
-use crate::message::context::{Sender, check_context, choose, given_back};
+use crate::manager::{QueueManager, Response};
+use crate::message::context::{Sender, check_context, returned_descriptor, select_context};
 use crate::message::order::PutOrder;
 use crate::mqi::connection::{Route, Target};
 use crate::mqi::open::check_selector;
 use crate::mqi::verb::{ConnId, Context, Effect, Now, Properties, Put1Request, PutDone, PutRequest, Reply};
 
 /// The arguments common to MQPUT and MQPUT1.
-struct Put {
+struct PutArgs {
     md: Mqmd,
     pmo: Mqpmo,
     body: Bytes,
@@ -28,9 +28,9 @@ struct Put {
     file: Option<BodyFile>,
     passed: Option<Box<Context>>,
     /// The handle's incomplete group or logical message, if any.
-    kept: Option<Box<PutOrder>>,
+    put_order: Option<Box<PutOrder>>,
     /// Whether the call is MQPUT1.
-    one: bool,
+    is_put1: bool,
     delay_ms: u32,
 }
 
@@ -43,7 +43,7 @@ impl QueueManager {
         delay_ms: u32,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
-    ) -> Result<Answer, Reason> {
+    ) -> Result<Response, Reason> {
         let PutRequest { handle: number, md, pmo, body, passed, properties } = request;
         let connection = self.connections.get(&conn).ok_or(Reason::HCONN_ERROR)?;
         let handle = connection.handle(number)?;
@@ -53,13 +53,13 @@ impl QueueManager {
             return Err(Reason::NOT_OPEN_FOR_OUTPUT);
         }
         check_context(handle, pmo.options)?;
-        let (route, kept) = (route.clone(), handle.put_order.clone());
-        let (in_unit, begun) = (pmo.options.contains(PutOptions::SYNCPOINT), kept.is_some());
-        let put = Put { md, pmo, body, properties, file, passed, kept, one: false, delay_ms };
-        let (answer, order) = self.put_by(now, conn, &route, put, batch, out)?;
+        let (route, put_order) = (route.clone(), handle.put_order.clone());
+        let (in_unit, begun) = (pmo.options.contains(PutOptions::SYNCPOINT), put_order.is_some());
+        let put = PutArgs { md, pmo, body, properties, file, passed, put_order, is_put1: false, delay_ms };
+        let (answer, order) = self.put_to_route(now, conn, &route, put, batch, out)?;
         if let Some(connection) = self.connections.get_mut(&conn) {
             if in_unit && (begun || order.is_some()) {
-                connection.keep_orders(number);
+                connection.save_group_state(number);
             }
             if let Some(handle) = connection.handles.get_mut(&number) {
                 handle.put_order = order;
@@ -76,7 +76,7 @@ impl QueueManager {
         delay_ms: u32,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
-    ) -> Result<Answer, Reason> {
+    ) -> Result<Response, Reason> {
         let Put1Request { od, md, pmo, body, passed, properties } = request;
         let rights = self.connections.get(&conn).ok_or(Reason::HCONN_ERROR)?.rights;
         check_options(Call::Put1, &pmo)?;
@@ -86,7 +86,7 @@ impl QueueManager {
             ObjectType::TOPIC => return Err(Reason::FUNCTION_NOT_SUPPORTED),
             _ => return Err(Reason::OBJECT_TYPE_ERROR),
         }
-        check_no_list(&od)?;
+        reject_distribution_list(&od)?;
         let mut options = OpenOptions::OUTPUT;
         check_selector(&od, options, false)?;
         for (put, open) in [
@@ -100,33 +100,34 @@ impl QueueManager {
         }
         let route = self.route(&od, options, rights)?;
         self.check_not_model(&route)?;
-        let put = Put { md, pmo, body, properties, file, passed, kept: None, one: true, delay_ms };
-        self.put_by(now, conn, &route, put, batch, out).map(|(answer, _)| answer)
+        let put =
+            PutArgs { md, pmo, body, properties, file, passed, put_order: None, is_put1: true, delay_ms };
+        self.put_to_route(now, conn, &route, put, batch, out).map(|(answer, _)| answer)
     }
 
     /// Rejects a put to a model queue with reason 2057.
     pub(crate) fn check_not_model(&self, route: &Route) -> Result<(), Reason> {
-        let object = self.directory.get(route.used);
+        let object = self.directory.get(route.local_queue);
         let model = object.is_some_and(|object| object.definition.kind == ObjectKind::ModelQueue);
         if model { Err(Reason::Q_TYPE_ERROR) } else { Ok(()) }
     }
 
-    fn put_by(
+    fn put_to_route(
         &mut self,
         now: Now,
         conn: ConnId,
         route: &Route,
-        put: Put,
+        put: PutArgs,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
-    ) -> Result<(Answer, Option<Box<PutOrder>>), Reason> {
-        let Put { md, pmo, body, properties, file, passed, kept, one, delay_ms } = put;
+    ) -> Result<(Response, Option<Box<PutOrder>>), Reason> {
+        let PutArgs { md, pmo, body, properties, file, passed, put_order, is_put1, delay_ms } = put;
         let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
         let options = pmo.options;
         self.check_quiescing(conn, options.contains(PutOptions::FAIL_IF_QUIESCING))?;
         let messages_max = self.unit_messages_max();
         let connection = self.connections.get(&conn).ok_or(Reason::HCONN_ERROR)?;
-        let context = choose(connection.handles.get(&pmo.context), options, passed.as_deref())?;
+        let context = select_context(connection.handles.get(&pmo.context), options, passed.as_deref())?;
         let sender = Sender {
             user: connection.user,
             appl_name: connection.appl_name,
@@ -140,9 +141,9 @@ impl QueueManager {
             body,
             file,
             options,
-            kept,
-            headers: 0,
-            any_descriptor: false,
+            put_order,
+            header_allowance: 0,
+            skip_descriptor_checks: false,
             check_headers: true,
             properties,
         };
@@ -150,20 +151,20 @@ impl QueueManager {
         if delay_ms > 0 {
             prepared.due_ms = now.wall_ms + u64::from(delay_ms);
         }
-        if in_unit && unit_messages + prepared.messages(route.remote) > messages_max {
+        if in_unit && unit_messages + prepared.message_count(route.remote) > messages_max {
             return Err(Reason::SYNCPOINT_LIMIT_REACHED);
         }
-        if !in_unit && prepared.is_cut() && unit_messages > 0 {
+        if !in_unit && prepared.is_segmented() && unit_messages > 0 {
             // Segmentation needs its own unit of work, but the application already has one open and the put
             // is outside it.
             return Err(Reason::UOW_NOT_AVAILABLE);
         }
         let unit = in_unit.then(|| unit_id.unwrap_or_else(|| batch.new_unit()));
         let (reason, persistent, order) = (prepared.reason, prepared.is_persistent(), prepared.order.take());
-        let md = given_back(md, &prepared.md);
+        let md = returned_descriptor(md, &prepared.md);
         let held = self.write(now, route, prepared, unit, batch)?;
-        self.count(conn, Some(route.used), |traffic| {
-            let messages = if one { &mut traffic.put1s } else { &mut traffic.puts };
+        self.count(conn, Some(route.local_queue), |traffic| {
+            let messages = if is_put1 { &mut traffic.put1s } else { &mut traffic.puts };
             messages.count(persistent, length);
         });
         if !in_unit {
@@ -172,25 +173,25 @@ impl QueueManager {
         } else if let Some(connection) = self.connections.get_mut(&conn) {
             connection.unit.begin(now);
             connection.unit.id = unit;
-            connection.unit.triggers += self.triggers.made_by(&held);
+            connection.unit.triggers += self.triggers.count_caused_by(&held);
             connection.unit.puts.extend(held.into_iter().map(|held| self.held.add(held)));
         }
-        let pmo = self.described(pmo, route);
+        let pmo = self.with_pmo_output(pmo, route);
         let cc = if reason == Reason::NONE { CompCode::OK } else { CompCode::WARNING };
         let needs = (persistent && !in_unit).then(|| batch.position());
         let put = PutDone { cc, reason, md, pmo };
-        Ok((Answer::at(needs, Reply::Put(Box::new(put))), order))
+        Ok((Response::after(needs, Reply::Put(Box::new(put))), order))
     }
 
     /// Sets the output fields of the put options to the resolved destination.
-    fn described(&self, mut pmo: Mqpmo, route: &Route) -> Mqpmo {
+    fn with_pmo_output(&self, mut pmo: Mqpmo, route: &Route) -> Mqpmo {
         pmo.known_dest_count = i32::from(!route.remote);
         pmo.unknown_dest_count = i32::from(route.remote);
         pmo.invalid_dest_count = 0;
         pmo.resolved_q_name = route.queue;
         pmo.resolved_q_mgr_name = route.q_mgr;
         if pmo.options.contains(PutOptions::RESOLVE_LOCAL_Q)
-            && let Some(object) = self.directory.get(route.used)
+            && let Some(object) = self.directory.get(route.local_queue)
         {
             pmo.resolved_q_name = object.definition.queue_name();
             pmo.resolved_q_mgr_name = self.settings.name;
@@ -201,6 +202,6 @@ impl QueueManager {
 
 /// Rejects a distribution list with reason 2044. The queue manager reports DISTL(NO), so it does not support
 /// the list fields of a version 2 object descriptor.
-pub(crate) fn check_no_list(od: &Mqod) -> Result<(), Reason> {
+pub(crate) fn reject_distribution_list(od: &Mqod) -> Result<(), Reason> {
     if od.version >= 2 && od.recs_present != 0 { Err(Reason::OD_ERROR) } else { Ok(()) }
 }

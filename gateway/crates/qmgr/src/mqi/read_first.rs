@@ -6,35 +6,35 @@ use bytes::Bytes;
 use mq_wire::{Coding, Mqmd, Reader, Reason};
 use store::{Batch, Commit, Id, Position};
 
-use crate::manager::{Answer, QueueManager, failed};
-use crate::message::envelope::envelope;
-use crate::mqi::get::{Plan, place_of};
-use crate::mqi::delivery::expiry_left;
-use crate::mqi::verb::{CallId, ConnId, Effect, Got, Now, Part, ReadFirst, Reply};
-use crate::queue::held::Held;
-use crate::queue::{Local, bury};
+use crate::manager::{QueueManager, Response, failure_reply};
+use crate::message::envelope::encode_envelope;
+use crate::mqi::delivery::remaining_expiry;
+use crate::mqi::get::{GetPlan, decode_token};
+use crate::mqi::verb::{CallId, ConnId, Effect, GetResult, Now, Part, ReadFirst, Reply};
+use crate::queue::held::HeldMessage;
+use crate::queue::{LocalQueue, delete_message};
 
 /// A get that has taken a message and is waiting for its record to be read.
 #[derive(Debug)]
-pub(crate) struct Reading {
+pub(crate) struct PendingRead {
     /// The ids of the held message and its further segments. Empty if the get must start again.
     pub(crate) ids: Vec<Id>,
     pub(crate) in_unit: bool,
     /// Whether the message requests a COD report.
     pub(crate) cod: bool,
-    pub(crate) plan: Plan,
+    pub(crate) plan: GetPlan,
     /// The reply to send once the record has been read. It depends at least on the journal position in
-    /// `needs`.
-    pub(crate) got: Box<Got>,
-    pub(crate) needs: Option<Position>,
+    /// `after_durable`.
+    pub(crate) got: Box<GetResult>,
+    pub(crate) after_durable: Option<Position>,
 }
 
 impl QueueManager {
     /// Holds the message for the call, and returns the records to read.
-    pub(crate) fn read_first(&mut self, who: (ConnId, CallId), reading: Reading) -> Box<ReadFirst> {
+    pub(crate) fn begin_read(&mut self, call_key: (ConnId, CallId), reading: PendingRead) -> Box<ReadFirst> {
         let got = &reading.got;
         let first = ReadFirst { id: got.id, place: got.place, parts: got.parts.clone() };
-        self.reading.insert(who, reading);
+        self.reading.insert(call_key, reading);
         Box::new(first)
     }
 
@@ -52,33 +52,35 @@ impl QueueManager {
     ) {
         let Some(reading) = self.reading.remove(&(conn, call)) else { return };
         let descriptor = record.as_ref().and_then(|(envelope, _)| descriptor(envelope));
-        let other = match (&reading.got.check, &descriptor) {
+        let is_mismatch = match (&reading.got.check, &descriptor) {
             (Some(check), Some(md)) => !check.fits(md),
             _ => false,
         };
-        let answered = if reading.ids.is_empty() {
-            self.serve(now, conn, call, reading.plan, batch, out)
+        let result = if reading.ids.is_empty() {
+            self.run_get(now, conn, call, reading.plan, batch, out)
         } else if record.is_none() {
             // Leave the message on the queue, so that one unreadable segment does not cause the loss of the
             // others.
-            self.give_back_read(now, conn, reading.ids, batch, out);
+            self.requeue_read_messages(now, conn, reading.ids, batch, out);
             Err(Reason::OBJECT_DAMAGED)
-        } else if other {
+        } else if is_mismatch {
             // The hashes match but the ids do not, so the get continues after this message.
             let mut plan = reading.plan;
-            plan.after = Some(place_of(reading.got.token).1);
-            self.give_back_read(now, conn, reading.ids, batch, out);
-            self.serve(now, conn, call, plan, batch, out)
+            plan.after = Some(decode_token(reading.got.token).1);
+            self.requeue_read_messages(now, conn, reading.ids, batch, out);
+            self.run_get(now, conn, call, plan, batch, out)
         } else {
             let record = record.filter(|_| reading.cod);
             Ok(Some(self.deliver(now, conn, reading, record, batch, out)))
         };
-        match answered {
+        match result {
             Ok(None) => {}
-            Ok(Some(Answer { needs, reply })) => out.push(Effect::Answer { conn, call, needs, reply }),
-            Err(reason) => out.push(Effect::Answer { conn, call, needs: None, reply: failed(reason) }),
+            Ok(Some(Response { after_durable, reply })) => {
+                out.push(Effect::Answer { conn, call, needs: after_durable, reply })
+            }
+            Err(reason) => out.push(Effect::Answer { conn, call, needs: None, reply: failure_reply(reason) }),
         }
-        self.finish(now, batch, out);
+        self.finish_step(now, batch, out);
     }
 
     /// Deletes the message or adds it to the unit of work, together with its COD report, and returns the
@@ -87,19 +89,19 @@ impl QueueManager {
         &mut self,
         now: Now,
         conn: ConnId,
-        reading: Reading,
+        reading: PendingRead,
         record: Option<(Bytes, Bytes)>,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
-    ) -> Answer {
-        let Reading { ids, in_unit, mut got, needs, .. } = reading;
-        let all: Vec<Held> = ids.iter().filter_map(|id| self.held.get(*id).copied()).collect();
+    ) -> Response {
+        let PendingRead { ids, in_unit, mut got, after_durable, .. } = reading;
+        let all: Vec<HeldMessage> = ids.iter().filter_map(|id| self.held.get(*id).copied()).collect();
         // Compaction may have moved the records during the read.
         if let Some((first, rest)) = all.split_first() {
             got.place = first.entry.place;
-            got.parts = rest.iter().map(part_of).collect();
+            got.parts = rest.iter().map(to_part).collect();
         }
-        let expiry = all.first().map_or(-1, |held| expiry_left(now, &held.entry));
+        let expiry = all.first().map_or(-1, |held| remaining_expiry(now, &held.entry));
         let mut end = Commit::default();
         let mut survives = false;
         if in_unit {
@@ -109,12 +111,12 @@ impl QueueManager {
             }
         } else {
             for held in self.held.take_all(ids) {
-                bury(&held.entry, &mut end);
-                self.specials.forget(&held.entry);
-                survives |= held.entry.survives();
+                delete_message(&held.entry, &mut end);
+                self.specials.remove(&held.entry);
+                survives |= held.entry.survives_restart();
                 if let Some(local) = self.directory.local_mut(held.queue) {
                     local.uncommitted_gets = local.uncommitted_gets.saturating_sub(1);
-                    if held.entry.survives() {
+                    if held.entry.survives_restart() {
                         local.changed = batch.position();
                     }
                 }
@@ -125,18 +127,18 @@ impl QueueManager {
         let record = record.map(|(mut stored, body)| {
             if let Some(mut md) = descriptor(&stored).filter(|_| got.whole) {
                 got.amend(&mut md);
-                stored = envelope(&md);
+                stored = encode_envelope(&md);
             }
             (stored, body)
         });
         let record = record.as_ref().map(|(envelope, body)| (envelope, body));
         survives |= self.report_cod(now, conn, in_unit, record, expiry, end, batch, out);
-        Answer::at(needs.max(survives.then(|| batch.position())), Reply::Got(got))
+        Response::after(after_durable.max(survives.then(|| batch.position())), Reply::Got(got))
     }
 
     /// Returns messages that were held for a call to their queue positions, as if they had not been
     /// retrieved.
-    pub(crate) fn give_back_read(
+    pub(crate) fn requeue_read_messages(
         &mut self,
         now: Now,
         conn: ConnId,
@@ -146,18 +148,18 @@ impl QueueManager {
     ) {
         ids.retain(|id| !self.return_own_put(conn, *id));
         let uncount =
-            |local: &mut Local, _| local.uncommitted_gets = local.uncommitted_gets.saturating_sub(1);
-        self.place_again(now, ids, uncount, batch, out);
+            |local: &mut LocalQueue, _| local.uncommitted_gets = local.uncommitted_gets.saturating_sub(1);
+        self.restore_held(now, ids, uncount, batch, out);
     }
 
     /// Requeues the messages held for the calls of a closed connection, without increasing their backout
     /// counts.
-    pub(crate) fn drop_reading(&mut self, now: Now, conn: ConnId, batch: &mut Batch, out: &mut Vec<Effect>) {
+    pub(crate) fn cancel_reads(&mut self, now: Now, conn: ConnId, batch: &mut Batch, out: &mut Vec<Effect>) {
         let calls = self.reading.range((conn, CallId(0))..=(conn, CallId(u64::MAX)));
-        let calls: Vec<(ConnId, CallId)> = calls.map(|(who, _)| *who).collect();
-        for who in calls {
-            if let Some(reading) = self.reading.remove(&who) {
-                self.give_back_read(now, conn, reading.ids, batch, out);
+        let calls: Vec<(ConnId, CallId)> = calls.map(|(call_key, _)| *call_key).collect();
+        for call_key in calls {
+            if let Some(reading) = self.reading.remove(&call_key) {
+                self.requeue_read_messages(now, conn, reading.ids, batch, out);
             }
         }
     }
@@ -173,14 +175,14 @@ impl QueueManager {
         out: &mut Vec<Effect>,
     ) {
         let record = record.as_ref().map(|(envelope, body)| (envelope, body));
-        if let Some(end) = self.expired.end(id, &mut self.directory, &mut self.specials, batch) {
+        if let Some(end) = self.expired.finish_read(id, &mut self.directory, &mut self.specials, batch) {
             self.report_expiration(now, record, end, batch, out);
         }
-        self.finish(now, batch, out);
+        self.finish_step(now, batch, out);
     }
 }
 
-fn part_of(held: &Held) -> Part {
+fn to_part(held: &HeldMessage) -> Part {
     Part { id: held.entry.id, place: held.entry.place, body_length: held.entry.body_length }
 }
 

@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mq_wire::{Coding, Mqmd, Reader};
-use store::{Batch, Id, Place};
+use store::{Batch, Id, Location};
 
 use crate::manager::QueueManager;
-use crate::mqi::get::Plan;
-use crate::mqi::marks::Who;
+use crate::mqi::get::GetPlan;
+use crate::mqi::marks::HandleId;
 use crate::mqi::verb::{Effect, Now};
-use crate::queue::Local;
+use crate::queue::LocalQueue;
 use crate::queue::index::Key;
 use crate::selector::{Fields, MessageSelector};
 
@@ -37,13 +37,13 @@ pub struct ScannedMessage {
     /// The message's id in the store.
     pub id: Id,
     /// The location of the message's record.
-    pub place: Place,
+    pub place: Location,
     /// The length of the body in bytes.
     pub body_length: u32,
     key: Key,
     backouts: u16,
     /// The handles that requested this message, each with its selector and result.
-    selectors: Vec<(Who, Arc<MessageSelector>, bool)>,
+    selectors: Vec<(HandleId, Arc<MessageSelector>, bool)>,
 }
 
 impl Scan {
@@ -68,53 +68,64 @@ impl ScannedMessage {
 #[derive(Debug, Default)]
 pub(crate) struct Scans {
     /// The handles that need a scan, by queue.
-    wanted: BTreeMap<u64, BTreeSet<Who>>,
+    pending: BTreeMap<u64, BTreeSet<HandleId>>,
     running: BTreeSet<u64>,
 }
 
 impl Scans {
-    pub(crate) fn want(&mut self, queue: u64, who: Who) {
-        self.wanted.entry(queue).or_default().insert(who);
+    pub(crate) fn request(&mut self, queue: u64, handle_id: HandleId) {
+        self.pending.entry(queue).or_default().insert(handle_id);
     }
 }
 
 /// The result of searching for a message.
-pub(crate) enum Search {
+pub(crate) enum SearchResult {
     Found(Key),
     Nothing,
     /// The next candidate has not been examined.
     NeedsScan,
 }
 
-impl Local {
+impl LocalQueue {
     /// Finds the first message that matches the plan and the handle's selector, skipping those that the
     /// selector has rejected.
     ///
     /// Unexamined messages that are newer than the plan are skipped at first. Otherwise a steady stream of
     /// them would keep the get from ever finishing.
-    pub(crate) fn select(&mut self, who: Who, plan: &Plan, wall_ms: u64, expired: &mut Vec<Key>) -> Search {
+    pub(crate) fn select(
+        &mut self,
+        handle_id: HandleId,
+        plan: &GetPlan,
+        wall_ms: u64,
+        expired: &mut Vec<Key>,
+    ) -> SearchResult {
         let (mut after, mut has_skipped) = (plan.after, false);
-        while let Some(key) = self.find(&plan.want, &plan.unmarked_for, after, wall_ms, expired) {
-            let (Some(selection), Some(horizon)) = (self.selections.get(&who), plan.horizon) else {
-                return Search::Found(key);
+        while let Some(key) = self.find(&plan.criteria, &plan.unmarked_for, after, wall_ms, expired) {
+            let (Some(selection), Some(horizon)) = (self.selections.get(&handle_id), plan.horizon) else {
+                return SearchResult::Found(key);
             };
-            let possible = selection.possible_from(key);
+            let possible = selection.next_possible_match(key);
             if possible.key != key {
                 after = possible.key.before();
             } else if possible.is_match {
-                return Search::Found(key);
+                return SearchResult::Found(key);
             } else if self.index.get(key).is_some_and(|entry| entry.id <= horizon) {
-                return Search::NeedsScan;
+                return SearchResult::NeedsScan;
             } else {
                 (after, has_skipped) = (Some(Key { order: u64::MAX, ..key }), true);
             }
         }
-        if has_skipped && plan.waits() { Search::NeedsScan } else { Search::Nothing }
+        if has_skipped && plan.waits() { SearchResult::NeedsScan } else { SearchResult::Nothing }
     }
 
     /// Adds up to `count` messages that the handle's selector has not examined.
-    fn add_to_scan(&mut self, who: Who, count: usize, messages: &mut BTreeMap<Key, ScannedMessage>) {
-        let Some(selection) = self.selections.get_mut(&who) else { return };
+    fn add_to_scan(
+        &mut self,
+        handle_id: HandleId,
+        count: usize,
+        messages: &mut BTreeMap<Key, ScannedMessage>,
+    ) {
+        let Some(selection) = self.selections.get_mut(&handle_id) else { return };
         for key in selection.next_to_scan(&mut self.index, count) {
             let Some(entry) = self.index.get(key) else { continue };
             let message = messages.entry(key).or_insert_with(|| ScannedMessage {
@@ -125,7 +136,7 @@ impl Local {
                 backouts: entry.backouts,
                 selectors: Vec::new(),
             });
-            message.selectors.push((who, Arc::clone(&selection.selector), false));
+            message.selectors.push((handle_id, Arc::clone(&selection.selector), false));
         }
     }
 }
@@ -135,18 +146,18 @@ impl QueueManager {
     /// messages put so far can be read.
     pub fn next_scan(&mut self) -> Option<Scan> {
         loop {
-            let Scans { wanted, running } = &mut self.scans;
-            let queue = *wanted.keys().find(|queue| !running.contains(queue))?;
-            let handles = wanted.remove(&queue)?;
+            let Scans { pending, running } = &mut self.scans;
+            let queue = *pending.keys().find(|queue| !running.contains(queue))?;
+            let handles = pending.remove(&queue)?;
             if self.directory.local(queue).is_none() {
                 continue;
             }
             let share = (MESSAGES_MAX / handles.len()).max(SHARE_MIN);
             let mut messages = BTreeMap::new();
-            for who in handles {
-                let own_puts = self.show_all_own_puts(who.0, queue);
+            for handle_id in handles {
+                let own_puts = self.show_all_own_puts(handle_id.0, queue);
                 if let Some(local) = self.directory.local_mut(queue) {
-                    local.add_to_scan(who, share, &mut messages);
+                    local.add_to_scan(handle_id, share, &mut messages);
                 }
                 self.hide_own_puts(own_puts);
             }
@@ -162,15 +173,15 @@ impl QueueManager {
         self.scans.running.remove(&queue);
         let Some(local) = self.directory.local_mut(queue) else { return };
         for ScannedMessage { key, selectors, .. } in messages {
-            for (who, _, matches) in selectors {
-                if let Some(selection) = local.selections.get_mut(&who) {
-                    selection.examined(key, matches);
+            for (handle_id, _, matches) in selectors {
+                if let Some(selection) = local.selections.get_mut(&handle_id) {
+                    selection.record_result(key, matches);
                 }
             }
         }
         for turn in local.waiting.take_scanning() {
             self.wake(now, queue, turn, None, batch, out);
         }
-        self.finish(now, batch, out);
+        self.finish_step(now, batch, out);
     }
 }

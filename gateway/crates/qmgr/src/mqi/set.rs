@@ -4,9 +4,9 @@ use mq_wire::{OpenOptions, Reason};
 use mqsc::{Attribute, Attributes, ObjectKind, row_by_selector};
 use store::Batch;
 
-use crate::manager::{Answer, QueueManager, done, written};
+use crate::manager::{QueueManager, Response, success_reply, written_position};
 use crate::mqi::connection::Target;
-use crate::mqi::inquire::{FIRST_CHARACTERS, SELECTORS_MAX};
+use crate::mqi::inquire::{FIRST_CHARACTER_SELECTOR, SELECTORS_MAX};
 use crate::mqi::verb::{ConnId, Effect, Now, SetRequest};
 
 impl QueueManager {
@@ -17,7 +17,7 @@ impl QueueManager {
         request: &SetRequest,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
-    ) -> Result<Answer, Reason> {
+    ) -> Result<Response, Reason> {
         let connection = self.connections.get(&conn).ok_or(Reason::HCONN_ERROR)?;
         let handle = connection.handle(request.handle)?;
         if request.selectors.len() > SELECTORS_MAX {
@@ -28,15 +28,15 @@ impl QueueManager {
         }
         let Target::Queue(route) = &handle.target else { return Err(Reason::NOT_OPEN_FOR_SET) };
         route.check(&self.directory)?;
-        let number = route.first;
+        let number = route.named_object;
         let object = self.directory.get(number).ok_or(Reason::OBJECT_CHANGED)?;
-        let attributes = settings(object.definition.kind, request)?;
+        let attributes = parse_attributes(object.definition.kind, request)?;
         if attributes.is_empty() {
-            return Ok(Answer::at(self.position_of(number), done()));
+            return Ok(Response::after(self.required_position(number), success_reply()));
         }
-        self.may_define()?;
+        self.check_space_for_definition()?;
         self.alter_queue(now, number, &attributes, batch, out);
-        Ok(Answer::at(written(batch), done()))
+        Ok(Response::after(written_position(batch), success_reply()))
     }
 }
 
@@ -54,18 +54,18 @@ const SETTABLE: &[(Attribute, Reason)] = &[
 
 /// Parses the attributes of an MQSET. Checks all selectors first (2067), then that each has a value (2021,
 /// 2006), and then the values.
-fn settings(kind: ObjectKind, request: &SetRequest) -> Result<Attributes, Reason> {
-    let mut wanted = Vec::with_capacity(request.selectors.len());
+fn parse_attributes(kind: ObjectKind, request: &SetRequest) -> Result<Attributes, Reason> {
+    let mut requested = Vec::with_capacity(request.selectors.len());
     let (mut int_count, mut char_length) = (0, 0);
     for selector in &request.selectors {
         let row = row_by_selector(kind, *selector).ok_or(Reason::SELECTOR_ERROR)?;
         let settable = SETTABLE.iter().find(|(attribute, _)| *attribute == row.attribute());
         let (_, refusal) = settable.ok_or(Reason::SELECTOR_ERROR)?;
-        let length = (*selector >= FIRST_CHARACTERS)
+        let length = (*selector >= FIRST_CHARACTER_SELECTOR)
             .then(|| row.default_value().and_then(|value| row.characters(&value)).map_or(0, |c| c.len()));
         int_count += usize::from(length.is_none());
         char_length += length.unwrap_or_default();
-        wanted.push((row, length, *refusal));
+        requested.push((row, length, *refusal));
     }
     if request.integers.len() < int_count {
         return Err(Reason::INT_ATTR_COUNT_ERROR);
@@ -75,7 +75,7 @@ fn settings(kind: ObjectKind, request: &SetRequest) -> Result<Attributes, Reason
     }
     let mut attributes = Attributes::new();
     let (mut integers, mut characters) = (request.integers.iter(), &request.characters[..]);
-    for (row, length, refusal) in wanted {
+    for (row, length, refusal) in requested {
         let value = match length {
             None => row.value_from_number(*integers.next().ok_or(Reason::INT_ATTR_COUNT_ERROR)?),
             Some(length) => {

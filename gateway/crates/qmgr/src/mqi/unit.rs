@@ -3,13 +3,13 @@
 //! HARDENBO persists the count of each backout that this process performs. A get that is interrupted by a
 //! crash is not counted, because that would cost a record for every get in a unit of work.
 
-use store::{Batch, Commit, Kill};
+use store::{Batch, Commit, Deletion};
 
-use crate::manager::{Answer, QueueManager, done};
+use crate::manager::{QueueManager, Response, success_reply};
 use crate::mqi::verb::{ConnId, Effect, Now};
 use crate::object::key;
-use crate::queue::bury;
-use crate::queue::held::{Ended, Held};
+use crate::queue::delete_message;
+use crate::queue::held::{HeldMessage, UnitMessages};
 
 impl QueueManager {
     pub(crate) fn commit(
@@ -18,41 +18,43 @@ impl QueueManager {
         conn: ConnId,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
-    ) -> Answer {
+    ) -> Response {
         self.interrupt_reads_of_own_puts(now, conn, batch, out);
-        let Some(connection) = self.connections.get_mut(&conn) else { return Answer::now(done()) };
+        let Some(connection) = self.connections.get_mut(&conn) else {
+            return Response::immediate(success_reply());
+        };
         let mut unit = std::mem::take(&mut connection.unit);
         if let Some(id) = unit.id {
             self.tallies.commit(id);
         }
         if unit.messages() == 0 {
-            return Answer::now(done());
+            return Response::immediate(success_reply());
         }
         let mut commit = Commit { unit: unit.id.filter(|_| !unit.puts.is_empty()), ..Commit::default() };
         // A message that the unit has both put and retrieved is stored and deleted by one commit record.
         unit.puts.retain(|id| !unit.own.taken.contains(id));
         for id in &unit.own.taken {
-            self.triggers.settled(*id, true);
+            self.triggers.resolve(*id, true);
         }
-        let unit = self.held.end(unit);
-        self.add_deaths(&unit, &mut commit);
+        let unit = self.held.take_unit(unit);
+        self.add_deletions(&unit, &mut commit);
         for held in unit.puts.iter().filter(|held| self.directory.local(held.queue).is_some()) {
             self.specials.write(&held.entry, &mut commit);
         }
         batch.commit(commit);
-        self.settle(now, unit, batch, out);
-        Answer::at(Some(batch.position()), done())
+        self.apply_committed_unit(now, unit, batch, out);
+        Response::after(Some(batch.position()), success_reply())
     }
 
-    pub(crate) fn back(
+    pub(crate) fn handle_mqback(
         &mut self,
         now: Now,
         conn: ConnId,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
-    ) -> Answer {
+    ) -> Response {
         self.back_out(now, conn, batch, out);
-        Answer::now(done())
+        Response::immediate(success_reply())
     }
 
     /// Backs out a connection's unit of work. Its puts are discarded, and the messages that it retrieved
@@ -62,31 +64,37 @@ impl QueueManager {
         self.back_out_own_gets(conn);
         let Some(connection) = self.connections.get_mut(&conn) else { return };
         let mut unit = std::mem::take(&mut connection.unit);
-        connection.restore_orders(std::mem::take(&mut unit.orders));
+        connection.restore_group_state(std::mem::take(&mut unit.group_snapshots));
         if let Some(id) = unit.id {
             self.tallies.back_out(id);
         }
-        let unit = self.held.end(unit);
-        self.forget_puts(&unit, batch);
-        self.put_back(now, unit.gets, batch, out);
+        let unit = self.held.take_unit(unit);
+        self.discard_puts(&unit, batch);
+        self.requeue_backed_out(now, unit.gets, batch, out);
     }
 
     /// Adds to `commit` the deletions of a committing unit: the messages that it retrieved, and those that it
     /// put to queues that have since been deleted.
-    pub(crate) fn add_deaths(&self, unit: &Ended, commit: &mut Commit) {
+    pub(crate) fn add_deletions(&self, unit: &UnitMessages, commit: &mut Commit) {
         for held in &unit.gets {
-            bury(&held.entry, commit);
+            delete_message(&held.entry, commit);
         }
         for held in unit.puts.iter().filter(|held| self.directory.local(held.queue).is_none()) {
-            bury(&held.entry, commit);
+            delete_message(&held.entry, commit);
         }
     }
 
     /// Applies a committed unit in memory: drops the messages that it retrieved and makes its puts visible.
-    pub(crate) fn settle(&mut self, now: Now, unit: Ended, batch: &mut Batch, out: &mut Vec<Effect>) {
+    pub(crate) fn apply_committed_unit(
+        &mut self,
+        now: Now,
+        unit: UnitMessages,
+        batch: &mut Batch,
+        out: &mut Vec<Effect>,
+    ) {
         let position = batch.position();
         for held in unit.gets {
-            self.specials.forget(&held.entry);
+            self.specials.remove(&held.entry);
             if let Some(local) = self.directory.local_mut(held.queue) {
                 local.uncommitted_gets = local.uncommitted_gets.saturating_sub(1);
                 local.changed = position;
@@ -96,43 +104,49 @@ impl QueueManager {
     }
 
     /// Discards the puts of a backed-out unit.
-    pub(crate) fn forget_puts(&mut self, unit: &Ended, batch: &mut Batch) {
+    pub(crate) fn discard_puts(&mut self, unit: &UnitMessages, batch: &mut Batch) {
         for held in &unit.puts {
             self.trigger_backed_out(held.entry.id);
-            self.specials.forget(&held.entry);
+            self.specials.remove(&held.entry);
             if let Some(local) = self.directory.local_mut(held.queue) {
-                local.uncommitted_puts.take(held.entry.priority);
+                local.uncommitted_puts.decrement(held.entry.priority);
             }
         }
         if let (Some(id), false) = (unit.id, unit.puts.is_empty()) {
-            let kill = |held: &Held| Kill { id: held.entry.id, place: held.entry.place };
-            batch.back_out(id, unit.puts.iter().map(kill).collect());
+            let deletion = |held: &HeldMessage| Deletion { id: held.entry.id, place: held.entry.place };
+            batch.back_out(id, unit.puts.iter().map(deletion).collect());
         }
     }
 
     /// Returns retrieved messages to their queue positions and increments their backout counts. The counts of
     /// persistent messages are written first, so that a waiting get that takes one immediately can delete its
     /// count again.
-    pub(crate) fn put_back(&mut self, now: Now, gets: Vec<Held>, batch: &mut Batch, out: &mut Vec<Effect>) {
+    pub(crate) fn requeue_backed_out(
+        &mut self,
+        now: Now,
+        gets: Vec<HeldMessage>,
+        batch: &mut Batch,
+        out: &mut Vec<Effect>,
+    ) {
         let mut commit = Commit::default();
-        let mut back = Vec::with_capacity(gets.len());
+        let mut requeued = Vec::with_capacity(gets.len());
         for mut held in gets {
             let Some(object) = self.directory.get_mut(held.queue) else {
-                bury(&held.entry, &mut commit);
-                self.specials.forget(&held.entry);
+                delete_message(&held.entry, &mut commit);
+                self.specials.remove(&held.entry);
                 continue;
             };
             held.entry.backouts = held.entry.backouts.saturating_add(1);
-            if held.entry.persistent() && object.facts.harden {
+            if held.entry.persistent() && object.attrs.harden {
                 commit.set(key::backouts(held.entry.id), held.entry.backouts.to_le_bytes().to_vec());
             }
             if let Some(local) = object.local.as_deref_mut() {
                 local.uncommitted_gets = local.uncommitted_gets.saturating_sub(1);
             }
-            back.push(held);
+            requeued.push(held);
         }
         batch.commit(commit);
-        let placed = back.into_iter().filter_map(|held| self.place(now, held)).collect();
+        let placed = requeued.into_iter().filter_map(|held| self.enqueue(now, held)).collect();
         self.offer(now, placed, batch, out);
     }
 }

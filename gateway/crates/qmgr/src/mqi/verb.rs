@@ -8,13 +8,13 @@ use mq_wire::{
     AccountingToken, ApplName, ApplType, Ccsid, Chars, CloseOptions, CompCode, CorrelId, GroupId,
     MessageFlags, Mqgmo, Mqmd, Mqod, Mqpmo, MsgId, MsgToken, OpenOptions, QMgrName, QName, Reason, UserId,
 };
-use store::{BodyFile, Id, Place, Position};
+use store::{BodyFile, Id, Location, Position};
 
 use crate::admin::running::RunRequest;
 pub(crate) use crate::authority::Rights;
-use crate::authority::{Arrival, Refused};
+use crate::authority::{AccessRefusal, ConnectionOrigin};
 use crate::channels::ChannelRequest;
-use crate::queue::special::Special;
+use crate::queue::special::SpecialAttributes;
 use crate::selector::MessageSelector;
 
 /// The current time, supplied by the caller.
@@ -124,14 +124,14 @@ pub struct Connect {
     /// The application's type, for PutApplType.
     pub appl_type: ApplType,
     /// The kind of connection, which determines its permissions.
-    pub entrance: Entrance,
+    pub entrance: ConnectionKind,
 }
 
 /// How a connection reached the queue manager.
 #[derive(Debug, Clone, Copy)]
-pub enum Entrance {
+pub enum ConnectionKind {
     /// A client channel. The authorization rules decide whether to admit the connection, and as which user.
-    Channel(Arrival),
+    Channel(ConnectionOrigin),
     /// The gateway itself, which has already determined the connection's rights.
     Owner(Rights),
 }
@@ -293,7 +293,7 @@ pub enum Effect {
         /// The message's id in the store.
         id: Id,
         /// The location of the message's record.
-        place: Place,
+        place: Location,
     },
     /// Start or stop a listener or a service.
     Run(Box<RunRequest>),
@@ -302,7 +302,7 @@ pub enum Effect {
     /// Connect a message channel to its partner, or stop it.
     Channel(Box<ChannelRequest>),
     /// Log an access that was refused with reason 2035.
-    Refused(Box<Refused>),
+    Refused(Box<AccessRefusal>),
     /// A message is available on a watched queue.
     Arrived {
         /// The name of the queue.
@@ -320,14 +320,14 @@ pub enum Reply {
     /// The result of a put that succeeded, possibly with a warning.
     Put(Box<PutDone>),
     /// The result of a get that found a message.
-    Got(Box<Got>),
+    Got(Box<GetResult>),
     /// An intermediate result of a get that needs the message's records. The caller must read them and pass
     /// them to `QueueManager::record_read`, which emits the final reply.
     ReadFirst(Box<ReadFirst>),
     /// The result of a get that found no message.
-    NotGot(Box<NotGot>),
+    NotGot(Box<NoMessage>),
     /// The result of [`Verb::Inquire`].
-    Inquired(Box<Inquired>),
+    Inquired(Box<InquireResult>),
     /// The result of [`Verb::Reserve`].
     Reserved {
         /// The common prefix of the reserved ids. Its last two bytes are zero, and the client uses them as a
@@ -394,7 +394,7 @@ pub struct Part {
     /// The segment's id in the store.
     pub id: Id,
     /// The location of the segment's record.
-    pub place: Place,
+    pub place: Location,
     /// The length of the segment's data in bytes.
     pub body_length: u32,
 }
@@ -415,7 +415,7 @@ pub struct PutDone {
 /// A message that a get found. The caller reads its descriptor and data at `place`. The fields of this struct
 /// override the stored descriptor.
 #[derive(Debug, Clone)]
-pub struct Got {
+pub struct GetResult {
     /// The completion code: OK, or warning if the data must be truncated. With reason 2079 the get succeeds
     /// anyway, and with 2080 the message stays on the queue.
     pub cc: CompCode,
@@ -424,10 +424,10 @@ pub struct Got {
     /// The message's id in the store.
     pub id: Id,
     /// The location of the message's record.
-    pub place: Place,
+    pub place: Location,
     /// The further segments, in order. Their data is appended to that of the first record.
     pub parts: Vec<Part>,
-    /// Whether this is a complete logical message that was put or stored in segments. See [`Got::amend`].
+    /// Whether this is a complete logical message that was put or stored in segments. See [`GetResult::amend`].
     pub whole: bool,
     /// The number of leading bytes not to deliver: the message properties and the header that contains them.
     pub skip: u32,
@@ -447,7 +447,7 @@ pub struct Got {
     /// The message token. It is unique and stable, and can be matched with MQMO_MATCH_MSG_TOKEN.
     pub token: MsgToken,
     /// The ids that the reader must verify in the descriptor. If they differ, it must call
-    /// `QueueManager::mismatched`.
+    /// `QueueManager::handle_mismatch`.
     pub check: Option<Box<IdCheck>>,
     /// Whether this get removed the message from the queue. A browse or a get with reason 2080 does not.
     pub taken: bool,
@@ -455,10 +455,10 @@ pub struct Got {
     /// context.
     pub handle: i32,
     /// The message's attributes that are stored outside its index entry.
-    pub(crate) special: Option<Box<Special>>,
+    pub(crate) special: Option<Box<SpecialAttributes>>,
 }
 
-impl Got {
+impl GetResult {
     /// Converts the stored descriptor into the one that the application receives.
     pub fn amend(&self, md: &mut Mqmd) {
         (md.backout_count, md.expiry) = (self.backout_count, self.expiry);
@@ -479,7 +479,7 @@ pub struct ReadFirst {
     /// The message's id in the store.
     pub id: Id,
     /// The location of the message's record.
-    pub place: Place,
+    pub place: Location,
     /// The further segments, in order.
     pub parts: Vec<Part>,
 }
@@ -502,7 +502,7 @@ impl IdCheck {
 
 /// The result of a get that found no message.
 #[derive(Debug, Clone)]
-pub struct NotGot {
+pub struct NoMessage {
     /// Reason 2033, or the reason that ended the wait: 2016, 2019, 2041, 2052, 2161, 2162 or 2202.
     pub reason: Reason,
     /// The options to return to the application.
@@ -511,7 +511,7 @@ pub struct NotGot {
 
 /// The result of MQINQ.
 #[derive(Debug, Clone)]
-pub struct Inquired {
+pub struct InquireResult {
     /// The completion code: OK, or warning with reason 2068.
     pub cc: CompCode,
     /// The reason for a warning.

@@ -7,16 +7,16 @@ use std::time::Instant;
 use mq_wire::GroupId;
 use store::Id;
 
-use crate::mqi::get::Plan;
+use crate::mqi::get::GetPlan;
 use crate::mqi::verb::{CallId, ConnId};
-use crate::queue::index::{Entry, Key, Select};
+use crate::queue::index::{Entry, Key, MatchKey};
 
 /// A waiting get.
 #[derive(Debug, Clone)]
 pub(crate) struct Waiter {
     pub(crate) conn: ConnId,
     pub(crate) call: CallId,
-    pub(crate) plan: Plan,
+    pub(crate) plan: GetPlan,
     /// The time at which the get fails with 2033, or `None` to wait indefinitely.
     pub(crate) deadline: Option<Instant>,
 }
@@ -26,15 +26,15 @@ pub(crate) type Turn = u64;
 
 /// The waiting gets of one queue.
 #[derive(Debug, Default)]
-pub(crate) struct Waiting {
+pub(crate) struct WaitList {
     waiters: BTreeMap<Turn, Waiter>,
     /// Destructive gets, by match key. The oldest matching one receives the message.
-    takers: BTreeSet<(Select, Turn)>,
+    consumers: BTreeSet<(MatchKey, Turn)>,
     /// Browses, by match key. Every matching one receives the message.
-    browsers: BTreeSet<(Select, Turn)>,
+    browsers: BTreeSet<(MatchKey, Turn)>,
     /// Gets and browses that must repeat their search when a message arrives, because it may make a different
     /// message eligible.
-    looking: BTreeSet<(Select, Turn)>,
+    searchers: BTreeSet<(MatchKey, Turn)>,
     /// Gets that resume when the queue's next scan completes.
     scanning: BTreeSet<Turn>,
 }
@@ -43,12 +43,12 @@ pub(crate) struct Waiting {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Candidate {
     /// The new message matches the waiter.
-    Fits(Turn),
+    Matches(Turn),
     /// The new message may make some message eligible, so the waiter must search again.
-    Looks(Turn),
+    MustSearch(Turn),
 }
 
-impl Waiting {
+impl WaitList {
     pub(crate) fn len(&self) -> usize {
         self.waiters.len()
     }
@@ -58,10 +58,10 @@ impl Waiting {
     }
 
     pub(crate) fn add(&mut self, turn: Turn, waiter: Waiter) {
-        let (select, _) = waiter.plan.want.select();
-        let set = match (waiter.plan.looks_around(), waiter.plan.takes()) {
-            (true, _) => &mut self.looking,
-            (false, true) => &mut self.takers,
+        let (select, _) = waiter.plan.criteria.match_key();
+        let set = match (waiter.plan.needs_search(), waiter.plan.is_exclusive()) {
+            (true, _) => &mut self.searchers,
+            (false, true) => &mut self.consumers,
             (false, false) => &mut self.browsers,
         };
         set.insert((select, turn));
@@ -70,15 +70,15 @@ impl Waiting {
 
     pub(crate) fn remove(&mut self, turn: Turn) -> Option<Waiter> {
         let waiter = self.waiters.remove(&turn)?;
-        let (select, _) = waiter.plan.want.select();
-        for set in [&mut self.takers, &mut self.browsers, &mut self.looking] {
+        let (select, _) = waiter.plan.criteria.match_key();
+        for set in [&mut self.consumers, &mut self.browsers, &mut self.searchers] {
             set.remove(&(select, turn));
         }
         self.scanning.remove(&turn);
         Some(waiter)
     }
 
-    pub(crate) fn waits_for_scan(&mut self, turn: Turn) {
+    pub(crate) fn mark_scanning(&mut self, turn: Turn) {
         self.scanning.insert(turn);
     }
 
@@ -88,7 +88,7 @@ impl Waiting {
 
     /// If the get is waiting for a scan, makes it end once the messages up to `newest` have been examined,
     /// and returns `true`.
-    pub(crate) fn finish_scan_first(&mut self, turn: Turn, newest: Id) -> bool {
+    pub(crate) fn expire_after_scan(&mut self, turn: Turn, newest: Id) -> bool {
         let waiter = self.waiters.get_mut(&turn).filter(|_| self.scanning.contains(&turn));
         waiter.map(|Waiter { plan, .. }| (plan.gmo.wait_interval, plan.horizon) = (0, Some(newest))).is_some()
     }
@@ -103,7 +103,7 @@ impl Waiting {
 
     /// Returns the oldest waiter after `after` that either consumes this message or must search again because
     /// of it.
-    pub(crate) fn taker(
+    pub(crate) fn next_candidate(
         &self,
         key: Key,
         entry: &Entry,
@@ -111,20 +111,22 @@ impl Waiting {
         after: Option<Turn>,
     ) -> Option<Candidate> {
         let from = after.map_or(0, |turn| turn + 1);
-        let first = |set: &BTreeSet<(Select, Turn)>, select| {
+        let first = |set: &BTreeSet<(MatchKey, Turn)>, select| {
             set.range((select, from)..=(select, Turn::MAX)).next().map(|(_, turn)| *turn)
         };
-        let fits =
-            Select::all_of(key, entry, group_id).filter_map(|select| first(&self.takers, select)).min();
-        if self.looking.is_empty() {
-            return fits.map(Candidate::Fits);
+        let consumer = MatchKey::all_matching(key, entry, group_id)
+            .filter_map(|select| first(&self.consumers, select))
+            .min();
+        if self.searchers.is_empty() {
+            return consumer.map(Candidate::Matches);
         }
-        let looks =
-            Select::all_of(key, entry, group_id).filter_map(|select| first(&self.looking, select)).min();
-        match (fits, looks) {
-            (Some(fits), Some(looks)) if looks < fits => Some(Candidate::Looks(looks)),
-            (Some(fits), _) => Some(Candidate::Fits(fits)),
-            (None, looks) => looks.map(Candidate::Looks),
+        let searcher = MatchKey::all_matching(key, entry, group_id)
+            .filter_map(|select| first(&self.searchers, select))
+            .min();
+        match (consumer, searcher) {
+            (Some(consumer), Some(searcher)) if searcher < consumer => Some(Candidate::MustSearch(searcher)),
+            (Some(consumer), _) => Some(Candidate::Matches(consumer)),
+            (None, searcher) => searcher.map(Candidate::MustSearch),
         }
     }
 
@@ -133,7 +135,7 @@ impl Waiting {
         if self.browsers.is_empty() {
             return Vec::new();
         }
-        let mut turns: Vec<Turn> = Select::all_of(key, entry, group_id)
+        let mut turns: Vec<Turn> = MatchKey::all_matching(key, entry, group_id)
             .flat_map(|select| self.browsers.range((select, 0)..=(select, Turn::MAX)).map(|(_, turn)| *turn))
             .collect();
         turns.sort_unstable();

@@ -13,7 +13,7 @@ const DEPTH_MAX: i32 = 999_999_999;
 const LENGTH_MAX: i32 = 104_857_600;
 
 /// The user that applications act as on a queue manager with developer objects.
-pub(crate) const APPLICATIONS: &str = "app";
+pub(crate) const APP_USER: &str = "app";
 /// The user that devices put messages as.
 pub const DEVICES: &str = "device";
 
@@ -22,7 +22,7 @@ const DEV_DEAD_LETTER_QUEUE: &str = "DEV.DEAD.LETTER.QUEUE";
 const SYSTEM_DEAD_LETTER_QUEUE: &str = "SYSTEM.DEAD.LETTER.QUEUE";
 
 /// An object to create, with the attributes that differ from the defaults for its kind.
-pub(crate) type Default = (ObjectKind, Name, Attributes);
+pub(crate) type DefaultObject = (ObjectKind, Name, Attributes);
 
 const LOCAL: &[&str] = &[
     "SYSTEM.DEFAULT.LOCAL.QUEUE",
@@ -60,7 +60,7 @@ const CHANNELS: &[(ObjectKind, &str, u8)] = &[
     (ObjectKind::ClusterReceiver, "SYSTEM.DEF.CLUSRCVR", 2),
     (ObjectKind::AmqpChannel, "SYSTEM.DEF.AMQP", 2),
 ];
-const OTHERS: &[(ObjectKind, &str)] = &[
+const OTHER_OBJECTS: &[(ObjectKind, &str)] = &[
     (ObjectKind::Process, "SYSTEM.DEFAULT.PROCESS"),
     (ObjectKind::Namelist, "SYSTEM.DEFAULT.NAMELIST"),
     (ObjectKind::Listener, "SYSTEM.DEFAULT.LISTENER.TCP"),
@@ -75,7 +75,7 @@ const OTHERS: &[(ObjectKind, &str)] = &[
 ];
 
 /// The rest of IBM MQ's default objects, each name without `SYSTEM.`. Scripts and dumps refer to them.
-const SINCE_4: &[(ObjectKind, &str)] = &[
+const ADDED_IN_V4: &[(ObjectKind, &str)] = &[
     (
         ObjectKind::LocalQueue,
         "ADMIN.PUBSUB.EVENT ADMIN.TRACE.ACTIVITY.QUEUE AMQP.COMMAND.QUEUE BROKER.ADMIN.STREAM BROKER.CONTROL.QUEUE \
@@ -98,11 +98,11 @@ const SINCE_4: &[(ObjectKind, &str)] = &[
     (ObjectKind::Service, "AMQP.SERVICE"),
 ];
 
-/// Returns the attributes in which an object of [`SINCE_4`] differs from the defaults for its kind.
-fn attributes_since_4(kind: ObjectKind, name: &str) -> Vec<(Attribute, Value)> {
+/// Returns the attributes in which an object of [`ADDED_IN_V4`] differs from the defaults for its kind.
+fn v4_attributes(kind: ObjectKind, name: &str) -> Vec<(Attribute, Value)> {
     let word = |attribute, keyword| (attribute, Value::Keyword(keyword));
     let names = |names: &[&str]| {
-        let names = names.iter().map(|name| Value::Name(QName(Chars::cut(name)).into()));
+        let names = names.iter().map(|name| Value::Name(QName(Chars::truncated(name)).into()));
         vec![(Attribute::NAMES, Value::List(names.collect()))]
     };
     let (transmits, permanent) =
@@ -111,8 +111,8 @@ fn attributes_since_4(kind: ObjectKind, name: &str) -> Vec<(Attribute, Value)> {
         "CLUSTER.TRANSMIT.QUEUE" => vec![transmits],
         "CLUSTER.TRANSMIT.MODEL.QUEUE" => vec![transmits, permanent],
         "DURABLE.MODEL.QUEUE" | "NDURABLE.MODEL.QUEUE" => vec![permanent],
-        "JMS.TEMPQ.MODEL" => shared().to_vec(),
-        "DDELAY.LOCAL.QUEUE" => unbounded().to_vec(),
+        "JMS.TEMPQ.MODEL" => shared_input().to_vec(),
+        "DDELAY.LOCAL.QUEUE" => max_limits().to_vec(),
         "QPUBSUB.QUEUE.NAMELIST" => names(&["SYSTEM.BROKER.DEFAULT.STREAM", "SYSTEM.BROKER.ADMIN.STREAM"]),
         "QPUBSUB.SUBPOINT.NAMELIST" => names(&["SYSTEM.BROKER.DEFAULT.SUBPOINT"]),
         _ if kind == ObjectKind::Listener => {
@@ -125,13 +125,13 @@ fn attributes_since_4(kind: ObjectKind, name: &str) -> Vec<(Attribute, Value)> {
 
 /// Returns the attributes for shared input. JMS opens a temporary queue once to create it, and again for each
 /// consumer.
-fn shared() -> [(Attribute, Value); 2] {
+fn shared_input() -> [(Attribute, Value); 2] {
     [(Attribute::SHARE, Value::Flag(true)), (Attribute::DEFSOPT, Value::Keyword(Keyword::SHARED))]
 }
 
 /// Returns `true` if DEFINE may overwrite the object without REPLACE. IBM MQ does not create
 /// SYSTEM.ADMIN.SVRCONN, so scripts often define it.
-pub(crate) fn yields_to_define(definition: &Definition) -> bool {
+pub(crate) fn is_implicitly_replaceable(definition: &Definition) -> bool {
     definition.name.object().0.trimmed() == b"SYSTEM.ADMIN.SVRCONN"
         && definition.altered_ms == definition.created_ms
         && definition.attributes == Attributes::defaults(definition.kind)
@@ -139,7 +139,7 @@ pub(crate) fn yields_to_define(definition: &Definition) -> bool {
 
 /// Returns `true` if DEFINE with REPLACE may change a default model queue to this kind, as the dumps of some
 /// queue managers do.
-pub(crate) fn may_become(name: Name, kind: ObjectKind) -> bool {
+pub(crate) fn may_change_kind(name: Name, kind: ObjectKind) -> bool {
     kind == ObjectKind::LocalQueue && name.object().0.trimmed() == b"SYSTEM.REST.REPLY.QUEUE"
 }
 
@@ -147,12 +147,12 @@ pub(crate) fn may_become(name: Name, kind: ObjectKind) -> bool {
 /// kinds, 3 the authorization rules, and 4 the remaining objects of IBM MQ.
 pub(crate) const VERSION: u8 = 4;
 
-/// Returns the default objects that were added after version `has`, which is 0 for a new queue manager.
-pub(crate) fn objects(settings: &Settings, has: u8) -> Vec<Default> {
+/// Returns the default objects that were added after version `installed_version`, which is 0 for a new queue manager.
+pub(crate) fn objects(settings: &Settings, installed_version: u8) -> Vec<DefaultObject> {
     let mut objects = Vec::new();
     let mut add = |since: u8, kind, name: &str, attributes: &[(Attribute, Value)]| {
-        if since > has {
-            let name = Name::from(QName(Chars::cut(name)));
+        if since > installed_version {
+            let name = Name::from(QName(Chars::truncated(name)));
             objects.push((kind, name, attributes.iter().cloned().collect::<Attributes>()));
         }
     };
@@ -165,7 +165,7 @@ pub(crate) fn objects(settings: &Settings, has: u8) -> Vec<Default> {
     let channel_initiation =
         [(Attribute::MAXDEPTH, Value::Int(1_000)), (Attribute::MAXMSGL, Value::Int(1_000))];
     add(1, ObjectKind::LocalQueue, "SYSTEM.CHANNEL.INITQ", &channel_initiation);
-    add(1, ObjectKind::LocalQueue, SYSTEM_DEAD_LETTER_QUEUE, &unbounded());
+    add(1, ObjectKind::LocalQueue, SYSTEM_DEAD_LETTER_QUEUE, &max_limits());
     for name in MODEL {
         add(1, ObjectKind::ModelQueue, name, &[]);
     }
@@ -174,36 +174,36 @@ pub(crate) fn objects(settings: &Settings, has: u8) -> Vec<Default> {
     for (kind, name, since) in CHANNELS {
         add(*since, *kind, name, &[]);
     }
-    for (kind, name) in OTHERS {
+    for (kind, name) in OTHER_OBJECTS {
         add(2, *kind, name, &[]);
     }
     let auto = [(Attribute::DESCR, Value::Text("Auto-defined by".to_owned()))];
     add(1, ObjectKind::ServerConnection, "SYSTEM.AUTO.SVRCONN", &auto);
     add(2, ObjectKind::Receiver, "SYSTEM.AUTO.RECEIVER", &auto);
-    for (kind, names) in SINCE_4 {
+    for (kind, names) in ADDED_IN_V4 {
         for name in names.split_whitespace() {
-            add(4, *kind, &format!("SYSTEM.{name}"), &attributes_since_4(*kind, name));
+            add(4, *kind, &format!("SYSTEM.{name}"), &v4_attributes(*kind, name));
         }
     }
     if settings.dev_objects {
         for name in ["DEV.QUEUE.1", "DEV.QUEUE.2", "DEV.QUEUE.3"] {
             add(1, ObjectKind::LocalQueue, name, &[]);
         }
-        add(1, ObjectKind::LocalQueue, DEV_DEAD_LETTER_QUEUE, &unbounded());
-        let app = [(Attribute::MCAUSER, Value::Text(APPLICATIONS.to_owned()))];
+        add(1, ObjectKind::LocalQueue, DEV_DEAD_LETTER_QUEUE, &max_limits());
+        let app = [(Attribute::MCAUSER, Value::Text(APP_USER.to_owned()))];
         add(1, ObjectKind::ServerConnection, "DEV.APP.SVRCONN", &app);
         let admin = [(Attribute::MCAUSER, Value::Text(ADMINISTRATORS.to_owned()))];
         add(1, ObjectKind::ServerConnection, "DEV.ADMIN.SVRCONN", &admin);
         let optional = [(Attribute::CHCKCLNT, Value::Keyword(Keyword::OPTIONAL))];
         add(3, ObjectKind::IdpwOs, DEV_AUTH_INFO, &optional);
-        add(4, ObjectKind::ModelQueue, "DEV.APP.MODEL.QUEUE", &shared());
+        add(4, ObjectKind::ModelQueue, "DEV.APP.MODEL.QUEUE", &shared_input());
     }
     objects
 }
 
 /// Returns the definition of the gateway's transmission queue.
-pub(crate) fn gateway(settings: &Settings) -> Default {
-    let mut attributes: Attributes = unbounded().into_iter().collect();
+pub(crate) fn gateway_queue(settings: &Settings) -> DefaultObject {
+    let mut attributes: Attributes = max_limits().into_iter().collect();
     attributes.set(Attribute::USAGE, Value::Keyword(Keyword::XMITQ));
     // A message that uses the default persistence should still reach its device after a restart.
     attributes.set(Attribute::DEFPSIST, Value::Keyword(Keyword::YES));
@@ -212,10 +212,10 @@ pub(crate) fn gateway(settings: &Settings) -> Default {
 }
 
 /// Returns the attributes in which a new queue manager differs from the defaults in the attribute table.
-pub(crate) fn queue_manager(settings: &Settings) -> Attributes {
+pub(crate) fn queue_manager_attributes(settings: &Settings) -> Attributes {
     let name = if settings.dev_objects { DEV_DEAD_LETTER_QUEUE } else { SYSTEM_DEAD_LETTER_QUEUE };
     let mut attributes = Attributes::new();
-    attributes.set(Attribute::DEADQ, Value::Name(QName(Chars::cut(name)).into()));
+    attributes.set(Attribute::DEADQ, Value::Name(QName(Chars::truncated(name)).into()));
     if settings.dev_objects {
         attributes.set(Attribute::CONNAUTH, dev_conn_auth());
     }
@@ -224,7 +224,7 @@ pub(crate) fn queue_manager(settings: &Settings) -> Attributes {
 
 /// Returns the CONNAUTH value for a queue manager with developer objects.
 pub(crate) fn dev_conn_auth() -> Value {
-    Value::Name(QName(Chars::cut(DEV_AUTH_INFO)).into())
+    Value::Name(QName(Chars::truncated(DEV_AUTH_INFO)).into())
 }
 
 /// IBM MQ's default channel rules, and the permissions of devices.
@@ -253,19 +253,19 @@ const DEV_RULES: &[&str] = &[
     "SET AUTHREC PROFILE('SYSTEM.**') OBJTYPE(NAMELIST) PRINCIPAL('app') AUTHADD(NONE)",
 ];
 
-const DEV_RULE_SINCE_4: &str = "SET AUTHREC PROFILE('SYSTEM.JMS.TEMPQ.MODEL') OBJTYPE(QUEUE) PRINCIPAL('app') AUTHADD(BROWSE,GET,INQ,PUT,PASSALL,PASSID)";
+const DEV_RULE_ADDED_IN_V4: &str = "SET AUTHREC PROFILE('SYSTEM.JMS.TEMPQ.MODEL') OBJTYPE(QUEUE) PRINCIPAL('app') AUTHADD(BROWSE,GET,INQ,PUT,PASSALL,PASSID)";
 
-/// Returns the commands for the default rules that were added after version `has`.
-pub(crate) fn rules(dev_objects: bool, has: u8) -> impl Iterator<Item = &'static str> {
+/// Returns the commands for the default rules that were added after version `installed_version`.
+pub(crate) fn rules(dev_objects: bool, installed_version: u8) -> impl Iterator<Item = &'static str> {
     let dev = if dev_objects { DEV_RULES } else { &[] };
     RULES
         .iter()
         .chain(dev)
         .copied()
-        .filter(move |_| has < 3)
-        .chain((dev_objects && has < 4).then_some(DEV_RULE_SINCE_4))
+        .filter(move |_| installed_version < 3)
+        .chain((dev_objects && installed_version < 4).then_some(DEV_RULE_ADDED_IN_V4))
 }
 
-fn unbounded() -> [(Attribute, Value); 2] {
+fn max_limits() -> [(Attribute, Value); 2] {
     [(Attribute::MAXDEPTH, Value::Int(DEPTH_MAX)), (Attribute::MAXMSGL, Value::Int(LENGTH_MAX))]
 }

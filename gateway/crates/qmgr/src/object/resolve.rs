@@ -8,7 +8,7 @@
 use mq_wire::{QMgrName, QName, Reason};
 use mqsc::ObjectKind;
 
-use crate::queue::{Directory, Object};
+use crate::queue::{Directory, QueueObject};
 
 /// The result of name resolution.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,14 +20,14 @@ pub(crate) struct Resolution {
     /// The object number of the queue that is used on this queue manager: the destination itself, a
     /// transmission queue, or a model queue.
     pub(crate) used: u64,
-    pub(crate) how: How,
+    pub(crate) kind: DestinationKind,
     /// The object numbers of all definitions involved, from the named one to the used one.
     pub(crate) path: Vec<u64>,
 }
 
 /// The kind of destination that a name resolves to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum How {
+pub(crate) enum DestinationKind {
     Local,
     /// A remote queue, reached through a transmission queue with an MQXQH.
     Remote,
@@ -54,7 +54,7 @@ impl Trace for Vec<String> {
 pub(crate) struct Resolver<'a> {
     pub(crate) directory: &'a Directory,
     /// The name of this queue manager.
-    pub(crate) this: QMgrName,
+    pub(crate) local_q_mgr: QMgrName,
     /// The default transmission queue (DEFXMITQ).
     pub(crate) default_xmitq: QName,
 }
@@ -73,10 +73,12 @@ impl Resolver<'_> {
         }
         if self.is_local(q_mgr) {
             trace.note(|| match q_mgr.is_blank() {
-                true => format!("No queue manager is specified: {} resolves the queue locally.", self.this),
+                true => {
+                    format!("No queue manager is specified: {} resolves the queue locally.", self.local_q_mgr)
+                }
                 false => format!("{q_mgr} is this queue manager: it resolves the queue locally."),
             });
-            return self.local(queue, Vec::new(), trace);
+            return self.resolve_local(queue, Vec::new(), trace);
         }
         if queue.is_blank() {
             trace.note(|| format!("{q_mgr} is another queue manager, and no queue is specified."));
@@ -88,26 +90,26 @@ impl Resolver<'_> {
         let Some(object) = self.find(QName(q_mgr.0)) else {
             trace.note(|| format!("There is no queue {q_mgr}."));
             let used = self.default_xmitq(trace)?;
-            return Ok(remote(queue, q_mgr, used, Vec::new()));
+            return Ok(remote_resolution(queue, q_mgr, used, Vec::new()));
         };
         match object.definition.kind {
-            ObjectKind::LocalQueue if object.facts.transmission => {
+            ObjectKind::LocalQueue if object.attrs.transmission => {
                 trace.note(|| format!("{q_mgr} is a transmission queue, so the message goes there."));
-                Ok(remote(queue, q_mgr, object.number(), Vec::new()))
+                Ok(remote_resolution(queue, q_mgr, object.number(), Vec::new()))
             }
             ObjectKind::LocalQueue => {
                 trace.note(|| format!("{q_mgr} is a local queue, but not with USAGE(XMITQ)."));
                 Err(Reason::XMIT_Q_USAGE_ERROR)
             }
-            ObjectKind::RemoteQueue if object.facts.rname.is_blank() => {
-                let replacement = QMgrName(object.facts.rqmname.0);
+            ObjectKind::RemoteQueue if object.attrs.rname.is_blank() => {
+                let replacement = QMgrName(object.attrs.rqmname.0);
                 if self.is_local(replacement) {
                     trace.note(|| format!("{q_mgr} is a queue manager alias of this queue manager."));
-                    return self.local(queue, vec![object.number()], trace);
+                    return self.resolve_local(queue, vec![object.number()], trace);
                 }
                 trace.note(|| format!("{q_mgr} is a queue manager alias of {replacement}."));
-                let used = self.transmission_queue(object.facts.xmitq, replacement, trace)?;
-                Ok(remote(queue, replacement, used, vec![object.number()]))
+                let used = self.transmission_queue(object.attrs.xmitq, replacement, trace)?;
+                Ok(remote_resolution(queue, replacement, used, vec![object.number()]))
             }
             kind => {
                 trace.note(|| match kind {
@@ -116,20 +118,33 @@ impl Resolver<'_> {
                             "{q_mgr} is a remote queue with an RNAME, so it is not a queue manager alias."
                         )
                     }
-                    _ => format!("{q_mgr} is {}, which cannot resolve to a queue manager.", one(kind)),
+                    _ => format!(
+                        "{q_mgr} is {}, which cannot resolve to a queue manager.",
+                        describe_kind(kind)
+                    ),
                 });
                 Err(Reason::UNKNOWN_REMOTE_Q_MGR)
             }
         }
     }
 
-    /// Routes a destination through the transmission queue `via`, bypassing normal resolution.
-    pub(crate) fn via(&self, via: QName, q_mgr: QMgrName, queue: QName) -> Result<Resolution, Reason> {
+    /// Routes a destination through the transmission queue `resolve_via`, bypassing normal resolution.
+    pub(crate) fn resolve_via(
+        &self,
+        via: QName,
+        q_mgr: QMgrName,
+        queue: QName,
+    ) -> Result<Resolution, Reason> {
         let used = self.transmission_queue(via, q_mgr, &mut ())?;
-        Ok(remote(queue, q_mgr, used, Vec::new()))
+        Ok(remote_resolution(queue, q_mgr, used, Vec::new()))
     }
 
-    fn local(&self, queue: QName, mut path: Vec<u64>, trace: &mut impl Trace) -> Result<Resolution, Reason> {
+    fn resolve_local(
+        &self,
+        queue: QName,
+        mut path: Vec<u64>,
+        trace: &mut impl Trace,
+    ) -> Result<Resolution, Reason> {
         // IBM's clients check this queue for message security policies before they open a queue. It is
         // visible only to MQSC.
         let is_policies = queue.0.as_bytes().starts_with(b"SYSTEM.PROTECTION.POLICY.QUEUE ");
@@ -139,7 +154,7 @@ impl Resolver<'_> {
         };
         path.push(object.number());
         if object.definition.kind == ObjectKind::AliasQueue {
-            let target = object.facts.target;
+            let target = object.attrs.target;
             trace.note(|| format!("{queue} is an alias queue: its TARGET is '{target}'."));
             let Some(base) = self.find(target) else {
                 trace.note(|| format!("There is no queue '{target}'."));
@@ -148,39 +163,41 @@ impl Resolver<'_> {
             object = base;
             let kind = object.definition.kind;
             if matches!(kind, ObjectKind::AliasQueue | ObjectKind::ModelQueue) {
-                trace.note(|| format!("{target} is {}, which cannot be the target of an alias.", one(kind)));
+                trace.note(|| {
+                    format!("{target} is {}, which cannot be the target of an alias.", describe_kind(kind))
+                });
                 return Err(Reason::ALIAS_BASE_Q_TYPE_ERROR);
             }
             path.push(object.number());
         }
         let queue = object.definition.queue_name();
         let how = match object.definition.kind {
-            ObjectKind::RemoteQueue => return self.remote_definition(object, path, trace),
+            ObjectKind::RemoteQueue => return self.resolve_remote_definition(object, path, trace),
             ObjectKind::ModelQueue => {
                 trace.note(|| format!("{queue} is a model queue: MQOPEN creates a dynamic queue from it."));
-                How::Model
+                DestinationKind::Model
             }
             _ => {
-                trace.note(|| match object.facts.transmission {
+                trace.note(|| match object.attrs.transmission {
                     true => {
                         format!("{queue} is a transmission queue: the application must supply the MQXQH.")
                     }
                     false => format!("{queue} is a local queue."),
                 });
-                How::Local
+                DestinationKind::Local
             }
         };
-        Ok(Resolution { queue, q_mgr: self.this, used: object.number(), how, path })
+        Ok(Resolution { queue, q_mgr: self.local_q_mgr, used: object.number(), kind: how, path })
     }
 
     /// Resolves a local definition of a remote queue.
-    fn remote_definition(
+    fn resolve_remote_definition(
         &self,
-        object: &Object,
+        object: &QueueObject,
         path: Vec<u64>,
         trace: &mut impl Trace,
     ) -> Result<Resolution, Reason> {
-        let (facts, name) = (&object.facts, object.definition.queue_name());
+        let (facts, name) = (&object.attrs, object.definition.queue_name());
         let q_mgr = QMgrName(facts.rqmname.0);
         if facts.rname.is_blank() {
             trace.note(|| {
@@ -194,7 +211,7 @@ impl Resolver<'_> {
             return Err(Reason::UNKNOWN_REMOTE_Q_MGR);
         }
         let used = self.transmission_queue(facts.xmitq, q_mgr, trace)?;
-        Ok(remote(facts.rname, q_mgr, used, path))
+        Ok(remote_resolution(facts.rname, q_mgr, used, path))
     }
 
     /// Returns the transmission queue for a definition: its XMITQ if set, otherwise the queue named after the
@@ -205,11 +222,11 @@ impl Resolver<'_> {
         q_mgr: QMgrName,
         trace: &mut impl Trace,
     ) -> Result<u64, Reason> {
-        const WRONG: [Reason; 2] = [Reason::XMIT_Q_TYPE_ERROR, Reason::XMIT_Q_USAGE_ERROR];
+        const REASONS: [Reason; 2] = [Reason::XMIT_Q_TYPE_ERROR, Reason::XMIT_Q_USAGE_ERROR];
         if xmitq.is_blank() {
             trace.note(|| format!("It has no XMITQ: a queue named {q_mgr} is looked up."));
             return match self.find(QName(q_mgr.0)) {
-                Some(object) => usable(object, WRONG, trace),
+                Some(object) => check_transmission_queue(object, REASONS, trace),
                 None => {
                     trace.note(|| format!("There is no queue {q_mgr}."));
                     self.default_xmitq(trace)
@@ -221,7 +238,7 @@ impl Resolver<'_> {
             trace.note(|| format!("There is no queue {xmitq}."));
             return Err(Reason::UNKNOWN_XMIT_Q);
         };
-        usable(object, WRONG, trace)
+        check_transmission_queue(object, REASONS, trace)
     }
 
     fn default_xmitq(&self, trace: &mut impl Trace) -> Result<u64, Reason> {
@@ -235,31 +252,35 @@ impl Resolver<'_> {
             trace.note(|| format!("There is no queue {name}."));
             return Err(Reason::UNKNOWN_DEF_XMIT_Q);
         };
-        usable(object, [Reason::DEF_XMIT_Q_TYPE_ERROR, Reason::DEF_XMIT_Q_USAGE_ERROR], trace)
+        check_transmission_queue(
+            object,
+            [Reason::DEF_XMIT_Q_TYPE_ERROR, Reason::DEF_XMIT_Q_USAGE_ERROR],
+            trace,
+        )
     }
 
     fn is_local(&self, q_mgr: QMgrName) -> bool {
-        q_mgr.is_blank() || q_mgr == self.this
+        q_mgr.is_blank() || q_mgr == self.local_q_mgr
     }
 
-    fn find(&self, name: QName) -> Option<&Object> {
+    fn find(&self, name: QName) -> Option<&QueueObject> {
         self.directory.by_name(name)
     }
 }
 
 /// Checks that a queue can serve as a transmission queue, and returns its number. Fails with `not_local` or
 /// `not_transmission` otherwise.
-fn usable(
-    object: &Object,
+fn check_transmission_queue(
+    object: &QueueObject,
     [not_local, not_transmission]: [Reason; 2],
     trace: &mut impl Trace,
 ) -> Result<u64, Reason> {
     let (name, kind) = (object.definition.queue_name(), object.definition.kind);
     if kind != ObjectKind::LocalQueue {
-        trace.note(|| format!("{name} is {}, not a local queue.", one(kind)));
+        trace.note(|| format!("{name} is {}, not a local queue.", describe_kind(kind)));
         return Err(not_local);
     }
-    if !object.facts.transmission {
+    if !object.attrs.transmission {
         trace.note(|| format!("{name} is a local queue, but not with USAGE(XMITQ)."));
         return Err(not_transmission);
     }
@@ -268,7 +289,7 @@ fn usable(
 }
 
 /// Returns the queue type with its article, for use in a sentence.
-fn one(kind: ObjectKind) -> &'static str {
+fn describe_kind(kind: ObjectKind) -> &'static str {
     match kind {
         ObjectKind::LocalQueue => "a local queue",
         ObjectKind::ModelQueue => "a model queue",
@@ -278,7 +299,7 @@ fn one(kind: ObjectKind) -> &'static str {
     }
 }
 
-fn remote(queue: QName, q_mgr: QMgrName, used: u64, mut path: Vec<u64>) -> Resolution {
+fn remote_resolution(queue: QName, q_mgr: QMgrName, used: u64, mut path: Vec<u64>) -> Resolution {
     path.push(used);
-    Resolution { queue, q_mgr, used, how: How::Remote, path }
+    Resolution { queue, q_mgr, used, kind: DestinationKind::Remote, path }
 }

@@ -6,7 +6,7 @@ use mq_wire::{QMgrName, QName, Reason};
 
 use crate::manager::QueueManager;
 use crate::mqi::verb::{ConnId, Rights};
-use crate::object::resolve::How;
+use crate::object::resolve::DestinationKind;
 
 /// An explanation of how a name was resolved.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,16 +81,16 @@ impl QueueManager {
             Err(reason) => return RouteExplanation { steps, outcome: RouteOutcome::Refused(reason) },
         };
         for object in found.path.iter().filter_map(|number| self.directory.get(*number)) {
-            if !object.facts.put {
+            if !object.attrs.put_enabled {
                 let name = object.definition.queue_name();
                 steps.push(format!("{name} has PUT(DISABLED): until it is altered, a put fails with 2051."));
             }
         }
         let used = self.directory.get(found.used).map(|object| object.definition.queue_name());
-        let outcome = match found.how {
-            How::Local => RouteOutcome::Local { queue: found.queue },
-            How::Model => RouteOutcome::Model { queue: found.queue },
-            How::Remote => RouteOutcome::Remote {
+        let outcome = match found.kind {
+            DestinationKind::Local => RouteOutcome::Local { queue: found.queue },
+            DestinationKind::Model => RouteOutcome::Model { queue: found.queue },
+            DestinationKind::Remote => RouteOutcome::Remote {
                 queue: found.queue,
                 q_mgr: found.q_mgr,
                 transmission_queue: used.unwrap_or_default(),

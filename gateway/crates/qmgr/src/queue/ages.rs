@@ -14,17 +14,17 @@ use crate::mqi::verb::Now;
 
 /// A sample is dropped if the gap between its neighbours is at most its age divided by this value.
 const PRECISION: u64 = 64;
-const PRECISION_KEPT: u64 = 8;
+const STORED_PRECISION: u64 = 8;
 /// The number of samples at which thinning first runs.
-const MARKS: usize = 1_024;
+const THIN_THRESHOLD: usize = 1_024;
 /// The minimum interval between writes to the store, in microseconds.
-const KEEP_EVERY: u64 = 60_000_000;
+const STORE_INTERVAL_US: u64 = 60_000_000;
 /// The format version of the record.
 const VERSION: u8 = 1;
 
 /// A sample: the messages from this id onwards arrived at this time or later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Mark {
+struct Sample {
     id: u64,
     at: u64,
 }
@@ -32,18 +32,18 @@ struct Mark {
 /// The arrival time samples. Times are microseconds since 1970, advanced by the monotonic clock.
 #[derive(Debug)]
 pub(crate) struct Ages {
-    marks: Vec<Mark>,
+    samples: Vec<Sample>,
     thin_at: usize,
     /// The start time by the wall clock. `instant` is the same moment by the monotonic clock.
     wall: u64,
     instant: Instant,
-    kept: u64,
+    last_stored: u64,
 }
 
 impl Ages {
     pub(crate) fn new(now: Now) -> Self {
         let wall = now.wall_ms.saturating_mul(1_000);
-        Self { marks: Vec::new(), thin_at: MARKS, wall, instant: now.instant, kept: wall }
+        Self { samples: Vec::new(), thin_at: THIN_THRESHOLD, wall, instant: now.instant, last_stored: wall }
     }
 
     fn time(&self, instant: Instant) -> u64 {
@@ -52,35 +52,35 @@ impl Ages {
     }
 
     /// Records the arrival of a message.
-    pub(crate) fn came(&mut self, now: Now, id: Id) {
+    pub(crate) fn record_arrival(&mut self, now: Now, id: Id) {
         let at = self.time(now.instant);
-        if self.marks.last().is_some_and(|last| last.at >= at) {
+        if self.samples.last().is_some_and(|last| last.at >= at) {
             return;
         }
-        self.marks.push(Mark { id: id.as_u64(), at });
-        if self.marks.len() >= self.thin_at {
-            self.marks = thinned(&self.marks, at, PRECISION);
-            self.thin_at = MARKS.max(2 * self.marks.len());
+        self.samples.push(Sample { id: id.as_u64(), at });
+        if self.samples.len() >= self.thin_at {
+            self.samples = thin_samples(&self.samples, at, PRECISION);
+            self.thin_at = THIN_THRESHOLD.max(2 * self.samples.len());
         }
     }
 
     /// Returns a message's age in microseconds, or `None` if it arrived before the first sample.
     pub(crate) fn age(&self, now: Now, id: Id) -> Option<u64> {
-        let behind = self.marks.partition_point(|mark| mark.id <= id.as_u64());
-        let mark = self.marks.get(behind.checked_sub(1)?)?;
-        Some(self.time(now.instant).saturating_sub(mark.at))
+        let next_index = self.samples.partition_point(|sample| sample.id <= id.as_u64());
+        let sample = self.samples.get(next_index.checked_sub(1)?)?;
+        Some(self.time(now.instant).saturating_sub(sample.at))
     }
 
     /// Returns the record to store, if one is due. It holds the version, then the id and time of each sample.
-    pub(crate) fn record(&mut self, now: Now) -> Option<Vec<u8>> {
+    pub(crate) fn encode_if_due(&mut self, now: Now) -> Option<Vec<u8>> {
         let at = self.time(now.instant);
-        let newest = self.marks.last().map_or(0, |mark| mark.at);
-        if at < self.kept.saturating_add(KEEP_EVERY) || newest < self.kept {
+        let newest = self.samples.last().map_or(0, |sample| sample.at);
+        if at < self.last_stored.saturating_add(STORE_INTERVAL_US) || newest < self.last_stored {
             return None;
         }
-        self.kept = at;
-        let marks = thinned(&self.marks, at, PRECISION_KEPT);
-        let numbers = marks.iter().flat_map(|mark| [mark.id, mark.at]);
+        self.last_stored = at;
+        let samples = thin_samples(&self.samples, at, STORED_PRECISION);
+        let numbers = samples.iter().flat_map(|sample| [sample.id, sample.at]);
         Some(std::iter::once(VERSION).chain(numbers.flat_map(u64::to_le_bytes)).collect())
     }
 
@@ -89,15 +89,15 @@ impl Ages {
     pub(crate) fn recover(&mut self, key: &[u8], value: &Bytes) -> Result<(), RecordError> {
         let key = || String::from_utf8_lossy(key).into_owned();
         match value.split_first() {
-            Some((&VERSION, marks)) => {
-                let (numbers, rest) = marks.as_chunks::<8>();
+            Some((&VERSION, samples)) => {
+                let (numbers, rest) = samples.as_chunks::<8>();
                 if !rest.is_empty() || numbers.len() % 2 != 0 {
                     return Err(RecordError::Damaged { key: key(), what: "expected pairs of numbers" });
                 }
                 let number = |bytes: &[u8; 8]| u64::from_le_bytes(*bytes);
-                let marks =
-                    numbers.chunks_exact(2).map(|pair| Mark { id: number(&pair[0]), at: number(&pair[1]) });
-                self.marks = marks.take_while(|mark| mark.at < self.wall).collect();
+                let samples =
+                    numbers.chunks_exact(2).map(|pair| Sample { id: number(&pair[0]), at: number(&pair[1]) });
+                self.samples = samples.take_while(|sample| sample.at < self.wall).collect();
                 Ok(())
             }
             Some((&version, _)) => Err(RecordError::Version { key: key(), version }),
@@ -107,17 +107,17 @@ impl Ages {
 }
 
 /// Returns the samples without those whose neighbours are close together.
-fn thinned(marks: &[Mark], now: u64, precision: u64) -> Vec<Mark> {
-    let mut kept: Vec<Mark> = Vec::new();
-    for (at, mark) in marks.iter().enumerate().rev() {
-        let near = now.saturating_sub(mark.at) / precision;
-        let older = at.checked_sub(1).and_then(|older| marks.get(older));
+fn thin_samples(samples: &[Sample], now: u64, precision: u64) -> Vec<Sample> {
+    let mut kept: Vec<Sample> = Vec::new();
+    for (at, sample) in samples.iter().enumerate().rev() {
+        let near = now.saturating_sub(sample.at) / precision;
+        let older = at.checked_sub(1).and_then(|older| samples.get(older));
         let is_needed = match (kept.last(), older) {
             (Some(newer), Some(older)) => newer.at - older.at > near,
             _ => true,
         };
         if is_needed {
-            kept.push(*mark);
+            kept.push(*sample);
         }
     }
     kept.reverse();
@@ -131,27 +131,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_age_is_right_within_a_part_of_it_and_marks_stay_few() {
+    fn ages_are_accurate_with_few_samples() {
         let start = Now { wall_ms: 1_735_689_600_000, instant: Instant::now() };
         let later = |us: u64| Now { instant: start.instant + Duration::from_micros(us), ..start };
         let mut ages = Ages::new(start);
         // One message every 700 microseconds, for a minute and a half.
         let at = |number: u64| number * 700;
         for number in 1..=130_000 {
-            ages.came(later(at(number)), Id::new(1, number));
+            ages.record_arrival(later(at(number)), Id::new(1, number));
         }
-        assert!(ages.marks.len() < 4_096, "{}", ages.marks.len());
+        assert!(ages.samples.len() < 4_096, "{}", ages.samples.len());
         let now = later(at(130_000) + 5);
         for number in [1, 2, 500, 77_777, 129_000, 129_990, 130_000] {
-            let real = at(130_000) + 5 - at(number);
+            let actual = at(130_000) + 5 - at(number);
             let age = ages.age(now, Id::new(1, number)).unwrap();
-            assert!(age >= real && age - real <= real / 32 + 700, "{number}: {age} for {real}");
+            assert!(age >= actual && age - actual <= actual / 32 + 700, "{number}: {age} for {actual}");
         }
         assert_eq!(ages.age(now, Id::new(0, 9)), None);
 
-        let record = ages.record(now).unwrap();
+        let record = ages.encode_if_due(now).unwrap();
         assert!(record.len() < 5_000, "{}", record.len());
-        assert_eq!(ages.record(now), None, "once a minute");
+        assert_eq!(ages.encode_if_due(now), None, "once a minute");
         let restart = Now { wall_ms: start.wall_ms + 600_000, instant: start.instant };
         let mut again = Ages::new(restart);
         again.recover(b"qt", &record.into()).unwrap();

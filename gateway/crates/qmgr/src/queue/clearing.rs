@@ -18,13 +18,13 @@ use crate::error::RecordError;
 use crate::manager::QueueManager;
 use crate::mqi::verb::{Effect, Now};
 use crate::object::key;
-use crate::queue::bury;
+use crate::queue::delete_message;
 use crate::queue::index::{Entry, Index, Key};
-use crate::queue::special::Specials;
+use crate::queue::special::SpecialsTable;
 
 /// Cleared messages that await deletion, by queue number. Queue numbers are never reused.
 #[derive(Debug, Default)]
-pub(crate) struct Clearing(BTreeMap<u64, Backlog>);
+pub(crate) struct ClearedMessages(BTreeMap<u64, Backlog>);
 
 /// The cleared messages of one queue.
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ struct Backlog {
     indexes: Vec<Index>,
 }
 
-impl Clearing {
+impl ClearedMessages {
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -58,16 +58,16 @@ impl Clearing {
     }
 
     /// Updates a message's location after compaction. Returns `true` if the message was found.
-    pub(crate) fn set_place(&mut self, moved: &Moved) -> bool {
+    pub(crate) fn set_location(&mut self, moved: &Moved) -> bool {
         let Some(backlog) = self.0.get_mut(&moved.owner.0) else { return false };
         // The queue may have been in FIFO or priority order when it was cleared, so try both keys.
         let keys = [0, 9 - moved.priority.min(9)].map(|class| Key { class, order: moved.order });
         let mut indexes = backlog.indexes.iter_mut();
-        indexes.any(|index| keys.iter().any(|key| index.set_place(*key, moved.id, moved.to)))
+        indexes.any(|index| keys.iter().any(|key| index.set_location(*key, moved.id, moved.to)))
     }
 
     fn add(&mut self, number: u64, mut index: Index, recorded: bool) {
-        index.forget_all();
+        index.drop_secondary_indexes();
         let backlog = self.0.entry(number).or_default();
         backlog.recorded |= recorded;
         backlog.indexes.push(index);
@@ -75,15 +75,15 @@ impl Clearing {
 
     /// Returns the commit for the next step. It deletes up to `messages_max` messages, and the clearing
     /// record once a queue is finished.
-    fn step(&mut self, messages_max: usize, specials: &mut Specials) -> Commit {
+    fn step(&mut self, messages_max: usize, specials: &mut SpecialsTable) -> Commit {
         let mut commit = Commit::default();
         let Some(mut first) = self.0.first_entry() else { return commit };
         let number = *first.key();
         let backlog = first.get_mut();
         if let Some(index) = backlog.indexes.first_mut() {
             for entry in index.take_first(messages_max) {
-                bury(&entry, &mut commit);
-                specials.forget(&entry);
+                delete_message(&entry, &mut commit);
+                specials.remove(&entry);
             }
             if index.len() == 0 {
                 backlog.indexes.remove(0);
@@ -98,7 +98,7 @@ impl Clearing {
         commit
     }
 
-    fn messages(&self) -> u64 {
+    fn message_count(&self) -> u64 {
         self.0.values().flat_map(|backlog| &backlog.indexes).map(|index| index.len() as u64).sum()
     }
 }
@@ -143,7 +143,7 @@ impl QueueManager {
         }
         // This id is at least as high as that of any message from this run or an earlier one.
         let up_to = self.highest_id.max(Id::new(batch.start(), 0));
-        self.undelay_all(number);
+        self.move_delayed_to_index(number);
         // Clearing an empty queue writes nothing, so no reply may wait for this batch.
         if let Some(local) = self.directory.local_mut(number).filter(|local| local.index.len() > 0) {
             local.changed = batch.position();
@@ -152,13 +152,13 @@ impl QueueManager {
             self.discard(now, number, index, Some(up_to), &mut commit);
             batch.commit(commit);
         }
-        self.finish(now, batch, out);
+        self.finish_step(now, batch, out);
         Ok(())
     }
 
     /// Returns the number of cleared messages that are still in the store.
     pub fn clearing(&self) -> u64 {
-        self.clearing.messages()
+        self.clearing.message_count()
     }
 
     /// Deletes the messages in `index`, immediately if there are few and otherwise in steps. `up_to` is the
@@ -175,8 +175,8 @@ impl QueueManager {
         let messages_max = self.settings.limits.clear_messages_max;
         if index.len() <= messages_max {
             for entry in index.take_first(messages_max) {
-                bury(&entry, commit);
-                self.specials.forget(&entry);
+                delete_message(&entry, commit);
+                self.specials.remove(&entry);
             }
             return;
         }
@@ -188,7 +188,7 @@ impl QueueManager {
     }
 
     /// Runs one deletion step, and schedules the next if messages remain.
-    pub(crate) fn clear_some(&mut self, now: Now, batch: &mut Batch) {
+    pub(crate) fn clear_step(&mut self, now: Now, batch: &mut Batch) {
         let messages_max = self.settings.limits.clear_messages_max.max(1);
         batch.commit(self.clearing.step(messages_max, &mut self.specials));
         self.clear_at = (!self.clearing.is_empty()).then_some(now.instant);

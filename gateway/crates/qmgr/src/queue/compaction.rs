@@ -1,6 +1,6 @@
 //! Updates the locations of messages that compaction has moved.
 
-use store::{Id, Moved, Place};
+use store::{Id, Location, Moved};
 
 use crate::manager::QueueManager;
 
@@ -9,7 +9,7 @@ impl QueueManager {
     /// ([`Reply::ReadFirst`](crate::Reply::ReadFirst), [`Effect::ReadExpired`](crate::Effect::ReadExpired)),
     /// or `None` if the read is no longer needed. A caller that defers the read must call this first, because
     /// compaction may have moved the record.
-    pub fn lies(&self, id: Id) -> Option<(Place, u32)> {
+    pub fn current_location(&self, id: Id) -> Option<(Location, u32)> {
         let held = self.held.get(id).map(|held| &held.entry);
         held.or_else(|| self.expired.unread(id)).map(|entry| (entry.place, entry.body_length))
     }
@@ -23,14 +23,14 @@ impl QueueManager {
         if let Some(object) = self.directory.get_mut(moved.owner.0) {
             let key = object.key(moved.priority, moved.order);
             let local = object.local.as_deref_mut();
-            if local.is_some_and(|local| local.index.set_place(key, moved.id, moved.to)) {
+            if local.is_some_and(|local| local.index.set_location(key, moved.id, moved.to)) {
                 return true;
             }
         }
         // If the id is not found, the message has been deleted, so nothing refers to its old location either.
-        let _ = self.held.set_place(moved.id, moved.to)
-            || self.expired.set_place(moved.id, moved.to)
-            || self.clearing.set_place(moved);
+        let _ = self.held.set_location(moved.id, moved.to)
+            || self.expired.set_location(moved.id, moved.to)
+            || self.clearing.set_location(moved);
         true
     }
 }

@@ -8,7 +8,7 @@ use store::{Batch, Id};
 
 use crate::manager::QueueManager;
 use crate::mqi::verb::{Effect, Now};
-use crate::queue::held::Held;
+use crate::queue::held::HeldMessage;
 
 /// The maximum number of messages to release in one step.
 const RELEASES_MAX: usize = 1_000;
@@ -17,23 +17,23 @@ const CHECK_MS_MAX: u64 = 1_000;
 
 /// The schedule of delayed messages. The messages themselves are in the table of held messages.
 #[derive(Debug, Default)]
-pub(crate) struct Delayed {
+pub(crate) struct DelayedMessages {
     /// Pairs of due time, in wall clock milliseconds, and message id.
     by_time: BTreeSet<(u64, Id)>,
     /// The time of the next check.
-    pub(crate) at: Option<Instant>,
+    pub(crate) next_check: Option<Instant>,
 }
 
-impl Delayed {
+impl DelayedMessages {
     fn schedule(&mut self, now: Now) {
         let wait = |(due_ms, _): &(u64, Id)| due_ms.saturating_sub(now.wall_ms).min(CHECK_MS_MAX);
-        self.at = self.by_time.first().map(|first| now.instant + Duration::from_millis(wait(first)));
+        self.next_check = self.by_time.first().map(|first| now.instant + Duration::from_millis(wait(first)));
     }
 }
 
 impl QueueManager {
     /// Holds back a committed or recovered message until `due_ms`.
-    pub(crate) fn delay(&mut self, now: Now, held: Held, due_ms: u64) {
+    pub(crate) fn delay(&mut self, now: Now, held: HeldMessage, due_ms: u64) {
         let Some(local) = self.directory.local_mut(held.queue) else { return };
         local.delayed += 1;
         self.delayed.by_time.insert((due_ms, self.held.add(held)));
@@ -50,14 +50,14 @@ impl QueueManager {
             };
             self.delayed.by_time.remove(&first);
             let Some(held) = self.held.take(first.1) else { continue };
-            let before = self.counted_before(now, held.queue);
+            let before = self.trigger_depth_before_put(now, held.queue);
             if let Some(local) = self.directory.local_mut(held.queue) {
                 local.delayed -= 1;
             }
-            let place = self.place(now, held);
+            let place = self.enqueue(now, held);
             if let Some(before) = before.filter(|_| place.is_some()) {
-                self.trigger_by_put(now, &held, before, 1, batch);
-                self.triggers.settled(held.entry.id, true);
+                self.evaluate_put_trigger(now, &held, before, 1, batch);
+                self.triggers.resolve(held.entry.id, true);
             }
             placed.extend(place);
         }
@@ -66,13 +66,13 @@ impl QueueManager {
     }
 
     /// Moves the delayed messages of a queue into its index, which is about to be discarded.
-    pub(crate) fn undelay_all(&mut self, queue: u64) {
+    pub(crate) fn move_delayed_to_index(&mut self, queue: u64) {
         let Some(object) = self.directory.get_mut(queue) else { return };
         if object.local.as_mut().is_none_or(|local| std::mem::take(&mut local.delayed) == 0) {
             return;
         }
         self.delayed.by_time.retain(|(_, id)| {
-            let Some(Held { key, entry, .. }) =
+            let Some(HeldMessage { key, entry, .. }) =
                 self.held.get(*id).copied().filter(|held| held.queue == queue)
             else {
                 return true;

@@ -15,7 +15,7 @@ mod tests {
     /// Checks the vector in the appendix of the SipHash paper (key 00..0f, message 00..0e), and the first of
     /// the authors' reference vectors.
     #[test]
-    fn published_vectors() {
+    fn matches_published_vectors() {
         let key = [0x0706_0504_0302_0100, 0x0f0e_0d0c_0b0a_0908];
         let message: Vec<u8> = (0..15).collect();
         assert_eq!(hash(key, &message), 0xa129_ca61_49be_45e5);

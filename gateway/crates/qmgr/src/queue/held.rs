@@ -6,14 +6,14 @@
 
 use std::collections::BTreeMap;
 
-use store::{Id, Place, UnitId};
+use store::{Id, Location, UnitId};
 
 use crate::mqi::connection::Unit;
 use crate::queue::index::{Entry, Key};
 
 /// A message that is held outside its queue's index.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Held {
+pub(crate) struct HeldMessage {
     pub(crate) queue: u64,
     pub(crate) key: Key,
     pub(crate) entry: Entry,
@@ -21,45 +21,45 @@ pub(crate) struct Held {
 
 /// The messages of a unit of work that is being committed or backed out.
 #[derive(Debug, Default)]
-pub(crate) struct Ended {
+pub(crate) struct UnitMessages {
     pub(crate) id: Option<UnitId>,
-    pub(crate) puts: Vec<Held>,
-    pub(crate) gets: Vec<Held>,
+    pub(crate) puts: Vec<HeldMessage>,
+    pub(crate) gets: Vec<HeldMessage>,
 }
 
 /// All held messages, by id.
 #[derive(Debug, Default)]
-pub(crate) struct Table(BTreeMap<Id, Held>);
+pub(crate) struct HeldTable(BTreeMap<Id, HeldMessage>);
 
-impl Table {
+impl HeldTable {
     /// Adds a message, and returns the id for its holder to keep.
-    pub(crate) fn add(&mut self, held: Held) -> Id {
+    pub(crate) fn add(&mut self, held: HeldMessage) -> Id {
         self.0.insert(held.entry.id, held);
         held.entry.id
     }
 
-    pub(crate) fn get(&self, id: Id) -> Option<&Held> {
+    pub(crate) fn get(&self, id: Id) -> Option<&HeldMessage> {
         self.0.get(&id)
     }
 
     /// Removes and returns a message.
-    pub(crate) fn take(&mut self, id: Id) -> Option<Held> {
+    pub(crate) fn take(&mut self, id: Id) -> Option<HeldMessage> {
         self.0.remove(&id)
     }
 
-    pub(crate) fn take_all(&mut self, ids: Vec<Id>) -> Vec<Held> {
+    pub(crate) fn take_all(&mut self, ids: Vec<Id>) -> Vec<HeldMessage> {
         ids.into_iter().filter_map(|id| self.take(id)).collect()
     }
 
     /// Removes and returns all messages of a unit. A message that is among both its puts and its gets is
     /// returned as a put.
-    pub(crate) fn end(&mut self, unit: Unit) -> Ended {
+    pub(crate) fn take_unit(&mut self, unit: Unit) -> UnitMessages {
         let Unit { id, puts, gets, .. } = unit;
-        Ended { id, puts: self.take_all(puts), gets: self.take_all(gets) }
+        UnitMessages { id, puts: self.take_all(puts), gets: self.take_all(gets) }
     }
 
     /// Updates a message's location after compaction. Returns `true` if the message was found.
-    pub(crate) fn set_place(&mut self, id: Id, place: Place) -> bool {
+    pub(crate) fn set_location(&mut self, id: Id, place: Location) -> bool {
         let Some(held) = self.0.get_mut(&id) else { return false };
         held.entry.place = place;
         true

@@ -16,12 +16,12 @@ use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Included};
 
 use mq_wire::GroupId;
-use store::{Id, Place};
+use store::{Id, Location};
 
 use self::chunks::Chunks;
 use self::groups::Groups;
-pub(crate) use self::groups::{Member, Ready, Spot};
-use crate::queue::special::Special;
+pub(crate) use self::groups::{GroupPosition, Member, Readiness};
+use crate::queue::special::SpecialAttributes;
 
 /// The position of a message in its queue: first its class, then the store's order key. The class is 9 minus
 /// the priority, or 0 on a FIFO queue. Class 0 is delivered first.
@@ -50,10 +50,10 @@ pub(crate) struct Entry {
     pub(crate) expiry_ms: u64,
     /// The hashes of MsgId and CorrelId.
     pub(crate) tags: [u64; 2],
-    pub(crate) place: Place,
+    pub(crate) place: Location,
     pub(crate) body_length: u32,
     /// The number of the batch that committed the message in this run. Replies that reveal the message wait
-    /// for that batch. 0 means that no wait is needed, and [`Entry::LATE`] that the number does not fit.
+    /// for that batch. 0 means that no wait is needed, and [`Entry::BATCH_OVERFLOW`] that the number does not fit.
     pub(crate) batch: u32,
     pub(crate) backouts: u16,
     pub(crate) priority: u8,
@@ -78,7 +78,7 @@ impl Flags {
     /// The data starts with message properties.
     pub(crate) const PROPERTIES: Self = Self(32);
     /// The message is not persistent, but survives a restart if it reached the store (NPMCLASS(HIGH)).
-    pub(crate) const KEPT: Self = Self(64);
+    pub(crate) const NPM_HIGH: Self = Self(64);
 
     pub(crate) fn contains(self, other: Self) -> bool {
         self.0 & other.0 == other.0
@@ -92,7 +92,7 @@ impl Flags {
 
 impl Entry {
     /// See [`Entry::batch`].
-    pub(crate) const LATE: u32 = u32::MAX;
+    pub(crate) const BATCH_OVERFLOW: u32 = u32::MAX;
 
     pub(crate) fn persistent(&self) -> bool {
         self.flags.contains(Flags::PERSISTENT)
@@ -100,8 +100,8 @@ impl Entry {
 
     /// Returns `true` if the message survives a restart. Its deletion must then be durable before it is
     /// reported.
-    pub(crate) fn survives(&self) -> bool {
-        self.persistent() || self.flags.contains(Flags::KEPT)
+    pub(crate) fn survives_restart(&self) -> bool {
+        self.persistent() || self.flags.contains(Flags::NPM_HIGH)
     }
 
     pub(crate) fn is_expired(&self, wall_ms: u64) -> bool {
@@ -111,7 +111,7 @@ impl Entry {
 
 /// A simplified match criterion, under which waiting gets are indexed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Select {
+pub(crate) enum MatchKey {
     Any,
     MsgId(u64),
     CorrelId(u64),
@@ -121,9 +121,13 @@ pub(crate) enum Select {
     Group(GroupId),
 }
 
-impl Select {
+impl MatchKey {
     /// Returns every criterion that the message matches.
-    pub(crate) fn all_of(key: Key, entry: &Entry, group_id: Option<GroupId>) -> impl Iterator<Item = Self> {
+    pub(crate) fn all_matching(
+        key: Key,
+        entry: &Entry,
+        group_id: Option<GroupId>,
+    ) -> impl Iterator<Item = Self> {
         let [msg_id, correl_id] = entry.tags;
         let always = [
             Self::Any,
@@ -138,7 +142,7 @@ impl Select {
 
 /// The complete match criteria of a get.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Want {
+pub(crate) struct MatchCriteria {
     /// The key encoded in the requested message token.
     pub(crate) at: Option<Key>,
     /// The hash of the requested MsgId. `correl_id` is also a hash.
@@ -148,44 +152,44 @@ pub(crate) struct Want {
     pub(crate) seq_number: Option<i32>,
     pub(crate) offset: Option<i32>,
     /// The required completeness of the message's group or logical message.
-    pub(crate) ready: Option<Ready>,
+    pub(crate) ready: Option<Readiness>,
 }
 
-impl Want {
+impl MatchCriteria {
     /// Returns criteria that match exactly this position in a group.
-    pub(crate) fn spot(spot: Spot) -> Self {
-        let Spot { group_id, seq_number, offset } = spot;
+    pub(crate) fn at_group_position(position: GroupPosition) -> Self {
+        let GroupPosition { group_id, seq_number, offset } = position;
         let (seq_number, offset) = (Some(seq_number), Some(offset));
         Self { group_id: Some(group_id), seq_number, offset, ..Self::default() }
     }
 
     /// Returns the criterion that a new message must match to be worth a search, and whether that criterion
     /// is exact. If it is not, the message that becomes eligible need not be the new one.
-    pub(crate) fn select(&self) -> (Select, bool) {
+    pub(crate) fn match_key(&self) -> (MatchKey, bool) {
         let rest = self.seq_number.is_some() || self.offset.is_some() || self.ready.is_some();
         match (self.at, self.msg_id, self.correl_id, self.group_id) {
-            (None, None, None, None) => (Select::Any, !rest),
-            (None, Some(msg_id), None, None) if !rest => (Select::MsgId(msg_id), true),
-            (None, None, Some(correl_id), None) if !rest => (Select::CorrelId(correl_id), true),
-            (None, Some(msg_id), Some(correl_id), None) if !rest => (Select::Both(msg_id, correl_id), true),
-            (Some(key), None, None, None) if !rest => (Select::At(key), true),
+            (None, None, None, None) => (MatchKey::Any, !rest),
+            (None, Some(msg_id), None, None) if !rest => (MatchKey::MsgId(msg_id), true),
+            (None, None, Some(correl_id), None) if !rest => (MatchKey::CorrelId(correl_id), true),
+            (None, Some(msg_id), Some(correl_id), None) if !rest => (MatchKey::Both(msg_id, correl_id), true),
+            (Some(key), None, None, None) if !rest => (MatchKey::At(key), true),
             (at, msg_id, correl_id, Some(group_id)) => {
                 let all = !rest && at.is_none() && msg_id.is_none() && correl_id.is_none();
-                (Select::Group(group_id), all)
+                (MatchKey::Group(group_id), all)
             }
-            _ => (Select::Any, false),
+            _ => (MatchKey::Any, false),
         }
     }
 
-    fn tags_fit(&self, entry: &Entry) -> bool {
+    fn tags_match(&self, entry: &Entry) -> bool {
         let [msg_id, correl_id] = entry.tags;
-        self.msg_id.is_none_or(|wanted| wanted == msg_id)
-            && self.correl_id.is_none_or(|wanted| wanted == correl_id)
+        self.msg_id.is_none_or(|expected| expected == msg_id)
+            && self.correl_id.is_none_or(|expected| expected == correl_id)
     }
 }
 
 /// The maximum queue length at which matching uses a linear search.
-const SHORT: usize = 64;
+const LINEAR_SEARCH_MAX: usize = 64;
 
 /// The available messages of one queue.
 #[derive(Debug, Default)]
@@ -197,7 +201,7 @@ pub(crate) struct Index {
     by_correl_id: Option<BTreeSet<(u64, Key)>>,
     groups: Groups,
     /// The messages that are not in `groups`. Built only when a get needs it.
-    plain: Option<BTreeSet<Key>>,
+    ungrouped: Option<BTreeSet<Key>>,
     /// The total number of entries visited. Tests check this instead of elapsed time.
     pub(crate) steps: u64,
 }
@@ -209,7 +213,7 @@ impl Index {
 
     /// Returns the id of the oldest message of any priority.
     pub(crate) fn oldest(&self) -> Option<Id> {
-        self.classes.iter().filter_map(|(_, class)| Some(class.behind(None).next()?.1.id)).min()
+        self.classes.iter().filter_map(|(_, class)| Some(class.iter_after(None).next()?.1.id)).min()
     }
 
     /// Returns the number of messages in classes up to and including `class`.
@@ -241,7 +245,7 @@ impl Index {
 
     /// Updates the location of the message at `key` after compaction. Returns `false` if no message with this
     /// id is at `key`.
-    pub(crate) fn set_place(&mut self, key: Key, id: Id, place: Place) -> bool {
+    pub(crate) fn set_location(&mut self, key: Key, id: Id, place: Location) -> bool {
         let class = self.class_mut(key.class);
         let Some(entry) = class.and_then(|class| class.get_mut(key.order)).filter(|entry| entry.id == id)
         else {
@@ -252,7 +256,7 @@ impl Index {
     }
 
     /// Inserts a message. `special` holds its special attributes, if the entry is flagged as having any.
-    pub(crate) fn insert(&mut self, key: Key, entry: Entry, special: Option<&Special>) {
+    pub(crate) fn insert(&mut self, key: Key, entry: Entry, special: Option<&SpecialAttributes>) {
         let at = self.classes.partition_point(|(class, _)| *class < key.class);
         if self.classes.get(at).is_none_or(|(class, _)| *class != key.class) {
             self.classes.reserve_exact(1);
@@ -260,7 +264,7 @@ impl Index {
         }
         if let Some(replaced) = self.classes.get_mut(at).and_then(|(_, class)| class.insert(key.order, entry))
         {
-            self.left(key, &replaced);
+            self.on_remove(key, &replaced);
         }
         self.count += 1;
         if let Some(index) = &mut self.by_msg_id {
@@ -270,7 +274,7 @@ impl Index {
             index.insert((entry.tags[1], key));
         }
         let group = special.and_then(|special| Some((special.group?, special.properties.length)));
-        match (group, &mut self.plain) {
+        match (group, &mut self.ungrouped) {
             (Some((group, properties)), _) => {
                 self.groups.insert(key, &group, entry.body_length, properties);
             }
@@ -285,15 +289,15 @@ impl Index {
         if class.is_empty() {
             self.classes.retain(|(class, _)| *class != key.class);
         }
-        self.left(key, &entry);
+        self.on_remove(key, &entry);
         Some(entry)
     }
 
     /// Updates the count and the secondary indexes after an entry was removed.
-    fn left(&mut self, key: Key, entry: &Entry) {
+    fn on_remove(&mut self, key: Key, entry: &Entry) {
         self.count -= 1;
         if self.count == 0 {
-            self.forget_matches();
+            self.drop_lazy_indexes();
         }
         if let Some(index) = &mut self.by_msg_id {
             index.remove(&(entry.tags[0], key));
@@ -301,7 +305,7 @@ impl Index {
         if let Some(index) = &mut self.by_correl_id {
             index.remove(&(entry.tags[1], key));
         }
-        if let Some(plain) = &mut self.plain {
+        if let Some(plain) = &mut self.ungrouped {
             plain.remove(&key);
         }
         if !self.groups.is_empty() {
@@ -310,19 +314,19 @@ impl Index {
     }
 
     /// Returns the group position and metadata of a message that is in a group or is a segment.
-    pub(crate) fn member(&self, key: Key) -> Option<(Spot, Member)> {
+    pub(crate) fn member(&self, key: Key) -> Option<(GroupPosition, Member)> {
         self.groups.member(key)
     }
 
     /// Returns the offset of the segment that follows the given one.
-    pub(crate) fn next_offset(&self, spot: Spot, member: Member) -> i32 {
-        self.groups.next_offset(spot, member)
+    pub(crate) fn next_offset(&self, position: GroupPosition, member: Member) -> i32 {
+        self.groups.next_offset(position, member)
     }
 
     /// Returns the segments after the first one of a logical message, or `None` if any is missing.
-    pub(crate) fn rest_of_message(&self, head: Key) -> Option<Vec<Key>> {
+    pub(crate) fn remaining_segments(&self, head: Key) -> Option<Vec<Key>> {
         match self.groups.member(head) {
-            Some((spot, _)) if spot.offset == 0 => self.groups.whole(head).map(|mut keys| {
+            Some((position, _)) if position.offset == 0 => self.groups.segments(head).map(|mut keys| {
                 keys.remove(0);
                 keys
             }),
@@ -341,33 +345,33 @@ impl Index {
 
     /// Removes and returns up to `messages_max` messages from the head of the queue.
     pub(crate) fn take_first(&mut self, messages_max: usize) -> Vec<Entry> {
-        let keys: Vec<Key> = self.behind(None).take(messages_max).map(|(key, _)| key).collect();
+        let keys: Vec<Key> = self.iter_after(None).take(messages_max).map(|(key, _)| key).collect();
         keys.into_iter().filter_map(|key| self.remove(key)).collect()
     }
 
     /// Drops the secondary indexes that are built on demand.
-    pub(crate) fn forget_matches(&mut self) {
-        (self.by_msg_id, self.by_correl_id, self.plain) = (None, None, None);
+    pub(crate) fn drop_lazy_indexes(&mut self) {
+        (self.by_msg_id, self.by_correl_id, self.ungrouped) = (None, None, None);
     }
 
-    /// Like [`Self::forget_matches`], but also drops the group index.
-    pub(crate) fn forget_all(&mut self) {
-        self.forget_matches();
+    /// Like [`Self::drop_lazy_indexes`], but also drops the group index.
+    pub(crate) fn drop_secondary_indexes(&mut self) {
+        self.drop_lazy_indexes();
         self.groups = Groups::default();
     }
 
-    /// Returns the first unexpired message after `after` that matches `want`. Expired messages found on the
+    /// Returns the first unexpired message after `after` that matches `criteria`. Expired messages found on the
     /// way are added to `expired`, and the caller must remove them.
     pub(crate) fn find(
         &mut self,
-        want: &Want,
+        criteria: &MatchCriteria,
         after: Option<Key>,
         wall_ms: u64,
         expired: &mut Vec<Key>,
     ) -> Option<Key> {
         let mut after = after;
         loop {
-            let key = self.next(want, after)?;
+            let key = self.next_match(criteria, after)?;
             self.steps += 1;
             if !self.get(key).is_some_and(|entry| entry.is_expired(wall_ms)) {
                 return Some(key);
@@ -377,37 +381,39 @@ impl Index {
         }
     }
 
-    /// Returns `true` if the message at `key` matches `want`.
-    pub(crate) fn fits(&self, want: &Want, key: Key, entry: &Entry) -> bool {
-        want.at.is_none_or(|at| at == key) && want.tags_fit(entry) && self.group_fits(want, key)
+    /// Returns `true` if the message at `key` matches `criteria`.
+    pub(crate) fn matches(&self, criteria: &MatchCriteria, key: Key, entry: &Entry) -> bool {
+        criteria.at.is_none_or(|at| at == key)
+            && criteria.tags_match(entry)
+            && self.group_matches(criteria, key)
     }
 
-    fn group_fits(&self, want: &Want, key: Key) -> bool {
-        if want.group_id.is_none() && want.select().1 {
+    fn group_matches(&self, criteria: &MatchCriteria, key: Key) -> bool {
+        if criteria.group_id.is_none() && criteria.match_key().1 {
             return true;
         }
-        let found = self.groups.spot(key);
-        let spot = found.unwrap_or(Spot { group_id: GroupId::NONE, seq_number: 1, offset: 0 });
-        want.group_id.is_none_or(|wanted| wanted == spot.group_id)
-            && want.seq_number.is_none_or(|wanted| wanted == spot.seq_number)
-            && want.offset.is_none_or(|wanted| wanted == spot.offset)
-            && want.ready.is_none_or(|ready| found.is_none() || self.groups.is_ready(key, ready))
+        let found = self.groups.position(key);
+        let position = found.unwrap_or(GroupPosition { group_id: GroupId::NONE, seq_number: 1, offset: 0 });
+        criteria.group_id.is_none_or(|expected| expected == position.group_id)
+            && criteria.seq_number.is_none_or(|expected| expected == position.seq_number)
+            && criteria.offset.is_none_or(|expected| expected == position.offset)
+            && criteria.ready.is_none_or(|ready| found.is_none() || self.groups.is_ready(key, ready))
     }
 
-    /// Returns the first message after `after` that matches `want`, even if it has expired.
-    pub(crate) fn next(&mut self, want: &Want, after: Option<Key>) -> Option<Key> {
-        if let Some(key) = want.at {
-            let behind = after.is_none_or(|after| after < key);
-            return self.get(key).filter(|entry| behind && self.fits(want, key, entry)).map(|_| key);
+    /// Returns the first message after `after` that matches `criteria`, even if it has expired.
+    pub(crate) fn next_match(&mut self, criteria: &MatchCriteria, after: Option<Key>) -> Option<Key> {
+        if let Some(key) = criteria.at {
+            let is_after = after.is_none_or(|after| after < key);
+            return self.get(key).filter(|entry| is_after && self.matches(criteria, key, entry)).map(|_| key);
         }
-        if want.select() == (Select::Any, true) {
-            return self.behind(after).next().map(|(key, _)| key);
+        if criteria.match_key() == (MatchKey::Any, true) {
+            return self.iter_after(after).next().map(|(key, _)| key);
         }
-        if self.count <= SHORT && self.by_msg_id.is_none() && self.by_correl_id.is_none() {
+        if self.count <= LINEAR_SEARCH_MAX && self.by_msg_id.is_none() && self.by_correl_id.is_none() {
             let (mut steps, mut found) = (0, None);
-            for (key, entry) in self.behind(after) {
+            for (key, entry) in self.iter_after(after) {
                 steps += 1;
-                if self.fits(want, key, entry) {
+                if self.matches(criteria, key, entry) {
                     found = Some(key);
                     break;
                 }
@@ -417,8 +423,8 @@ impl Index {
         }
         let mut after = after;
         loop {
-            let key = self.candidate(want, after)?;
-            if self.get(key).is_some_and(|entry| self.fits(want, key, entry)) {
+            let key = self.next_candidate(criteria, after)?;
+            if self.get(key).is_some_and(|entry| self.matches(criteria, key, entry)) {
                 return Some(key);
             }
             self.steps += 1;
@@ -427,62 +433,65 @@ impl Index {
     }
 
     /// Returns the next message that may match, using the most selective index.
-    fn candidate(&mut self, want: &Want, after: Option<Key>) -> Option<Key> {
-        match *want {
+    fn next_candidate(&mut self, criteria: &MatchCriteria, after: Option<Key>) -> Option<Key> {
+        match *criteria {
             // Prefer the MsgId, which is almost always unique. CorrelIds need not be.
-            Want { msg_id: Some(tag), .. } => after_tag(self.tagged(0), tag, after).next(),
-            Want { correl_id: Some(tag), .. } => after_tag(self.tagged(1), tag, after).next(),
-            Want { group_id: Some(group_id), seq_number: Some(seq_number), offset: Some(offset), .. } => {
-                self.groups.next_at(Spot { group_id, seq_number, offset }, after)
-            }
-            Want { group_id: Some(group_id), .. } => self.groups.next_of(group_id, after),
-            Want { seq_number, offset, ready, .. } => {
+            MatchCriteria { msg_id: Some(tag), .. } => keys_with_tag(self.tag_index(0), tag, after).next(),
+            MatchCriteria { correl_id: Some(tag), .. } => keys_with_tag(self.tag_index(1), tag, after).next(),
+            MatchCriteria {
+                group_id: Some(group_id),
+                seq_number: Some(seq_number),
+                offset: Some(offset),
+                ..
+            } => self.groups.next_at(GroupPosition { group_id, seq_number, offset }, after),
+            MatchCriteria { group_id: Some(group_id), .. } => self.groups.next_in_group(group_id, after),
+            MatchCriteria { seq_number, offset, ready, .. } => {
                 let grouped = self.groups.next_ready(ready, after);
                 // An ungrouped message counts as the first message of its own group.
                 let alone = seq_number.is_none_or(|number| number == 1) && offset.is_none_or(|at| at == 0);
-                let plain = if alone { self.next_plain(after) } else { None };
+                let plain = if alone { self.next_ungrouped(after) } else { None };
                 [grouped, plain].into_iter().flatten().min()
             }
         }
     }
 
     /// Returns the next ungrouped message.
-    fn next_plain(&mut self, after: Option<Key>) -> Option<Key> {
+    fn next_ungrouped(&mut self, after: Option<Key>) -> Option<Key> {
         if self.groups.is_empty() {
-            return self.behind(after).next().map(|(key, _)| key);
+            return self.iter_after(after).next().map(|(key, _)| key);
         }
-        if self.plain.is_none() {
+        if self.ungrouped.is_none() {
             self.steps += self.count as u64;
-            let all = self.behind(None).map(|(key, _)| key);
-            self.plain = Some(all.filter(|key| self.groups.spot(*key).is_none()).collect());
+            let all = self.iter_after(None).map(|(key, _)| key);
+            self.ungrouped = Some(all.filter(|key| self.groups.position(*key).is_none()).collect());
         }
-        groups::behind(self.plain.as_ref()?, after)
+        groups::first_after(self.ungrouped.as_ref()?, after)
     }
 
     /// Iterates over the messages after `after`, in order.
-    pub(crate) fn behind(&self, after: Option<Key>) -> impl Iterator<Item = (Key, &Entry)> {
+    pub(crate) fn iter_after(&self, after: Option<Key>) -> impl Iterator<Item = (Key, &Entry)> {
         let first = after.map_or(0, |key| key.class);
         let classes = self.classes.iter().filter(move |(class, _)| *class >= first);
         classes.flat_map(move |(class, entries)| {
             let class = *class;
             let after = after.filter(|key| key.class == class).map(|key| key.order);
-            entries.behind(after).map(move |(order, entry)| (Key { class, order }, entry))
+            entries.iter_after(after).map(move |(order, entry)| (Key { class, order }, entry))
         })
     }
 
     /// Returns the index by MsgId (`tag` 0) or CorrelId (`tag` 1), building it if necessary.
-    fn tagged(&mut self, tag: usize) -> &BTreeSet<(u64, Key)> {
+    fn tag_index(&mut self, tag: usize) -> &BTreeSet<(u64, Key)> {
         let missing = if tag == 0 { self.by_msg_id.is_none() } else { self.by_correl_id.is_none() };
-        let made = missing.then(|| {
+        let built = missing.then(|| {
             self.steps += self.count as u64;
-            self.behind(None).map(|(key, entry)| (entry.tags[tag], key)).collect::<BTreeSet<_>>()
+            self.iter_after(None).map(|(key, entry)| (entry.tags[tag], key)).collect::<BTreeSet<_>>()
         });
         let index = if tag == 0 { &mut self.by_msg_id } else { &mut self.by_correl_id };
-        index.get_or_insert_with(|| made.unwrap_or_default())
+        index.get_or_insert_with(|| built.unwrap_or_default())
     }
 }
 
-fn after_tag(
+fn keys_with_tag(
     index: &BTreeSet<(u64, Key)>,
     tag: u64,
     after: Option<Key>,
@@ -502,7 +511,7 @@ pub(crate) mod tests {
             id: Id::from_u64(number),
             expiry_ms,
             tags,
-            place: Place::default(),
+            place: Location::default(),
             body_length: 0,
             batch: 0,
             backouts: 0,
@@ -515,7 +524,7 @@ pub(crate) mod tests {
         Key { class, order }
     }
 
-    const ANY: Want = Want {
+    const ANY: MatchCriteria = MatchCriteria {
         at: None,
         msg_id: None,
         correl_id: None,
@@ -526,33 +535,33 @@ pub(crate) mod tests {
     };
 
     #[test]
-    fn an_entry_is_small() {
+    fn entry_fits_in_56_bytes() {
         assert!(size_of::<Entry>() <= 56, "{}", size_of::<Entry>());
     }
 
     #[test]
-    fn order_is_by_class_and_then_by_order_key() {
+    fn sorts_by_class_then_order_key() {
         let mut index = Index::default();
         for (class, order) in [(9, 1), (0, 7), (9, 0), (3, 5)] {
             index.insert(key(class, order), entry(order, [0, 0], 0), None);
         }
-        let keys: Vec<_> = index.behind(None).map(|(key, _)| key).collect();
+        let keys: Vec<_> = index.iter_after(None).map(|(key, _)| key).collect();
         assert_eq!(keys, [key(0, 7), key(3, 5), key(9, 0), key(9, 1)]);
         assert_eq!(index.find(&ANY, Some(key(3, 5)), 0, &mut Vec::new()), Some(key(9, 0)));
         assert_eq!(index.find(&ANY, Some(key(9, 1)), 0, &mut Vec::new()), None);
-        let at = Want { at: Some(key(9, 0)), ..ANY };
+        let at = MatchCriteria { at: Some(key(9, 0)), ..ANY };
         assert_eq!(index.find(&at, None, 0, &mut Vec::new()), Some(key(9, 0)));
     }
 
     #[test]
-    fn a_match_costs_the_same_on_a_long_queue() {
+    fn match_cost_is_independent_of_depth() {
         let mut index = Index::default();
         for number in 0..10_000 {
             index.insert(key(9, number), entry(number, [number, number / 2], 0), None);
         }
         let find = |index: &mut Index, (msg_id, correl_id), after| {
-            let want = Want { msg_id, correl_id, ..ANY };
-            index.find(&want, after, 0, &mut Vec::new())
+            let criteria = MatchCriteria { msg_id, correl_id, ..ANY };
+            index.find(&criteria, after, 0, &mut Vec::new())
         };
         assert_eq!(find(&mut index, (Some(77), None), None), Some(key(9, 77)));
         assert_eq!(find(&mut index, (None, Some(4_999)), None), Some(key(9, 9_998)));
@@ -569,7 +578,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_expired_are_stepped_over_and_named() {
+    fn find_skips_and_reports_expired_messages() {
         let mut index = Index::default();
         index.insert(key(9, 1), entry(1, [0, 0], 100), None);
         index.insert(key(9, 2), entry(2, [0, 0], 101), None);

@@ -4,20 +4,20 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::queue::index::{Index, Key, Want};
+use crate::queue::index::{Index, Key, MatchCriteria};
 use crate::selector::MessageSelector;
 
 /// The number of priority classes in a [`Key`].
 const CLASSES: usize = 10;
 
-/// A selector and its results. A message at or before `reached` that is in neither set does not match.
+/// A selector and its results. A message at or before `scanned_up_to` that is in neither set does not match.
 #[derive(Debug)]
 pub(crate) struct Selection {
     pub(crate) selector: Arc<MessageSelector>,
     /// The ids that the selector requires. Only messages with these ids are examined.
-    pub(crate) ids: Want,
+    pub(crate) ids: MatchCriteria,
     /// For each class, the order key of the last message that was passed to a scan.
-    reached: [Option<u64>; CLASSES],
+    scanned_up_to: [Option<u64>; CLASSES],
     /// Messages that are being scanned, or that were committed or backed out after the scan had passed their
     /// position.
     unknown: BTreeSet<Key>,
@@ -26,14 +26,20 @@ pub(crate) struct Selection {
 
 /// The first position at which a message may match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Possible {
+pub(crate) struct PossibleMatch {
     pub(crate) key: Key,
     pub(crate) is_match: bool,
 }
 
 impl Selection {
-    pub(crate) fn new(selector: Arc<MessageSelector>, ids: Want) -> Self {
-        Self { selector, ids, reached: [None; CLASSES], unknown: BTreeSet::new(), matching: BTreeSet::new() }
+    pub(crate) fn new(selector: Arc<MessageSelector>, ids: MatchCriteria) -> Self {
+        Self {
+            selector,
+            ids,
+            scanned_up_to: [None; CLASSES],
+            unknown: BTreeSet::new(),
+            matching: BTreeSet::new(),
+        }
     }
 
     /// Discards all results, because the keys of the messages have changed.
@@ -41,28 +47,28 @@ impl Selection {
         *self = Self::new(Arc::clone(&self.selector), self.ids);
     }
 
-    pub(crate) fn inserted(&mut self, key: Key) {
-        if self.reached(key.class).is_some_and(|reached| key.order <= reached) {
+    pub(crate) fn on_insert(&mut self, key: Key) {
+        if self.scanned_up_to(key.class).is_some_and(|reached| key.order <= reached) {
             self.matching.remove(&key);
             self.unknown.insert(key);
         }
     }
 
-    pub(crate) fn removed(&mut self, key: Key) {
+    pub(crate) fn on_remove(&mut self, key: Key) {
         self.unknown.remove(&key);
         self.matching.remove(&key);
     }
 
     /// Returns the first position at or after `key` that is not known to be rejected. It is in the same class
     /// as `key`.
-    pub(crate) fn possible_from(&self, key: Key) -> Possible {
-        let Some(reached) = self.reached(key.class).filter(|reached| key.order <= *reached) else {
-            return Possible { key, is_match: false };
+    pub(crate) fn next_possible_match(&self, key: Key) -> PossibleMatch {
+        let Some(reached) = self.scanned_up_to(key.class).filter(|reached| key.order <= *reached) else {
+            return PossibleMatch { key, is_match: false };
         };
         let end = Key { order: reached + 1, ..key };
         let first = |set: &BTreeSet<Key>| set.range(key..end).next().copied().unwrap_or(end);
         let (matching, unknown) = (first(&self.matching), first(&self.unknown));
-        Possible { key: matching.min(unknown), is_match: matching < unknown }
+        PossibleMatch { key: matching.min(unknown), is_match: matching < unknown }
     }
 
     /// Returns the messages to examine next, in queue order, and marks them as being scanned.
@@ -73,11 +79,12 @@ impl Selection {
             let start = Key { class, order: 0 };
             let known = self.unknown.range(start..=Key { class, order: u64::MAX });
             keys.extend(known.take(messages_max - keys.len()));
-            let mut after = self.reached(class).map_or(start.before(), |order| Some(Key { class, order }));
+            let mut after =
+                self.scanned_up_to(class).map_or(start.before(), |order| Some(Key { class, order }));
             while keys.len() < messages_max
-                && let Some(key) = index.next(&self.ids, after).filter(|key| key.class == class)
+                && let Some(key) = index.next_match(&self.ids, after).filter(|key| key.class == class)
             {
-                self.reached[usize::from(class)] = Some(key.order);
+                self.scanned_up_to[usize::from(class)] = Some(key.order);
                 self.unknown.insert(key);
                 keys.push(key);
                 after = Some(key);
@@ -87,13 +94,13 @@ impl Selection {
     }
 
     /// Records the result for a message, unless it has left the queue meanwhile.
-    pub(crate) fn examined(&mut self, key: Key, matches: bool) {
+    pub(crate) fn record_result(&mut self, key: Key, matches: bool) {
         if self.unknown.remove(&key) && matches {
             self.matching.insert(key);
         }
     }
 
-    fn reached(&self, class: u8) -> Option<u64> {
-        *self.reached.get(usize::from(class))?
+    fn scanned_up_to(&self, class: u8) -> Option<u64> {
+        *self.scanned_up_to.get(usize::from(class))?
     }
 }

@@ -31,20 +31,20 @@ use crate::queue::index::{Entry, Flags};
 
 /// The attributes of a message that are kept outside its index entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Special {
+pub(crate) struct SpecialAttributes {
     /// The descriptor's report options, without the reports that will not be generated.
     pub(crate) report: ReportOptions,
     /// The message properties at the start of the data.
     pub(crate) properties: Properties,
     /// The group and segment fields, if any.
-    pub(crate) group: Option<Grouped>,
+    pub(crate) group: Option<GroupFields>,
     /// The due time in wall clock milliseconds, or 0 if there is no delivery delay.
     pub(crate) due_ms: u64,
 }
 
 /// The group and segment fields of a version 2 descriptor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Grouped {
+pub(crate) struct GroupFields {
     pub(crate) group_id: GroupId,
     pub(crate) seq_number: i32,
     pub(crate) offset: i32,
@@ -58,9 +58,9 @@ pub(crate) struct Grouped {
     pub(crate) feedback: Option<Feedback>,
 }
 
-impl Special {
+impl SpecialAttributes {
     /// Returns the special attributes of a message, or `None` if it has none.
-    pub(crate) fn of(md: &Mqmd, properties: Properties, due_ms: u64) -> Option<Self> {
+    pub(crate) fn from_message(md: &Mqmd, properties: Properties, due_ms: u64) -> Option<Self> {
         let mut report = md.report;
         if !ReportKind::Delivery.is_wanted(md) {
             report.remove(ReportOptions::COD_WITH_FULL_DATA);
@@ -69,7 +69,7 @@ impl Special {
             report.remove(ReportOptions::EXPIRATION_WITH_FULL_DATA);
         }
         let wanted = ReportOptions::COD_WITH_FULL_DATA | ReportOptions::EXPIRATION_WITH_FULL_DATA;
-        let special = Self { report, properties, group: Grouped::of(md), due_ms };
+        let special = Self { report, properties, group: GroupFields::from_descriptor(md), due_ms };
         let plain =
             !report.intersects(wanted) && properties == Properties::default() && special.group.is_none();
         (!plain || due_ms > 0).then_some(special)
@@ -116,10 +116,10 @@ impl Special {
         }
         let damaged =
             || RecordError::Damaged { key: shown(), what: "it is too short or contains invalid data" };
-        Self::fields(value).ok_or_else(damaged)
+        Self::decode_fields(value).ok_or_else(damaged)
     }
 
-    fn fields(value: &[u8]) -> Option<Self> {
+    fn decode_fields(value: &[u8]) -> Option<Self> {
         let number = |at: usize| Some(u32::from_le_bytes(value.get(at..at + 4)?.try_into().ok()?));
         let is = |at: usize| match value.get(at)? {
             0 => Some(false),
@@ -129,7 +129,7 @@ impl Special {
         let properties = Properties { length: number(5)?, compatible: is(9)? };
         let group = match is(10)? {
             false => None,
-            true => Some(Grouped {
+            true => Some(GroupFields {
                 group_id: GroupId(value.get(11..35)?.try_into().ok()?),
                 seq_number: number(35)?.cast_signed(),
                 offset: number(39)?.cast_signed(),
@@ -146,10 +146,10 @@ impl Special {
     }
 }
 
-impl Grouped {
+impl GroupFields {
     /// Extracts the group fields of a descriptor. Returns `None` if it has neither a group id nor group or
     /// segment flags.
-    pub(crate) fn of(md: &Mqmd) -> Option<Self> {
+    pub(crate) fn from_descriptor(md: &Mqmd) -> Option<Self> {
         let grouped = MessageFlags::SEGMENT
             | MessageFlags::LAST_SEGMENT
             | MessageFlags::MSG_IN_GROUP
@@ -179,29 +179,29 @@ const VERSION: u8 = 1;
 
 /// The special attributes of all messages, whether queued, held, expired or being cleared.
 #[derive(Debug, Default)]
-pub(crate) struct Specials(BTreeMap<Id, Special>);
+pub(crate) struct SpecialsTable(BTreeMap<Id, SpecialAttributes>);
 
-impl Specials {
-    pub(crate) fn add(&mut self, id: Id, special: Special) {
+impl SpecialsTable {
+    pub(crate) fn add(&mut self, id: Id, special: SpecialAttributes) {
         self.0.insert(id, special);
     }
 
-    pub(crate) fn get(&self, id: Id) -> Option<&Special> {
+    pub(crate) fn get(&self, id: Id) -> Option<&SpecialAttributes> {
         self.0.get(&id)
     }
 
     /// Returns the special attributes of the message with this entry.
-    pub(crate) fn of(&self, entry: &Entry) -> Option<&Special> {
+    pub(crate) fn for_entry(&self, entry: &Entry) -> Option<&SpecialAttributes> {
         if entry.flags.contains(Flags::SPECIAL) { self.get(entry.id) } else { None }
     }
 
     /// Returns the due time of a message whose delivery delay has not passed.
-    pub(crate) fn due_after(&self, entry: &Entry, now: Now) -> Option<u64> {
-        self.of(entry).map(|special| special.due_ms).filter(|due_ms| *due_ms > now.wall_ms)
+    pub(crate) fn pending_due_time(&self, entry: &Entry, now: Now) -> Option<u64> {
+        self.for_entry(entry).map(|special| special.due_ms).filter(|due_ms| *due_ms > now.wall_ms)
     }
 
     /// Drops the attributes of a deleted message.
-    pub(crate) fn forget(&mut self, entry: &Entry) {
+    pub(crate) fn remove(&mut self, entry: &Entry) {
         if entry.flags.contains(Flags::SPECIAL) {
             self.0.remove(&entry.id);
         }
@@ -209,7 +209,7 @@ impl Specials {
 
     /// Adds a message's special attributes to the record that commits it, if the message survives a restart.
     pub(crate) fn write(&self, entry: &Entry, commit: &mut Commit) {
-        if !entry.flags.contains(Flags::SPECIAL) || !entry.survives() {
+        if !entry.flags.contains(Flags::SPECIAL) || !entry.survives_restart() {
             return;
         }
         if let Some(special) = self.get(entry.id) {
@@ -223,8 +223,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_read_back_and_every_truncation_is_refused() {
-        let group = Grouped {
+    fn records_round_trip_and_reject_truncation() {
+        let group = GroupFields {
             group_id: GroupId([7; 24]),
             seq_number: 3,
             offset: 1 << 20,
@@ -234,34 +234,40 @@ mod tests {
             encoding: Encoding::NATIVE,
             feedback: None,
         };
-        let report = Grouped { feedback: Some(Feedback::COA), ..group };
+        let report = GroupFields { feedback: Some(Feedback::COA), ..group };
         for (group, length) in [(None, 11), (Some(group), 63), (Some(report), 63)] {
             let properties = Properties { length: 40, compatible: true };
-            let special = Special { report: ReportOptions::COD_WITH_DATA, properties, group, due_ms: 0 };
+            let special =
+                SpecialAttributes { report: ReportOptions::COD_WITH_DATA, properties, group, due_ms: 0 };
             let record = special.encode();
-            assert_eq!((Special::decode(b"qs", &record).unwrap(), record.len()), (special, length));
-            assert_eq!(Special::decode(b"qs", &[&record[..], b"later"].concat()).unwrap(), special);
+            assert_eq!((SpecialAttributes::decode(b"qs", &record).unwrap(), record.len()), (special, length));
+            assert_eq!(SpecialAttributes::decode(b"qs", &[&record[..], b"later"].concat()).unwrap(), special);
             for length in 0..record.len() {
-                let decoded = Special::decode(b"qs", &record[..length]);
+                let decoded = SpecialAttributes::decode(b"qs", &record[..length]);
                 assert!(matches!(decoded, Err(RecordError::Damaged { .. })), "{length}");
             }
             for at in [9, 10] {
                 let mut other = record.to_vec();
                 other[at] = 2;
-                assert!(Special::decode(b"qs", &other).is_err(), "{at}");
+                assert!(SpecialAttributes::decode(b"qs", &other).is_err(), "{at}");
             }
         }
-        assert!(matches!(Special::decode(b"qs", &[2]), Err(RecordError::Version { .. })));
+        assert!(matches!(SpecialAttributes::decode(b"qs", &[2]), Err(RecordError::Version { .. })));
     }
 
     #[test]
-    fn most_messages_are_not_special() {
+    fn plain_messages_have_no_special_attributes() {
         let plain = Mqmd { version: 2, report: ReportOptions::COA, ..Mqmd::default() };
-        assert_eq!(Special::of(&plain, Properties::default(), 0), None);
+        assert_eq!(SpecialAttributes::from_message(&plain, Properties::default(), 0), None);
         let grouped = Mqmd { msg_flags: MessageFlags::LAST_MSG_IN_GROUP, ..plain.clone() };
-        let flags = Special::of(&grouped, Properties::default(), 0).unwrap().flags();
+        let flags = SpecialAttributes::from_message(&grouped, Properties::default(), 0).unwrap().flags();
         assert!(flags.contains(Flags::GROUPED) && !flags.contains(Flags::COD));
         let reported = Mqmd { report: ReportOptions::COD_WITH_DATA, ..plain };
-        assert!(Special::of(&reported, Properties::default(), 0).unwrap().flags().contains(Flags::COD));
+        assert!(
+            SpecialAttributes::from_message(&reported, Properties::default(), 0)
+                .unwrap()
+                .flags()
+                .contains(Flags::COD)
+        );
     }
 }

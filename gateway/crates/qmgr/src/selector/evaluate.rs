@@ -21,37 +21,40 @@ type Lookup<'a> = &'a dyn Fn(&Field) -> Option<Value>;
 
 impl Expr {
     /// Evaluates a condition; `None` is unknown.
-    pub(super) fn truth(&self, lookup: Lookup<'_>) -> Option<bool> {
-        match self.value(lookup)? {
+    pub(super) fn evaluate_condition(&self, lookup: Lookup<'_>) -> Option<bool> {
+        match self.evaluate(lookup)? {
             Value::Bool(truth) => Some(truth),
             _ => None,
         }
     }
 
-    fn value(&self, lookup: Lookup<'_>) -> Option<Value> {
+    fn evaluate(&self, lookup: Lookup<'_>) -> Option<Value> {
         let truth = match self {
             Self::Literal(value) => return Some(value.clone()),
             Self::Field(field) => return lookup(field),
             Self::Arithmetic(first, rest) => {
-                let step =
-                    |left, (operator, right): &(Operator, Self)| operator.apply(&left, &right.value(lookup)?);
-                return rest.iter().try_fold(first.value(lookup)?, step);
+                let step = |left, (operator, right): &(Operator, Self)| {
+                    operator.apply(&left, &right.evaluate(lookup)?)
+                };
+                return rest.iter().try_fold(first.evaluate(lookup)?, step);
             }
-            Self::Not(operand) => !operand.truth(lookup)?,
-            Self::And(terms) => decide(false, terms.iter().map(|term| term.truth(lookup)))?,
-            Self::Or(terms) => decide(true, terms.iter().map(|term| term.truth(lookup)))?,
+            Self::Not(operand) => !operand.evaluate_condition(lookup)?,
+            Self::And(terms) => {
+                combine_terms(false, terms.iter().map(|term| term.evaluate_condition(lookup)))?
+            }
+            Self::Or(terms) => combine_terms(true, terms.iter().map(|term| term.evaluate_condition(lookup)))?,
             Self::Compare(comparison, sides) => {
-                comparison.holds(&sides[0].value(lookup)?, &sides[1].value(lookup)?)
+                comparison.holds(&sides[0].evaluate(lookup)?, &sides[1].evaluate(lookup)?)
             }
             Self::Between { negated, operands } => {
-                let [value, low, high] = operands.each_ref().map(|operand| operand.value(lookup));
+                let [value, low, high] = operands.each_ref().map(|operand| operand.evaluate(lookup));
                 let tests = match negated {
                     false => [(Comparison::GreaterOrEqual, low), (Comparison::LessOrEqual, high)],
                     true => [(Comparison::Less, low), (Comparison::Greater, high)],
                 };
                 let results =
                     tests.map(|(comparison, bound)| Some(comparison.holds(value.as_ref()?, &bound?)));
-                decide(*negated, results.into_iter())?
+                combine_terms(*negated, results.into_iter())?
             }
             Self::In(field, list) => matches!(lookup(field)?, Value::Text(text) if list.contains(&text)),
             Self::Like(field, pattern) => {
@@ -65,7 +68,7 @@ impl Expr {
 
 /// Evaluates AND if `decisive` is false, and OR if it is true. One decisive term settles the result, even if
 /// others are unknown.
-fn decide(decisive: bool, terms: impl Iterator<Item = Option<bool>>) -> Option<bool> {
+fn combine_terms(decisive: bool, terms: impl Iterator<Item = Option<bool>>) -> Option<bool> {
     let mut result = Some(!decisive);
     for term in terms {
         match term {

@@ -1,7 +1,7 @@
 //! The identifiers of selectors, and their values for a message (IBM MQ documentation, "Mapping JMS fields
 //! onto IBM MQ fields").
 
-use mq_wire::{Described, MessageFlags, Mqmd, Persistence, Properties, PropertyValue};
+use mq_wire::{DataDescription, MessageFlags, Mqmd, Persistence, Properties, PropertyValue};
 
 use super::evaluate::Value;
 
@@ -56,7 +56,7 @@ const HEADERS: &[(&str, Getter)] = &[
 impl Field {
     /// Looks up an identifier. IBM's other header names are refused, because as properties they would always
     /// be NULL.
-    pub(super) fn named(name: &str) -> Option<Self> {
+    pub(super) fn from_name(name: &str) -> Option<Self> {
         match (name, HEADERS.iter().position(|(header, _)| *header == name)) {
             (_, Some(index)) => Some(Self::Header(index)),
             ("JMSMessageID", _) => Some(Self::MessageId),
@@ -75,7 +75,7 @@ impl Field {
 
 impl Fields {
     pub(crate) fn new(md: Mqmd, data: &[u8]) -> Self {
-        Self { properties: mq_wire::properties_of(Described::by(&md), data), md }
+        Self { properties: mq_wire::parse_properties(DataDescription::from_md(&md), data), md }
     }
 
     pub(super) fn get(&self, field: &Field) -> Option<Value> {

@@ -3,7 +3,7 @@
 
 /// The maximum length of a part between two `%` that contains `_`. Searching for such a part costs its length
 /// for each character of the text.
-const SEARCHED_CHARS_MAX: usize = 128;
+const WILDCARD_PART_MAX: usize = 128;
 
 /// The characters between two `%`; `None` is `_`.
 type Part = Vec<Option<char>>;
@@ -28,7 +28,7 @@ impl Pattern {
                 _ => part.push(Some(c)),
             }
         }
-        if parts.iter().skip(1).any(|part| part.len() > SEARCHED_CHARS_MAX && part.contains(&None)) {
+        if parts.iter().skip(1).any(|part| part.len() > WILDCARD_PART_MAX && part.contains(&None)) {
             return Err("at most 128 characters between two % if one of them is _");
         }
         parts.push(part);
@@ -37,28 +37,28 @@ impl Pattern {
 
     pub(super) fn matches(&self, text: &str) -> bool {
         let Some((first, others)) = self.parts.split_first() else { return false };
-        let Some(rest) = after(first, text) else { return false };
+        let Some(rest) = strip_part(first, text) else { return false };
         let Some((last, inner)) = others.split_last() else { return rest.is_empty() };
         let Some(rest) = inner.iter().try_fold(rest, |rest, part| search(part, rest)) else { return false };
         let mut end = rest.chars().rev();
-        last.iter().rev().all(|wanted| fits(*wanted, end.next()))
+        last.iter().rev().all(|wanted| char_matches(*wanted, end.next()))
     }
 }
 
 /// Returns the rest of `text` if it starts with `part`.
-fn after<'a>(part: &Part, text: &'a str) -> Option<&'a str> {
+fn strip_part<'a>(part: &Part, text: &'a str) -> Option<&'a str> {
     let mut chars = text.chars();
-    part.iter().all(|wanted| fits(*wanted, chars.next())).then_some(chars.as_str())
+    part.iter().all(|wanted| char_matches(*wanted, chars.next())).then_some(chars.as_str())
 }
 
 /// Returns the text after the first occurrence of the part.
 fn search<'a>(part: &Part, text: &'a str) -> Option<&'a str> {
     match part.iter().copied().collect::<Option<String>>() {
         Some(literal) => text.split_once(&literal).map(|(_, rest)| rest),
-        None => text.char_indices().find_map(|(at, _)| after(part, &text[at..])),
+        None => text.char_indices().find_map(|(at, _)| strip_part(part, &text[at..])),
     }
 }
 
-fn fits(wanted: Option<char>, found: Option<char>) -> bool {
+fn char_matches(wanted: Option<char>, found: Option<char>) -> bool {
     found.is_some() && (wanted.is_none() || wanted == found)
 }

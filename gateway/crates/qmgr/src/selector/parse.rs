@@ -121,7 +121,7 @@ impl<'a> Parser<'a> {
             let sides = match comparison {
                 Comparison::Equal | Comparison::NotEqual => {
                     let right = self.sum()?;
-                    [left.compared_with(&right), right.compared_with(&left)]
+                    [left.normalized_for(&right), right.normalized_for(&left)]
                 }
                 _ => [self.numeric(start, left)?, self.operand(Self::sum)?],
             };
@@ -224,7 +224,7 @@ impl<'a> Parser<'a> {
                 i64::try_from(*number).map_err(|_| self.expected("a number in the range of a long"))?,
             )),
             Some(Token::Name(name)) => Expr::Field(
-                Field::named(name).ok_or_else(|| self.expected("a property or a supported header"))?,
+                Field::from_name(name).ok_or_else(|| self.expected("a property or a supported header"))?,
             ),
             _ => return Err(self.expected("a name or a literal")),
         };
@@ -304,7 +304,7 @@ impl Expr {
     }
 
     /// Returns this side of an equality, normalized to the format of the field on the other side.
-    fn compared_with(&self, other: &Self) -> Self {
+    fn normalized_for(&self, other: &Self) -> Self {
         match (self, other) {
             (Self::Literal(Value::Text(text)), Self::Field(field)) => {
                 Self::Literal(Value::Text(field.canonical(text.clone())))

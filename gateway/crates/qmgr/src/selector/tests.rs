@@ -1,7 +1,7 @@
 //! Tests the selector grammar with examples, and compares random expressions with a reference evaluator.
 
 use bytes::Bytes;
-use mq_wire::{CorrelId, Described, Mqmd, Properties, PropertyValue};
+use mq_wire::{CorrelId, DataDescription, Mqmd, Properties, PropertyValue};
 use proptest::prelude::*;
 
 use super::like::Pattern;
@@ -12,15 +12,16 @@ fn fields(mut md: Mqmd, values: &[(&str, PropertyValue)]) -> Fields {
     for (name, value) in values {
         properties.set(name, value.clone()).unwrap();
     }
-    let (described, data) = mq_wire::rfh2_of(&properties, Described::by(&md), &Bytes::new());
-    described.describe_in(&mut md);
+    let (described, data) =
+        mq_wire::prepend_properties(&properties, DataDescription::from_md(&md), &Bytes::new());
+    described.apply_to(&mut md);
     Fields::new(md, &data)
 }
 
 /// Evaluates a selector. `None` means unknown.
-fn truth(text: &str, fields: &Fields) -> Option<bool> {
+fn eval_selector(text: &str, fields: &Fields) -> Option<bool> {
     let selector = MessageSelector::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"));
-    selector.condition.truth(&|field| fields.get(field))
+    selector.condition.evaluate_condition(&|field| fields.get(field))
 }
 
 fn string(text: &str) -> PropertyValue {
@@ -28,11 +29,11 @@ fn string(text: &str) -> PropertyValue {
 }
 
 #[test]
-fn the_grammar_by_example() {
+fn example_selectors_evaluate_correctly() {
     let md = Mqmd {
         priority: 4,
-        put_date: mq_wire::Chars::cut("20200102"),
-        put_time: mq_wire::Chars::cut("03040506"),
+        put_date: mq_wire::Chars::truncated("20200102"),
+        put_time: mq_wire::Chars::truncated("03040506"),
         ..Mqmd::default()
     };
     let values = [
@@ -90,13 +91,13 @@ fn the_grammar_by_example() {
     for (texts, expected) in [(&true_ones[..], Some(true)), (&false_ones, Some(false)), (&unknown_ones, None)]
     {
         for text in texts {
-            assert_eq!(truth(text, &message), expected, "{text}");
+            assert_eq!(eval_selector(text, &message), expected, "{text}");
         }
     }
 }
 
 #[test]
-fn bad_syntax_is_located() {
+fn syntax_errors_report_their_offset() {
     for (text, offset) in [
         ("a = = 1", 4),
         ("a = 'b", 4),
@@ -135,7 +136,7 @@ fn bad_syntax_is_located() {
 }
 
 #[test]
-fn size_and_depth_are_bounded_but_long_chains_are_not_deep() {
+fn size_and_depth_limits_allow_long_chains() {
     let error = |text: String| MessageSelector::parse(&text).unwrap_err();
     assert_eq!(error(format!("s = '{}'", "x".repeat(1 << 20))), SelectorError::TooLong);
     for opening in ["(", "NOT ", "-"] {
@@ -150,12 +151,12 @@ fn size_and_depth_are_bounded_but_long_chains_are_not_deep() {
         format!("s NOT LIKE '{}b'", "%a".repeat(10_000)),
         format!("s NOT LIKE '%{}b%'", "a".repeat(50_000)),
     ] {
-        assert_eq!(truth(&text, &message), Some(true));
+        assert_eq!(eval_selector(&text, &message), Some(true));
     }
 }
 
 #[test]
-fn the_index_is_used_only_where_it_finds_every_match() {
+fn correl_id_index_never_misses_matches() {
     let id = |text: &str| MessageSelector::parse(text).unwrap().required_correl_id();
     let bob = CorrelId(fields::id_bytes("bob"));
     for text in ["JMSCorrelationID = 'bob'", "n = 1 AND ('ID:626F62' = JMSCorrelationID AND b)"] {
@@ -166,10 +167,10 @@ fn the_index_is_used_only_where_it_finds_every_match() {
         assert_eq!(id(text), None, "{text}");
     }
     let named = |correl_id| fields(Mqmd { correl_id, ..Mqmd::default() }, &[("jms.Cid", string("bob"))]);
-    assert_eq!(truth("JMSCorrelationID = 'bob'", &named(bob)), Some(true));
-    assert_eq!(truth("JMSCorrelationID = 'bob'", &named(CorrelId([1; 24]))), Some(false));
+    assert_eq!(eval_selector("JMSCorrelationID = 'bob'", &named(bob)), Some(true));
+    assert_eq!(eval_selector("JMSCorrelationID = 'bob'", &named(CorrelId([1; 24]))), Some(false));
     let raw = fields(Mqmd { correl_id: bob, ..Mqmd::default() }, &[]);
-    assert_eq!(truth("JMSCorrelationID IN ('ID:626F62')", &raw), Some(true));
+    assert_eq!(eval_selector("JMSCorrelationID IN ('ID:626F62')", &raw), Some(true));
 }
 
 fn reference_like(pattern: &[char], text: &[char]) -> bool {
@@ -252,19 +253,19 @@ fn condition() -> impl Strategy<Value = (String, u8)> {
 
 proptest! {
     #[test]
-    fn agrees_with_the_reference((text, expected) in condition()) {
+    fn evaluation_matches_reference((text, expected) in condition()) {
         let values = [("i", PropertyValue::Int16(3)), ("d", PropertyValue::Float64(2.5)), ("s", string("ab"))];
-        let found = truth(&text, &fields(Mqmd::default(), &values));
+        let found = eval_selector(&text, &fields(Mqmd::default(), &values));
         prop_assert_eq!(found, [Some(false), None, Some(true)][usize::from(expected)]);
     }
 
     #[test]
-    fn like_agrees_with_the_reference(pattern in "[aä%_]{0,7}", text in "[aä]{0,7}") {
+    fn like_matches_reference(pattern in "[aä%_]{0,7}", text in "[aä]{0,7}") {
         prop_assert_eq!(Pattern::new(&pattern, None).unwrap().matches(&text), like(&pattern, &text));
     }
 
     #[test]
-    fn any_text_is_parsed_or_refused_with_a_place_in_it(text in "([ '().,<>=+*/-]|[0-9exLä]|NOT|IN|LIKE|AND){0,12}") {
+    fn error_offset_is_valid_for_any_input(text in "([ '().,<>=+*/-]|[0-9exLä]|NOT|IN|LIKE|AND){0,12}") {
         if let Err(SelectorError::Syntax { offset, .. }) = MessageSelector::parse(&text) {
             prop_assert!(text.is_char_boundary(offset));
         }

@@ -35,7 +35,7 @@ fn descriptor() -> impl Strategy<Value = Mqmd> {
                 format,
                 encoding: if native { Encoding::NATIVE } else { Encoding::BIG },
                 group_id: GroupId(if zeros == 0 { [0; 24] } else { id }),
-                reply_to_q: QName(Chars::cut(reply)),
+                reply_to_q: QName(Chars::truncated(reply)),
                 msg_flags: MessageFlags::from_bits_retain(numbers[1].cast_unsigned()),
                 report: ReportOptions::from_bits_retain(numbers[2].cast_unsigned()),
                 ..persistent()
@@ -73,7 +73,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(150))]
 
     #[test]
-    fn any_put_is_answered(
+    fn arbitrary_put_succeeds_or_changes_nothing(
         puts in proptest::collection::vec((descriptor(), number(), any::<bool>(), data(), 0..3_usize), 1..12),
     ) {
         let mut qm = Qm::new();

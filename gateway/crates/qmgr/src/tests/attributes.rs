@@ -6,7 +6,7 @@ use mq_wire::*;
 use super::harness::*;
 use crate::*;
 
-fn inquire(qm: &mut Qm, conn: ConnId, handle: i32, selectors: &[i32]) -> Result<Inquired, Reason> {
+fn inquire(qm: &mut Qm, conn: ConnId, handle: i32, selectors: &[i32]) -> Result<InquireResult, Reason> {
     match qm
         .call(
             conn,
@@ -21,7 +21,7 @@ fn inquire(qm: &mut Qm, conn: ConnId, handle: i32, selectors: &[i32]) -> Result<
 
 /// Includes the attributes that the base client inquires about when it starts.
 #[test]
-fn the_queue_manager() {
+fn inquire_returns_queue_manager_attributes() {
     let mut qm = Qm::new();
     let conn = qm.connect_as(app());
     let od = Mqod { object_type: ObjectType::Q_MGR, ..Mqod::default() };
@@ -42,7 +42,7 @@ fn the_queue_manager() {
 }
 
 #[test]
-fn queues() {
+fn inquire_returns_queue_attributes() {
     let mut qm = Qm::new();
     qm.script("DEFINE QLOCAL(Q) DESCR('a queue') MAXDEPTH(77) BOTHRESH(3) BOQNAME(POISON)");
     qm.script("DEFINE QALIAS(A) TARGET(Q)");
@@ -71,7 +71,7 @@ fn queues() {
 }
 
 #[test]
-fn setting() {
+fn mqset_validates_and_persists_attributes() {
     let mut qm = Qm::new();
     qm.script("DEFINE QLOCAL(Q)");
     let conn = qm.connect();
@@ -93,11 +93,11 @@ fn setting() {
     assert_eq!(set(&mut qm, &[2023], &[], "short").0, 2006);
     assert_eq!(set(&mut qm, &[28], &[9], "").0, 2078);
     let qm = qm.restart();
-    assert!(!qm.qm.directory.by_name(QName::new("Q").unwrap()).unwrap().facts.put, "it is durable");
+    assert!(!qm.qm.directory.by_name(QName::new("Q").unwrap()).unwrap().attrs.put_enabled, "it is durable");
 }
 
 #[test]
-fn sharing() {
+fn exclusive_input_conflicts_with_other_input() {
     let mut qm = Qm::new();
     qm.script("DEFINE QLOCAL(Q)");
     qm.script("DEFINE QLOCAL(ONE) NOSHARE");
@@ -123,7 +123,7 @@ fn sharing() {
 }
 
 #[test]
-fn handles_have_a_limit() {
+fn maxhands_limits_open_handles() {
     let mut qm = Qm::new();
     qm.script("ALTER QMGR MAXHANDS(2)");
     let conn = qm.connect();
@@ -138,7 +138,7 @@ fn handles_have_a_limit() {
 }
 
 #[test]
-fn who_may_what() {
+fn open_enforces_default_permissions() {
     let mut qm = Qm::new();
     qm.script("DEFINE QALIAS(COMMANDS) TARGET(SYSTEM.ADMIN.COMMAND.QUEUE)");
     let app = qm.connect_as(app());
@@ -163,19 +163,19 @@ fn who_may_what() {
 }
 
 #[test]
-fn connecting() {
+fn connect_rejects_wrong_name_and_duplicates() {
     let mut qm = Qm::new();
     let connect = |q_mgr: &str| {
         Verb::Connect(Box::new(Connect {
-            q_mgr: QMgrName(Chars::cut(q_mgr)),
+            q_mgr: QMgrName(Chars::truncated(q_mgr)),
             user: Chars::BLANK,
             appl_name: Chars::BLANK,
             appl_type: ApplType::UNIX,
-            entrance: Entrance::Owner(app()),
+            entrance: ConnectionKind::Owner(app()),
         }))
     };
-    let answered = qm.call(ConnId(1), connect("QM1"));
-    let Reply::Connected(connected) = answered.reply else { panic!() };
+    let response = qm.call(ConnId(1), connect("QM1"));
+    let Reply::Connected(connected) = response.reply else { panic!() };
     assert_eq!((connected.q_mgr.to_string().as_str(), connected.ccsid), ("QM1", Ccsid::LATIN_1));
     assert_eq!(reason(&qm.call(ConnId(2), connect("QM2")).reply), Reason::Q_MGR_NAME_ERROR);
     assert_eq!(reason(&qm.call(ConnId(1), connect("")).reply), Reason::ALREADY_CONNECTED);
@@ -183,7 +183,7 @@ fn connecting() {
 
 /// The queue manager only reports some attributes. Acting on them is left to applications.
 #[test]
-fn programs_are_told_what_was_defined_for_them() {
+fn advisory_attributes_are_reported() {
     let mut qm = Qm::new();
     qm.script("ALTER QMGR CCSID(1208)");
     qm.script("DEFINE QLOCAL(Q) DEFPRESP(ASYNC) DEFREADA(YES) RETINTVL(7) BOTHRESH(3) BOQNAME(POISON)");

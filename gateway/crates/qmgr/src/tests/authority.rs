@@ -14,9 +14,9 @@ use mqsc::{Attribute, Outcome};
 
 /// Three users: `ann` is in the group `orders`, `adam` is an administrator, and `bob` is in no group.
 #[derive(Debug)]
-struct People;
+struct TestAccounts;
 
-impl Accounts for People {
+impl Accounts for TestAccounts {
     fn groups(&self, user: &UserId) -> Vec<String> {
         match user.text().as_ref() {
             "ann" => vec!["orders".to_owned()],
@@ -51,21 +51,21 @@ impl Row {
     }
 }
 
-/// Runs each row of a table with `play`, which returns the outcome. Checks the outcome and the logged
+/// Runs each row of a table with `run_row`, which returns the outcome. Checks the outcome and the logged
 /// refusal.
-fn table(name: &str, mut play: impl FnMut(&mut Qm, &Row) -> String) {
+fn check_table(name: &str, mut run_row: impl FnMut(&mut Qm, &Row) -> String) {
     let file = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../tests/cases/authority").join(name);
     let text = fs::read_to_string(&file).unwrap();
     let mut lines = text.lines().map(|line| line.split('\t').map(str::to_owned).collect::<Vec<_>>());
     let heading = lines.next().unwrap();
-    let (mut wrong, mut ids) = (Vec::new(), BTreeSet::new());
+    let (mut failures, mut ids) = (Vec::new(), BTreeSet::new());
     for cells in lines {
         let row = Row { heading: heading.clone(), cells };
         let id = row.get("id").to_owned();
         assert!(ids.insert(id.clone()), "{id} is there twice");
-        let mut qm = Qm::with(Settings {
+        let mut qm = Qm::with_settings(Settings {
             dev_objects: row.get("objects") == "dev",
-            accounts: Arc::new(People),
+            accounts: Arc::new(TestAccounts),
             ..settings()
         });
         for command in row.get("commands").split(" ;; ").filter(|command| !command.is_empty()) {
@@ -74,19 +74,19 @@ fn table(name: &str, mut play: impl FnMut(&mut Qm, &Row) -> String) {
         }
         // Restart first, to check that the rules are durable.
         let mut qm = qm.restart();
-        let found = play(&mut qm, &row);
+        let found = run_row(&mut qm, &row);
         let (outcome, rule) = (row.get("outcome"), row.get("rule"));
-        let told = qm.refused.last().map_or_else(String::new, ToString::to_string);
-        if found != outcome || !told.contains(rule) {
-            wrong.push(format!("{id}: {found} ({told}), not {outcome} ({rule})"));
+        let logged = qm.refused.last().map_or_else(String::new, ToString::to_string);
+        if found != outcome || !logged.contains(rule) {
+            failures.push(format!("{id}: {found} ({logged}), not {outcome} ({rule})"));
             continue;
         }
-        if let Err(why) = try_remedy(&mut qm, &row, &found, &mut play) {
-            wrong.push(format!("{id}: {why}"));
+        if let Err(why) = try_remedy(&mut qm, &row, &found, &mut run_row) {
+            failures.push(format!("{id}: {why}"));
         }
     }
     assert!(ids.len() > 10, "{}", ids.len());
-    assert!(wrong.is_empty(), "{name}:\n{}", wrong.join("\n"));
+    assert!(failures.is_empty(), "{name}:\n{}", failures.join("\n"));
 }
 
 /// Applies the suggested remedy for each successive refusal, until access is granted.
@@ -94,7 +94,7 @@ fn try_remedy(
     qm: &mut Qm,
     row: &Row,
     found: &str,
-    play: &mut impl FnMut(&mut Qm, &Row) -> String,
+    run_row: &mut impl FnMut(&mut Qm, &Row) -> String,
 ) -> Result<(), String> {
     let (mut found, mut tried) = (found.to_owned(), Vec::new());
     while found == "2035" {
@@ -111,12 +111,12 @@ fn try_remedy(
             return Err(format!("{remedy}: {outcome:?}"));
         }
         tried.push(remedy);
-        found = play(qm, row);
+        found = run_row(qm, row);
     }
     Ok(())
 }
 
-fn arrive(qm: &mut Qm, row: &Row) -> Result<ConnId, Reason> {
+fn connect_client(qm: &mut Qm, row: &Row) -> Result<ConnId, Reason> {
     let login = match row.get("login") {
         "" => Login::None,
         "unknown" => Login::Unknown,
@@ -124,59 +124,59 @@ fn arrive(qm: &mut Qm, row: &Row) -> Result<ConnId, Reason> {
         "wrong" => Login::Wrong,
         other => panic!("{other}"),
     };
-    let arrival = Arrival {
+    let arrival = ConnectionOrigin {
         channel: ChannelName::new(row.get("channel")).unwrap(),
         address: row.get("address").parse().unwrap(),
         login,
         exposed: row.get("listener") == "exposed",
         exit_user: None,
     };
-    qm.enter(row.get("user"), Entrance::Channel(arrival))
+    qm.try_connect(row.get("user"), ConnectionKind::Channel(arrival))
 }
 
 #[test]
-fn who_connects_and_as_whom() {
-    table("connect.tsv", |qm, row| match arrive(qm, row) {
+fn connect_decisions_match_table() {
+    check_table("connect.tsv", |qm, row| match connect_client(qm, row) {
         Ok(conn) => qm.qm.connections[&conn].user.to_string(),
         Err(reason) => reason.0.to_string(),
     });
 }
 
 #[test]
-fn refused_opens_are_told_where_authorev_asks_for_it() {
-    let mut qm = Qm::with(Settings { accounts: Arc::new(People), ..settings() });
+fn authorev_enables_not_authorized_events() {
+    let mut qm = Qm::with_settings(Settings { accounts: Arc::new(TestAccounts), ..settings() });
     let refuse = |qm: &mut Qm| {
-        let conn = qm.connect_as(Rights::User(Chars::cut("bob")));
+        let conn = qm.connect_as(Rights::User(Chars::truncated("bob")));
         assert_eq!(
             qm.try_open(conn, ("", "DEV.QUEUE.1"), OpenOptions::OUTPUT).unwrap_err(),
             Reason::NOT_AUTHORIZED
         );
-        let arrival = Arrival {
+        let arrival = ConnectionOrigin {
             channel: ChannelName::new("SYSTEM.DEF.SVRCONN").unwrap(),
             address: [127, 0, 0, 1].into(),
             login: Login::None,
             exposed: false,
             exit_user: None,
         };
-        qm.enter("eve", Entrance::Channel(arrival)).unwrap_err();
+        qm.try_connect("eve", ConnectionKind::Channel(arrival)).unwrap_err();
         let command = mqsc::read_command("CLEAR QLOCAL(DEV.QUEUE.1)").unwrap();
-        qm.turn(|qm, now, batch, out| qm.run_as(Chars::cut("bob"), now, &command, batch, out));
-        qm.pass(0);
+        qm.turn(|qm, now, batch, out| qm.run_as(Chars::truncated("bob"), now, &command, batch, out));
+        qm.advance(0);
     };
     refuse(&mut qm);
     qm.script("ALTER QMGR AUTHOREV(ENABLED)");
     refuse(&mut qm);
-    let told = super::events::told(&mut qm, "QMGR");
+    let logged = super::events::drain_events(&mut qm, "QMGR");
     // MQRQ_OPEN_NOT_AUTHORIZED, MQRQ_CONN_NOT_AUTHORIZED and MQRQ_CMD_NOT_AUTHORIZED, each with its user.
     let expected = [(" 1020=2", "=bob"), (" 1020=1", "=eve"), (" 1020=4", "=bob")];
-    assert_eq!(told.len(), expected.len(), "{told:?}");
-    for (event, (qualifier, user)) in told.iter().zip(expected) {
+    assert_eq!(logged.len(), expected.len(), "{logged:?}");
+    for (event, (qualifier, user)) in logged.iter().zip(expected) {
         assert!(event.starts_with("2035") && event.contains(qualifier) && event.contains(user), "{event}");
     }
 }
 
 #[test]
-fn queue_managers_that_call_meet_the_records_too() {
+fn chlauth_applies_to_channel_partners() {
     let check = |rules: &str, expected: Option<&str>| {
         let mut qm = Qm::new();
         qm.script(&format!("DEFINE CHANNEL(IN) CHLTYPE(RCVR)\n{rules}"));
@@ -204,15 +204,15 @@ fn queue_managers_that_call_meet_the_records_too() {
     check("ALTER CHANNEL(IN) CHLTYPE(RCVR) MCAUSER('mqm')", None);
     check("SET CHLAUTH(IN) TYPE(QMGRMAP) QMNAME(QM2) MCAUSER('shop')", Some("shop"));
     check("SET CHLAUTH(IN) TYPE(QMGRMAP) QMNAME(QM3) USERSRC(NOACCESS)", Some(""));
-    let nobody = "SET CHLAUTH(IN) TYPE(QMGRMAP) QMNAME('*') USERSRC(NOACCESS)";
-    check(nobody, None);
-    check(&format!("{nobody}\nSET CHLAUTH(IN) TYPE(QMGRMAP) QMNAME(QM2) USERSRC(CHANNEL)"), Some(""));
+    let block_all = "SET CHLAUTH(IN) TYPE(QMGRMAP) QMNAME('*') USERSRC(NOACCESS)";
+    check(block_all, None);
+    check(&format!("{block_all}\nSET CHLAUTH(IN) TYPE(QMGRMAP) QMNAME(QM2) USERSRC(CHANNEL)"), Some(""));
     check("SET CHLAUTH('*') TYPE(BLOCKADDR) ADDRLIST('192.0.2.*')", None);
 }
 
 #[test]
-fn rules_are_shown_and_asked_about() {
-    let mut qm = Qm::with(Settings { accounts: Arc::new(People), ..settings() });
+fn display_shows_and_evaluates_rules() {
+    let mut qm = Qm::with_settings(Settings { accounts: Arc::new(TestAccounts), ..settings() });
     qm.script(
         "DEFINE CHANNEL(T) CHLTYPE(SVRCONN)
          SET CHLAUTH(T) TYPE(ADDRESSMAP) ADDRESS('192.0.2.*') MCAUSER('ann') DESCR('the shop')
@@ -220,14 +220,14 @@ fn rules_are_shown_and_asked_about() {
          SET AUTHREC OBJTYPE(QMGR) GROUP('orders') AUTHADD(CONNECT,INQ)
          SET AUTHREC PROFILE('SHOP.**') OBJTYPE(QUEUE) PRINCIPAL('ann') GROUP('orders') AUTHADD(PUT)",
     );
-    let mut check = |command: &str, there: &[&str], not_there: &[&str]| {
+    let mut check = |command: &str, present: &[&str], absent: &[&str]| {
         let shown = mqsc::print_outcome(&qm.mqsc(command));
         // Normalize whitespace, because column widths vary.
         let shown = shown.split_whitespace().collect::<Vec<_>>().join(" ");
-        for part in there {
+        for part in present {
             assert!(shown.contains(part), "{command}: {part} in\n{shown}");
         }
-        for part in not_there {
+        for part in absent {
             assert!(!shown.contains(part), "{command}: {part} in\n{shown}");
         }
     };
@@ -259,7 +259,7 @@ fn rules_are_shown_and_asked_about() {
 }
 
 #[test]
-fn guesses_wait_as_long_as_faildlay_says() {
+fn faildlay_sets_failed_login_delay() {
     let mut qm = Qm::new();
     assert_eq!(qm.qm.fail_delay().as_secs(), 1);
     qm.script("ALTER AUTHINFO(DEV.AUTHINFO) AUTHTYPE(IDPWOS) FAILDLAY(7)");
@@ -267,9 +267,9 @@ fn guesses_wait_as_long_as_faildlay_says() {
 }
 
 #[test]
-fn what_may_be_opened() {
-    table("open.tsv", |qm, row| {
-        let conn = qm.connect_as(Rights::User(Chars::cut(row.get("user"))));
+fn open_decisions_match_table() {
+    check_table("open.tsv", |qm, row| {
+        let conn = qm.connect_as(Rights::User(Chars::truncated(row.get("user"))));
         let (kind, name) = row.get("object").split_once(' ').unwrap_or((row.get("object"), ""));
         let object_type = match kind {
             "queue" => ObjectType::Q,
@@ -279,11 +279,11 @@ fn what_may_be_opened() {
             other => panic!("{other}"),
         };
         let (name, q_mgr) = name.split_once('@').unwrap_or((name, ""));
-        let (alternate, dynamic) = (Chars::cut(row.get("alternate")), "A.*");
+        let (alternate, dynamic) = (Chars::truncated(row.get("alternate")), "A.*");
         let od = Mqod {
             object_type,
             alternate_user_id: alternate,
-            dynamic_q_name: ObjectName(Chars::cut(dynamic)),
+            dynamic_q_name: ObjectName(Chars::truncated(dynamic)),
             version: 4,
             ..od(q_mgr, name)
         };
@@ -297,10 +297,10 @@ fn what_may_be_opened() {
 }
 
 #[test]
-fn which_commands_may_be_given() {
-    table("command.tsv", |qm, row| {
+fn command_decisions_match_table() {
+    check_table("command.tsv", |qm, row| {
         let command = mqsc::read_command(row.get("command")).unwrap();
-        let user = Chars::cut(row.get("user"));
+        let user = Chars::truncated(row.get("user"));
         match qm.turn(|qm, now, batch, out| qm.run_as(user, now, &command, batch, out)) {
             Outcome::Failed(mqsc::Refusal::Reason { reason, .. }) => reason.0.to_string(),
             Outcome::Failed(refusal) => format!("{refusal:?}"),

@@ -5,7 +5,7 @@ use mq_wire::*;
 use super::harness::*;
 use crate::*;
 
-fn start() -> (Qm, ConnId, i32) {
+fn setup() -> (Qm, ConnId, i32) {
     let mut qm = Qm::new();
     qm.script("DEFINE QLOCAL(Q)");
     let conn = qm.connect();
@@ -24,8 +24,8 @@ fn browse(qm: &mut Qm, conn: ConnId, handle: i32, options: GetOptions) -> Result
 }
 
 #[test]
-fn first_next_and_the_end() {
-    let (mut qm, conn, handle) = start();
+fn browse_first_and_next_move_cursor() {
+    let (mut qm, conn, handle) = setup();
     assert_eq!(
         browse(&mut qm, conn, handle, GetOptions::BROWSE_NEXT).unwrap(),
         "a",
@@ -46,8 +46,8 @@ fn first_next_and_the_end() {
 }
 
 #[test]
-fn what_is_under_the_cursor_can_be_taken_once() {
-    let (mut qm, conn, handle) = start();
+fn message_under_cursor_is_consumed_once() {
+    let (mut qm, conn, handle) = setup();
     let none = Err(Reason::NO_MSG_UNDER_CURSOR);
     assert_eq!(browse(&mut qm, conn, handle, GetOptions::MSG_UNDER_CURSOR), none);
     browse(&mut qm, conn, handle, GetOptions::BROWSE_FIRST).unwrap();
@@ -57,13 +57,13 @@ fn what_is_under_the_cursor_can_be_taken_once() {
     assert_eq!(browse(&mut qm, conn, handle, GetOptions::MSG_UNDER_CURSOR), none);
     assert_eq!(browse(&mut qm, conn, handle, GetOptions::BROWSE_MSG_UNDER_CURSOR), none);
     assert_eq!(browse(&mut qm, conn, handle, GetOptions::BROWSE_NEXT).unwrap(), "c", "the place is kept");
-    qm.back(conn);
+    qm.backout(conn);
     assert_eq!(qm.drain(conn, handle), ["a", "b", "c"]);
 }
 
 #[test]
-fn a_browse_that_ends_in_2080_does_not_move_the_cursor() {
-    let (mut qm, conn, handle) = start();
+fn failed_truncation_does_not_move_cursor() {
+    let (mut qm, conn, handle) = setup();
     browse(&mut qm, conn, handle, GetOptions::BROWSE_FIRST).unwrap();
     let mut small = request(handle, GetOptions::BROWSE_NEXT, 0);
     small.buffer_length = 0;
@@ -75,8 +75,8 @@ fn a_browse_that_ends_in_2080_does_not_move_the_cursor() {
 }
 
 #[test]
-fn a_browse_selects_too() {
-    let (mut qm, conn, handle) = start();
+fn browse_matches_by_correl_id() {
+    let (mut qm, conn, handle) = setup();
     for body in ["x", "y"] {
         let md = Mqmd { correl_id: CorrelId(id(5)), ..persistent() };
         qm.put_md(conn, handle, md, PutOptions::empty(), body);

@@ -6,7 +6,7 @@ use mqsc::{Outcome, Refusal};
 use super::harness::*;
 use crate::*;
 
-fn world() -> (Qm, ConnId, i32) {
+fn setup() -> (Qm, ConnId, i32) {
     let mut qm = Qm::new();
     qm.script("DEFINE QLOCAL(Q)");
     let conn = qm.connect();
@@ -15,9 +15,9 @@ fn world() -> (Qm, ConnId, i32) {
 }
 
 #[test]
-fn a_put_is_committed_whatever_the_queue_refuses_by_then() {
+fn put_commits_despite_later_queue_restrictions() {
     for change in ["PUT(DISABLED)", "GET(DISABLED)", "MAXDEPTH(0)", "MAXMSGL(0)", "NOSHARE", "DEFPSIST(NO)"] {
-        let (mut qm, conn, handle) = world();
+        let (mut qm, conn, handle) = setup();
         qm.put_sync(conn, handle, "a");
         qm.script(&format!("ALTER QLOCAL(Q) {change}"));
         assert_eq!(reason(&qm.commit(conn).reply), Reason::NONE, "{change}");
@@ -27,8 +27,8 @@ fn a_put_is_committed_whatever_the_queue_refuses_by_then() {
 }
 
 #[test]
-fn what_is_committed_stands_in_the_order_that_the_queue_has_by_then() {
-    let (mut qm, conn, handle) = world();
+fn commit_uses_current_delivery_sequence() {
+    let (mut qm, conn, handle) = setup();
     for (body, priority) in [("low", 1), ("high", 9)] {
         let md = Mqmd { priority, ..persistent() };
         qm.put_md(conn, handle, md, PutOptions::SYNCPOINT, body);
@@ -39,8 +39,8 @@ fn what_is_committed_stands_in_the_order_that_the_queue_has_by_then() {
 }
 
 #[test]
-fn a_queue_with_work_that_is_not_committed_stays() {
-    let (mut qm, conn, handle) = world();
+fn uncommitted_work_blocks_delete_and_clear() {
+    let (mut qm, conn, handle) = setup();
     qm.put(conn, handle, "got");
     qm.get(conn, handle, GetOptions::SYNCPOINT).unwrap();
     qm.put_sync(conn, handle, "put");
@@ -58,11 +58,11 @@ fn a_queue_with_work_that_is_not_committed_stays() {
 }
 
 #[test]
-fn a_permanent_dynamic_queue_with_such_work_stays_too() {
+fn uncommitted_work_blocks_dynamic_queue_deletion() {
     let mut qm = Qm::new();
     qm.script("DEFINE QMODEL(M) DEFTYPE(PERMDYN) SHARE DEFSOPT(SHARED)");
     let conn = qm.connect();
-    let dynamic = Mqod { dynamic_q_name: ObjectName(Chars::cut("D")), ..od("", "M") };
+    let dynamic = Mqod { dynamic_q_name: ObjectName(Chars::truncated("D")), ..od("", "M") };
     let handle = qm.open_od(conn, dynamic, IO).unwrap().handle;
     qm.put_sync(conn, handle, "a");
     for options in [CloseOptions::DELETE, CloseOptions::DELETE_PURGE] {
@@ -74,8 +74,8 @@ fn a_permanent_dynamic_queue_with_such_work_stays_too() {
 }
 
 #[test]
-fn an_alias_that_leads_elsewhere_by_then_changes_nothing() {
-    let (mut qm, conn, _) = world();
+fn retargeted_alias_does_not_redirect_pending_puts() {
+    let (mut qm, conn, _) = setup();
     qm.script("DEFINE QLOCAL(OTHER)");
     qm.script("DEFINE QALIAS(A) TARGET(Q)");
     let alias = qm.open(conn, "A", OpenOptions::OUTPUT);
@@ -92,13 +92,13 @@ fn an_alias_that_leads_elsewhere_by_then_changes_nothing() {
 }
 
 #[test]
-fn several_connections_have_units_of_their_own() {
-    let (mut qm, one, first) = world();
+fn connections_have_independent_units_of_work() {
+    let (mut qm, one, first) = setup();
     let two = qm.connect();
     let second = qm.open_all(two, "Q");
     qm.put_sync(one, first, "one");
     qm.put_sync(two, second, "two");
-    qm.back(one);
+    qm.backout(one);
     assert_eq!(qm.next(one, first), Err(Reason::NO_MSG_AVAILABLE));
     qm.commit(two);
     qm.get(one, first, GetOptions::SYNCPOINT).unwrap();
@@ -110,20 +110,20 @@ fn several_connections_have_units_of_their_own() {
 /// A client that disconnects before the MQCMIT reply arrives finds either the whole unit committed or none of
 /// it.
 #[test]
-fn a_commit_whose_answer_is_lost_is_done_or_not() {
-    let (mut qm, conn, handle) = world();
+fn commit_survives_disconnect_before_reply() {
+    let (mut qm, conn, handle) = setup();
     qm.put_sync(conn, handle, "a");
     qm.put_sync(conn, handle, "b");
     let call = qm.send(conn, Verb::Commit);
     qm.closed(conn);
-    assert!(qm.answer(call).needs.is_some(), "it is told when it is on disk");
+    assert!(qm.take_response(call).after_durable.is_some(), "it is told when it is on disk");
     assert_eq!(qm.depth("Q"), 2, "what was committed is not backed out with the connection");
     assert_eq!(qm.restart().depth("Q"), 2);
 }
 
 #[test]
-fn a_long_unit_of_work() {
-    let (mut qm, conn, handle) = world();
+fn maxumsgs_limits_unit_of_work_size() {
+    let (mut qm, conn, handle) = setup();
     qm.script("ALTER QLOCAL(Q) MAXDEPTH(20000)");
     for _ in 0..10_000 {
         assert_eq!(qm.put_sync(conn, handle, "x"), Reason::NONE);
@@ -139,15 +139,15 @@ fn a_long_unit_of_work() {
     let refused = qm.get(conn, handle, GetOptions::SYNCPOINT).unwrap_err();
     assert_eq!(refused, Reason::SYNCPOINT_LIMIT_REACHED);
     assert_eq!(qm.put_sync(conn, handle, "x"), Reason::SYNCPOINT_LIMIT_REACHED, "gets count too");
-    qm.back(conn);
+    qm.backout(conn);
     assert_eq!(qm.restart().depth("Q"), 10_000);
 }
 
 #[test]
-fn a_store_without_room_lets_what_was_begun_end() {
-    let (mut qm, conn, handle) = world();
+fn full_store_still_allows_commit() {
+    let (mut qm, conn, handle) = setup();
     qm.put_sync(conn, handle, "a");
-    qm.qm.set_room(store::Room::Short);
+    qm.qm.set_disk_space(store::DiskSpace::Short);
     assert_eq!(qm.put_sync(conn, handle, "b"), Reason::STORAGE_MEDIUM_FULL);
     assert_eq!(reason(&qm.commit(conn).reply), Reason::NONE);
     assert_eq!(qm.restart().depth("Q"), 1);

@@ -15,11 +15,11 @@ use crate::*;
 const PARTNER: &str = "QM2";
 
 fn partner() -> QMgrName {
-    QMgrName(Chars::cut(PARTNER))
+    QMgrName(Chars::truncated(PARTNER))
 }
 
 /// Creates a queue manager with a sender, a server and a requester for the same partner, and a receiver.
-fn start() -> Qm {
+fn setup() -> Qm {
     let mut qm = Qm::new();
     qm.script(
         "DEFINE QLOCAL(QM2) USAGE(XMITQ) TRIGGER
@@ -34,13 +34,13 @@ fn start() -> Qm {
 }
 
 fn name(channel: &str) -> Name {
-    Name::from(mq_wire::QName(Chars::cut(channel)))
+    Name::from(mq_wire::QName(Chars::truncated(channel)))
 }
 
-fn bound(fast: bool) -> ChannelBound {
-    ChannelBound {
+fn negotiated(fast: bool) -> NegotiatedParameters {
+    NegotiatedParameters {
         partner: partner(),
-        product: Chars::cut("MQMM09040100"),
+        product: Chars::truncated("MQMM09040100"),
         batch_messages: 3,
         wrap: 999_999_999,
         heartbeat_s: 300,
@@ -48,7 +48,7 @@ fn bound(fast: bool) -> ChannelBound {
     }
 }
 
-fn call(channel: &str, requests: bool) -> PartnerCall {
+fn partner_call(channel: &str, requests: bool) -> PartnerCall {
     PartnerCall {
         channel: name(channel).channel(),
         partner: partner(),
@@ -62,7 +62,7 @@ fn call(channel: &str, requests: bool) -> PartnerCall {
 
 impl Qm {
     /// Returns the channel instance from the most recent start request.
-    fn started(&mut self) -> ChannelRun {
+    fn take_start_request(&mut self) -> ChannelRun {
         match self.channels.pop() {
             Some(ChannelRequest::Start { run, .. }) => run,
             other => panic!("{other:?}"),
@@ -70,37 +70,37 @@ impl Qm {
     }
 
     /// Opens and binds a started channel, so that it can transfer messages.
-    fn runs(&mut self, run: ChannelRun, fast: bool) -> Standing {
+    fn bind_channel(&mut self, run: ChannelRun, fast: bool) -> ResyncInfo {
         self.turn(|qm, now, batch, _| qm.open_channel(now, run, batch)).unwrap();
-        self.qm.channel_binds(run, "10.0.0.2(1414)".to_owned());
-        self.turn(|qm, _, batch, _| qm.channel_bound(run, bound(fast), batch).unwrap()).unwrap()
+        self.qm.channel_connected(run, "10.0.0.2(1414)".to_owned());
+        self.turn(|qm, _, batch, _| qm.channel_bound(run, negotiated(fast), batch).unwrap()).unwrap()
     }
 
     /// Issues START CHANNEL and brings the channel to RUNNING.
     fn run_channel(&mut self, channel: &str) -> ChannelRun {
         self.script(&format!("START CHANNEL({channel})"));
-        let run = self.started();
-        self.runs(run, true);
+        let run = self.take_start_request();
+        self.bind_channel(run, true);
         run
     }
 
-    fn end(&mut self, run: ChannelRun, ending: ChannelEnding) {
+    fn end_channel(&mut self, run: ChannelRun, ending: ChannelEnding) {
         self.turn(|qm, now, batch, out| qm.channel_ended(now, run, ending, batch, out));
     }
 
     /// Simulates an inbound connection from the partner, including a successful negotiation.
-    fn called(&mut self, channel: &str, requests: bool) -> Result<ChannelRun, CallOutcome> {
-        self.called_by(call(channel, requests))
+    fn accept_partner(&mut self, channel: &str, requests: bool) -> Result<ChannelRun, CallOutcome> {
+        self.accept_partner_call(partner_call(channel, requests))
     }
 
-    fn called_by(&mut self, call: PartnerCall) -> Result<ChannelRun, CallOutcome> {
+    fn accept_partner_call(&mut self, call: PartnerCall) -> Result<ChannelRun, CallOutcome> {
         let found = self.turn(|qm, now, batch, out| qm.called_channel(now, &call, batch, out));
         if let CalledChannel::Automatic(definition) = found.map_err(CallOutcome::Refused)? {
             self.turn(|qm, now, batch, out| qm.auto_define(now, definition, Ok(()), batch, out)).unwrap();
         }
         match self.turn(|qm, now, batch, out| qm.channel_called(now, &call, batch, out)) {
             CallOutcome::Accepted { run, .. } => {
-                let bound = ChannelBound { partner: call.partner, ..bound(true) };
+                let bound = NegotiatedParameters { partner: call.partner, ..negotiated(true) };
                 self.turn(|qm, _, batch, _| qm.channel_bound(run, bound, batch).unwrap()).unwrap();
                 Ok(run)
             }
@@ -133,7 +133,7 @@ impl Qm {
     }
 
     /// Returns whether the transmission queue has GET(ENABLED), and whether it has TRIGGER.
-    fn gives(&mut self) -> (bool, bool) {
+    fn xmitq_get_and_trigger(&mut self) -> (bool, bool) {
         let Outcome::Displayed(objects) = self.mqsc("DISPLAY QLOCAL(QM2) GET TRIGGER") else {
             panic!("no queue")
         };
@@ -144,5 +144,5 @@ impl Qm {
 }
 
 /// The state of a channel that has not committed any batch.
-const NEW: Standing =
-    Standing { last: LastBatch { luwid: mq_wire::Luwid::NONE, sequence: 0 }, next: None, doubt: None };
+const INITIAL_STATE: ResyncInfo =
+    ResyncInfo { last: LastBatch { luwid: mq_wire::Luwid::NONE, sequence: 0 }, next: None, doubt: None };

@@ -24,7 +24,7 @@ fn clear(qm: &mut Qm, queue: &str) -> Result<(), Refusal> {
 }
 
 /// Creates a queue manager whose `queue` holds `messages` persistent messages of two priorities.
-fn filled(queue: &str, messages: usize) -> Qm {
+fn setup_filled(queue: &str, messages: usize) -> Qm {
     let mut qm = Qm::new();
     qm.script(&format!("DEFINE QLOCAL({queue}) MAXDEPTH(100000)"));
     fill(&mut qm, queue, messages);
@@ -40,12 +40,12 @@ fn fill(qm: &mut Qm, queue: &str, messages: usize) {
     qm.call(conn, Verb::Disconnect);
 }
 
-fn stored(qm: &Qm) -> usize {
+fn stored_messages(qm: &Qm) -> usize {
     qm.store().recovered().messages.len()
 }
 
 /// Returns the number of clearing records in the store.
-fn keys(qm: &Qm) -> usize {
+fn clearing_records(qm: &Qm) -> usize {
     qm.store().recovered().keyed.iter().filter(|(key, _)| key.starts_with(b"qc")).count()
 }
 
@@ -56,23 +56,23 @@ fn step(qm: &mut Qm) {
 }
 
 #[test]
-fn few_messages_go_with_the_command() {
-    let mut qm = filled("Q", STEP_MESSAGES_MAX);
+fn small_queue_is_cleared_in_one_step() {
+    let mut qm = setup_filled("Q", STEP_MESSAGES_MAX);
     clear(&mut qm, "Q").unwrap();
-    assert_eq!((qm.depth("Q"), stored(&qm), keys(&qm), qm.qm.clearing()), (0, 0, 0, 0));
+    assert_eq!((qm.depth("Q"), stored_messages(&qm), clearing_records(&qm), qm.qm.clearing()), (0, 0, 0, 0));
     let call = {
         let conn = qm.connect();
         let handle = qm.open_all(conn, "Q");
         qm.send(conn, Verb::Get(Box::new(request(handle, GetOptions::empty(), 0))))
     };
-    let answered = qm.answer(call);
-    assert_eq!(reason(&answered.reply), Reason::NO_MSG_AVAILABLE);
-    assert!(answered.needs.is_some(), "that there is none depends on the command");
+    let response = qm.take_response(call);
+    assert_eq!(reason(&response.reply), Reason::NO_MSG_AVAILABLE);
+    assert!(response.after_durable.is_some(), "that there is none depends on the command");
 }
 
 #[test]
-fn many_messages_are_gone_at_once_and_collected_in_steps() {
-    let mut qm = filled("Q", MANY);
+fn large_queue_is_cleared_in_steps() {
+    let mut qm = setup_filled("Q", MANY);
     clear(&mut qm, "Q").unwrap();
     assert_eq!((qm.depth("Q"), qm.view("Q").uncommitted, qm.view("Q").expired), (0, 0, 0));
     let conn = qm.connect();
@@ -80,20 +80,27 @@ fn many_messages_are_gone_at_once_and_collected_in_steps() {
     qm.put(conn, handle, "new");
     let mut left = MANY;
     for _ in 0..STEPS {
-        assert_eq!((qm.qm.clearing(), stored(&qm), keys(&qm)), (left as u64, left + 1, 1));
+        assert_eq!(
+            (qm.qm.clearing(), stored_messages(&qm), clearing_records(&qm)),
+            (left as u64, left + 1, 1)
+        );
         qm.compact();
         step(&mut qm);
         left = left.saturating_sub(STEP_MESSAGES_MAX);
     }
-    assert_eq!((qm.qm.clearing(), stored(&qm), keys(&qm)), (0, 1, 0), "the key goes with the last step");
+    assert_eq!(
+        (qm.qm.clearing(), stored_messages(&qm), clearing_records(&qm)),
+        (0, 1, 0),
+        "the key goes with the last step"
+    );
     assert_eq!(qm.drain(conn, handle), ["new"]);
 }
 
 /// Restarts after each possible number of steps, including directly after the command.
 #[test]
-fn a_restart_goes_on() {
+fn clearing_resumes_after_restart() {
     for steps in 0..=STEPS {
-        let mut qm = filled("Q", MANY);
+        let mut qm = setup_filled("Q", MANY);
         clear(&mut qm, "Q").unwrap();
         fill(&mut qm, "Q", 2);
         for done in 0..=STEPS {
@@ -106,14 +113,17 @@ fn a_restart_goes_on() {
                 step(&mut qm);
             }
         }
-        assert_eq!((stored(&qm), keys(&qm), qm.qm.clearing(), qm.qm.orphans()), (2, 0, 0, 0));
+        assert_eq!(
+            (stored_messages(&qm), clearing_records(&qm), qm.qm.clearing(), qm.qm.orphans()),
+            (2, 0, 0, 0)
+        );
     }
 }
 
 #[test]
-fn a_queue_that_is_deleted_is_gone_at_once() {
+fn deleted_queue_disappears_immediately() {
     for steps in 0..=STEPS {
-        let mut qm = filled("Q", MANY);
+        let mut qm = setup_filled("Q", MANY);
         qm.script("DELETE QLOCAL(Q) PURGE");
         assert!(qm.qm.directory.number(name("Q")).is_none());
         // A new queue with the same name is not affected.
@@ -129,14 +139,17 @@ fn a_queue_that_is_deleted_is_gone_at_once() {
                 step(&mut qm);
             }
         }
-        assert_eq!((stored(&qm), keys(&qm), qm.qm.clearing(), qm.qm.orphans()), (2, 0, 0, 0));
+        assert_eq!(
+            (stored_messages(&qm), clearing_records(&qm), qm.qm.clearing(), qm.qm.orphans()),
+            (2, 0, 0, 0)
+        );
     }
 }
 
 /// Alters the queue, clears it again and deletes it while an earlier clear is in progress.
 #[test]
-fn commands_one_after_another() {
-    let mut qm = filled("Q", MANY);
+fn overlapping_clears_delete_all_messages() {
+    let mut qm = setup_filled("Q", MANY);
     clear(&mut qm, "Q").unwrap();
     qm.script("ALTER QLOCAL(Q) MSGDLVSQ(FIFO)");
     step(&mut qm);
@@ -154,19 +167,19 @@ fn commands_one_after_another() {
     step(&mut qm);
     let mut qm = qm.restart();
     qm.compact();
-    qm.pass(0);
-    assert_eq!((stored(&qm), keys(&qm), qm.qm.orphans()), (0, 0, 0));
+    qm.advance(0);
+    assert_eq!((stored_messages(&qm), clearing_records(&qm), qm.qm.orphans()), (0, 0, 0));
     qm.script("DEFINE QLOCAL(Q)");
     assert_eq!(qm.depth("Q"), 0);
 }
 
 #[test]
-fn dynamic_queues() {
+fn closed_dynamic_queues_are_purged_in_steps() {
     let mut qm = Qm::new();
     qm.script("ALTER QMODEL(SYSTEM.DEFAULT.MODEL.QUEUE) MAXDEPTH(100000)");
     qm.script("DEFINE QMODEL(PERM) DEFTYPE(PERMDYN) MAXDEPTH(100000)");
     let conn = qm.connect();
-    let dynamic = |model| Mqod { dynamic_q_name: ObjectName(Chars::cut("D.*")), ..od("", model) };
+    let dynamic = |model| Mqod { dynamic_q_name: ObjectName(Chars::truncated("D.*")), ..od("", model) };
     let temporary = qm.open_od(conn, dynamic("SYSTEM.DEFAULT.MODEL.QUEUE"), IO).unwrap().handle;
     let permanent = qm.open_od(conn, dynamic("PERM"), IO).unwrap().handle;
     for handle in [temporary, permanent] {
@@ -175,13 +188,13 @@ fn dynamic_queues() {
         }
     }
     assert_eq!(qm.close(conn, temporary, CloseOptions::empty()), Reason::NONE);
-    assert_eq!((keys(&qm), qm.qm.clearing() as usize), (0, MANY), "no restart finds any of them");
+    assert_eq!((clearing_records(&qm), qm.qm.clearing() as usize), (0, MANY), "no restart finds any of them");
     assert_eq!(qm.close(conn, permanent, CloseOptions::DELETE_PURGE), Reason::NONE);
-    assert_eq!((keys(&qm), qm.qm.clearing() as usize), (1, 2 * MANY));
+    assert_eq!((clearing_records(&qm), qm.qm.clearing() as usize), (1, 2 * MANY));
     for _ in 0..2 * STEPS {
         step(&mut qm);
     }
-    assert_eq!((keys(&qm), stored(&qm)), (0, 0));
+    assert_eq!((clearing_records(&qm), stored_messages(&qm)), (0, 0));
     // A restart removes the non-persistent messages and their clearing record.
     let handle = qm.open_od(conn, dynamic("PERM"), IO).unwrap().handle;
     for _ in 0..MANY {
@@ -189,12 +202,12 @@ fn dynamic_queues() {
     }
     qm.close(conn, handle, CloseOptions::DELETE_PURGE);
     let qm = qm.restart();
-    assert_eq!((keys(&qm), stored(&qm), qm.qm.clearing()), (0, 0, 0));
+    assert_eq!((clearing_records(&qm), stored_messages(&qm), qm.qm.clearing()), (0, 0, 0));
 }
 
 #[test]
-fn clear_takes_care() {
-    let mut qm = filled("Q", 3);
+fn clear_requires_unused_local_queue() {
+    let mut qm = setup_filled("Q", 3);
     qm.script("DEFINE QALIAS(A) TARGET(Q)");
     assert!(matches!(clear(&mut qm, "A"), Err(Refusal::NotFound { .. })));
     assert!(matches!(clear(&mut qm, "NOT.THERE"), Err(Refusal::NotFound { .. })));
@@ -214,8 +227,8 @@ fn clear_takes_care() {
 
 /// Clearing an empty queue writes nothing, so no reply may wait for a write.
 #[test]
-fn an_empty_queue_is_cleared() {
-    let mut qm = filled("Q", 0);
+fn clearing_empty_queue_does_not_block_replies() {
+    let mut qm = setup_filled("Q", 0);
     clear(&mut qm, "Q").unwrap();
     let conn = qm.connect();
     let handle = qm.open_all(conn, "Q");
@@ -223,7 +236,7 @@ fn an_empty_queue_is_cleared() {
 }
 
 #[test]
-fn the_record_reads_back() {
+fn clearing_record_round_trips() {
     use crate::queue::clearing::{decode, encode};
     let id = store::Id::new(7, 9);
     let record = encode(id);

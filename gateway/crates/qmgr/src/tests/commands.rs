@@ -6,7 +6,7 @@ use mqsc::{Outcome, Refusal};
 use super::harness::*;
 use crate::*;
 
-fn refusal(outcome: Outcome) -> Refusal {
+fn expect_refusal(outcome: Outcome) -> Refusal {
     match outcome {
         Outcome::Failed(refusal) => refusal,
         other => panic!("{other:?}"),
@@ -14,7 +14,7 @@ fn refusal(outcome: Outcome) -> Refusal {
 }
 
 /// Runs a DISPLAY command, and returns one line per object with its name and values.
-fn shown(qm: &mut Qm, command: &str) -> Vec<String> {
+fn display_lines(qm: &mut Qm, command: &str) -> Vec<String> {
     let Outcome::Displayed(objects) = qm.mqsc(command) else { return Vec::new() };
     let line = |object: &mqsc::DisplayedObject| {
         let values: Vec<_> = object.attributes.iter().map(|(a, v)| format!("{a}={v:?}")).collect();
@@ -24,21 +24,21 @@ fn shown(qm: &mut Qm, command: &str) -> Vec<String> {
 }
 
 #[test]
-fn define_takes_from_like_or_from_the_default_as_it_now_is() {
+fn define_inherits_from_like_or_current_default() {
     let mut qm = Qm::new();
     qm.script("DEFINE QLOCAL(ONE) MAXDEPTH(7)");
     qm.script("DEFINE QLOCAL(TWO) LIKE(ONE) MAXMSGL(100)");
     qm.script("ALTER QLOCAL(SYSTEM.DEFAULT.LOCAL.QUEUE) MAXDEPTH(11)");
     qm.script("DEFINE QLOCAL(THREE)");
     assert_eq!(
-        shown(&mut qm, "DISPLAY QLOCAL(TWO) MAXDEPTH MAXMSGL"),
+        display_lines(&mut qm, "DISPLAY QLOCAL(TWO) MAXDEPTH MAXMSGL"),
         ["TWO MAXDEPTH=Int(7) MAXMSGL=Int(100)"]
     );
     assert_eq!(
-        shown(&mut qm, "DISPLAY QLOCAL(T*) MAXDEPTH"),
+        display_lines(&mut qm, "DISPLAY QLOCAL(T*) MAXDEPTH"),
         ["THREE MAXDEPTH=Int(11)", "TWO MAXDEPTH=Int(7)"]
     );
-    let missing = refusal(qm.mqsc("DEFINE QLOCAL(FOUR) LIKE(NOPE)"));
+    let missing = expect_refusal(qm.mqsc("DEFINE QLOCAL(FOUR) LIKE(NOPE)"));
     assert!(matches!(missing, Refusal::NotFound { .. }));
 }
 
@@ -49,49 +49,55 @@ fn replace_sets_every_attribute_and_keeps_messages() {
     let conn = qm.connect();
     let handle = qm.open_all(conn, "Q");
     qm.put(conn, handle, "x");
-    assert!(matches!(refusal(qm.mqsc("DEFINE QLOCAL(Q)")), Refusal::Exists { .. }));
-    assert!(matches!(refusal(qm.mqsc("DEFINE QALIAS(Q) TARGET(A) REPLACE")), Refusal::Exists { .. }));
+    assert!(matches!(expect_refusal(qm.mqsc("DEFINE QLOCAL(Q)")), Refusal::Exists { .. }));
+    assert!(matches!(expect_refusal(qm.mqsc("DEFINE QALIAS(Q) TARGET(A) REPLACE")), Refusal::Exists { .. }));
     qm.script("DEFINE QLOCAL(Q) DESCR('new') REPLACE");
     assert_eq!(
-        shown(&mut qm, "DISPLAY QLOCAL(Q) MAXDEPTH CURDEPTH"),
+        display_lines(&mut qm, "DISPLAY QLOCAL(Q) MAXDEPTH CURDEPTH"),
         ["Q CURDEPTH=Int(1) MAXDEPTH=Int(5000)"]
     );
-    let in_use = refusal(qm.mqsc("DEFINE QLOCAL(Q) USAGE(XMITQ) REPLACE"));
+    let in_use = expect_refusal(qm.mqsc("DEFINE QLOCAL(Q) USAGE(XMITQ) REPLACE"));
     assert!(matches!(in_use, Refusal::InUse { .. }));
     assert_eq!(qm.next(conn, handle).unwrap(), "x");
 }
 
 #[test]
-fn alter_changes_what_is_named() {
+fn alter_changes_only_named_attributes() {
     let mut qm = Qm::new();
     qm.script("DEFINE QLOCAL(Q) MAXDEPTH(7) DESCR('text')");
-    qm.pass(86_400_000);
+    qm.advance(86_400_000);
     qm.script("ALTER QLOCAL(Q) MAXDEPTH(8)");
     let expected =
         "Q ALTDATE=Text(\"2025-01-02\") CRDATE=Text(\"2025-01-01\") DESCR=Text(\"text\") MAXDEPTH=Int(8)";
-    assert_eq!(shown(&mut qm, "DISPLAY QLOCAL(Q) CRDATE ALTDATE DESCR MAXDEPTH"), [expected]);
-    assert!(matches!(refusal(qm.mqsc("ALTER QALIAS(Q) DESCR('x')")), Refusal::NotFound { .. }));
-    assert!(matches!(refusal(qm.mqsc("ALTER QLOCAL(NOPE) DESCR('x')")), Refusal::NotFound { .. }));
+    assert_eq!(display_lines(&mut qm, "DISPLAY QLOCAL(Q) CRDATE ALTDATE DESCR MAXDEPTH"), [expected]);
+    assert!(matches!(expect_refusal(qm.mqsc("ALTER QALIAS(Q) DESCR('x')")), Refusal::NotFound { .. }));
+    assert!(matches!(expect_refusal(qm.mqsc("ALTER QLOCAL(NOPE) DESCR('x')")), Refusal::NotFound { .. }));
     qm.script("ALTER QMGR DESCR('mine')");
-    assert_eq!(shown(&mut qm, "DISPLAY QMGR DESCR PLATFORM"), ["QM1 DESCR=Text(\"mine\") PLATFORM=Int(3)"]);
+    assert_eq!(
+        display_lines(&mut qm, "DISPLAY QMGR DESCR PLATFORM"),
+        ["QM1 DESCR=Text(\"mine\") PLATFORM=Int(3)"]
+    );
 }
 
 #[test]
-fn delete_takes_care() {
+fn delete_refuses_open_or_non_empty_queue() {
     let mut qm = Qm::new();
     qm.script("DEFINE QLOCAL(Q)");
     qm.script("DEFINE QALIAS(A) TARGET(Q)");
     let conn = qm.connect();
     let handle = qm.open_all(conn, "A");
     qm.put(conn, handle, "x");
-    assert!(matches!(refusal(qm.mqsc("DELETE QLOCAL(Q)")), Refusal::InUse { .. }));
-    assert!(matches!(refusal(qm.mqsc("DELETE QALIAS(A)")), Refusal::InUse { .. }));
+    assert!(matches!(expect_refusal(qm.mqsc("DELETE QLOCAL(Q)")), Refusal::InUse { .. }));
+    assert!(matches!(expect_refusal(qm.mqsc("DELETE QALIAS(A)")), Refusal::InUse { .. }));
     qm.put_sync(conn, handle, "y");
     qm.close(conn, handle, CloseOptions::empty());
-    assert!(matches!(refusal(qm.mqsc("DELETE QLOCAL(Q) PURGE")), Refusal::InUse { .. }), "uncommitted");
-    qm.back(conn);
-    assert!(matches!(refusal(qm.mqsc("DELETE QLOCAL(Q)")), Refusal::NotEmpty { .. }));
-    assert!(matches!(refusal(qm.mqsc("DELETE QALIAS(Q)")), Refusal::NotFound { .. }));
+    assert!(
+        matches!(expect_refusal(qm.mqsc("DELETE QLOCAL(Q) PURGE")), Refusal::InUse { .. }),
+        "uncommitted"
+    );
+    qm.backout(conn);
+    assert!(matches!(expect_refusal(qm.mqsc("DELETE QLOCAL(Q)")), Refusal::NotEmpty { .. }));
+    assert!(matches!(expect_refusal(qm.mqsc("DELETE QALIAS(Q)")), Refusal::NotFound { .. }));
     qm.script("DELETE QLOCAL(Q) PURGE\nDELETE QALIAS(A)");
     assert!(qm.store().recovered().messages.is_empty());
     let qm = qm.restart();
@@ -99,7 +105,7 @@ fn delete_takes_care() {
 }
 
 #[test]
-fn channels() {
+fn channel_definitions_survive_restart() {
     let mut qm = Qm::new();
     qm.script("DEFINE CHANNEL(MINE) CHLTYPE(SVRCONN) MCAUSER('someone') MAXMSGL(1000) SHARECNV(0) HBINT(30)");
     let name = ChannelName::new("MINE").unwrap();
@@ -109,31 +115,35 @@ fn channels() {
     qm.script("ALTER CHANNEL(MINE) CHLTYPE(SVRCONN) HBINT(60)");
     let mut qm = qm.restart();
     assert_eq!(qm.qm.channel(&name).unwrap().hbint, 60);
-    assert_eq!(shown(&mut qm, "DISPLAY CHANNEL(MINE) HBINT"), ["MINE HBINT=Int(60)"]);
+    assert_eq!(display_lines(&mut qm, "DISPLAY CHANNEL(MINE) HBINT"), ["MINE HBINT=Int(60)"]);
     qm.script("DELETE CHANNEL(MINE)");
     assert_eq!(qm.restart().qm.channel(&name), None);
 }
 
 #[test]
-fn a_new_queue_manager_has_its_objects() {
+fn new_queue_manager_has_default_objects() {
     let mut qm = Qm::new();
     let expected =
         ["DEV.APP.MODEL.QUEUE", "DEV.DEAD.LETTER.QUEUE", "DEV.QUEUE.1", "DEV.QUEUE.2", "DEV.QUEUE.3"];
-    assert_eq!(shown(&mut qm, "DISPLAY QUEUE(DEV*)"), expected);
+    assert_eq!(display_lines(&mut qm, "DISPLAY QUEUE(DEV*)"), expected);
     let gate = "GATE1 MAXDEPTH=Int(999999999) MAXMSGL=Int(104857600) USAGE=XMITQ";
-    assert_eq!(shown(&mut qm, "DISPLAY QLOCAL(GATE1) MAXDEPTH MAXMSGL USAGE").len(), 1, "{gate}");
-    assert_eq!(shown(&mut qm, "DISPLAY CHANNEL(DEV*)"), ["DEV.ADMIN.SVRCONN", "DEV.APP.SVRCONN"]);
+    assert_eq!(display_lines(&mut qm, "DISPLAY QLOCAL(GATE1) MAXDEPTH MAXMSGL USAGE").len(), 1, "{gate}");
+    assert_eq!(display_lines(&mut qm, "DISPLAY CHANNEL(DEV*)"), ["DEV.ADMIN.SVRCONN", "DEV.APP.SVRCONN"]);
     for name in ["SYSTEM.DEF.SVRCONN", "SYSTEM.AUTO.SVRCONN"] {
         assert!(qm.qm.channel(&ChannelName::new(name).unwrap()).is_some(), "{name}");
     }
-    let systems = shown(&mut qm, "DISPLAY QUEUE(SYSTEM*)");
+    let systems = display_lines(&mut qm, "DISPLAY QUEUE(SYSTEM*)");
     for name in ["SYSTEM.DEFAULT.LOCAL.QUEUE", "SYSTEM.DEFAULT.MODEL.QUEUE", "SYSTEM.CHANNEL.INITQ"] {
         assert!(systems.iter().any(|system| system == name), "{name}");
     }
     qm.script("DELETE QLOCAL(DEV.QUEUE.3)");
     let mut qm = qm.restart();
-    assert_eq!(shown(&mut qm, "DISPLAY QUEUE(DEV*)"), expected[..4], "what was deleted stays deleted");
-    let all = shown(&mut qm, "DISPLAY QLOCAL(GATE1) ALL");
+    assert_eq!(
+        display_lines(&mut qm, "DISPLAY QUEUE(DEV*)"),
+        expected[..4],
+        "what was deleted stays deleted"
+    );
+    let all = display_lines(&mut qm, "DISPLAY QLOCAL(GATE1) ALL");
     assert!(
         all[0].contains("DEFTYPE=PREDEFINED") || all[0].contains("DEFTYPE=Keyword(PREDEFINED)"),
         "{all:?}"
@@ -141,9 +151,9 @@ fn a_new_queue_manager_has_its_objects() {
 }
 
 #[test]
-fn a_display_of_many_objects_goes_in_steps() {
+fn large_display_is_paginated() {
     let mut qm = Qm::new();
-    let start = shown(&mut qm, "DISPLAY QUEUE(*)").len();
+    let start = display_lines(&mut qm, "DISPLAY QUEUE(*)").len();
     for number in 0..2_500 {
         qm.script(&format!("DEFINE {}(Q.{number:04})", ["QLOCAL", "QREMOTE"][number % 2]));
     }
@@ -165,7 +175,7 @@ fn a_display_of_many_objects_goes_in_steps() {
     let (lengths, names) = steps(&qm, "DISPLAY QUEUE(*)");
     assert_eq!((lengths.iter().max(), names.len()), (Some(&4), 2_500 + start));
     assert!(names.is_sorted());
-    assert_eq!(names, shown(&mut qm, "DISPLAY QUEUE(*)"));
+    assert_eq!(names, display_lines(&mut qm, "DISPLAY QUEUE(*)"));
     assert_eq!(steps(&qm, "DISPLAY QMODEL(Q.*)").0, [0, 0, 0], "those of other kinds are looked at too");
     let (_, names) = steps(&qm, "DISPLAY QLOCAL(Q.*)");
     assert_eq!(names.len(), 1_250);
@@ -176,7 +186,7 @@ fn a_display_of_many_objects_goes_in_steps() {
 }
 
 #[test]
-fn objects_of_every_kind_are_made_altered_shown_and_deleted_and_survive() {
+fn all_object_kinds_survive_restart_until_deleted() {
     let mut qm = Qm::new();
     qm.script(
         "DEFINE PROCESS(P) APPLICID('prog') APPLTYPE(WINDOWSNT)\n\
@@ -204,28 +214,28 @@ fn objects_of_every_kind_are_made_altered_shown_and_deleted_and_survive() {
         ("DISPLAY COMMINFO(I) PORT", "I PORT=Int(1414)"),
     ];
     for (command, expected) in show {
-        assert_eq!(shown(&mut qm, command), [expected], "{command}");
+        assert_eq!(display_lines(&mut qm, command), [expected], "{command}");
     }
     let mut qm = qm.restart();
     for (command, expected) in show {
-        assert_eq!(shown(&mut qm, command), [expected], "{command}");
+        assert_eq!(display_lines(&mut qm, command), [expected], "{command}");
     }
     assert_eq!(
-        shown(&mut qm, "DISPLAY CHANNEL(C)").len(),
+        display_lines(&mut qm, "DISPLAY CHANNEL(C)").len(),
         2,
         "a client-connection channel may have the same name"
     );
     qm.script("DELETE CHANNEL(C)");
-    assert_eq!(shown(&mut qm, "DISPLAY CHANNEL(C) CONNAME").len(), 1);
+    assert_eq!(display_lines(&mut qm, "DISPLAY CHANNEL(C) CONNAME").len(), 1);
     qm.script("DELETE CHANNEL(C) CHLTABLE(CLNTTBL)\nDELETE PROCESS(P)\nDELETE PROCESS(P) IGNSTATE(YES)");
-    assert!(matches!(refusal(qm.mqsc("DELETE PROCESS(P)")), Refusal::NotFound { .. }));
-    assert!(matches!(refusal(qm.mqsc("DISPLAY PROCESS(P)")), Refusal::NoneFound { .. }));
+    assert!(matches!(expect_refusal(qm.mqsc("DELETE PROCESS(P)")), Refusal::NotFound { .. }));
+    assert!(matches!(expect_refusal(qm.mqsc("DISPLAY PROCESS(P)")), Refusal::NoneFound { .. }));
 }
 
 #[test]
-fn a_channel_needs_what_its_type_needs() {
+fn channel_type_determines_required_attributes() {
     let mut qm = Qm::new();
-    let missing = |qm: &mut Qm, command: &str| match refusal(qm.mqsc(command)) {
+    let missing = |qm: &mut Qm, command: &str| match expect_refusal(qm.mqsc(command)) {
         Refusal::Missing { attribute, .. } => attribute.to_string(),
         other => panic!("{other:?}"),
     };
@@ -234,29 +244,32 @@ fn a_channel_needs_what_its_type_needs() {
     assert_eq!(missing(&mut qm, "DEFINE CHANNEL(C) CHLTYPE(RQSTR)"), "CONNAME");
     qm.script("DEFINE CHANNEL(C) CHLTYPE(SVR) XMITQ(X)\nDEFINE CHANNEL(D) CHLTYPE(SVR) LIKE(C)");
     assert_eq!(missing(&mut qm, "ALTER CHANNEL(C) CHLTYPE(SVR) XMITQ(' ')"), "XMITQ");
-    assert!(matches!(refusal(qm.mqsc("ALTER CHANNEL(C) CHLTYPE(SDR) DESCR(X)")), Refusal::NotFound { .. }));
+    assert!(matches!(
+        expect_refusal(qm.mqsc("ALTER CHANNEL(C) CHLTYPE(SDR) DESCR(X)")),
+        Refusal::NotFound { .. }
+    ));
 }
 
 #[test]
-fn listeners_start_and_stop_by_the_owner() {
+fn listener_commands_emit_run_requests() {
     let mut qm = Qm::new();
     qm.script("DEFINE LISTENER(L) TRPTYPE(TCP) PORT(2414) CONTROL(QMGR)");
-    let state = |qm: &mut Qm| shown(qm, "DISPLAY LSSTATUS(*) STATUS PORT");
-    assert!(matches!(refusal(qm.mqsc("STOP LISTENER(L)")), Refusal::State { .. }));
-    assert!(matches!(refusal(qm.mqsc("START LISTENER(M)")), Refusal::NotFound { .. }));
+    let state = |qm: &mut Qm| display_lines(qm, "DISPLAY LSSTATUS(*) STATUS PORT");
+    assert!(matches!(expect_refusal(qm.mqsc("STOP LISTENER(L)")), Refusal::State { .. }));
+    assert!(matches!(expect_refusal(qm.mqsc("START LISTENER(M)")), Refusal::NotFound { .. }));
     qm.script("STOP LISTENER(L) IGNSTATE(YES)\nSTART LISTENER(L)");
-    let asked = std::mem::take(&mut qm.runs);
-    assert_eq!((asked.len(), asked[0].start.is_some()), (1, true));
+    let requests = std::mem::take(&mut qm.runs);
+    assert_eq!((requests.len(), requests[0].start.is_some()), (1, true));
     assert_eq!(state(&mut qm), ["L PORT=Int(2414) STATUS=Keyword(STARTING)"]);
-    let (kind, name) = (asked[0].kind, asked[0].name);
-    qm.turn(|qm, now, _, _| qm.runs(now, kind, name, Some(7)));
+    let (kind, name) = (requests[0].kind, requests[0].name);
+    qm.turn(|qm, now, _, _| qm.set_running_process(now, kind, name, Some(7)));
     assert_eq!(state(&mut qm), ["L PORT=Int(2414) STATUS=Keyword(RUNNING)"]);
-    assert!(matches!(refusal(qm.mqsc("START LISTENER(L)")), Refusal::State { .. }));
-    assert!(matches!(refusal(qm.mqsc("DELETE LISTENER(L)")), Refusal::InUse { .. }));
+    assert!(matches!(expect_refusal(qm.mqsc("START LISTENER(L)")), Refusal::State { .. }));
+    assert!(matches!(expect_refusal(qm.mqsc("DELETE LISTENER(L)")), Refusal::InUse { .. }));
     qm.script("STOP LISTENER(L)");
     assert!(std::mem::take(&mut qm.runs)[0].start.is_none());
     assert_eq!(state(&mut qm), ["L PORT=Int(2414) STATUS=Keyword(STOPPING)"]);
-    qm.turn(|qm, now, _, _| qm.runs(now, kind, name, None));
+    qm.turn(|qm, now, _, _| qm.set_running_process(now, kind, name, None));
     assert!(state(&mut qm).is_empty());
     // A listener with CONTROL(QMGR) starts with the queue manager.
     qm.turn(|qm, now, _, out| qm.start_with_queue_manager(now, out));
@@ -264,25 +277,28 @@ fn listeners_start_and_stop_by_the_owner() {
 }
 
 #[test]
-fn filters_choose_and_show_what_they_compare() {
+fn where_filters_and_shows_compared_attribute() {
     let mut qm = Qm::new();
     qm.script(
         "DEFINE QLOCAL(A.1) MAXDEPTH(1)\nDEFINE QLOCAL(A.2) MAXDEPTH(2)\nDEFINE QALIAS(A.3) TARGET(A.1)",
     );
     assert_eq!(
-        shown(&mut qm, "DISPLAY QUEUE(A.*) WHERE(MAXDEPTH GT 1)"),
+        display_lines(&mut qm, "DISPLAY QUEUE(A.*) WHERE(MAXDEPTH GT 1)"),
         ["A.2 MAXDEPTH=Int(2)"],
         "those without the attribute are left out"
     );
-    assert_eq!(shown(&mut qm, "DISPLAY QUEUE(A.*) WHERE(TARGET EQ A.1)"), ["A.3 TARGET=Name(\"A.1\")"]);
-    assert!(shown(&mut qm, "DISPLAY QUEUE(A.*) WHERE(MAXDEPTH GT 2)").is_empty());
-    let senders = shown(&mut qm, "DISPLAY CHANNEL(SYSTEM.DEF.*) WHERE(CHLTYPE EQ SDR)");
+    assert_eq!(
+        display_lines(&mut qm, "DISPLAY QUEUE(A.*) WHERE(TARGET EQ A.1)"),
+        ["A.3 TARGET=Name(\"A.1\")"]
+    );
+    assert!(display_lines(&mut qm, "DISPLAY QUEUE(A.*) WHERE(MAXDEPTH GT 2)").is_empty());
+    let senders = display_lines(&mut qm, "DISPLAY CHANNEL(SYSTEM.DEF.*) WHERE(CHLTYPE EQ SDR)");
     assert_eq!(senders, ["SYSTEM.DEF.SENDER"]);
 }
 
 /// Tests MQOPEN and MQINQ on a process and a namelist.
 #[test]
-fn processes_and_namelists_can_be_asked_about() {
+fn processes_and_namelists_support_inquire() {
     let mut qm = Qm::new();
     qm.script("DEFINE PROCESS(P) APPLICID('prog')\nDEFINE NAMELIST(N) NAMES(A,B)");
     let conn = qm.connect();
@@ -290,7 +306,8 @@ fn processes_and_namelists_can_be_asked_about() {
         (ObjectType::PROCESS, "P", &[2001, 2012, 1][..], "prog P 6"),
         (ObjectType::NAMELIST, "N", &[2020, 2010, 19][..], "A B N 2"),
     ] {
-        let od = Mqod { object_type: kind, object_name: ObjectName(Chars::cut(name)), ..Mqod::default() };
+        let od =
+            Mqod { object_type: kind, object_name: ObjectName(Chars::truncated(name)), ..Mqod::default() };
         let handle = qm.open_od(conn, od, OpenOptions::INQUIRE).unwrap().handle;
         let Reply::Inquired(inquired) = inquire(&mut qm, conn, handle, selectors) else { panic!() };
         let characters = String::from_utf8(inquired.characters.to_vec()).unwrap();
@@ -308,41 +325,44 @@ fn inquire(qm: &mut Qm, conn: ConnId, handle: i32, selectors: &[i32]) -> Reply {
 }
 
 #[test]
-fn statuses_show_who_has_what_open() {
+fn status_commands_show_open_handles() {
     let mut qm = Qm::new();
     let conn = qm.connect();
     let handle = qm.open_all(conn, "DEV.QUEUE.1");
     qm.put_sync(conn, handle, "x");
-    let status = shown(&mut qm, "DISPLAY QSTATUS(DEV.QUEUE.1) CURDEPTH IPPROCS OPPROCS UNCOM MONQ");
+    let status = display_lines(&mut qm, "DISPLAY QSTATUS(DEV.QUEUE.1) CURDEPTH IPPROCS OPPROCS UNCOM MONQ");
     assert_eq!(
         status,
         ["DEV.QUEUE.1 CURDEPTH=Int(1) IPPROCS=Int(1) MONQ=Keyword(OFF) OPPROCS=Int(1) UNCOM=Keyword(YES)"]
     );
-    let handles = shown(&mut qm, "DISPLAY QSTATUS(DEV.*) TYPE(HANDLE) INPUT OUTPUT BROWSE");
+    let handles = display_lines(&mut qm, "DISPLAY QSTATUS(DEV.*) TYPE(HANDLE) INPUT OUTPUT BROWSE");
     assert_eq!(handles, ["DEV.QUEUE.1 BROWSE=Keyword(YES) INPUT=Keyword(SHARED) OUTPUT=Keyword(YES)"]);
-    let connections = shown(&mut qm, "DISPLAY CONN(*) UOWSTATE");
+    let connections = display_lines(&mut qm, "DISPLAY CONN(*) UOWSTATE");
     assert_eq!(
         (connections.len(), connections[0].ends_with("UOWSTATE=Keyword(ACTIVE)")),
         (1, true),
         "{connections:?}"
     );
-    let objects = shown(&mut qm, "DISPLAY CONN(*) TYPE(HANDLE) OBJNAME OBJTYPE");
+    let objects = display_lines(&mut qm, "DISPLAY CONN(*) TYPE(HANDLE) OBJNAME OBJTYPE");
     assert!(objects[0].ends_with("OBJNAME=Name(\"DEV.QUEUE.1\") OBJTYPE=Keyword(QUEUE)"), "{objects:?}");
     let by_name = format!("DISPLAY CONN({}) UOWSTATE", connections[0].split(' ').next().unwrap());
-    assert_eq!(shown(&mut qm, &by_name), connections);
-    assert_eq!(shown(&mut qm, "DISPLAY QMSTATUS STATUS CONNS"), ["QM1 CONNS=Int(1) STATUS=Keyword(RUNNING)"]);
-    assert!(shown(&mut qm, "DISPLAY QSTATUS(DEV.*) WHERE(CURDEPTH GT 1) CURDEPTH").is_empty());
+    assert_eq!(display_lines(&mut qm, &by_name), connections);
+    assert_eq!(
+        display_lines(&mut qm, "DISPLAY QMSTATUS STATUS CONNS"),
+        ["QM1 CONNS=Int(1) STATUS=Keyword(RUNNING)"]
+    );
+    assert!(display_lines(&mut qm, "DISPLAY QSTATUS(DEV.*) WHERE(CURDEPTH GT 1) CURDEPTH").is_empty());
     qm.closed(conn);
-    assert!(shown(&mut qm, "DISPLAY CONN(*) ALL").is_empty());
+    assert!(display_lines(&mut qm, "DISPLAY CONN(*) ALL").is_empty());
 }
 
 #[test]
-fn a_queue_manager_of_an_older_version_gets_the_objects_that_came_since() {
+fn upgrade_adds_newer_default_objects() {
     let mut qm = Qm::new();
     qm.script("DELETE PROCESS(SYSTEM.DEFAULT.PROCESS)\nDELETE QLOCAL(SYSTEM.CICS.INITIATION.QUEUE)");
     let found = |qm: &mut Qm| {
         ["PROCESS(SYSTEM.DEFAULT.PROCESS)", "QLOCAL(SYSTEM.CICS.INITIATION.QUEUE)"]
-            .map(|object| shown(qm, &format!("DISPLAY {object}")).len())
+            .map(|object| display_lines(qm, &format!("DISPLAY {object}")).len())
     };
     let mut qm = qm.restart();
     assert_eq!(found(&mut qm), [0, 0], "what an administrator has deleted stays deleted");
@@ -357,7 +377,7 @@ fn a_queue_manager_of_an_older_version_gets_the_objects_that_came_since() {
 }
 
 #[test]
-fn what_a_queue_counts_is_told_and_begins_anew() {
+fn reset_qstats_reports_and_resets_counters() {
     let mut qm = Qm::new();
     qm.script(
         "DEFINE QLOCAL(COUNTED.A)\nDEFINE QLOCAL(COUNTED.B)\nDEFINE QALIAS(COUNTED.C) TARGET(COUNTED.A)",
@@ -368,25 +388,25 @@ fn what_a_queue_counts_is_told_and_begins_anew() {
         qm.put(conn, handle, "x");
     }
     qm.next(conn, handle).unwrap();
-    qm.pass(7_000);
+    qm.advance(7_000);
     assert_eq!(
-        shown(&mut qm, "RESET QSTATS(COUNTED*)"),
+        display_lines(&mut qm, "RESET QSTATS(COUNTED*)"),
         [
             "COUNTED.A RESETINT=Int(7) HIQDEPTH=Int(3) MSGSIN=Int(3) MSGSOUT=Int(1)",
             "COUNTED.B RESETINT=Int(7) HIQDEPTH=Int(0) MSGSIN=Int(0) MSGSOUT=Int(0)"
         ]
     );
     assert_eq!(
-        shown(&mut qm, "RESET QSTATS(COUNTED.A)"),
+        display_lines(&mut qm, "RESET QSTATS(COUNTED.A)"),
         ["COUNTED.A RESETINT=Int(0) HIQDEPTH=Int(2) MSGSIN=Int(0) MSGSOUT=Int(0)"]
     );
-    assert!(matches!(refusal(qm.mqsc("RESET QSTATS(NO.SUCH)")), Refusal::NoneFound { .. }));
+    assert!(matches!(expect_refusal(qm.mqsc("RESET QSTATS(NO.SUCH)")), Refusal::NoneFound { .. }));
 }
 
 #[test]
-fn the_command_server_starts_as_scmdserv_says() {
+fn scmdserv_controls_command_server_startup() {
     let mut qm = Qm::new();
-    let state = |qm: &mut Qm| shown(qm, "DISPLAY QMSTATUS CMDSERV").concat();
+    let state = |qm: &mut Qm| display_lines(qm, "DISPLAY QMSTATUS CMDSERV").concat();
     assert_eq!(state(&mut qm), "QM1 CMDSERV=Keyword(RUNNING)");
     qm.script("STOP CMDSERV");
     assert_eq!(state(&mut qm), "QM1 CMDSERV=Keyword(STOPPED)");

@@ -7,8 +7,8 @@ use crate::*;
 
 const MODEL: &str = "SYSTEM.DEFAULT.MODEL.QUEUE";
 
-fn make(qm: &mut Qm, conn: ConnId, model: &str, name: &str) -> Result<(i32, String), Reason> {
-    let od = Mqod { dynamic_q_name: ObjectName(Chars::cut(name)), ..od("", model) };
+fn open_dynamic(qm: &mut Qm, conn: ConnId, model: &str, name: &str) -> Result<(i32, String), Reason> {
+    let od = Mqod { dynamic_q_name: ObjectName(Chars::truncated(name)), ..od("", model) };
     qm.open_od(conn, od, IO.union(OpenOptions::BROWSE)).map(|opened| {
         assert_eq!(opened.od.object_q_mgr_name.to_string(), "QM1");
         assert_eq!(opened.od.resolved_q_name, opened.od.object_name);
@@ -18,11 +18,11 @@ fn make(qm: &mut Qm, conn: ConnId, model: &str, name: &str) -> Result<(i32, Stri
 
 /// Follows the same steps as the PCF agent of the base client.
 #[test]
-fn a_temporary_queue_goes_with_its_handle() {
+fn closing_handle_deletes_temporary_queue() {
     let mut qm = Qm::new();
     let conn = qm.connect_as(app());
-    let (handle, name) = make(&mut qm, conn, MODEL, "AMQ.*").unwrap();
-    let (_, other) = make(&mut qm, conn, MODEL, "AMQ.*").unwrap();
+    let (handle, name) = open_dynamic(&mut qm, conn, MODEL, "AMQ.*").unwrap();
+    let (_, other) = open_dynamic(&mut qm, conn, MODEL, "AMQ.*").unwrap();
     assert_ne!(name, other);
     assert!(name.starts_with("AMQ.") && name.len() <= 48, "{name}");
     assert_eq!(qm.put(conn, handle, "x"), Reason::PERSISTENT_NOT_ALLOWED);
@@ -40,13 +40,13 @@ fn a_temporary_queue_goes_with_its_handle() {
 }
 
 #[test]
-fn a_permanent_queue_stays_until_it_is_deleted() {
+fn permanent_queue_persists_until_deleted() {
     let mut qm = Qm::new();
     qm.script("DEFINE QMODEL(PERM) DEFTYPE(PERMDYN) MAXDEPTH(9) DEFSOPT(SHARED) SHARE");
     let conn = qm.connect();
-    let (handle, name) = make(&mut qm, conn, "PERM", "MINE").unwrap();
+    let (handle, name) = open_dynamic(&mut qm, conn, "PERM", "MINE").unwrap();
     assert_eq!(name, "MINE");
-    assert_eq!(make(&mut qm, conn, "PERM", "MINE").unwrap_err(), Reason::OBJECT_ALREADY_EXISTS);
+    assert_eq!(open_dynamic(&mut qm, conn, "PERM", "MINE").unwrap_err(), Reason::OBJECT_ALREADY_EXISTS);
     assert_eq!(qm.put(conn, handle, "x"), Reason::NONE);
     assert_eq!(qm.close(conn, handle, CloseOptions::empty()), Reason::NONE);
     let mut qm = qm.restart();
@@ -55,7 +55,7 @@ fn a_permanent_queue_stays_until_it_is_deleted() {
     assert_eq!(qm.close(conn, handle, CloseOptions::DELETE), Reason::Q_NOT_EMPTY);
     qm.put_sync(conn, handle, "y");
     assert_eq!(qm.close(conn, handle, CloseOptions::DELETE_PURGE), Reason::Q_NOT_EMPTY, "uncommitted");
-    qm.back(conn);
+    qm.backout(conn);
     assert_eq!(qm.close(conn, handle, CloseOptions::DELETE_PURGE), Reason::NONE);
     let mut qm = qm.restart();
     let conn = qm.connect();
@@ -64,11 +64,11 @@ fn a_permanent_queue_stays_until_it_is_deleted() {
 }
 
 #[test]
-fn names_and_uses_that_are_refused() {
+fn rejects_invalid_names_and_operations() {
     let mut qm = Qm::new();
     let conn = qm.connect();
     for name in ["", "A B", "A*B", "THIS.PREFIX.IS.LONGER.THAN.33.CHARS.*"] {
-        assert_eq!(make(&mut qm, conn, MODEL, name).unwrap_err().0, 2011, "{name}");
+        assert_eq!(open_dynamic(&mut qm, conn, MODEL, name).unwrap_err().0, 2011, "{name}");
     }
     let put = qm.put1(conn, ("", MODEL), PutOptions::empty(), Mqmd::default());
     assert_eq!(put.unwrap_err(), Reason::Q_TYPE_ERROR);
@@ -79,12 +79,12 @@ fn names_and_uses_that_are_refused() {
 
 /// Messages that units of work hold on a deleted temporary queue are discarded when those units end.
 #[test]
-fn a_temporary_queue_goes_under_a_unit_of_work() {
+fn temporary_queue_deletion_discards_uncommitted_messages() {
     for commit in [true, false] {
         let mut qm = Qm::new();
         let conn = qm.connect();
         let other = qm.connect();
-        let (handle, name) = make(&mut qm, conn, MODEL, "AMQ.*").unwrap();
+        let (handle, name) = open_dynamic(&mut qm, conn, MODEL, "AMQ.*").unwrap();
         let writing = qm.open(other, &name, OpenOptions::OUTPUT);
         qm.put_md(other, writing, Mqmd::default(), PutOptions::SYNCPOINT, "a");
         qm.put_md(conn, handle, Mqmd::default(), PutOptions::empty(), "b");
@@ -94,7 +94,7 @@ fn a_temporary_queue_goes_under_a_unit_of_work() {
             if commit {
                 assert_eq!(reason(&qm.commit(conn).reply), Reason::NONE);
             } else {
-                qm.back(conn);
+                qm.backout(conn);
             }
         }
         assert!(qm.store().recovered().messages.is_empty(), "nothing is left behind");

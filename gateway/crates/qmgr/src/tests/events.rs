@@ -6,12 +6,12 @@ use mq_wire::*;
 use super::harness::*;
 use crate::*;
 
-fn shown(parameter: &Parameter) -> String {
+fn format_parameter(parameter: &Parameter) -> String {
     let value = match &parameter.value {
         ParameterValue::Int(value) => value.to_string(),
         ParameterValue::Text { text, .. } => text.clone(),
         ParameterValue::Group(members) => {
-            format!("[{}]", members.iter().map(shown).collect::<String>().trim_start())
+            format!("[{}]", members.iter().map(format_parameter).collect::<String>().trim_start())
         }
         other => format!("{other:?}"),
     };
@@ -20,7 +20,7 @@ fn shown(parameter: &Parameter) -> String {
 
 /// Drains an event queue and returns one line per event: the reason code, then the parameters that follow the
 /// queue manager name.
-pub(super) fn told(qm: &mut Qm, class: &str) -> Vec<String> {
+pub(super) fn drain_events(qm: &mut Qm, class: &str) -> Vec<String> {
     let conn = qm.connect();
     let queue = qm.open(conn, &format!("SYSTEM.ADMIN.{class}.EVENT"), OpenOptions::INPUT_SHARED);
     let taken = std::iter::from_fn(|| qm.get(conn, queue, GetOptions::NO_SYNCPOINT).ok());
@@ -29,7 +29,7 @@ pub(super) fn told(qm: &mut Qm, class: &str) -> Vec<String> {
         assert_eq!(taken.md.put_appl_type, ApplType::QMGR);
         let message = Message::decode(Coding::of(taken.md.encoding, taken.md.ccsid), &taken.body).unwrap();
         let mut line = message.header.reason.0.to_string();
-        let mut parameters = message.parameters.iter().map(shown);
+        let mut parameters = message.parameters.iter().map(format_parameter);
         assert_eq!(parameters.next().as_deref(), Some(" 2015=QM1"));
         line.extend(parameters);
         line
@@ -40,29 +40,29 @@ pub(super) fn told(qm: &mut Qm, class: &str) -> Vec<String> {
 }
 
 #[test]
-fn start_and_stop_are_told_where_strstpev_asks_for_it() {
+fn strstpev_enables_start_and_stop_events() {
     let start = |qm: &mut Qm| {
         qm.turn(|qm, now, _, out| qm.start_with_queue_manager(now, out));
-        qm.pass(0);
+        qm.advance(0);
     };
     let mut qm = Qm::new();
     start(&mut qm);
-    assert_eq!(told(&mut qm, "QMGR"), ["2222"]);
+    assert_eq!(drain_events(&mut qm, "QMGR"), ["2222"]);
     qm.script("ALTER QLOCAL(SYSTEM.ADMIN.QMGR.EVENT) DEFPSIST(YES)");
     qm.turn(|qm, _, _, out| qm.quiesce(out));
     qm.turn(|qm, _, _, out| qm.stopping(out));
-    qm.pass(0);
+    qm.advance(0);
     let mut qm = qm.restart();
     start(&mut qm);
-    assert_eq!(told(&mut qm, "QMGR"), ["2223 1020=6", "2222"]);
+    assert_eq!(drain_events(&mut qm, "QMGR"), ["2223 1020=6", "2222"]);
     qm.script("ALTER QMGR STRSTPEV(DISABLED)");
     let mut qm = qm.restart();
     start(&mut qm);
-    assert_eq!(told(&mut qm, "QMGR"), [""; 0]);
+    assert_eq!(drain_events(&mut qm, "QMGR"), [""; 0]);
 }
 
 #[test]
-fn inhibited_calls_are_told_where_inhibtev_asks_for_it() {
+fn inhibtev_enables_inhibit_events() {
     let mut qm = Qm::new();
     qm.script("DEFINE QLOCAL(Q)\nDEFINE QALIAS(A) TARGET(Q)");
     let conn = qm.connect();
@@ -75,11 +75,14 @@ fn inhibited_calls_are_told_where_inhibtev_asks_for_it() {
     both(&mut qm);
     qm.script("ALTER QMGR INHIBTEV(ENABLED)");
     both(&mut qm);
-    assert_eq!(told(&mut qm, "QMGR"), ["2051 2016=A 1=6 3024=test 3023=", "2016 2016=A 1=6 3024=test"]);
+    assert_eq!(
+        drain_events(&mut qm, "QMGR"),
+        ["2051 2016=A 1=6 3024=test 3023=", "2016 2016=A 1=6 3024=test"]
+    );
 }
 
 #[test]
-fn names_that_lead_nowhere_are_told_where_localev_and_remoteev_ask_for_it() {
+fn localev_and_remoteev_report_unresolved_names() {
     let mut qm = Qm::new();
     qm.script(
         "DEFINE QALIAS(TO.NOTHING) TARGET(NOTHING)\n\
@@ -95,7 +98,7 @@ fn names_that_lead_nowhere_are_told_where_localev_and_remoteev_ask_for_it() {
         }
     };
     try_all(&mut qm);
-    assert_eq!(told(&mut qm, "QMGR"), [""; 0]);
+    assert_eq!(drain_events(&mut qm, "QMGR"), [""; 0]);
     qm.script("ALTER QMGR LOCALEV(ENABLED)");
     try_all(&mut qm);
     let local = [
@@ -103,7 +106,7 @@ fn names_that_lead_nowhere_are_told_where_localev_and_remoteev_ask_for_it() {
         "2082 2016=TO.NOTHING 2002=NOTHING 1=6 3024=test 3023=",
         "2001 2016=TO.ALIAS 2002=TO.NOTHING 20=3 1=6 3024=test 3023=",
     ];
-    assert_eq!(told(&mut qm, "QMGR"), local);
+    assert_eq!(drain_events(&mut qm, "QMGR"), local);
     qm.script("ALTER QMGR LOCALEV(DISABLED) REMOTEEV(ENABLED)");
     try_all(&mut qm);
     let remote = [
@@ -111,13 +114,13 @@ fn names_that_lead_nowhere_are_told_where_localev_and_remoteev_ask_for_it() {
         "2196 2016=FAR 2024=NO.XMITQ 1=6 3024=test 3023=",
         "2092 2016=BAD 2024=DEV.QUEUE.1 1=6 3024=test 3023=",
     ];
-    assert_eq!(told(&mut qm, "QMGR"), remote);
+    assert_eq!(drain_events(&mut qm, "QMGR"), remote);
     assert_eq!(qm.put1(conn, ("", "FAR"), PutOptions::empty(), Mqmd::default()).unwrap_err().0, 2196);
-    assert_eq!(told(&mut qm, "QMGR"), [remote[1]], "MQPUT1 opens too");
+    assert_eq!(drain_events(&mut qm, "QMGR"), [remote[1]], "MQPUT1 opens too");
 }
 
 #[test]
-fn channels_are_told_of_where_chlev_asks_for_it() {
+fn chlev_enables_channel_events() {
     let mut qm = Qm::new();
     let events = || {
         let name = ChannelName::new("TO.QM2").unwrap();
@@ -129,18 +132,18 @@ fn channels_are_told_of_where_chlev_asks_for_it() {
         ]
     };
     let all = ["2282 3501=TO.QM2", "2283 1020=7 3501=TO.QM2", "2283 1020=9 3501=TO.QM2"];
-    for (switch, heard) in [("DISABLED", &all[..0]), ("EXCEPTION", &all[2..]), ("ENABLED", &all[..])] {
+    for (switch, expected) in [("DISABLED", &all[..0]), ("EXCEPTION", &all[2..]), ("ENABLED", &all[..])] {
         qm.script(&format!("ALTER QMGR CHLEV({switch})"));
         for event in events() {
-            qm.turn(|qm, _, _, _| qm.tell(event));
+            qm.turn(|qm, _, _, _| qm.raise_event(event));
         }
-        qm.pass(0);
-        assert_eq!(told(&mut qm, "CHANNEL"), heard, "{switch}");
+        qm.advance(0);
+        assert_eq!(drain_events(&mut qm, "CHANNEL"), expected, "{switch}");
     }
 }
 
 #[test]
-fn an_event_that_finds_no_room_is_lost_and_the_call_answered_all_the_same() {
+fn undeliverable_event_does_not_affect_call() {
     let mut qm = Qm::new();
     qm.script("ALTER QMGR LOCALEV(ENABLED)\nALTER QLOCAL(SYSTEM.ADMIN.QMGR.EVENT) MAXDEPTH(2)");
     let conn = qm.connect();
@@ -148,14 +151,14 @@ fn an_event_that_finds_no_room_is_lost_and_the_call_answered_all_the_same() {
         let opened = qm.try_open(conn, ("", "NOTHING"), OpenOptions::OUTPUT);
         assert_eq!(opened.unwrap_err(), Reason::UNKNOWN_OBJECT_NAME);
     }
-    assert_eq!(told(&mut qm, "QMGR").len(), 2);
+    assert_eq!(drain_events(&mut qm, "QMGR").len(), 2);
     qm.script("DELETE QLOCAL(SYSTEM.ADMIN.QMGR.EVENT)");
     let opened = qm.try_open(conn, ("", "NOTHING"), OpenOptions::OUTPUT);
     assert_eq!(opened.unwrap_err(), Reason::UNKNOWN_OBJECT_NAME);
 }
 
 #[test]
-fn commands_are_told_where_cmdev_asks_for_it() {
+fn cmdev_enables_command_events() {
     let mut qm = Qm::new();
     qm.script("DEFINE QLOCAL(A)\nALTER QMGR CMDEV(ENABLED)\nDEFINE QLOCAL(B) DESCR('new')");
     assert!(matches!(qm.mqsc("DEFINE QLOCAL(B)"), mqsc::Outcome::Failed(_)));
@@ -167,18 +170,18 @@ fn commands_are_told_where_cmdev_asks_for_it() {
         command(11, "DEFINE QLOCAL('B') DESCR('new')"),
         command(13, "DISPLAY QLOCAL(B)"),
     ];
-    assert_eq!(told(&mut qm, "COMMAND"), expected);
+    assert_eq!(drain_events(&mut qm, "COMMAND"), expected);
     qm.script("ALTER QMGR CMDEV(NODISPLAY)");
     qm.mqsc("DISPLAY QLOCAL(B)");
-    assert_eq!(told(&mut qm, "COMMAND"), [command(1, "ALTER QMGR CMDEV(NODISPLAY)")]);
+    assert_eq!(drain_events(&mut qm, "COMMAND"), [command(1, "ALTER QMGR CMDEV(NODISPLAY)")]);
 }
 
 #[test]
-fn definitions_are_told_where_configev_asks_for_it() {
+fn configev_enables_configuration_events() {
     let mut qm = Qm::new();
     qm.script("ALTER QMGR CONFIGEV(ENABLED)\nDEFINE NAMELIST(N) DESCR('one')");
     qm.script("ALTER NAMELIST(N) DESCR('two')\nDELETE NAMELIST(N)\nCLEAR QLOCAL(DEV.QUEUE.1)");
-    let all = told(&mut qm, "CONFIG");
+    let all = drain_events(&mut qm, "CONFIG");
     let brief: Vec<String> = all
         .iter()
         .map(|event| {

@@ -17,7 +17,7 @@ fn put_file(qm: &mut Qm, conn: ConnId, handle: i32, body: &Bytes, file: &BodyFil
 }
 
 /// Returns the body file and the body of the only stored message.
-fn only(qm: &Qm) -> (Option<BodyFile>, Bytes) {
+fn only_message(qm: &Qm) -> (Option<BodyFile>, Bytes) {
     let recovered = qm.store().recovered();
     let [message] = recovered.messages[..] else { panic!("{recovered:?}") };
     let record = qm.store().body(message.id, message.place).read().unwrap();
@@ -26,7 +26,7 @@ fn only(qm: &Qm) -> (Option<BodyFile>, Bytes) {
 }
 
 #[test]
-fn a_put_names_the_file() {
+fn put_references_body_file() {
     let mut qm = Qm::new();
     let conn = qm.connect();
     let handle = qm.open_all(conn, "DEV.QUEUE.1");
@@ -34,7 +34,7 @@ fn a_put_names_the_file() {
     for in_file in [3_000, 1_000] {
         let file = qm.store().body_files().write(&body[3_000 - in_file..]).unwrap();
         assert_eq!(put_file(&mut qm, conn, handle, &body, &file), Reason::NONE);
-        assert_eq!(only(&qm), (Some(file), body.clone()));
+        assert_eq!(only_message(&qm), (Some(file), body.clone()));
         let taken = qm.get(conn, handle, GetOptions::empty()).unwrap();
         assert_eq!((taken.body, taken.got.body_length), (body.clone(), 3_000));
     }
@@ -42,19 +42,19 @@ fn a_put_names_the_file() {
 
 /// A file that is longer than the body cannot belong to it.
 #[test]
-fn a_file_of_something_else_is_not_named() {
+fn file_longer_than_body_is_ignored() {
     let mut qm = Qm::new();
     let conn = qm.connect();
     let handle = qm.open_all(conn, "DEV.QUEUE.1");
     let file = qm.store().body_files().write(&[7; 3_001]).unwrap();
     let body = Bytes::from(vec![7; 3_000]);
     assert_eq!(put_file(&mut qm, conn, handle, &body, &file), Reason::NONE);
-    assert_eq!(only(&qm), (None, body));
+    assert_eq!(only_message(&qm), (None, body));
 }
 
 /// A transmission queue prepends a header, but the file still holds the tail of the body.
 #[test]
-fn a_header_in_front_does_not_matter() {
+fn transmission_header_keeps_file_reference() {
     let mut qm = Qm::new();
     let conn = qm.connect();
     let body = Bytes::from(vec![7; 3_000]);
@@ -67,15 +67,15 @@ fn a_header_in_front_does_not_matter() {
         passed: None,
         properties: Properties::default(),
     };
-    let answered = qm.call(conn, Verb::Put1(Box::new(request)).with_file(Some(file.clone())));
-    assert_eq!(reason(&answered.reply), Reason::NONE);
-    let (named, stored) = only(&qm);
+    let response = qm.call(conn, Verb::Put1(Box::new(request)).with_file(Some(file.clone())));
+    assert_eq!(reason(&response.reply), Reason::NONE);
+    let (named, stored) = only_message(&qm);
     assert_eq!((named, stored.len()), (Some(file), 3_000 + Mqxqh::LENGTH));
     assert_eq!(stored[Mqxqh::LENGTH..], body);
 }
 
 #[test]
-fn the_owner_names_a_file_too() {
+fn put_in_unit_references_body_file() {
     let mut qm = Qm::new();
     let body = Bytes::from(vec![7; 3_000]);
     let file = qm.store().body_files().write(&body).unwrap();
@@ -83,7 +83,7 @@ fn the_owner_names_a_file_too() {
     qm.turn(|qm, now, batch, out| {
         let unit = batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        let who = Putter {
+        let putter = Putter {
             user: Chars::BLANK,
             appl_name: Chars::BLANK,
             appl_type: ApplType::USER,
@@ -92,16 +92,16 @@ fn the_owner_names_a_file_too() {
         };
         let queue = QName::new("DEV.QUEUE.1").unwrap();
         let put = UnitPut { queue, q_mgr: QMgrName::BLANK, md: persistent(), body: body.clone() };
-        qm.put_in_unit_with_file(now, &who, put, Some(file), &mut commit, batch).unwrap();
+        qm.put_in_unit_with_file(now, &putter, put, Some(file), &mut commit, batch).unwrap();
         batch.commit(commit);
-        qm.unit_is_real(now, unit, batch, out);
+        qm.on_commit(now, unit, batch, out);
     });
-    assert_eq!(only(&qm).0, Some(named));
+    assert_eq!(only_message(&qm).0, Some(named));
     assert_eq!(qm.depth("DEV.QUEUE.1"), 1);
 }
 
 #[test]
-fn only_puts_have_a_file() {
+fn with_file_ignores_non_put_verbs() {
     let qm = Qm::new();
     let file = qm.store().body_files().write(b"x").unwrap();
     assert!(matches!(Verb::Commit.with_file(Some(file)), Verb::Commit));

@@ -5,8 +5,8 @@ use mq_wire::*;
 use super::harness::*;
 use crate::*;
 
-const PART: u32 = 2;
-const LAST_PART: u32 = 4;
+const SEGMENT: u32 = 2;
+const LAST_SEGMENT: u32 = 4;
 const MEMBER: u32 = 8;
 const LAST_MEMBER: u32 = 16;
 
@@ -35,7 +35,7 @@ fn get(qm: &mut Qm, conn: ConnId, handle: i32, options: GetOptions) -> Result<St
     qm.get(conn, handle, options).map(|taken| text(&taken.body)).map_err(|reason| reason.0 as u32)
 }
 
-fn matching(handle: i32, md: &Mqmd, options: MatchOptions) -> GetRequest {
+fn match_request(handle: i32, md: &Mqmd, options: MatchOptions) -> GetRequest {
     let mut request = request(handle, GetOptions::empty(), 0);
     request.gmo.match_options = options;
     (request.group_id, request.msg_seq_number, request.offset) = (md.group_id, md.msg_seq_number, md.offset);
@@ -45,19 +45,19 @@ fn matching(handle: i32, md: &Mqmd, options: MatchOptions) -> GetRequest {
 /// Overlapping segments can add up to the right length. They must neither form a message nor block other
 /// messages.
 #[test]
-fn segments_that_overlap_are_not_put_together() {
+fn overlapping_segments_are_not_reassembled() {
     let (mut qm, conn, handle) = start();
-    put(&mut qm, conn, handle, member(1, 1, 0, PART), "aaaaaaaaaa");
-    put(&mut qm, conn, handle, member(1, 1, 5, PART), "bbbbbbbbbb");
-    put(&mut qm, conn, handle, member(1, 1, 20, LAST_PART), "ccccc");
-    segments(&mut qm, conn, handle, 3);
+    put(&mut qm, conn, handle, member(1, 1, 0, SEGMENT), "aaaaaaaaaa");
+    put(&mut qm, conn, handle, member(1, 1, 5, SEGMENT), "bbbbbbbbbb");
+    put(&mut qm, conn, handle, member(1, 1, 20, LAST_SEGMENT), "ccccc");
+    put_segments(&mut qm, conn, handle, 3);
     assert_eq!(get(&mut qm, conn, handle, COMPLETE), Ok("aaaabbbbcc".to_owned()));
     assert_eq!(get(&mut qm, conn, handle, COMPLETE), Err(2033));
     assert_eq!(qm.depth("Q"), 3);
 }
 
 /// Puts two interleaved groups, one of them in reverse order, and an ungrouped message.
-fn interleaved(qm: &mut Qm, conn: ConnId, handle: i32) {
+fn put_interleaved_groups(qm: &mut Qm, conn: ConnId, handle: i32) {
     put(qm, conn, handle, member(1, 2, 0, LAST_MEMBER), "a2");
     put(qm, conn, handle, member(2, 1, 0, MEMBER), "b1");
     put(qm, conn, handle, persistent(), "alone");
@@ -65,21 +65,21 @@ fn interleaved(qm: &mut Qm, conn: ConnId, handle: i32) {
     put(qm, conn, handle, member(2, 2, 0, LAST_MEMBER), "b2");
 }
 
-fn segments(qm: &mut Qm, conn: ConnId, handle: i32, count: usize) {
-    let all = [("aaaa", 0, PART), ("bbbb", 4, PART), ("cc", 8, LAST_PART)];
+fn put_segments(qm: &mut Qm, conn: ConnId, handle: i32, count: usize) {
+    let all = [("aaaa", 0, SEGMENT), ("bbbb", 4, SEGMENT), ("cc", 8, LAST_SEGMENT)];
     for (body, offset, flags) in all.into_iter().take(count) {
         put(qm, conn, handle, member(7, 1, offset, flags), body);
     }
 }
 
 #[test]
-fn match_options_of_groups() {
+fn get_matches_group_sequence_and_offset() {
     let (mut qm, conn, handle) = start();
-    interleaved(&mut qm, conn, handle);
-    segments(&mut qm, conn, handle, 3);
+    put_interleaved_groups(&mut qm, conn, handle);
+    put_segments(&mut qm, conn, handle, 3);
     let (group, seq, offset) = (MatchOptions::GROUP_ID, MatchOptions::MSG_SEQ_NUMBER, MatchOptions::OFFSET);
     let mut check = |md: Mqmd, options, expected: Result<&str, Reason>| {
-        let mut request = matching(handle, &md, options);
+        let mut request = match_request(handle, &md, options);
         request.gmo.options = GetOptions::BROWSE_FIRST;
         let found = qm.get_with(conn, request).map(|taken| text(&taken.body));
         assert_eq!(found, expected.map(str::to_owned), "{options:?}");
@@ -99,7 +99,7 @@ fn match_options_of_groups() {
     check(member(7, 1, 5, 0), offset, none);
     let unknown = MatchOptions::from_bits_retain(0x40);
     check(member(1, 1, 0, 0), unknown, Err(Reason::MATCH_OPTIONS_ERROR));
-    let mut old = matching(handle, &member(1, 1, 0, 0), group);
+    let mut old = match_request(handle, &member(1, 1, 0, 0), group);
     old.md_version = 1;
     assert_eq!(qm.get_with(conn, old).unwrap_err(), Reason::WRONG_MD_VERSION);
     let mut old = request(handle, LOGICAL, 0);
@@ -108,31 +108,31 @@ fn match_options_of_groups() {
 }
 
 #[test]
-fn tokens_with_other_options() {
+fn token_match_checks_other_get_options() {
     let (mut qm, conn, handle) = start();
     qm.put(conn, handle, "x");
     let token = qm.get(conn, handle, GetOptions::BROWSE_FIRST).unwrap().got.token;
-    let mut wanted = request(handle, GetOptions::empty(), 0);
-    wanted.gmo.match_options = MatchOptions::MSG_TOKEN;
-    wanted.gmo.msg_token = token;
-    let mut waiting = wanted.clone();
+    let mut base_request = request(handle, GetOptions::empty(), 0);
+    base_request.gmo.match_options = MatchOptions::MSG_TOKEN;
+    base_request.gmo.msg_token = token;
+    let mut waiting = base_request.clone();
     (waiting.gmo.options, waiting.gmo.wait_interval) = (GetOptions::WAIT, 10);
     assert_eq!(qm.get_with(conn, waiting).unwrap_err(), Reason::MSG_TOKEN_ERROR);
-    let mut other = wanted.clone();
+    let mut other = base_request.clone();
     other.gmo.match_options |= MatchOptions::CORREL_ID;
     other.correl_id = CorrelId(id(1));
     assert_eq!(qm.get_with(conn, other).unwrap_err(), Reason::NO_MSG_AVAILABLE);
-    let mut old = wanted.clone();
+    let mut old = base_request.clone();
     old.gmo.version = 2;
     assert_eq!(qm.get_with(conn, old).unwrap_err(), Reason::WRONG_GMO_VERSION);
-    assert_eq!(text(&qm.get_with(conn, wanted.clone()).unwrap().body), "x");
-    assert_eq!(qm.get_with(conn, wanted).unwrap_err(), Reason::NO_MSG_AVAILABLE);
+    assert_eq!(text(&qm.get_with(conn, base_request.clone()).unwrap().body), "x");
+    assert_eq!(qm.get_with(conn, base_request).unwrap_err(), Reason::NO_MSG_AVAILABLE);
 }
 
 #[test]
-fn logical_order_goes_group_by_group() {
+fn logical_order_returns_one_group_at_a_time() {
     let (mut qm, conn, handle) = start();
-    interleaved(&mut qm, conn, handle);
+    put_interleaved_groups(&mut qm, conn, handle);
     let texts: Vec<String> = (0..5)
         .map(|_| {
             let taken = qm.get(conn, handle, LOGICAL).unwrap();
@@ -140,7 +140,7 @@ fn logical_order_goes_group_by_group() {
         })
         .collect();
     assert_eq!(texts, ["b1G", "b2L", "alone ", "a1G", "a2L"]);
-    interleaved(&mut qm, conn, handle);
+    put_interleaved_groups(&mut qm, conn, handle);
     let browse = |qm: &mut Qm, options| get(qm, conn, handle, options | LOGICAL);
     let mut texts = vec![browse(&mut qm, GetOptions::BROWSE_FIRST).unwrap()];
     texts.extend(std::iter::from_fn(|| browse(&mut qm, GetOptions::BROWSE_NEXT).ok()));
@@ -155,7 +155,7 @@ fn logical_order_goes_group_by_group() {
 }
 
 #[test]
-fn the_next_of_a_group_is_waited_for() {
+fn get_waits_for_next_group_member() {
     let (mut qm, conn, handle) = start();
     put(&mut qm, conn, handle, member(1, 2, 0, MEMBER), "2");
     assert_eq!(get(&mut qm, conn, handle, LOGICAL), Err(2033), "the first is missing");
@@ -166,28 +166,28 @@ fn the_next_of_a_group_is_waited_for() {
     assert_eq!(get(&mut qm, conn, handle, LOGICAL), Err(2033));
     let call = qm.send(conn, Verb::Get(Box::new(request(handle, LOGICAL | GetOptions::WAIT, -1))));
     put(&mut qm, conn, handle, member(2, 1, 0, LAST_MEMBER), "another group");
-    assert!(qm.answers.is_empty());
+    assert!(qm.responses.is_empty());
     put(&mut qm, conn, handle, member(1, 3, 0, LAST_MEMBER), "3");
-    assert_eq!(text(&qm.taken(call).unwrap().body), "3");
+    assert_eq!(text(&qm.get_result(call).unwrap().body), "3");
     assert_eq!(get(&mut qm, conn, handle, LOGICAL).unwrap(), "other");
 }
 
 #[test]
-fn what_is_not_consistent_in_logical_order() {
+fn logical_order_reports_inconsistent_gets() {
     let (mut qm, conn, handle) = start();
-    interleaved(&mut qm, conn, handle);
-    let wanted = |group, seq, options| {
-        let mut request = matching(handle, &member(group, seq, 0, 0), options);
+    put_interleaved_groups(&mut qm, conn, handle);
+    let base_request = |group, seq, options| {
+        let mut request = match_request(handle, &member(group, seq, 0, 0), options);
         request.gmo.options = LOGICAL;
         request
     };
-    let in_no_group = wanted(1, 2, MatchOptions::MSG_SEQ_NUMBER);
+    let in_no_group = base_request(1, 2, MatchOptions::MSG_SEQ_NUMBER);
     assert_eq!(qm.get_with(conn, in_no_group).unwrap_err(), Reason::MATCH_OPTIONS_ERROR);
-    let begun = qm.get_with(conn, wanted(1, 1, MatchOptions::GROUP_ID)).unwrap();
+    let begun = qm.get_with(conn, base_request(1, 1, MatchOptions::GROUP_ID)).unwrap();
     assert_eq!(text(&begun.body), "a1");
-    let other = wanted(2, 2, MatchOptions::GROUP_ID);
+    let other = base_request(2, 2, MatchOptions::GROUP_ID);
     assert_eq!(qm.get_with(conn, other).unwrap_err(), Reason::MATCH_OPTIONS_ERROR);
-    let mut by_id = wanted(1, 2, MatchOptions::MSG_ID);
+    let mut by_id = base_request(1, 2, MatchOptions::MSG_ID);
     by_id.msg_id = MsgId(id(9));
     assert_eq!(qm.get_with(conn, by_id).unwrap_err(), Reason::MATCH_OPTIONS_ERROR);
     assert_eq!(get(&mut qm, conn, handle, LOGICAL | GetOptions::SYNCPOINT), Err(2245));
@@ -198,47 +198,48 @@ fn what_is_not_consistent_in_logical_order() {
     assert_eq!((text(&again.body).as_str(), again.got.reason), ("b1", Reason::NONE), "once");
     // Logical order resumes from the handle's current position.
     assert_eq!(get(&mut qm, conn, handle, LOGICAL).unwrap(), "b2");
-    segments(&mut qm, conn, handle, 3);
+    put_segments(&mut qm, conn, handle, 3);
     assert_eq!(get(&mut qm, conn, handle, LOGICAL).unwrap(), "alone");
     assert_eq!(get(&mut qm, conn, handle, LOGICAL).unwrap(), "aaaa");
     assert_eq!(qm.close(conn, handle, CloseOptions::empty()), Reason::INCOMPLETE_MSG);
 }
 
 #[test]
-fn only_when_all_is_there() {
+fn all_available_options_require_every_member() {
     let (mut qm, conn, handle) = start();
     let other = qm.connect();
-    let its = qm.open_all(other, "Q");
+    let other_handle = qm.open_all(other, "Q");
     put(&mut qm, conn, handle, member(1, 1, 0, MEMBER), "1");
     put(&mut qm, conn, handle, member(1, 2, 0, MEMBER), "2");
     put(&mut qm, conn, handle, persistent(), "alone");
     assert_eq!(get(&mut qm, conn, handle, ALL | LOGICAL).unwrap(), "alone");
-    let call = qm.send(other, Verb::Get(Box::new(request(its, ALL | LOGICAL | GetOptions::WAIT, -1))));
+    let call =
+        qm.send(other, Verb::Get(Box::new(request(other_handle, ALL | LOGICAL | GetOptions::WAIT, -1))));
     let last = member(1, 3, 0, LAST_MEMBER);
     qm.put_md(conn, handle, last, PutOptions::SYNCPOINT, "3");
-    assert!(qm.answers.is_empty(), "not committed");
+    assert!(qm.responses.is_empty(), "not committed");
     qm.commit(conn);
-    assert_eq!(text(&qm.taken(call).unwrap().body), "1", "what is got is not what came");
+    assert_eq!(text(&qm.get_result(call).unwrap().body), "1", "what is got is not what came");
     assert_eq!(get(&mut qm, conn, handle, ALL | LOGICAL), Err(2033), "it was begun by another");
-    assert_eq!(get(&mut qm, other, its, ALL | LOGICAL).unwrap(), "2");
-    assert_eq!(get(&mut qm, other, its, ALL | LOGICAL).unwrap(), "3");
-    segments(&mut qm, conn, handle, 2);
+    assert_eq!(get(&mut qm, other, other_handle, ALL | LOGICAL).unwrap(), "2");
+    assert_eq!(get(&mut qm, other, other_handle, ALL | LOGICAL).unwrap(), "3");
+    put_segments(&mut qm, conn, handle, 2);
     let segments = GetOptions::ALL_SEGMENTS_AVAILABLE;
     assert_eq!(get(&mut qm, conn, handle, segments), Err(2033));
-    put(&mut qm, conn, handle, member(7, 1, 8, LAST_PART), "cc");
+    put(&mut qm, conn, handle, member(7, 1, 8, LAST_SEGMENT), "cc");
     assert_eq!(get(&mut qm, conn, handle, segments | GetOptions::SYNCPOINT).unwrap(), "aaaa");
-    qm.back(conn);
+    qm.backout(conn);
     assert_eq!(get(&mut qm, conn, handle, segments | LOGICAL).unwrap(), "aaaa", "they are all back");
     assert_eq!(get(&mut qm, conn, handle, segments | LOGICAL).unwrap(), "bbbb");
 }
 
 #[test]
-fn segments_are_put_together() {
+fn complete_msg_reassembles_segments() {
     let (mut qm, conn, handle) = start();
-    segments(&mut qm, conn, handle, 2);
+    put_segments(&mut qm, conn, handle, 2);
     assert_eq!(get(&mut qm, conn, handle, COMPLETE), Err(2033));
     assert_eq!(qm.depth("Q"), 2);
-    put(&mut qm, conn, handle, member(7, 1, 8, LAST_PART), "cc");
+    put(&mut qm, conn, handle, member(7, 1, 8, LAST_SEGMENT), "cc");
     put(&mut qm, conn, handle, persistent(), "after");
     assert_eq!(get(&mut qm, conn, handle, COMPLETE | GetOptions::BROWSE_FIRST).unwrap(), "aaaabbbbcc");
     assert_eq!(get(&mut qm, conn, handle, COMPLETE | GetOptions::BROWSE_NEXT).unwrap(), "after");
@@ -249,7 +250,7 @@ fn segments_are_put_together() {
     small.gmo.options |= GetOptions::ACCEPT_TRUNCATED_MSG;
     assert_eq!(text(&qm.get_with(conn, small).unwrap().body), "aaaabb");
     assert_eq!(qm.depth("Q"), 1);
-    qm.back(conn);
+    qm.backout(conn);
     qm.compact();
     let taken = qm.get(conn, handle, COMPLETE).unwrap();
     let (both, md) = (MessageFlags::SEGMENT | MessageFlags::LAST_SEGMENT, &taken.md);
@@ -267,8 +268,8 @@ fn segments_are_put_together() {
 #[test]
 fn groups_survive_a_restart() {
     let (mut qm, conn, handle) = start();
-    segments(&mut qm, conn, handle, 3);
-    interleaved(&mut qm, conn, handle);
+    put_segments(&mut qm, conn, handle, 3);
+    put_interleaved_groups(&mut qm, conn, handle);
     let mut qm = qm.restart();
     let conn = qm.connect();
     let handle = qm.open_all(conn, "Q");
@@ -279,15 +280,15 @@ fn groups_survive_a_restart() {
 }
 
 #[test]
-fn segments_that_differ_are_not_put_together() {
+fn segments_with_different_ccsids_are_not_reassembled() {
     let (mut qm, conn, handle) = start();
-    put(&mut qm, conn, handle, member(7, 1, 0, PART), "aaaa");
-    put(&mut qm, conn, handle, Mqmd { ccsid: Ccsid(850), ..member(7, 1, 4, PART) }, "bbbb");
+    put(&mut qm, conn, handle, member(7, 1, 0, SEGMENT), "aaaa");
+    put(&mut qm, conn, handle, Mqmd { ccsid: Ccsid(850), ..member(7, 1, 4, SEGMENT) }, "bbbb");
     put(
         &mut qm,
         conn,
         handle,
-        Mqmd { encoding: Encoding(273), ccsid: Ccsid(850), ..member(7, 1, 8, LAST_PART) },
+        Mqmd { encoding: Encoding(273), ccsid: Ccsid(850), ..member(7, 1, 8, LAST_SEGMENT) },
         "c",
     );
     let taken = qm.get(conn, handle, COMPLETE | LOGICAL).unwrap();
@@ -298,9 +299,9 @@ fn segments_that_differ_are_not_put_together() {
 }
 
 #[test]
-fn units_of_work_and_complete_messages() {
+fn reassembly_obeys_unit_of_work_rules() {
     let (mut qm, conn, handle) = start();
-    segments(&mut qm, conn, handle, 3);
+    put_segments(&mut qm, conn, handle, 3);
     qm.script("DEFINE QLOCAL(OTHER)");
     let other = qm.open_all(conn, "OTHER");
     qm.put_sync(conn, other, "a unit");
@@ -316,15 +317,15 @@ fn units_of_work_and_complete_messages() {
 
 /// A backout restores each handle's position in its group, for both gets and puts.
 #[test]
-fn after_a_back_out_a_group_goes_on_where_it_was() {
+fn backout_restores_group_position() {
     let (mut qm, conn, handle) = start();
-    interleaved(&mut qm, conn, handle);
+    put_interleaved_groups(&mut qm, conn, handle);
     let sync = LOGICAL | GetOptions::SYNCPOINT;
     assert_eq!(get(&mut qm, conn, handle, sync).unwrap(), "b1");
     qm.commit(conn);
     assert_eq!(get(&mut qm, conn, handle, sync).unwrap(), "b2");
     assert_eq!(get(&mut qm, conn, handle, sync).unwrap(), "alone");
-    qm.back(conn);
+    qm.backout(conn);
     assert_eq!(get(&mut qm, conn, handle, sync).unwrap(), "b2");
     qm.commit(conn);
     let output = qm.open(conn, "Q", OpenOptions::OUTPUT);
@@ -338,14 +339,14 @@ fn after_a_back_out_a_group_goes_on_where_it_was() {
     assert_eq!(put(&mut qm, MEMBER), 1);
     qm.commit(conn);
     assert_eq!((put(&mut qm, MEMBER), put(&mut qm, MEMBER)), (2, 3));
-    qm.back(conn);
+    qm.backout(conn);
     assert_eq!(put(&mut qm, LAST_MEMBER), 2);
 }
 
 #[test]
-fn under_the_cursor() {
+fn reassembly_under_cursor_requires_first_segment() {
     let (mut qm, conn, handle) = start();
-    segments(&mut qm, conn, handle, 3);
+    put_segments(&mut qm, conn, handle, 3);
     get(&mut qm, conn, handle, GetOptions::BROWSE_FIRST).unwrap();
     get(&mut qm, conn, handle, GetOptions::BROWSE_NEXT).unwrap();
     assert_eq!(get(&mut qm, conn, handle, COMPLETE | GetOptions::MSG_UNDER_CURSOR), Err(2246));
@@ -356,9 +357,9 @@ fn under_the_cursor() {
 }
 
 #[test]
-fn a_descriptor_of_version_1_says_it_in_an_extension() {
+fn version_1_mqmd_gets_group_extension() {
     let (mut qm, conn, handle) = start();
-    interleaved(&mut qm, conn, handle);
+    put_interleaved_groups(&mut qm, conn, handle);
     let mut old = request(handle, GetOptions::empty(), 0);
     old.md_version = 1;
     let taken = qm.get_with(conn, old.clone()).unwrap();
@@ -370,7 +371,7 @@ fn a_descriptor_of_version_1_says_it_in_an_extension() {
 
 /// Incomplete groups add no cost to a get, however many there are.
 #[test]
-fn what_is_not_complete_is_not_stepped_over() {
+fn get_does_not_scan_incomplete_groups() {
     let (mut qm, conn, handle) = start();
     qm.script("ALTER QLOCAL(Q) MAXDEPTH(100000)");
     for number in 0..2_000 {

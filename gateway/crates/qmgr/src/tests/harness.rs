@@ -7,7 +7,7 @@ use bytes::Bytes;
 use mq_wire::*;
 use mqsc::Outcome;
 use store::mem::MemStore;
-use store::{Batch, Id, Kill, Moved, Op, Place, Position, Store};
+use store::{Batch, Deletion, Id, Location, Moved, Op, Position, Store};
 
 use crate::{Properties, *};
 
@@ -18,7 +18,7 @@ pub(super) struct Qm {
     pub(super) now: Now,
     pub(super) next: u64,
     /// Responses that the test has not yet consumed.
-    pub(super) answers: BTreeMap<CallId, Answered>,
+    pub(super) responses: BTreeMap<CallId, Response>,
     pub(super) arrived: Vec<String>,
     /// Requests to start or stop listeners, services and channel initiators.
     pub(super) runs: Vec<RunRequest>,
@@ -27,54 +27,54 @@ pub(super) struct Qm {
     /// Requests for the channel tasks.
     pub(super) channels: Vec<ChannelRequest>,
     /// Authorization failures (reason 2035), as reported to the caller.
-    pub(super) refused: Vec<Refused>,
+    pub(super) refused: Vec<AccessRefusal>,
     /// If `true`, record reads are not performed automatically, and the test must perform them itself.
-    pub(super) reads_late: bool,
-    pub(super) later: Vec<Later>,
+    pub(super) defer_reads: bool,
+    pub(super) pending_reads: Vec<PendingRead>,
     /// Every stored message that has not been deleted, in the form in which compaction reports it.
     live: BTreeMap<Id, Moved>,
-    moves: u32,
+    compactions: u32,
 }
 
 /// A record read that the queue manager has requested.
 #[derive(Debug)]
-pub(super) enum Later {
+pub(super) enum PendingRead {
     Got(ConnId, CallId, Box<ReadFirst>),
-    Expired(Id, Place),
+    Expired(Id, Location),
 }
 
 /// The response to a call.
 #[derive(Debug)]
-pub(super) struct Answered {
-    pub(super) needs: Option<Position>,
+pub(super) struct Response {
+    pub(super) after_durable: Option<Position>,
     pub(super) reply: Reply,
 }
 
 /// A retrieved message.
 #[derive(Debug)]
-pub(super) struct Taken {
+pub(super) struct Retrieved {
     pub(super) md: Mqmd,
     pub(super) body: Bytes,
-    pub(super) got: Got,
+    pub(super) got: GetResult,
 }
 
 pub(super) fn settings() -> Settings {
     let name = QMgrName::new("QM1").unwrap();
     let gateway = QMgrName::new("GATE1").unwrap();
-    Settings { hash_key: [1, 2], ..Settings::new(name, Chars::cut("QM1_2025-01-01_00.00.00"), gateway) }
+    Settings { hash_key: [1, 2], ..Settings::new(name, Chars::truncated("QM1_2025-01-01_00.00.00"), gateway) }
 }
 
 impl Qm {
     pub(super) fn new() -> Self {
-        Self::bounded(Limits::default())
+        Self::with_limits(Limits::default())
     }
 
     /// Creates a queue manager with the given limits, which also apply after restarts.
-    pub(super) fn bounded(limits: Limits) -> Self {
-        Self::with(Settings { limits, ..settings() })
+    pub(super) fn with_limits(limits: Limits) -> Self {
+        Self::with_settings(Settings { limits, ..settings() })
     }
 
-    pub(super) fn with(settings: Settings) -> Self {
+    pub(super) fn with_settings(settings: Settings) -> Self {
         let now = Now { wall_ms: 1_735_689_600_000, instant: Instant::now() };
         Self::start(settings, MemStore::new(None), now)
     }
@@ -88,23 +88,23 @@ impl Qm {
             (id, Moved { id, owner, order, priority, from: place, to: place })
         });
         let live = found.collect();
-        let (answers, arrived, runs, warnings) = (BTreeMap::new(), Vec::new(), Vec::new(), Vec::new());
-        let (reads_late, later) = (false, Vec::new());
+        let (responses, arrived, runs, warnings) = (BTreeMap::new(), Vec::new(), Vec::new(), Vec::new());
+        let (defer_reads, pending) = (false, Vec::new());
         Self {
             qm,
             store: Some(store),
             now,
             next: 0,
-            answers,
+            responses,
             arrived,
             runs,
             warnings,
             channels: Vec::new(),
             refused: Vec::new(),
-            reads_late,
-            later,
+            defer_reads,
+            pending_reads: pending,
             live,
-            moves: 0,
+            compactions: 0,
         }
     }
 
@@ -126,22 +126,22 @@ impl Qm {
         let store = self.store.as_mut().unwrap();
         let (mut batch, mut out) = (store.begin(), Vec::new());
         let result = act(&mut self.qm, self.now, &mut batch, &mut out);
-        look_at_places(&self.live, &out);
+        assert_current_locations(&self.live, &out);
         for op in batch.ops() {
-            note(&mut self.live, op);
-            look_at_places(&self.live, &out);
+            track_op(&mut self.live, op);
+            assert_current_locations(&self.live, &out);
         }
         let position = store.submit(batch);
-        let mut later: Vec<Later> = Vec::new();
+        let mut pending: Vec<PendingRead> = Vec::new();
         for effect in out {
             match effect {
-                Effect::Answer { conn, call, reply: Reply::ReadFirst(first), .. } if !self.reads_late => {
-                    later.push(Later::Got(conn, call, first));
+                Effect::Answer { conn, call, reply: Reply::ReadFirst(first), .. } if !self.defer_reads => {
+                    pending.push(PendingRead::Got(conn, call, first));
                 }
-                Effect::ReadExpired { id, place } => later.push(Later::Expired(id, place)),
+                Effect::ReadExpired { id, place } => pending.push(PendingRead::Expired(id, place)),
                 Effect::Answer { call, needs, reply, .. } => {
                     assert!(needs.is_none_or(|needs| needs <= position), "{needs:?} will never come");
-                    let before = self.answers.insert(call, Answered { needs, reply });
+                    let before = self.responses.insert(call, Response { after_durable: needs, reply });
                     assert!(before.is_none(), "two answers to one call");
                 }
                 Effect::Run(request) => self.runs.push(*request),
@@ -151,30 +151,30 @@ impl Qm {
                 Effect::Arrived { queue } => self.arrived.push(queue.to_string()),
             }
         }
-        if !self.reads_late {
-            later.into_iter().for_each(|later| self.read_late(later));
+        if !self.defer_reads {
+            pending.into_iter().for_each(|pending| self.complete_read(pending));
         } else {
-            self.later.extend(later);
+            self.pending_reads.extend(pending);
         }
         result
     }
 
     /// Performs a requested read and passes the record to the queue manager.
-    pub(super) fn read_late(&mut self, later: Later) {
-        match later {
-            Later::Got(conn, call, first) => {
-                let record = self.records(first.id, first.place, &first.parts);
+    pub(super) fn complete_read(&mut self, pending: PendingRead) {
+        match pending {
+            PendingRead::Got(conn, call, first) => {
+                let record = self.read_records(first.id, first.place, &first.parts);
                 self.turn(|qm, now, batch, out| qm.record_read(now, conn, call, Some(record), batch, out));
             }
-            Later::Expired(id, place) => {
-                let record = self.records(id, place, &[]);
+            PendingRead::Expired(id, place) => {
+                let record = self.read_records(id, place, &[]);
                 self.turn(|qm, now, batch, out| qm.expired_read(now, id, Some(record), batch, out));
             }
         }
     }
 
     /// Returns the envelope of the first record, and its body joined with the bodies of `parts`.
-    fn records(&self, id: Id, place: Place, parts: &[Part]) -> (Bytes, Bytes) {
+    fn read_records(&self, id: Id, place: Location, parts: &[Part]) -> (Bytes, Bytes) {
         let record = self.store().body(id, place).read().unwrap();
         let mut body = record.body.to_vec();
         for part in parts {
@@ -187,10 +187,10 @@ impl Qm {
 
     /// Simulates a compaction that moves every second message, including uncommitted ones.
     pub(super) fn compact(&mut self) {
-        self.moves += 1;
+        self.compactions += 1;
         for (id, live) in &mut self.live {
-            if id.counter() % 2 == u64::from(self.moves) % 2 {
-                let to = Place { segment: 1_000 + self.moves, ..live.from };
+            if id.counter() % 2 == u64::from(self.compactions) % 2 {
+                let to = Location { segment: 1_000 + self.compactions, ..live.from };
                 *live = Moved { from: live.to, to, ..*live };
                 assert!(self.qm.moved(live), "an old place is kept somewhere");
             }
@@ -198,7 +198,7 @@ impl Qm {
     }
 
     /// Advances the clock by `ms` and handles the timeouts that become due.
-    pub(super) fn pass(&mut self, ms: u64) {
+    pub(super) fn advance(&mut self, ms: u64) {
         self.now.wall_ms += ms;
         self.now.instant += Duration::from_millis(ms);
         while self.qm.poll_timeout().is_some_and(|at| at <= self.now.instant) {
@@ -214,13 +214,13 @@ impl Qm {
         call
     }
 
-    pub(super) fn answer(&mut self, call: CallId) -> Answered {
-        self.answers.remove(&call).expect("an answer")
+    pub(super) fn take_response(&mut self, call: CallId) -> Response {
+        self.responses.remove(&call).expect("an answer")
     }
 
-    pub(super) fn call(&mut self, conn: ConnId, verb: Verb) -> Answered {
+    pub(super) fn call(&mut self, conn: ConnId, verb: Verb) -> Response {
         let call = self.send(conn, verb);
-        self.answer(call)
+        self.take_response(call)
     }
 
     /// Connects as an administrator.
@@ -229,16 +229,16 @@ impl Qm {
     }
 
     pub(super) fn connect_as(&mut self, rights: Rights) -> ConnId {
-        self.enter("app", Entrance::Owner(rights)).unwrap()
+        self.try_connect("app", ConnectionKind::Owner(rights)).unwrap()
     }
 
-    pub(super) fn enter(&mut self, user: &str, entrance: Entrance) -> Result<ConnId, Reason> {
+    pub(super) fn try_connect(&mut self, user: &str, entrance: ConnectionKind) -> Result<ConnId, Reason> {
         self.next += 1;
         let conn = ConnId(self.next);
         let connect = Connect {
             q_mgr: QMgrName::BLANK,
-            user: Chars::cut(user),
-            appl_name: Chars::cut("test"),
+            user: Chars::truncated(user),
+            appl_name: Chars::truncated("test"),
             appl_type: ApplType::UNIX,
             entrance,
         };
@@ -304,7 +304,7 @@ impl Qm {
         md: Mqmd,
         options: PutOptions,
         body: &str,
-    ) -> Answered {
+    ) -> Response {
         let pmo = Mqpmo { options, ..Mqpmo::default() };
         let body = Bytes::copy_from_slice(body.as_bytes());
         self.call(
@@ -359,31 +359,36 @@ impl Qm {
         }
     }
 
-    pub(super) fn get_with(&mut self, conn: ConnId, request: GetRequest) -> Result<Taken, Reason> {
+    pub(super) fn get_with(&mut self, conn: ConnId, request: GetRequest) -> Result<Retrieved, Reason> {
         let call = self.send(conn, Verb::Get(Box::new(request)));
-        self.taken(call)
+        self.get_result(call)
     }
 
     /// Consumes the response to a get and returns its message.
-    pub(super) fn taken(&mut self, call: CallId) -> Result<Taken, Reason> {
-        match self.answer(call).reply {
+    pub(super) fn get_result(&mut self, call: CallId) -> Result<Retrieved, Reason> {
+        match self.take_response(call).reply {
             Reply::Got(got) => Ok(self.read(*got)),
             other => Err(reason(&other)),
         }
     }
 
     /// Reads the message for a get response, as a connection task would.
-    pub(super) fn read(&self, got: Got) -> Taken {
-        let (envelope, body) = self.records(got.id, got.place, &got.parts);
+    pub(super) fn read(&self, got: GetResult) -> Retrieved {
+        let (envelope, body) = self.read_records(got.id, got.place, &got.parts);
         let mut md = Mqmd::decode(&mut Reader::new(&envelope, Coding::NATIVE)).unwrap();
         got.amend(&mut md);
         let extension = vec![b'E'; got.extension_length as usize];
         let body = Bytes::from([&extension, &body[got.skip as usize..]].concat());
         assert_eq!(body.len(), got.body_length as usize);
-        Taken { md, body: body.slice(..got.deliver_length as usize), got }
+        Retrieved { md, body: body.slice(..got.deliver_length as usize), got }
     }
 
-    pub(super) fn get(&mut self, conn: ConnId, handle: i32, options: GetOptions) -> Result<Taken, Reason> {
+    pub(super) fn get(
+        &mut self,
+        conn: ConnId,
+        handle: i32,
+        options: GetOptions,
+    ) -> Result<Retrieved, Reason> {
         self.get_with(conn, request(handle, options, 0))
     }
 
@@ -397,11 +402,11 @@ impl Qm {
         std::iter::from_fn(|| self.next(conn, handle).ok()).collect()
     }
 
-    pub(super) fn commit(&mut self, conn: ConnId) -> Answered {
+    pub(super) fn commit(&mut self, conn: ConnId) -> Response {
         self.call(conn, Verb::Commit)
     }
 
-    pub(super) fn back(&mut self, conn: ConnId) {
+    pub(super) fn backout(&mut self, conn: ConnId) {
         assert_eq!(reason(&self.call(conn, Verb::Back).reply), Reason::NONE);
     }
 
@@ -415,7 +420,7 @@ impl Qm {
 }
 
 /// Asserts that each get response refers to the message's current location.
-fn look_at_places(live: &BTreeMap<Id, Moved>, out: &[Effect]) {
+fn assert_current_locations(live: &BTreeMap<Id, Moved>, out: &[Effect]) {
     for effect in out {
         if let Effect::Answer { reply: Reply::Got(got), .. } = effect
             && let Some(moved) = live.get(&got.id)
@@ -426,8 +431,8 @@ fn look_at_places(live: &BTreeMap<Id, Moved>, out: &[Effect]) {
 }
 
 /// Applies `op` to `live`, and asserts that each deletion refers to the message's current location.
-fn note(live: &mut BTreeMap<Id, Moved>, op: &Op) {
-    let kills: &[Kill] = match op {
+fn track_op(live: &mut BTreeMap<Id, Moved>, op: &Op) {
+    let deletions: &[Deletion] = match op {
         Op::Message(stored, message) => {
             let (id, order, place) = (stored.id, stored.order, stored.place);
             let (owner, priority) = (message.owner, message.priority);
@@ -435,12 +440,12 @@ fn note(live: &mut BTreeMap<Id, Moved>, op: &Op) {
             &[]
         }
         Op::Commit(commit) => &commit.kills,
-        Op::BackOut(_, kills) => kills,
+        Op::BackOut(_, deletions) => deletions,
         _ => &[],
     };
-    for kill in kills {
-        let moved = live.remove(&kill.id).expect("nothing dies twice");
-        assert_eq!(kill.place, moved.to, "{}", kill.id);
+    for deletion in deletions {
+        let moved = live.remove(&deletion.id).expect("nothing dies twice");
+        assert_eq!(deletion.place, moved.to, "{}", deletion.id);
     }
 }
 
@@ -448,7 +453,8 @@ fn note(live: &mut BTreeMap<Id, Moved>, op: &Op) {
 pub(super) const IO: OpenOptions = OpenOptions::INPUT_SHARED.union(OpenOptions::OUTPUT);
 
 pub(super) fn od(q_mgr: &str, queue: &str) -> Mqod {
-    let (object_name, object_q_mgr_name) = (ObjectName(Chars::cut(queue)), QMgrName(Chars::cut(q_mgr)));
+    let (object_name, object_q_mgr_name) =
+        (ObjectName(Chars::truncated(queue)), QMgrName(Chars::truncated(q_mgr)));
     Mqod { version: 4, object_name, object_q_mgr_name, ..Mqod::default() }
 }
 
@@ -482,5 +488,5 @@ pub(super) fn text(bytes: &[u8]) -> String {
 
 /// Returns the rights of the default application user.
 pub(super) fn app() -> Rights {
-    Rights::User(Chars::cut("app"))
+    Rights::User(Chars::truncated("app"))
 }

@@ -12,7 +12,7 @@ use super::harness::*;
 use crate::*;
 
 const CONNECTIONS: usize = 3;
-const HOLDER: Holder = Holder(7);
+const LOCK_OWNER: LockOwner = LockOwner(7);
 
 #[derive(Debug, Clone)]
 enum Step {
@@ -31,10 +31,10 @@ enum Step {
     Commit {
         conn: usize,
     },
-    Back {
+    Backout {
         conn: usize,
     },
-    Lose {
+    LoseConnection {
         conn: usize,
     },
     Lock {
@@ -42,10 +42,10 @@ enum Step {
     },
     Unlock,
     /// Removes the locked messages and puts a new one in a single unit, which is either committed or dropped.
-    HandOver {
-        real: bool,
+    Transfer {
+        committed: bool,
     },
-    Pass {
+    AdvanceTime {
         ms: u64,
     },
     /// Disconnects all applications and clears the queue.
@@ -61,12 +61,12 @@ fn step() -> impl Strategy<Value = Step> {
         8 => (conn.clone(), prop::option::of(correl()), any::<bool>(), prop_oneof![Just(0), Just(50), Just(-1)])
             .prop_map(|(conn, correl, sync, wait_ms)| Step::Get { conn, correl, sync, wait_ms }),
         3 => conn.clone().prop_map(|conn| Step::Commit { conn }),
-        2 => conn.clone().prop_map(|conn| Step::Back { conn }),
-        1 => conn.prop_map(|conn| Step::Lose { conn }),
+        2 => conn.clone().prop_map(|conn| Step::Backout { conn }),
+        1 => conn.prop_map(|conn| Step::LoseConnection { conn }),
         2 => (1..4_usize).prop_map(|messages| Step::Lock { messages }),
         1 => Just(Step::Unlock),
-        2 => any::<bool>().prop_map(|real| Step::HandOver { real }),
-        2 => (1..100_u64).prop_map(|ms| Step::Pass { ms }),
+        2 => any::<bool>().prop_map(|committed| Step::Transfer { committed }),
+        2 => (1..100_u64).prop_map(|ms| Step::AdvanceTime { ms }),
         1 => Just(Step::Clear),
         1 => Just(Step::Restart),
     ]
@@ -89,9 +89,9 @@ struct Run {
     locked: Vec<Id>,
     next: u32,
     /// Messages whose put has been committed.
-    there: BTreeSet<u32>,
+    committed: BTreeSet<u32>,
     /// Messages that have been permanently consumed.
-    gone: BTreeSet<u32>,
+    consumed: BTreeSet<u32>,
 }
 
 impl Run {
@@ -109,14 +109,14 @@ impl Run {
         (id, handle)
     }
 
-    fn number(&mut self) -> u32 {
+    fn next_number(&mut self) -> u32 {
         self.next += 1;
         self.next
     }
 
-    fn leave(&mut self, number: u32) {
-        assert!(self.there.contains(&number), "{number} was never told to be there");
-        assert!(self.gone.insert(number), "{number} was given twice");
+    fn mark_consumed(&mut self, number: u32) {
+        assert!(self.committed.contains(&number), "{number} was never told to be there");
+        assert!(self.consumed.insert(number), "{number} was given twice");
     }
 
     fn step(&mut self, step: Step) {
@@ -124,12 +124,12 @@ impl Run {
         match step {
             Step::Put { conn: app, correl, sync } => {
                 let (conn, handle) = self.connect(app);
-                let number = self.number();
+                let number = self.next_number();
                 let md = Mqmd { correl_id: CorrelId(id(correl + 1)), ..persistent() };
                 let options = if sync { PutOptions::SYNCPOINT } else { PutOptions::NO_SYNCPOINT };
                 // Record the message first, because outside syncpoint a waiting get can receive it before the
                 // put returns.
-                let into = if sync { &mut self.apps[app].puts } else { &mut self.there };
+                let into = if sync { &mut self.apps[app].puts } else { &mut self.committed };
                 into.insert(number);
                 let put = self.qm().put_md(conn, handle, md, options, &number.to_string());
                 assert_eq!(reason(&put.reply), Reason::NONE);
@@ -137,28 +137,28 @@ impl Run {
             Step::Get { conn: app, correl, sync, wait_ms } => {
                 let (conn, handle) = self.connect(app);
                 let options = if sync { GetOptions::SYNCPOINT } else { GetOptions::NO_SYNCPOINT };
-                let mut wanted = request(handle, options | GetOptions::WAIT, wait_ms);
+                let mut get_request = request(handle, options | GetOptions::WAIT, wait_ms);
                 if let Some(correl) = correl {
-                    wanted.correl_id = CorrelId(id(correl + 1));
+                    get_request.correl_id = CorrelId(id(correl + 1));
                 }
-                let call = self.qm().send(conn, Verb::Get(Box::new(wanted)));
+                let call = self.qm().send(conn, Verb::Get(Box::new(get_request)));
                 self.apps[app].waiting.insert(call, sync);
             }
             Step::Commit { conn: app } => {
                 let (conn, _) = self.connect(app);
                 let (puts, gets) =
                     (std::mem::take(&mut self.apps[app].puts), std::mem::take(&mut self.apps[app].gets));
-                self.there.extend(puts);
-                gets.into_iter().for_each(|number| self.leave(number));
+                self.committed.extend(puts);
+                gets.into_iter().for_each(|number| self.mark_consumed(number));
                 self.qm().commit(conn);
             }
-            Step::Back { conn: app } => {
+            Step::Backout { conn: app } => {
                 let (conn, _) = self.connect(app);
                 self.apps[app].puts.clear();
                 self.apps[app].gets.clear();
-                self.qm().back(conn);
+                self.qm().backout(conn);
             }
-            Step::Lose { conn: app } => {
+            Step::LoseConnection { conn: app } => {
                 if let Some((conn, _)) = self.apps[app].conn {
                     self.apps[app] = App::default();
                     self.qm().closed(conn);
@@ -167,17 +167,17 @@ impl Run {
             Step::Lock { messages } => {
                 let queue = QName::new("Q").unwrap();
                 let lock = |qm: &mut QueueManager, now, _: &mut _, _: &mut _| {
-                    qm.lock_next(now, &queue, HOLDER, messages, usize::MAX).unwrap()
+                    qm.lock_next(now, &queue, LOCK_OWNER, messages, usize::MAX).unwrap()
                 };
                 let locked = self.qm().turn(lock);
                 self.locked.extend(locked.iter().map(|locked| locked.id));
             }
             Step::Unlock => {
                 let ids = std::mem::take(&mut self.locked);
-                self.qm().turn(|qm, now, batch, out| qm.unlock(now, HOLDER, &ids, batch, out));
+                self.qm().turn(|qm, now, batch, out| qm.unlock(now, LOCK_OWNER, &ids, batch, out));
             }
-            Step::HandOver { real } => self.hand_over(real),
-            Step::Pass { ms } => self.qm().pass(ms),
+            Step::Transfer { committed } => self.transfer(committed),
+            Step::AdvanceTime { ms } => self.qm().advance(ms),
             Step::Clear => self.clear(),
             Step::Restart => {
                 self.qm = self.qm.take().map(Qm::restart);
@@ -185,12 +185,12 @@ impl Run {
                 self.locked.clear();
             }
         }
-        self.look_at_answers();
+        self.check_responses();
     }
 
     fn clear(&mut self) {
         for app in 0..CONNECTIONS {
-            self.step(Step::Lose { conn: app });
+            self.step(Step::LoseConnection { conn: app });
         }
         let queue = QName::new("Q").unwrap();
         let clear =
@@ -201,21 +201,21 @@ impl Run {
         }
         self.qm().turn(clear).unwrap();
         assert_eq!(self.qm().depth("Q"), 0);
-        self.gone.clone_from(&self.there);
+        self.consumed.clone_from(&self.committed);
     }
 
-    fn hand_over(&mut self, real: bool) {
-        let ids = if real { std::mem::take(&mut self.locked) } else { self.locked.clone() };
-        let number = self.number();
-        if real {
-            self.there.insert(number);
+    fn transfer(&mut self, committed: bool) {
+        let ids = if committed { std::mem::take(&mut self.locked) } else { self.locked.clone() };
+        let number = self.next_number();
+        if committed {
+            self.committed.insert(number);
         }
-        let before: Vec<u32> = ids.iter().map(|id| self.number_of(*id)).collect();
+        let before: Vec<u32> = ids.iter().map(|id| self.stored_number(*id)).collect();
         let taken = self.qm().turn(|qm, now, batch, out| {
             let unit = batch.new_unit();
             let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-            let taken = qm.take_locked(HOLDER, &ids, &mut commit);
-            let who = Putter {
+            let taken = qm.take_locked(LOCK_OWNER, &ids, &mut commit);
+            let putter = Putter {
                 user: Chars::BLANK,
                 appl_name: Chars::BLANK,
                 appl_type: ApplType::USER,
@@ -225,44 +225,44 @@ impl Run {
             let md = Mqmd { correl_id: CorrelId(id(1)), ..persistent() };
             let body = number.to_string().into();
             let put = UnitPut { queue: QName::new("Q").unwrap(), q_mgr: QMgrName::BLANK, md, body };
-            qm.put_in_unit(now, &who, put, &mut commit, batch).unwrap();
-            if real {
+            qm.put_in_unit(now, &putter, put, &mut commit, batch).unwrap();
+            if committed {
                 batch.commit(commit);
-                qm.unit_is_real(now, unit, batch, out);
+                qm.on_commit(now, unit, batch, out);
             } else {
                 qm.unit_dropped(unit, batch);
             }
             taken
         });
         assert!(taken.iter().all(|taken| *taken), "what is locked stays locked");
-        if real {
-            before.into_iter().for_each(|number| self.leave(number));
+        if committed {
+            before.into_iter().for_each(|number| self.mark_consumed(number));
         }
     }
 
     /// Returns the number in the body of a stored message.
-    fn number_of(&mut self, id: Id) -> u32 {
+    fn stored_number(&mut self, id: Id) -> u32 {
         let recovered = self.qm().store().recovered();
         let message = recovered.messages.iter().find(|message| message.id == id).expect("a locked message");
         let record = store::Store::body(self.qm().store(), id, message.place).read().unwrap();
         text(&record.body).parse().unwrap()
     }
 
-    fn look_at_answers(&mut self) {
-        let answers = std::mem::take(&mut self.qm().answers);
-        for (call, answered) in answers {
+    fn check_responses(&mut self) {
+        let responses = std::mem::take(&mut self.qm().responses);
+        for (call, response) in responses {
             let app = self.apps.iter_mut().find(|app| app.waiting.contains_key(&call));
-            let app = app.unwrap_or_else(|| panic!("nobody waits for {answered:?}"));
+            let app = app.unwrap_or_else(|| panic!("nobody waits for {response:?}"));
             let sync = app.waiting.remove(&call).unwrap();
-            let Reply::Got(got) = answered.reply else { continue };
+            let Reply::Got(got) = response.reply else { continue };
             let taken = self.qm.as_ref().unwrap().read(*got);
             let number: u32 = text(&taken.body).parse().unwrap();
             if sync {
-                let is_visible = self.there.contains(&number) || app.puts.contains(&number);
-                assert!(is_visible && !self.gone.contains(&number), "{number}");
+                let is_visible = self.committed.contains(&number) || app.puts.contains(&number);
+                assert!(is_visible && !self.consumed.contains(&number), "{number}");
                 assert!(app.gets.insert(number), "{number} was retrieved twice");
             } else {
-                self.leave(number);
+                self.mark_consumed(number);
             }
         }
     }
@@ -272,8 +272,8 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 96, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn every_message_goes_to_exactly_one(steps in prop::collection::vec(step(), 1..100)) {
-        let mut qm = Qm::bounded(Limits { clear_messages_max: 2, ..Limits::default() });
+    fn every_message_is_delivered_exactly_once(steps in prop::collection::vec(step(), 1..100)) {
+        let mut qm = Qm::with_limits(Limits { clear_messages_max: 2, ..Limits::default() });
         qm.script("DEFINE QLOCAL(Q) MAXDEPTH(1000)");
         let mut run = Run { qm: Some(qm), ..Run::default() };
         for step in steps {
@@ -282,10 +282,10 @@ proptest! {
         run.step(Step::Restart);
         let (conn, handle) = run.connect(0);
         for body in run.qm().drain(conn, handle) {
-            run.leave(body.parse().unwrap());
+            run.mark_consumed(body.parse().unwrap());
         }
-        run.qm().pass(0);
-        prop_assert_eq!(&run.there, &run.gone);
+        run.qm().advance(0);
+        prop_assert_eq!(&run.committed, &run.consumed);
         let recovered = run.qm().store().recovered();
         prop_assert!(recovered.messages.is_empty());
         prop_assert!(recovered.keyed.iter().all(|(key, _)| !key.starts_with(b"qb")), "no count is left behind");

@@ -9,9 +9,9 @@ use store::{Commit, Id, UnitId};
 use super::harness::*;
 use crate::*;
 
-const HOLDER: Holder = Holder(1);
+const LOCK_OWNER: LockOwner = LockOwner(1);
 
-fn gate() -> QName {
+fn gateway_queue() -> QName {
     QName::new("GATE1").unwrap()
 }
 
@@ -25,32 +25,33 @@ fn start(messages: usize) -> Qm {
 }
 
 fn lock(qm: &mut Qm, messages_max: usize, bytes_max: usize) -> Vec<Id> {
-    let locked =
-        qm.turn(|qm, now, _, _| qm.lock_next(now, &gate(), HOLDER, messages_max, bytes_max).unwrap());
+    let locked = qm.turn(|qm, now, _, _| {
+        qm.lock_next(now, &gateway_queue(), LOCK_OWNER, messages_max, bytes_max).unwrap()
+    });
     locked.iter().map(|locked| locked.id).collect()
 }
 
 fn putter(rights: Rights) -> Putter {
     Putter {
-        user: Chars::cut("device"),
-        appl_name: Chars::cut("DEV1"),
+        user: Chars::truncated("device"),
+        appl_name: Chars::truncated("DEV1"),
         appl_type: ApplType::USER,
         rights,
         context: PutContext::Default,
     }
 }
 
-fn put(queue: &str, q_mgr: &str, body: &str) -> UnitPut {
+fn unit_put(queue: &str, q_mgr: &str, body: &str) -> UnitPut {
     UnitPut {
-        queue: QName(Chars::cut(queue)),
-        q_mgr: QMgrName(Chars::cut(q_mgr)),
+        queue: QName(Chars::truncated(queue)),
+        q_mgr: QMgrName(Chars::truncated(q_mgr)),
         md: persistent(),
         body: Bytes::copy_from_slice(body.as_bytes()),
     }
 }
 
 #[test]
-fn locks_are_in_order_and_bounded() {
+fn locks_are_ordered_and_bounded() {
     let mut qm = start(5);
     let first = lock(&mut qm, 2, usize::MAX);
     assert_eq!(first.len(), 2);
@@ -59,28 +60,28 @@ fn locks_are_in_order_and_bounded() {
     assert_eq!(lock(&mut qm, 10, 1).len(), 1, "one comes whatever its length");
     assert!(lock(&mut qm, 10, usize::MAX).is_empty());
     assert_eq!((qm.depth("GATE1"), qm.view("GATE1").uncommitted), (0, 5));
-    qm.turn(|qm, now, batch, out| qm.unlock(now, HOLDER, &first, batch, out));
-    qm.turn(|qm, now, batch, out| qm.unlock(now, Holder(2), &first, batch, out));
+    qm.turn(|qm, now, batch, out| qm.unlock(now, LOCK_OWNER, &first, batch, out));
+    qm.turn(|qm, now, batch, out| qm.unlock(now, LockOwner(2), &first, batch, out));
     assert_eq!(lock(&mut qm, 10, usize::MAX), first, "back at their places");
-    qm.turn(|qm, now, batch, out| qm.unlock_all(now, HOLDER, batch, out));
+    qm.turn(|qm, now, batch, out| qm.unlock_all(now, LOCK_OWNER, batch, out));
     assert_eq!((qm.depth("GATE1"), qm.view("GATE1").uncommitted), (5, 0));
 }
 
 /// A transfer rechecks its locks, then writes the new records and deletes the old ones in one unit. See
 /// exactly-once.md#sources.
 #[test]
-fn a_hand_over_is_one_unit() {
+fn transfer_commits_in_one_unit() {
     let mut qm = start(3);
     let mut ids = lock(&mut qm, 2, usize::MAX);
     ids.push(Id::new(1, 999));
     let taken = qm.turn(|qm, now, batch, out| {
         let unit = batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        let taken = qm.take_locked(HOLDER, &ids, &mut commit);
-        let again = qm.take_locked(HOLDER, &ids, &mut commit);
+        let taken = qm.take_locked(LOCK_OWNER, &ids, &mut commit);
+        let again = qm.take_locked(LOCK_OWNER, &ids, &mut commit);
         assert_eq!(again, [false, false, false], "a lock is taken once");
         batch.commit(commit);
-        qm.unit_is_real(now, unit, batch, out);
+        qm.on_commit(now, unit, batch, out);
         taken
     });
     assert_eq!(taken, [true, true, false]);
@@ -89,47 +90,47 @@ fn a_hand_over_is_one_unit() {
 }
 
 #[test]
-fn a_unit_that_is_dropped_leaves_the_locks() {
+fn dropped_unit_keeps_locks() {
     let mut qm = start(2);
     let ids = lock(&mut qm, 2, usize::MAX);
     qm.turn(|qm, now, batch, _| {
         let unit = batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        qm.take_locked(HOLDER, &ids, &mut commit);
-        let put = put("DEV.QUEUE.1", "", "x");
+        qm.take_locked(LOCK_OWNER, &ids, &mut commit);
+        let put = unit_put("DEV.QUEUE.1", "", "x");
         qm.put_in_unit(now, &putter(Rights::Admin), put, &mut commit, batch).unwrap();
         qm.unit_dropped(unit, batch);
     });
     assert_eq!((qm.depth("DEV.QUEUE.1"), qm.view("DEV.QUEUE.1").uncommitted), (0, 0));
-    qm.turn(|qm, now, batch, out| qm.unlock(now, HOLDER, &ids, batch, out));
+    qm.turn(|qm, now, batch, out| qm.unlock(now, LOCK_OWNER, &ids, batch, out));
     assert_eq!(qm.depth("GATE1"), 2);
     let qm = qm.restart();
     assert_eq!((qm.depth("GATE1"), qm.depth("DEV.QUEUE.1")), (2, 0));
 }
 
 #[test]
-fn taking_without_a_unit_is_final_at_once() {
+fn take_without_unit_is_immediately_final() {
     let mut qm = start(1);
     let ids = lock(&mut qm, 1, usize::MAX);
     qm.turn(|qm, _, batch, _| {
         let mut commit = Commit::default();
-        qm.take_locked(HOLDER, &ids, &mut commit);
+        qm.take_locked(LOCK_OWNER, &ids, &mut commit);
         batch.commit(commit);
     });
     let conn = qm.connect();
     let handle = qm.open_all(conn, "GATE1");
     let call = qm.send(conn, Verb::Get(Box::new(request(handle, GetOptions::empty(), 0))));
-    assert!(qm.answer(call).needs.is_some(), "that there is none depends on the taking");
+    assert!(qm.take_response(call).after_durable.is_some(), "that there is none depends on the taking");
     assert_eq!(qm.restart().depth("GATE1"), 0);
 }
 
 #[test]
-fn a_put_in_a_unit_can_be_had_when_the_unit_is_real() {
+fn unit_put_is_visible_after_commit() {
     let mut qm = Qm::new();
     let conn = qm.connect();
     let handle = qm.open_all(conn, "DEV.QUEUE.1");
     let call = qm.send(conn, Verb::Get(Box::new(request(handle, GetOptions::WAIT, -1))));
-    let unit_of = |qm: &mut Qm, put: UnitPut| -> (UnitId, Commit, PutOutcome) {
+    let put_in_new_unit = |qm: &mut Qm, put: UnitPut| -> (UnitId, Commit, PutOutcome) {
         qm.turn(|qm, now, batch, _| {
             let unit = batch.new_unit();
             let mut commit = Commit { unit: Some(unit), ..Commit::default() };
@@ -137,17 +138,17 @@ fn a_put_in_a_unit_can_be_had_when_the_unit_is_real() {
             (unit, commit, outcome)
         })
     };
-    let (unit, commit, outcome) = unit_of(&mut qm, put("DEV.QUEUE.1", "", "from a device"));
+    let (unit, commit, outcome) = put_in_new_unit(&mut qm, unit_put("DEV.QUEUE.1", "", "from a device"));
     assert_eq!(
         (outcome.queue.to_string().as_str(), outcome.q_mgr.to_string().as_str()),
         ("DEV.QUEUE.1", "QM1")
     );
-    assert!(qm.answers.is_empty());
+    assert!(qm.responses.is_empty());
     qm.turn(|qm, now, batch, out| {
         batch.commit(commit);
-        qm.unit_is_real(now, unit, batch, out);
+        qm.on_commit(now, unit, batch, out);
     });
-    let taken = qm.taken(call).unwrap();
+    let taken = qm.get_result(call).unwrap();
     assert_eq!(text(&taken.body), "from a device");
     assert_eq!(
         (taken.md.user_identifier.text(), taken.md.put_appl_name.text()),
@@ -157,7 +158,7 @@ fn a_put_in_a_unit_can_be_had_when_the_unit_is_real() {
 }
 
 #[test]
-fn what_a_device_may_not() {
+fn device_cannot_put_to_restricted_queues() {
     let mut qm = Qm::new();
     qm.script("DEFINE QALIAS(RAW) TARGET(GATE1)");
     qm.script("DEFINE QALIAS(COMMANDS) TARGET(SYSTEM.ADMIN.COMMAND.QUEUE)");
@@ -165,7 +166,7 @@ fn what_a_device_may_not() {
         let mut commit = Commit { unit: Some(batch.new_unit()), ..Commit::default() };
         let mut check = |queue, q_mgr, expected| {
             let outcome =
-                qm.put_in_unit(now, &putter(Rights::Device), put(queue, q_mgr, "x"), &mut commit, batch);
+                qm.put_in_unit(now, &putter(Rights::Device), unit_put(queue, q_mgr, "x"), &mut commit, batch);
             assert_eq!(outcome.map(|_| ()).err(), expected, "{queue} {q_mgr}");
         };
         check("SYSTEM.ADMIN.COMMAND.QUEUE", "", Some(Reason::NOT_AUTHORIZED));
@@ -183,21 +184,21 @@ fn what_a_device_may_not() {
 /// A dead letter keeps its originator's context, and can be as long as a maximum-size message plus its
 /// headers.
 #[test]
-fn dead_letters() {
+fn dead_letter_keeps_context_and_fits_headers() {
     let mut qm = Qm::new();
     let queue = qm.qm.dead_letter_queue().unwrap();
     assert_eq!(queue.to_string(), "DEV.DEAD.LETTER.QUEUE");
     qm.turn(|qm, now, batch, out| {
         let unit = batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        let who = Putter { context: PutContext::SetAll, ..putter(Rights::Admin) };
-        let md = Mqmd { user_identifier: Chars::cut("originator"), ..persistent() };
+        let preserving_putter = Putter { context: PutContext::SetAll, ..putter(Rights::Admin) };
+        let md = Mqmd { user_identifier: Chars::truncated("originator"), ..persistent() };
         let body = Bytes::from(vec![0; 4_194_304 + 428 + 172]);
         let put = UnitPut { queue, q_mgr: QMgrName::BLANK, md, body };
-        let outcome = qm.put_in_unit(now, &who, put, &mut commit, batch).unwrap();
+        let outcome = qm.put_in_unit(now, &preserving_putter, put, &mut commit, batch).unwrap();
         assert_eq!(outcome.md.user_identifier.text(), "originator");
         batch.commit(commit);
-        qm.unit_is_real(now, unit, batch, out);
+        qm.on_commit(now, unit, batch, out);
     });
     assert_eq!(qm.depth("DEV.DEAD.LETTER.QUEUE"), 1);
     qm.script("ALTER QMGR DEADQ(NOT.THERE)");
@@ -205,10 +206,10 @@ fn dead_letters() {
 }
 
 #[test]
-fn the_owner_hears_of_messages() {
+fn watched_queue_notifies_on_arrival() {
     let mut qm = start(1);
     assert!(qm.arrived.is_empty());
-    assert!(qm.turn(|qm, _, _, _| qm.watch(&gate())));
+    assert!(qm.turn(|qm, _, _, _| qm.watch(&gateway_queue())));
     assert!(!qm.turn(|qm, _, _, _| qm.watch(&QName::new("NOT.THERE").unwrap())));
     let conn = qm.connect();
     assert_eq!(std::mem::take(&mut qm.arrived), ["GATE1"], "what is there already");
@@ -220,13 +221,13 @@ fn the_owner_hears_of_messages() {
     qm.commit(conn);
     assert_eq!(std::mem::take(&mut qm.arrived), ["GATE1"], "once for both");
     let ids = lock(&mut qm, 1, usize::MAX);
-    qm.turn(|qm, now, batch, out| qm.unlock(now, HOLDER, &ids, batch, out));
+    qm.turn(|qm, now, batch, out| qm.unlock(now, LOCK_OWNER, &ids, batch, out));
     assert_eq!(std::mem::take(&mut qm.arrived), ["GATE1"]);
 }
 
 /// A watch is by name, so it also covers a queue that is defined later, or deleted and redefined.
 #[test]
-fn the_owner_hears_of_messages_of_whichever_queue_has_the_name() {
+fn watch_applies_to_redefined_queue() {
     let mut qm = Qm::new();
     let conn = qm.connect();
     let later = QName::new("LATER").unwrap();
@@ -246,14 +247,14 @@ fn the_owner_hears_of_messages_of_whichever_queue_has_the_name() {
 fn drain(qm: &mut Qm, messages_max: usize, bytes_max: usize) -> Vec<Id> {
     let names = [Pattern::Generic(QName::new("DEV").unwrap().into())];
     let locked = qm.turn(|qm, now, _, _| {
-        qm.drain(gate(), &names);
-        qm.lock_next_of_drained(now, HOLDER, messages_max, bytes_max).unwrap()
+        qm.drain(gateway_queue(), &names);
+        qm.lock_next_of_drained(now, LOCK_OWNER, messages_max, bytes_max).unwrap()
     });
     locked.iter().map(|locked| locked.id).collect()
 }
 
 #[test]
-fn queues_that_are_drained_by_generic_names_take_turns() {
+fn drains_all_xmitqs_matching_pattern() {
     let mut qm = start(2);
     let conn = qm.connect();
     qm.script(
@@ -264,7 +265,7 @@ fn queues_that_are_drained_by_generic_names_take_turns() {
     }
     assert_eq!(drain(&mut qm, 100, usize::MAX).len(), 4, "of GATE1 and DEV1; the others are not drained");
     assert!(drain(&mut qm, 100, usize::MAX).is_empty());
-    qm.turn(|qm, now, batch, out| qm.unlock_all(now, HOLDER, batch, out));
+    qm.turn(|qm, now, batch, out| qm.unlock_all(now, LOCK_OWNER, batch, out));
     // A queue that is defined later is also drained.
     qm.script("DEFINE QLOCAL(DEV2) USAGE(XMITQ)");
     qm.arrived.clear();
@@ -275,7 +276,7 @@ fn queues_that_are_drained_by_generic_names_take_turns() {
     let turns: Vec<Vec<Id>> =
         std::iter::from_fn(|| Some(drain(&mut qm, 1, usize::MAX)).filter(|ids| !ids.is_empty())).collect();
     assert_eq!(turns.len(), 2 + 2 + 3);
-    qm.turn(|qm, now, batch, out| qm.unlock_all(now, HOLDER, batch, out));
+    qm.turn(|qm, now, batch, out| qm.unlock_all(now, LOCK_OWNER, batch, out));
     let all: Vec<Id> =
         std::iter::from_fn(|| Some(drain(&mut qm, 100, 1)).filter(|ids| !ids.is_empty())).flatten().collect();
     assert_eq!(all.len(), 7, "one comes whatever its length");
@@ -288,15 +289,15 @@ fn queues_that_are_drained_by_generic_names_take_turns() {
     for ids in [turns.concat(), all] {
         // Messages from the same queue stay in order.
         for queue in [0..2, 2..4, 4..7] {
-            let places: Vec<usize> =
+            let positions: Vec<usize> =
                 sorted[queue].iter().map(|id| ids.iter().position(|other| other == id).unwrap()).collect();
-            assert!(places.is_sorted(), "{places:?}");
+            assert!(positions.is_sorted(), "{positions:?}");
         }
     }
 }
 
 #[test]
-fn a_drained_queue_whose_gets_are_inhibited_waits_and_tells_when_they_are_not() {
+fn draining_resumes_when_gets_are_enabled() {
     let mut qm = start(0);
     let conn = qm.connect();
     qm.script("DEFINE QLOCAL(DEV1) USAGE(XMITQ) GET(DISABLED)");
@@ -308,17 +309,17 @@ fn a_drained_queue_whose_gets_are_inhibited_waits_and_tells_when_they_are_not() 
     assert_eq!(std::mem::take(&mut qm.arrived), ["DEV1"]);
     assert_eq!(drain(&mut qm, 100, usize::MAX).len(), 1);
     qm.script("ALTER QLOCAL(GATE1) GET(DISABLED)");
-    let refused = qm.turn(|qm, now, _, _| qm.lock_next_of_drained(now, HOLDER, 1, 1).map(drop));
+    let refused = qm.turn(|qm, now, _, _| qm.lock_next_of_drained(now, LOCK_OWNER, 1, 1).map(drop));
     assert_eq!(refused, Err(Reason::GET_INHIBITED));
-    qm.turn(|qm, now, batch, out| qm.unlock_all(now, HOLDER, batch, out));
+    qm.turn(|qm, now, batch, out| qm.unlock_all(now, LOCK_OWNER, batch, out));
     qm.script("ALTER QLOCAL(GATE1) GET(ENABLED)\nDELETE QLOCAL(DEV1) PURGE");
     assert!(drain(&mut qm, 100, usize::MAX).is_empty(), "it was deleted");
 }
 
 /// A message that MQPUT would reject is still dead-lettered, as an MCA would do.
 #[test]
-fn a_dead_letter_may_have_any_descriptor() {
-    let strange = [
+fn dead_letter_accepts_invalid_descriptor() {
+    let invalid = [
         (Mqmd { msg_type: MsgType::REQUEST, ..persistent() }, Reason::MISSING_REPLY_TO_Q),
         (Mqmd { report: ReportOptions::COA, ..persistent() }, Reason::MISSING_REPLY_TO_Q),
         (Mqmd { msg_type: MsgType(0), ..persistent() }, Reason::MSG_TYPE_ERROR),
@@ -329,7 +330,7 @@ fn a_dead_letter_may_have_any_descriptor() {
         (Mqmd { priority: -9, ..persistent() }, Reason::PRIORITY_ERROR),
         (Mqmd { persistence: Persistence(9), ..persistent() }, Reason::PERSISTENCE_ERROR),
     ];
-    for (md, refusal) in strange {
+    for (md, refusal) in invalid {
         let mut qm = Qm::new();
         let queue = qm.qm.dead_letter_queue().unwrap();
         let put = UnitPut { queue, q_mgr: QMgrName::BLANK, md: md.clone(), body: Bytes::from_static(b"x") };
@@ -338,12 +339,12 @@ fn a_dead_letter_may_have_any_descriptor() {
             let mut commit = Commit { unit: Some(unit), ..Commit::default() };
             let outcome = qm.put_in_unit(now, &putter(Rights::Admin), put.clone(), &mut commit, batch);
             assert_eq!(outcome.unwrap_err(), refusal, "as an application: {md:?}");
-            let who = Putter { context: PutContext::SetAll, ..putter(Rights::Admin) };
-            qm.put_in_unit(now, &who, put, &mut commit, batch).unwrap();
+            let preserving_putter = Putter { context: PutContext::SetAll, ..putter(Rights::Admin) };
+            qm.put_in_unit(now, &preserving_putter, put, &mut commit, batch).unwrap();
             batch.commit(commit);
-            qm.unit_is_real(now, unit, batch, out);
+            qm.on_commit(now, unit, batch, out);
         });
-        qm.pass(1_000);
+        qm.advance(1_000);
         let conn = qm.connect();
         let handle = qm.open_all(conn, "DEV.DEAD.LETTER.QUEUE");
         let taken = qm.get(conn, handle, GetOptions::empty()).unwrap();
@@ -352,7 +353,7 @@ fn a_dead_letter_may_have_any_descriptor() {
 }
 
 #[test]
-fn locks_pass_over_the_expired() {
+fn locking_skips_expired_messages() {
     let mut qm = Qm::new();
     let conn = qm.connect();
     for expiry in [10, -1] {
@@ -363,6 +364,6 @@ fn locks_pass_over_the_expired() {
     assert_eq!(lock(&mut qm, 10, usize::MAX).len(), 1);
     qm.compact();
     qm.compact();
-    qm.pass(0);
+    qm.advance(0);
     assert_eq!(qm.store().recovered().messages.len(), 1, "its death is written soon");
 }

@@ -15,14 +15,14 @@ fn with_queue(attributes: &str) -> (Qm, ConnId, i32) {
     (qm, conn, handle)
 }
 
-fn prioritised(priority: i32) -> Mqmd {
+fn with_priority(priority: i32) -> Mqmd {
     Mqmd { priority, ..persistent() }
 }
 
 #[test]
-fn a_message_comes_as_it_was_put() {
+fn get_returns_message_as_put() {
     let (mut qm, conn, handle) = with_queue("");
-    let md = Mqmd { version: 2, format: Chars::cut("MQSTR"), priority: 3, ..persistent() };
+    let md = Mqmd { version: 2, format: Chars::truncated("MQSTR"), priority: 3, ..persistent() };
     let Reply::Put(put) = qm.put_md(conn, handle, md, PutOptions::empty(), "hello").reply else { panic!() };
     let taken = qm.get(conn, handle, GetOptions::empty()).unwrap();
     assert_eq!(text(&taken.body), "hello");
@@ -34,11 +34,11 @@ fn a_message_comes_as_it_was_put() {
 }
 
 #[test]
-fn order_by_priority_or_first_in_first_out() {
+fn delivers_in_priority_or_fifo_order() {
     let check = |attributes, expected: [&str; 5]| {
         let (mut qm, conn, handle) = with_queue(attributes);
         for (priority, body) in [(0, "a"), (9, "b"), (4, "c"), (9, "d"), (0, "e")] {
-            qm.put_md(conn, handle, prioritised(priority), PutOptions::empty(), body);
+            qm.put_md(conn, handle, with_priority(priority), PutOptions::empty(), body);
         }
         assert_eq!(qm.drain(conn, handle), expected);
     };
@@ -47,11 +47,11 @@ fn order_by_priority_or_first_in_first_out() {
 }
 
 #[test]
-fn the_order_can_be_altered() {
+fn altering_msgdlvsq_reorders_existing_messages() {
     let (mut qm, conn, handle) = with_queue("");
     let body = |body| {
         move |qm: &mut Qm, priority| {
-            qm.put_md(conn, handle, prioritised(priority), PutOptions::empty(), body);
+            qm.put_md(conn, handle, with_priority(priority), PutOptions::empty(), body);
         }
     };
     body("a")(&mut qm, 0);
@@ -61,14 +61,14 @@ fn the_order_can_be_altered() {
     assert_eq!(text(&qm.get(other, held, GetOptions::SYNCPOINT).unwrap().body), "b");
     qm.script("ALTER QLOCAL(Q) MSGDLVSQ(FIFO)");
     body("c")(&mut qm, 9);
-    qm.back(other);
+    qm.backout(other);
     assert_eq!(qm.drain(conn, handle), ["a", "b", "c"]);
 }
 
 #[test]
-fn a_priority_above_the_highest_is_a_warning() {
+fn priority_above_maximum_returns_warning() {
     let (mut qm, conn, handle) = with_queue("");
-    let Reply::Put(put) = qm.put_md(conn, handle, prioritised(42), PutOptions::empty(), "x").reply else {
+    let Reply::Put(put) = qm.put_md(conn, handle, with_priority(42), PutOptions::empty(), "x").reply else {
         panic!()
     };
     assert_eq!((put.cc, put.reason), (CompCode::WARNING, Reason::PRIORITY_EXCEEDS_MAXIMUM));
@@ -76,17 +76,17 @@ fn a_priority_above_the_highest_is_a_warning() {
 }
 
 #[test]
-fn matching_by_ids() {
+fn get_matches_msg_id_and_correl_id() {
     let (mut qm, conn, handle) = with_queue("");
     for (number, correl) in [(1, 7), (2, 7), (3, 8)] {
         let md = Mqmd { msg_id: MsgId(id(number)), correl_id: CorrelId(id(correl)), ..persistent() };
         qm.put_md(conn, handle, md, PutOptions::empty(), &format!("{number}/{correl}"));
     }
     let mut find = |msg: u8, correl: u8, version, match_options| {
-        let mut wanted = request(handle, GetOptions::BROWSE_FIRST, 0);
-        (wanted.gmo.version, wanted.gmo.match_options) = (version, match_options);
-        (wanted.msg_id, wanted.correl_id) = (MsgId(id(msg)), CorrelId(id(correl)));
-        qm.get_with(conn, wanted).map(|taken| {
+        let mut get_request = request(handle, GetOptions::BROWSE_FIRST, 0);
+        (get_request.gmo.version, get_request.gmo.match_options) = (version, match_options);
+        (get_request.msg_id, get_request.correl_id) = (MsgId(id(msg)), CorrelId(id(correl)));
+        qm.get_with(conn, get_request).map(|taken| {
             assert!(taken.got.check.is_none_or(|check| check.fits(&taken.md)));
             text(&taken.body)
         })
@@ -110,21 +110,21 @@ fn matching_by_ids() {
 }
 
 #[test]
-fn matching_by_token() {
+fn get_matches_message_token() {
     let (mut qm, conn, handle) = with_queue("");
     for body in ["a", "b", "c"] {
         qm.put(conn, handle, body);
     }
     qm.get(conn, handle, GetOptions::BROWSE_FIRST).unwrap();
     let second = qm.get(conn, handle, GetOptions::BROWSE_NEXT).unwrap();
-    let mut wanted = request(handle, GetOptions::empty(), 0);
-    (wanted.gmo.match_options, wanted.gmo.msg_token) = (MatchOptions::MSG_TOKEN, second.got.token);
-    assert_eq!(text(&qm.get_with(conn, wanted.clone()).unwrap().body), "b");
-    assert_eq!(qm.get_with(conn, wanted).unwrap_err(), Reason::NO_MSG_AVAILABLE);
+    let mut get_request = request(handle, GetOptions::empty(), 0);
+    (get_request.gmo.match_options, get_request.gmo.msg_token) = (MatchOptions::MSG_TOKEN, second.got.token);
+    assert_eq!(text(&qm.get_with(conn, get_request.clone()).unwrap().body), "b");
+    assert_eq!(qm.get_with(conn, get_request).unwrap_err(), Reason::NO_MSG_AVAILABLE);
 }
 
 #[test]
-fn what_does_not_fit_the_buffer() {
+fn short_buffer_truncates_message() {
     let (mut qm, conn, handle) = with_queue("");
     qm.put(conn, handle, "0123456789");
     let mut small = request(handle, GetOptions::empty(), 0);
@@ -142,7 +142,7 @@ fn what_does_not_fit_the_buffer() {
 
 /// The depth includes uncommitted puts and excludes uncommitted gets. A backout can raise it above the limit.
 #[test]
-fn depth_and_its_limit() {
+fn maxdepth_counts_uncommitted_puts() {
     let (mut qm, conn, handle) = with_queue("MAXDEPTH(5)");
     for body in ["1", "2", "3", "4", "5"] {
         assert_eq!(qm.put(conn, handle, body), Reason::NONE);
@@ -158,7 +158,7 @@ fn depth_and_its_limit() {
     }
     assert_eq!((qm.depth("Q"), qm.view("Q").uncommitted), (5, 10));
     assert_eq!(qm.put(conn, handle, "11"), Reason::Q_FULL);
-    qm.back(other);
+    qm.backout(other);
     assert_eq!(reason(&qm.commit(conn).reply), Reason::NONE);
     assert_eq!((qm.depth("Q"), qm.view("Q").uncommitted), (10, 0));
     assert_eq!(qm.put(conn, handle, "11"), Reason::Q_FULL);
@@ -166,7 +166,7 @@ fn depth_and_its_limit() {
 }
 
 #[test]
-fn lengths_and_their_limits() {
+fn put_enforces_maxmsgl() {
     let (mut qm, conn, handle) = with_queue("MAXMSGL(1000)");
     let long = |length| "x".repeat(length);
     assert_eq!(qm.put(conn, handle, &long(1_000)), Reason::NONE);
@@ -182,11 +182,11 @@ fn lengths_and_their_limits() {
 }
 
 #[test]
-fn descriptors_that_are_refused() {
+fn rejects_invalid_descriptors() {
     let (mut qm, conn, handle) = with_queue("");
     let mut check = |md, expected| {
-        let answered = qm.put_md(conn, handle, md, PutOptions::empty(), "x");
-        assert_eq!(reason(&answered.reply), expected);
+        let response = qm.put_md(conn, handle, md, PutOptions::empty(), "x");
+        assert_eq!(reason(&response.reply), expected);
     };
     let md = Mqmd::default;
     check(Mqmd { expiry: 0, ..md() }, Reason::EXPIRY_ERROR);
@@ -200,7 +200,7 @@ fn descriptors_that_are_refused() {
 }
 
 #[test]
-fn options_that_are_refused() {
+fn rejects_invalid_options_and_handles() {
     let (mut qm, conn, handle) = with_queue("");
     let put = |qm: &mut Qm, options| reason(&qm.put_md(conn, handle, Mqmd::default(), options, "x").reply);
     assert_eq!(put(&mut qm, PutOptions::SYNCPOINT | PutOptions::NO_SYNCPOINT), Reason::OPTIONS_ERROR);
@@ -227,7 +227,7 @@ fn options_that_are_refused() {
 }
 
 #[test]
-fn inhibited_queues() {
+fn inhibited_queue_rejects_puts_and_gets() {
     let (mut qm, conn, handle) = with_queue("");
     qm.script("DEFINE QALIAS(A) TARGET(Q)");
     let alias = qm.open(conn, "A", IO);
@@ -243,27 +243,27 @@ fn inhibited_queues() {
 }
 
 #[test]
-fn context() {
+fn put_sets_context_according_to_options() {
     let (mut qm, conn, handle) = with_queue("");
     let contexts = OpenOptions::SET_ALL_CONTEXT | OpenOptions::SET_IDENTITY_CONTEXT | OpenOptions::OUTPUT;
     let setting = qm.open(conn, "Q", contexts);
     let saving = qm.open(conn, "Q", OpenOptions::INPUT_SHARED | OpenOptions::SAVE_ALL_CONTEXT);
     let given = Mqmd {
-        user_identifier: Chars::cut("somebody"),
-        appl_identity_data: Chars::cut("identity"),
+        user_identifier: Chars::truncated("somebody"),
+        appl_identity_data: Chars::truncated("identity"),
         put_appl_type: ApplType::JAVA,
-        put_appl_name: Chars::cut("other"),
-        put_date: Chars::cut("19991231"),
-        put_time: Chars::cut("23595999"),
-        appl_origin_data: Chars::cut("orig"),
+        put_appl_name: Chars::truncated("other"),
+        put_date: Chars::truncated("19991231"),
+        put_time: Chars::truncated("23595999"),
+        appl_origin_data: Chars::truncated("orig"),
         ..persistent()
     };
     let own = Context {
-        user_identifier: Chars::cut("app"),
+        user_identifier: Chars::truncated("app"),
         put_appl_type: ApplType::UNIX,
-        put_appl_name: Chars::cut("test"),
-        put_date: Chars::cut("20250101"),
-        put_time: Chars::cut("00000000"),
+        put_appl_name: Chars::truncated("test"),
+        put_date: Chars::truncated("20250101"),
+        put_time: Chars::truncated("00000000"),
         ..Context::default()
     };
     let set = Context::of(&given);
@@ -276,7 +276,7 @@ fn context() {
     let mut check = |to, options, passed: Option<&Context>, expected: &Context| {
         let pmo = Mqpmo { options, context: saving, ..Mqpmo::default() };
         let (md, body, passed) = (given.clone(), Bytes::new(), passed.cloned().map(Box::new));
-        let answered = qm.call(
+        let response = qm.call(
             conn,
             Verb::Put(Box::new(PutRequest {
                 handle: to,
@@ -287,7 +287,7 @@ fn context() {
                 properties: Properties::default(),
             })),
         );
-        let Reply::Put(put) = answered.reply else { return reason(&answered.reply) };
+        let Reply::Put(put) = response.reply else { return reason(&response.reply) };
         let md = qm.get(conn, handle, GetOptions::empty()).unwrap().md;
         assert_eq!(&Context::of(&md), expected, "{options:?}");
         assert_eq!(Context::of(&put.md), *expected, "the application gets it back");
@@ -321,7 +321,7 @@ fn context() {
 }
 
 #[test]
-fn ids_are_made_and_never_twice() {
+fn generated_ids_are_unique_across_restarts() {
     let (mut qm, conn, handle) = with_queue("");
     let mut seen = std::collections::BTreeSet::new();
     let put = |qm: &mut Qm, conn, handle, options, md| {
@@ -346,7 +346,7 @@ fn ids_are_made_and_never_twice() {
 }
 
 #[test]
-fn the_expired_are_never_given() {
+fn expired_message_is_not_delivered() {
     let (mut qm, conn, handle) = with_queue("MAXDEPTH(3)");
     let expiring = |tenths| Mqmd { expiry: tenths, ..persistent() };
     for (tenths, body) in [(10, "a"), (50, "b"), (-1, "c")] {
@@ -366,14 +366,14 @@ fn the_expired_are_never_given() {
 }
 
 #[test]
-fn the_sweep_finds_the_expired_in_bounded_steps() {
+fn expiry_sweep_runs_in_bounded_steps() {
     let (mut qm, conn, handle) = with_queue("MAXDEPTH(100000)");
     qm.script("DEFINE QLOCAL(OTHER)");
     let other = qm.open_all(conn, "OTHER");
     qm.put_md(conn, handle, Mqmd { expiry: 100, ..Mqmd::default() }, PutOptions::empty(), "x");
     assert!(qm.qm.poll_timeout().is_some());
     qm.next(conn, handle).unwrap();
-    qm.pass(5_000);
+    qm.advance(5_000);
     assert_eq!(qm.qm.poll_timeout(), None, "nothing can expire");
     for number in 0..3_500 {
         let expiry = if number % 2 == 0 { 1 } else { 100_000 };
@@ -381,7 +381,7 @@ fn the_sweep_finds_the_expired_in_bounded_steps() {
     }
     qm.put_md(conn, other, Mqmd { expiry: 1, ..Mqmd::default() }, PutOptions::empty(), "x");
     let depths = |qm: &Qm| (qm.depth("Q"), qm.depth("OTHER"));
-    qm.pass(999);
+    qm.advance(999);
     assert_eq!(depths(&qm), (3_500, 1), "the sweep has not come by");
     qm.now.wall_ms += 1;
     qm.now.instant += std::time::Duration::from_millis(1);
@@ -398,7 +398,7 @@ fn the_sweep_finds_the_expired_in_bounded_steps() {
 
 /// Unexpired messages add no cost to a sweep, on any queue.
 #[test]
-fn a_sweep_looks_at_what_has_expired() {
+fn sweep_visits_only_expired_messages() {
     let (mut qm, conn, handle) = with_queue("MAXDEPTH(100000)");
     for queue in 0..100 {
         qm.script(&format!("DEFINE QLOCAL(Q{queue})"));
@@ -411,7 +411,7 @@ fn a_sweep_looks_at_what_has_expired() {
     }
     let before = qm.qm.sweep.steps;
     for _ in 0..10 {
-        qm.pass(1_000);
+        qm.advance(1_000);
     }
     assert_eq!(qm.depth("Q"), 4_990);
     let steps = qm.qm.sweep.steps - before;
@@ -420,26 +420,26 @@ fn a_sweep_looks_at_what_has_expired() {
 
 /// Expiry uses the wall clock, so the sweep follows clock jumps in both directions.
 #[test]
-fn the_sweep_follows_the_wall_clock() {
+fn sweep_follows_wall_clock() {
     let (mut qm, conn, handle) = with_queue("");
     for expiry in [100, 36_000] {
         qm.put_md(conn, handle, Mqmd { expiry, ..Mqmd::default() }, PutOptions::empty(), "x");
     }
     qm.now.wall_ms -= 60_000;
-    qm.pass(30_000);
+    qm.advance(30_000);
     assert_eq!(qm.depth("Q"), 2);
     qm.now.wall_ms += 3_600_000;
-    qm.pass(1_000);
+    qm.advance(1_000);
     assert_eq!(qm.depth("Q"), 1, "an hour at once");
     qm.now.wall_ms += 3_600_000;
-    qm.pass(1_000);
+    qm.advance(1_000);
     assert_eq!((qm.depth("Q"), qm.qm.poll_timeout()), (0, None));
 }
 
 /// A get that encounters many expired messages removes them all from the queue, but writes their deletions in
 /// bounded steps.
 #[test]
-fn deaths_are_written_in_steps() {
+fn expiry_deletions_are_written_in_steps() {
     let (mut qm, conn, handle) = with_queue("MAXDEPTH(100000)");
     for _ in 0..2_500 {
         qm.put_md(conn, handle, Mqmd { expiry: 1, ..persistent() }, PutOptions::empty(), "x");
@@ -452,30 +452,30 @@ fn deaths_are_written_in_steps() {
     assert_eq!(qm.store().recovered().messages.len(), 1_500);
     let mut qm = qm.restart();
     assert_eq!((qm.depth("Q"), qm.view("Q").expired), (1_500, 1_000), "nobody was told of those");
-    qm.pass(0);
+    qm.advance(0);
     assert_eq!((qm.depth("Q"), qm.view("Q").expired), (0, 2_500));
     assert!(qm.store().recovered().messages.is_empty());
 }
 
 #[test]
-fn answers_wait_for_what_they_depend_on() {
+fn responses_wait_for_writes_they_depend_on() {
     let (mut qm, conn, handle) = with_queue("");
-    let put = |qm: &mut Qm, md, options| qm.put_md(conn, handle, md, options, "x").needs;
+    let put = |qm: &mut Qm, md, options| qm.put_md(conn, handle, md, options, "x").after_durable;
     assert!(put(&mut qm, persistent(), PutOptions::empty()).is_some());
     let get = |qm: &mut Qm, options| {
         let call = qm.send(conn, Verb::Get(Box::new(request(handle, options, 0))));
-        qm.answer(call).needs
+        qm.take_response(call).after_durable
     };
     let browse = get(&mut qm, GetOptions::BROWSE_FIRST);
     assert!(browse.is_some(), "that it is there depends on its put");
     assert_eq!(get(&mut qm, GetOptions::SYNCPOINT), browse);
     assert_eq!(get(&mut qm, GetOptions::empty()), browse, "none: what was before may not be durable");
-    let committed = qm.commit(conn).needs;
+    let committed = qm.commit(conn).after_durable;
     assert!(committed > browse);
     assert_eq!(get(&mut qm, GetOptions::empty()), committed, "none: since it was taken");
-    assert_eq!(qm.commit(conn).needs, None, "an empty unit says nothing");
+    assert_eq!(qm.commit(conn).after_durable, None, "an empty unit says nothing");
     assert_eq!(put(&mut qm, persistent(), PutOptions::SYNCPOINT), None);
-    qm.back(conn);
+    qm.backout(conn);
     assert_eq!(
         put(&mut qm, Mqmd::default(), PutOptions::empty()),
         None,
@@ -485,29 +485,29 @@ fn answers_wait_for_what_they_depend_on() {
 }
 
 #[test]
-fn an_id_with_the_same_hash_is_put_back() {
+fn id_hash_collision_restores_message() {
     for options in [GetOptions::SYNCPOINT, GetOptions::NO_SYNCPOINT] {
         let (mut qm, conn, handle) = with_queue("");
         let md = |number| Mqmd { msg_id: MsgId(id(number)), ..persistent() };
         qm.put_md(conn, handle, md(1), PutOptions::empty(), "first");
         qm.put_md(conn, handle, md(1), PutOptions::empty(), "second");
         qm.put_md(conn, handle, md(2), PutOptions::empty(), "other");
-        let mut wanted = request(handle, options, 0);
-        wanted.msg_id = MsgId(id(1));
-        let call = qm.send(conn, Verb::Get(Box::new(wanted.clone())));
-        let Reply::Got(got) = qm.answer(call).reply else { panic!() };
+        let mut get_request = request(handle, options, 0);
+        get_request.msg_id = MsgId(id(1));
+        let call = qm.send(conn, Verb::Get(Box::new(get_request.clone())));
+        let Reply::Got(got) = qm.take_response(call).reply else { panic!() };
         // Simulate a hash collision, in which the reader finds a different id in the record.
         let record = store::Store::body(qm.store(), got.id, got.place).read().unwrap();
-        let mismatch = Mismatch { got: *got, record: (record.envelope, record.body), request: wanted };
-        qm.turn(|qm, now, batch, out| qm.mismatched(now, conn, call, mismatch, batch, out));
-        assert_eq!(text(&qm.taken(call).unwrap().body), "second");
+        let mismatch = Mismatch { got: *got, record: (record.envelope, record.body), request: get_request };
+        qm.turn(|qm, now, batch, out| qm.handle_mismatch(now, conn, call, mismatch, batch, out));
+        assert_eq!(text(&qm.get_result(call).unwrap().body), "second");
         qm.commit(conn);
         assert_eq!(qm.drain(conn, handle), ["first", "other"]);
     }
 }
 
 #[test]
-fn a_message_travels_through_a_raw_transmission_queue_unwrapped() {
+fn direct_put_to_xmitq_adds_no_header() {
     let (mut qm, conn, _) = with_queue("");
     let handle = qm.open_all(conn, "GATE1");
     qm.put(conn, handle, "no header");

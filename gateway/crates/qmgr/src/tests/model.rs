@@ -17,9 +17,9 @@ enum Step {
     GetByCorrelId { conn: usize, priority: u8, sync: bool },
     Browse { conn: usize, first: bool },
     Commit { conn: usize },
-    Back { conn: usize },
+    Backout { conn: usize },
     Disconnect { conn: usize },
-    Lose { conn: usize },
+    LoseConnection { conn: usize },
     Restart,
 }
 
@@ -33,9 +33,9 @@ fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(conn, priority, sync)| Step::GetByCorrelId { conn, priority, sync }),
         3 => (conn.clone(), any::<bool>()).prop_map(|(conn, first)| Step::Browse { conn, first }),
         2 => conn.clone().prop_map(|conn| Step::Commit { conn }),
-        2 => conn.clone().prop_map(|conn| Step::Back { conn }),
+        2 => conn.clone().prop_map(|conn| Step::Backout { conn }),
         1 => conn.clone().prop_map(|conn| Step::Disconnect { conn }),
-        1 => conn.prop_map(|conn| Step::Lose { conn }),
+        1 => conn.prop_map(|conn| Step::LoseConnection { conn }),
         1 => Just(Step::Restart),
     ]
 }
@@ -49,16 +49,16 @@ struct Message {
 }
 
 /// The sort key for queue order: descending priority, then put order.
-type Place = (u8, u32);
+type OrderKey = (u8, u32);
 
 #[derive(Default)]
 struct Model {
-    queue: BTreeMap<Place, Message>,
-    puts: [BTreeMap<Place, Message>; CONNECTIONS],
-    gets: [BTreeMap<Place, Message>; CONNECTIONS],
+    queue: BTreeMap<OrderKey, Message>,
+    puts: [BTreeMap<OrderKey, Message>; CONNECTIONS],
+    gets: [BTreeMap<OrderKey, Message>; CONNECTIONS],
     /// The number of its own uncommitted puts that each unit of work has retrieved.
     own_gets: [u64; CONNECTIONS],
-    cursors: [Option<Place>; CONNECTIONS],
+    cursors: [Option<OrderKey>; CONNECTIONS],
     next: u32,
 }
 
@@ -72,34 +72,34 @@ impl Model {
     fn back_out(&mut self, conn: usize) {
         self.puts[conn].clear();
         self.own_gets[conn] = 0;
-        for (place, message) in std::mem::take(&mut self.gets[conn]) {
-            self.queue.insert(place, Message { backouts: message.backouts + 1, ..message });
+        for (key, message) in std::mem::take(&mut self.gets[conn]) {
+            self.queue.insert(key, Message { backouts: message.backouts + 1, ..message });
         }
     }
 
     /// Applies a get, and returns the expected message's number and backout count.
-    fn get(&mut self, conn: usize, sync: bool, wanted: Option<u8>) -> Option<(u32, i32)> {
-        let fits = |message: &Message| wanted.is_none_or(|priority| priority == message.priority);
+    fn get(&mut self, conn: usize, sync: bool, match_priority: Option<u8>) -> Option<(u32, i32)> {
+        let fits = |message: &Message| match_priority.is_none_or(|priority| priority == message.priority);
         let visible = self.queue.iter().chain(self.puts[conn].iter().filter(|_| sync));
-        let place = visible.filter(|(_, message)| fits(message)).map(|(place, _)| *place).min()?;
-        if self.puts[conn].remove(&place).is_some() {
+        let key = visible.filter(|(_, message)| fits(message)).map(|(key, _)| *key).min()?;
+        if self.puts[conn].remove(&key).is_some() {
             self.own_gets[conn] += 1;
-            return Some((place.1, 0));
+            return Some((key.1, 0));
         }
-        let message = self.queue.remove(&place)?;
+        let message = self.queue.remove(&key)?;
         if sync {
-            self.gets[conn].insert(place, message);
+            self.gets[conn].insert(key, message);
         }
-        Some((place.1, message.backouts))
+        Some((key.1, message.backouts))
     }
 
     fn browse(&mut self, conn: usize, first: bool) -> Option<(u32, i32)> {
         let cursor = self.cursors[conn].filter(|_| !first);
         let visible = self.queue.iter().chain(&self.puts[conn]);
-        let behind = visible.filter(|(place, _)| cursor.is_none_or(|at| **place > at));
-        let (place, message) = behind.min_by_key(|(place, _)| **place)?;
-        self.cursors[conn] = Some(*place);
-        Some((place.1, message.backouts))
+        let after_cursor = visible.filter(|(key, _)| cursor.is_none_or(|at| **key > at));
+        let (key, message) = after_cursor.min_by_key(|(key, _)| **key)?;
+        self.cursors[conn] = Some(*key);
+        Some((key.1, message.backouts))
     }
 
     fn restart(&mut self) {
@@ -151,25 +151,25 @@ impl Run {
             }
             Step::Get { conn, sync } => {
                 let expected = self.model.get(conn, sync, None);
-                self.check(conn, options(sync), None, expected);
+                self.check_get(conn, syncpoint_option(sync), None, expected);
             }
             Step::GetByCorrelId { conn, priority, sync } => {
                 let expected = self.model.get(conn, sync, Some(priority));
-                self.check(conn, options(sync), Some(priority), expected);
+                self.check_get(conn, syncpoint_option(sync), Some(priority), expected);
             }
             Step::Browse { conn, first } => {
                 let expected = self.model.browse(conn, first);
                 let option = if first { GetOptions::BROWSE_FIRST } else { GetOptions::BROWSE_NEXT };
-                self.check(conn, option, None, expected);
+                self.check_get(conn, option, None, expected);
             }
             Step::Commit { conn } => {
                 let id = self.conns[conn].0;
                 self.qm().commit(id);
                 self.model.commit(conn);
             }
-            Step::Back { conn } => {
+            Step::Backout { conn } => {
                 let id = self.conns[conn].0;
-                self.qm().back(id);
+                self.qm().backout(id);
                 self.model.back_out(conn);
             }
             Step::Disconnect { conn } => {
@@ -178,7 +178,7 @@ impl Run {
                 self.model.commit(conn);
                 self.connect(conn);
             }
-            Step::Lose { conn } => {
+            Step::LoseConnection { conn } => {
                 let id = self.conns[conn].0;
                 self.qm().closed(id);
                 self.model.back_out(conn);
@@ -193,25 +193,32 @@ impl Run {
             }
         }
         let view = self.qm().view("Q");
-        let count = |maps: &[BTreeMap<Place, Message>]| maps.iter().map(BTreeMap::len).sum::<usize>() as u64;
+        let count =
+            |maps: &[BTreeMap<OrderKey, Message>]| maps.iter().map(BTreeMap::len).sum::<usize>() as u64;
         let (puts, gets) = (count(&self.model.puts), count(&self.model.gets));
         let gets = gets + self.model.own_gets.iter().sum::<u64>();
         assert_eq!((view.depth, view.uncommitted), (self.model.queue.len() as u64 + puts, puts + gets));
     }
 
-    fn check(&mut self, conn: usize, options: GetOptions, wanted: Option<u8>, expected: Option<(u32, i32)>) {
+    fn check_get(
+        &mut self,
+        conn: usize,
+        options: GetOptions,
+        match_priority: Option<u8>,
+        expected: Option<(u32, i32)>,
+    ) {
         let (conn, handle) = self.conns[conn];
-        let mut wants = request(handle, options, 0);
-        if let Some(priority) = wanted {
-            wants.correl_id = CorrelId(id(priority + 1));
+        let mut get_request = request(handle, options, 0);
+        if let Some(priority) = match_priority {
+            get_request.correl_id = CorrelId(id(priority + 1));
         }
-        let found = self.qm().get_with(conn, wants);
+        let found = self.qm().get_with(conn, get_request);
         let found = found.ok().map(|taken| (text(&taken.body).parse().unwrap(), taken.got.backout_count));
         assert_eq!(found, expected);
     }
 }
 
-fn options(sync: bool) -> GetOptions {
+fn syncpoint_option(sync: bool) -> GetOptions {
     if sync { GetOptions::SYNCPOINT } else { GetOptions::NO_SYNCPOINT }
 }
 
@@ -219,7 +226,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn nothing_is_lost_doubled_or_out_of_order(steps in prop::collection::vec(step(), 1..80)) {
+    fn no_message_is_lost_duplicated_or_reordered(steps in prop::collection::vec(step(), 1..80)) {
         let mut qm = Qm::new();
         qm.script("DEFINE QLOCAL(Q) MAXDEPTH(1000)");
         let mut run = Run { qm: Some(qm), model: Model::default(), conns: vec![(ConnId(0), 0); CONNECTIONS] };

@@ -4,12 +4,12 @@ use mq_wire::pcf::{CommandId, Message, Parameter, ParameterId, ParameterValue};
 use mq_wire::*;
 use mqsc::Outcome;
 
-use super::events::told;
+use super::events::drain_events;
 use super::harness::*;
 use crate::*;
 
 /// Runs a DISPLAY command that matches exactly one object, and formats that object's attributes.
-fn shown(qm: &mut Qm, command: &str) -> String {
+fn display_one(qm: &mut Qm, command: &str) -> String {
     let Outcome::Displayed(objects) = qm.mqsc(command) else { panic!("{command}") };
     assert_eq!(objects.len(), 1, "{command}");
     let values = objects[0].attributes.iter().map(|(a, v)| match v {
@@ -21,7 +21,7 @@ fn shown(qm: &mut Qm, command: &str) -> String {
 }
 
 #[test]
-fn a_queue_that_fills_up_is_told_of_once_until_it_is_empty_again() {
+fn depth_events_fire_once_per_fill_cycle() {
     let mut qm = Qm::new();
     qm.script("DEFINE QLOCAL(Q) MAXDEPTH(10) QDEPTHHI(80) QDEPTHLO(20) QDPHIEV(ENABLED)");
     let conn = qm.connect();
@@ -30,10 +30,10 @@ fn a_queue_that_fills_up_is_told_of_once_until_it_is_empty_again() {
         |qm: &mut Qm| (0..12).map(|_| qm.put(conn, handle, "x")).filter(|r| *r == Reason::Q_FULL).count();
     assert_eq!(fill(&mut qm), 2);
     assert_eq!(qm.drain(conn, handle).len(), 10);
-    assert_eq!(told(&mut qm, "PERFM"), [""; 0], "PERFMEV is off");
+    assert_eq!(drain_events(&mut qm, "PERFM"), [""; 0], "PERFMEV is off");
     qm.script("ALTER QMGR PERFMEV(ENABLED)");
     for _ in 0..2 {
-        qm.pass(5_000);
+        qm.advance(5_000);
         fill(&mut qm);
         qm.drain(conn, handle);
     }
@@ -47,72 +47,72 @@ fn a_queue_that_fills_up_is_told_of_once_until_it_is_empty_again() {
         "2053 2002=Q 35=0 36=10 37=2 38=0",
         "2225 2002=Q 35=0 36=10 37=0 38=8",
     ];
-    assert_eq!(told(&mut qm, "PERFM"), expected);
+    assert_eq!(drain_events(&mut qm, "PERFM"), expected);
     qm.script("ALTER QLOCAL(Q) QDPHIEV(DISABLED) QDPMAXEV(DISABLED)");
     fill(&mut qm);
-    assert_eq!(told(&mut qm, "PERFM"), [""; 0], "an ALTER says anew what is told");
+    assert_eq!(drain_events(&mut qm, "PERFM"), [""; 0], "an ALTER says anew what is told");
 }
 
 #[test]
-fn a_queue_that_is_not_served_in_time_is_told_of() {
+fn late_get_raises_service_interval_event() {
     let mut qm = Qm::new();
     qm.script("ALTER QMGR PERFMEV(ENABLED)\nDEFINE QLOCAL(Q) QSVCINT(1000) QSVCIEV(HIGH)");
     let conn = qm.connect();
     let handle = qm.open_all(conn, "Q");
     qm.put(conn, handle, "1");
-    qm.pass(900);
+    qm.advance(900);
     qm.put(conn, handle, "2");
     qm.put(conn, handle, "3");
-    assert_eq!(told(&mut qm, "PERFM"), [""; 0]);
-    qm.pass(200);
+    assert_eq!(drain_events(&mut qm, "PERFM"), [""; 0]);
+    qm.advance(200);
     qm.next(conn, handle).unwrap();
-    qm.pass(5_000);
-    assert_eq!(told(&mut qm, "PERFM"), ["2226 2002=Q 35=1 36=3 37=3 38=1"]);
+    qm.advance(5_000);
+    assert_eq!(drain_events(&mut qm, "PERFM"), ["2226 2002=Q 35=1 36=3 37=3 38=1"]);
     qm.next(conn, handle).unwrap();
-    assert_eq!(told(&mut qm, "PERFM"), [""; 0], "late again, and known already");
-    qm.pass(100);
+    assert_eq!(drain_events(&mut qm, "PERFM"), [""; 0], "late again, and known already");
+    qm.advance(100);
     qm.next(conn, handle).unwrap();
-    assert_eq!(told(&mut qm, "PERFM"), ["2227 2002=Q 35=5 36=2 37=0 38=2"]);
-    qm.pass(60_000);
+    assert_eq!(drain_events(&mut qm, "PERFM"), ["2227 2002=Q 35=5 36=2 37=0 38=2"]);
+    qm.advance(60_000);
     assert_eq!(qm.put(conn, handle, "4"), Reason::NONE);
-    assert_eq!(told(&mut qm, "PERFM"), [""; 0], "an empty queue waits for nobody");
+    assert_eq!(drain_events(&mut qm, "PERFM"), [""; 0], "an empty queue waits for nobody");
 }
 
 #[test]
-fn qstatus_shows_ages_and_dates_where_monq_asks_for_them() {
+fn monq_enables_qstatus_ages_and_dates() {
     let mut qm = Qm::new();
     qm.script("DEFINE QLOCAL(Q)");
     let conn = qm.connect();
     let handle = qm.open_all(conn, "Q");
     for body in ["1", "2"] {
         qm.put(conn, handle, body);
-        qm.pass(90_000);
+        qm.advance(90_000);
     }
     let all = "DISPLAY QSTATUS(Q) LGETDATE LGETTIME LPUTTIME MONQ MSGAGE QTIME UNCOM";
     let blank = "LGETDATE() LGETTIME() LPUTTIME() MONQ=Keyword(OFF) MSGAGE() QTIME() UNCOM=Keyword(NO)";
-    assert_eq!(shown(&mut qm, all), blank);
+    assert_eq!(display_one(&mut qm, all), blank);
     qm.script("ALTER QMGR MONQ(MEDIUM)");
     let expected = "LGETDATE() LGETTIME() LPUTTIME(00.01.30) MONQ=Keyword(MEDIUM) MSGAGE=Int(180) QTIME() UNCOM=Keyword(NO)";
-    assert_eq!(shown(&mut qm, all), expected);
+    assert_eq!(display_one(&mut qm, all), expected);
     let taken = qm.get(conn, handle, GetOptions::SYNCPOINT).unwrap();
     assert_eq!(text(&taken.body), "1");
     let expected = "LGETDATE(2025-01-01) LGETTIME(00.03.00) LPUTTIME(00.01.30) MONQ=Keyword(MEDIUM) MSGAGE=Int(90) \
                     QTIME[Int(180000000), Int(180000000)] UNCOM=Keyword(YES)";
-    assert_eq!(shown(&mut qm, all), expected);
-    assert!(shown(&mut qm, "DISPLAY CONN(*) UOWSTATE UOWSTDA UOWSTTI").contains("UOWSTTI(00.03.00)"));
-    qm.back(conn);
-    qm.pass(60_000);
+    assert_eq!(display_one(&mut qm, all), expected);
+    assert!(display_one(&mut qm, "DISPLAY CONN(*) UOWSTATE UOWSTDA UOWSTTI").contains("UOWSTTI(00.03.00)"));
+    qm.backout(conn);
+    qm.advance(60_000);
     let mut qm = qm.restart();
-    qm.pass(60_000);
+    qm.advance(60_000);
     assert_eq!(
-        shown(&mut qm, "DISPLAY QSTATUS(Q) MSGAGE"),
+        display_one(&mut qm, "DISPLAY QSTATUS(Q) MSGAGE"),
         "MSGAGE=Int(300)",
         "a restart makes nothing younger"
     );
     qm.script("ALTER QLOCAL(Q) MONQ(OFF)");
-    assert_eq!(shown(&mut qm, "DISPLAY QSTATUS(Q) MSGAGE"), "MSGAGE()");
+    assert_eq!(display_one(&mut qm, "DISPLAY QSTATUS(Q) MSGAGE"), "MSGAGE()");
     qm.script("ALTER QLOCAL(Q) MONQ(HIGH)\nALTER QMGR MONQ(NONE)");
-    assert_eq!(shown(&mut qm, "DISPLAY QSTATUS(Q) MSGAGE"), "MSGAGE()", "NONE is for all");
+    assert_eq!(display_one(&mut qm, "DISPLAY QSTATUS(Q) MSGAGE"), "MSGAGE()", "NONE is for all");
 }
 
 #[test]
@@ -123,12 +123,12 @@ fn stop_conn_backs_out_and_breaks_the_connection() {
     let waits = qm.open_all(other, "DEV.QUEUE.1");
     qm.put_sync(conn, handle, "never");
     let wait = qm.send(other, Verb::Get(Box::new(request(waits, GetOptions::WAIT, -1))));
-    assert!(shown(&mut qm, "DISPLAY CONN(*) TYPE(HANDLE) WHERE(HSTATE EQ ACTIVE)").contains("ACTIVE"));
+    assert!(display_one(&mut qm, "DISPLAY CONN(*) TYPE(HANDLE) WHERE(HSTATE EQ ACTIVE)").contains("ACTIVE"));
     assert!(matches!(qm.mqsc("STOP CONN(00000000000000FF)"), Outcome::Failed(_)));
     for conn in [conn, other] {
         qm.script(&format!("STOP CONN({:016X})", conn.0));
     }
-    assert_eq!(reason(&qm.answer(wait).reply), Reason::CONNECTION_BROKEN);
+    assert_eq!(reason(&qm.take_response(wait).reply), Reason::CONNECTION_BROKEN);
     assert_eq!(qm.put(conn, handle, "x"), Reason::CONNECTION_BROKEN);
     assert_eq!((qm.depth("DEV.QUEUE.1"), qm.qm.connections()), (0, 0));
     qm.closed(conn);
@@ -136,7 +136,7 @@ fn stop_conn_backs_out_and_breaks_the_connection() {
 }
 
 /// Drains a statistics or accounting queue and decodes its messages.
-pub(super) fn records(qm: &mut Qm, queue: &str) -> Vec<Message> {
+pub(super) fn drain_records(qm: &mut Qm, queue: &str) -> Vec<Message> {
     let conn = qm.connect();
     let queue = qm.open(conn, queue, OpenOptions::INPUT_SHARED);
     let taken = std::iter::from_fn(|| qm.get(conn, queue, GetOptions::NO_SYNCPOINT).ok());
@@ -150,7 +150,7 @@ pub(super) fn records(qm: &mut Qm, queue: &str) -> Vec<Message> {
 }
 
 /// Returns the integer values of parameter `id` in a PCF message or group.
-fn numbers(parameters: &[Parameter], id: ParameterId) -> Vec<i64> {
+fn int_values(parameters: &[Parameter], id: ParameterId) -> Vec<i64> {
     let found = parameters.iter().find(|parameter| parameter.id == id);
     match &found.unwrap_or_else(|| panic!("{id}")).value {
         ParameterValue::Int(number) => vec![(*number).into()],
@@ -161,7 +161,7 @@ fn numbers(parameters: &[Parameter], id: ParameterId) -> Vec<i64> {
 }
 
 /// Runs a fixed workload on queue Q: puts, a failed put, gets, a browse and a commit.
-fn work(qm: &mut Qm) {
+fn run_workload(qm: &mut Qm) {
     let conn = qm.connect();
     let handle = qm.open_all(conn, "Q");
     qm.put(conn, handle, "12345");
@@ -176,24 +176,24 @@ fn work(qm: &mut Qm) {
 }
 
 #[test]
-fn statistics_come_each_statint_seconds_where_they_are_asked_for() {
+fn statistics_are_written_every_statint_seconds() {
     const QUEUE: &str = "SYSTEM.ADMIN.STATISTICS.QUEUE";
     let mut qm = Qm::new();
     qm.script("DEFINE QLOCAL(Q)");
-    work(&mut qm);
-    qm.pass(4_000_000);
-    assert!(records(&mut qm, QUEUE).is_empty());
+    run_workload(&mut qm);
+    qm.advance(4_000_000);
+    assert!(drain_records(&mut qm, QUEUE).is_empty());
     qm.script("ALTER QMGR STATMQI(ON) STATQ(ON) STATINT(60)\nALTER QLOCAL(SYSTEM.ADMIN.STATISTICS.QUEUE) STATQ(OFF)");
-    work(&mut qm);
-    qm.pass(59_000);
+    run_workload(&mut qm);
+    qm.advance(59_000);
     assert_eq!(qm.depth(QUEUE), 0);
-    qm.pass(1_000);
-    let [calls, queues] = &records(&mut qm, QUEUE)[..] else { panic!() };
+    qm.advance(1_000);
+    let [calls, queues] = &drain_records(&mut qm, QUEUE)[..] else { panic!() };
     assert_eq!(
         (calls.header.command, queues.header.command),
         (CommandId::STATISTICS_MQI, CommandId::STATISTICS_Q)
     );
-    let of_calls = |id| numbers(&calls.parameters, id);
+    let of_calls = |id| int_values(&calls.parameters, id);
     assert_eq!(of_calls(ParameterId::IAMO_PUTS), [0, 2]);
     assert_eq!(of_calls(ParameterId::IAMO_PUT1S), [1, 0]);
     assert_eq!(of_calls(ParameterId::IAMO_PUTS_FAILED), [1]);
@@ -207,59 +207,59 @@ fn statistics_come_each_statint_seconds_where_they_are_asked_for() {
     let Some(ParameterValue::Group(queue)) = queues.value(ParameterId::GACF_Q_STATISTICS_DATA) else {
         panic!()
     };
-    assert_eq!(numbers(queue, ParameterId::IAMO_PUTS), [0, 2]);
-    assert_eq!(numbers(queue, ParameterId::IAMO_PUT_MAX_BYTES), [0, 5]);
+    assert_eq!(int_values(queue, ParameterId::IAMO_PUTS), [0, 2]);
+    assert_eq!(int_values(queue, ParameterId::IAMO_PUT_MAX_BYTES), [0, 5]);
     qm.script("ALTER QMGR STATMQI(OFF) STATQ(OFF)\nALTER QLOCAL(Q) STATQ(ON)");
-    work(&mut qm);
+    run_workload(&mut qm);
     qm.script("RESET QMGR TYPE(STATISTICS)");
-    assert_eq!(records(&mut qm, QUEUE).len(), 1, "of the one queue that asks, at once");
+    assert_eq!(drain_records(&mut qm, QUEUE).len(), 1, "of the one queue that asks, at once");
     qm.script("ALTER QMGR STATQ(NONE)");
-    work(&mut qm);
+    run_workload(&mut qm);
     qm.script("RESET QMGR TYPE(STATISTICS)");
-    assert!(records(&mut qm, QUEUE).is_empty(), "NONE is for all");
+    assert!(drain_records(&mut qm, QUEUE).is_empty(), "NONE is for all");
 }
 
 #[test]
-fn a_connection_has_an_account_when_it_ends_where_one_is_asked_for() {
+fn accounting_is_written_on_disconnect_and_interval() {
     const QUEUE: &str = "SYSTEM.ADMIN.ACCOUNTING.QUEUE";
     let mut qm = Qm::new();
     qm.script("DEFINE QLOCAL(Q)");
-    work(&mut qm);
-    assert!(records(&mut qm, QUEUE).is_empty());
+    run_workload(&mut qm);
+    assert!(drain_records(&mut qm, QUEUE).is_empty());
     qm.script("ALTER QMGR ACCTMQI(ON) ACCTINT(60)\nALTER QLOCAL(Q) ACCTQ(ON)");
-    work(&mut qm);
+    run_workload(&mut qm);
     qm.script("ALTER QMGR ACCTMQI(OFF)");
-    let [calls, queues] = &records(&mut qm, QUEUE)[..] else { panic!() };
+    let [calls, queues] = &drain_records(&mut qm, QUEUE)[..] else { panic!() };
     assert_eq!(
         (calls.header.command, queues.header.command),
         (CommandId::ACCOUNTING_MQI, CommandId::ACCOUNTING_Q)
     );
-    assert_eq!(numbers(&calls.parameters, ParameterId::IAMO_PUTS), [0, 2]);
-    assert_eq!(numbers(&calls.parameters, ParameterId::IAMO_DISC_TYPE), [0]);
+    assert_eq!(int_values(&calls.parameters, ParameterId::IAMO_PUTS), [0, 2]);
+    assert_eq!(int_values(&calls.parameters, ParameterId::IAMO_DISC_TYPE), [0]);
     let Some(ParameterValue::Group(queue)) = queues.value(ParameterId::GACF_Q_ACCOUNTING_DATA) else {
         panic!()
     };
-    assert_eq!(numbers(queue, ParameterId::IAMO_GETS), [1, 2]);
+    assert_eq!(int_values(queue, ParameterId::IAMO_GETS), [1, 2]);
     // An application that stays connected produces an accounting record every ACCTINT seconds.
     let conn = qm.connect();
     let handle = qm.open_all(conn, "Q");
     for number in 0..2 {
         qm.put(conn, handle, "x");
-        qm.pass(60_000);
-        let [queues] = &records(&mut qm, QUEUE)[..] else { panic!() };
-        assert_eq!(numbers(&queues.parameters, ParameterId::IACF_SEQUENCE_NUMBER), [number]);
+        qm.advance(60_000);
+        let [queues] = &drain_records(&mut qm, QUEUE)[..] else { panic!() };
+        assert_eq!(int_values(&queues.parameters, ParameterId::IACF_SEQUENCE_NUMBER), [number]);
     }
 }
 
 #[test]
-fn a_client_is_shown_with_its_channel_and_address() {
+fn display_shows_client_channel_and_address() {
     let mut qm = Qm::new();
     let (channel, address) = (ChannelName::new("DEV.APP.SVRCONN").unwrap(), [127, 0, 0, 1].into());
-    let arrival = Arrival { channel, address, login: Login::None, exposed: false, exit_user: None };
-    let conn = qm.enter("app", Entrance::Channel(arrival)).unwrap();
+    let arrival = ConnectionOrigin { channel, address, login: Login::None, exposed: false, exit_user: None };
+    let conn = qm.try_connect("app", ConnectionKind::Channel(arrival)).unwrap();
     qm.open(conn, "DEV.QUEUE.1", OpenOptions::OUTPUT);
     for of in ["CONN(*)", "QSTATUS(DEV.QUEUE.1) TYPE(HANDLE)"] {
-        let from = shown(&mut qm, &format!("DISPLAY {of} CHANNEL CONNAME"));
+        let from = display_one(&mut qm, &format!("DISPLAY {of} CHANNEL CONNAME"));
         assert_eq!(from, "CHANNEL(DEV.APP.SVRCONN) CONNAME(127.0.0.1)", "{of}");
     }
 }

@@ -14,16 +14,16 @@ fn start() -> (Qm, ConnId) {
 
 /// Follows "Rules for validating MQI options" in the IBM MQ reference.
 #[test]
-fn options_that_go_together() {
+fn validates_open_option_combinations() {
     use OpenOptions as O;
     let (mut qm, conn) = start();
-    let mut check = |options: &[O], fits: bool| {
+    let mut check = |options: &[O], valid: bool| {
         let options = options.iter().fold(O::empty(), |all, option| all | *option);
         let reason = match qm.try_open(conn, ("", "Q"), options) {
             Ok(opened) => qm.close(conn, opened.handle, CloseOptions::empty()),
             Err(reason) => reason,
         };
-        assert_eq!(reason, if fits { Reason::NONE } else { Reason::OPTIONS_ERROR }, "{options:?}");
+        assert_eq!(reason, if valid { Reason::NONE } else { Reason::OPTIONS_ERROR }, "{options:?}");
     };
     let alone = [O::INPUT_AS_Q_DEF, O::INPUT_SHARED, O::INPUT_EXCLUSIVE, O::BROWSE, O::OUTPUT, O::INQUIRE];
     let more = [O::SET, O::BIND_ON_OPEN, O::BIND_NOT_FIXED, O::BIND_ON_GROUP];
@@ -45,7 +45,7 @@ fn options_that_go_together() {
 }
 
 #[test]
-fn objects_that_are_no_queues() {
+fn validates_opens_of_non_queue_objects() {
     let (mut qm, conn) = start();
     let application = qm.connect_as(app());
     let mut check = |conn, object_type, q_mgr, name, options, expected: u32| {
@@ -75,7 +75,7 @@ fn objects_that_are_no_queues() {
 }
 
 #[test]
-fn by_way_of_a_queue_manager_alias_to_here_there_are_only_puts() {
+fn local_qmgr_alias_allows_only_output() {
     let (mut qm, conn) = start();
     qm.script("DEFINE QREMOTE(HERE) RNAME('') RQMNAME(QM1) XMITQ('')");
     let handle = qm.try_open(conn, ("HERE", "Q"), OpenOptions::OUTPUT).unwrap().handle;
@@ -90,7 +90,7 @@ fn by_way_of_a_queue_manager_alias_to_here_there_are_only_puts() {
 }
 
 #[test]
-fn handles_are_counted() {
+fn maxhands_limits_handles_per_connection() {
     let (mut qm, conn) = start();
     qm.script("ALTER QMGR MAXHANDS(2)");
     let handles = [0; 2].map(|_| qm.open(conn, "Q", OpenOptions::OUTPUT));
@@ -105,33 +105,33 @@ fn handles_are_counted() {
 /// Only the creating handle can close a temporary queue with MQCO_DELETE. A handle to a deleted queue can be
 /// closed with any option.
 #[test]
-fn who_may_delete_a_dynamic_queue() {
+fn only_creator_can_delete_temporary_queue() {
     let (mut qm, conn) = start();
     let other = qm.connect();
     let make = |qm: &mut Qm, model: &str| {
-        let od = Mqod { dynamic_q_name: ObjectName(Chars::cut("DYN.*")), ..od("", model) };
+        let od = Mqod { dynamic_q_name: ObjectName(Chars::truncated("DYN.*")), ..od("", model) };
         let opened = qm.open_od(conn, od, IO).unwrap();
         (opened.handle, opened.od.object_name.to_string())
     };
-    let (mine, name) = make(&mut qm, "SYSTEM.DEFAULT.MODEL.QUEUE");
-    let its = qm.open(other, &name, OpenOptions::OUTPUT);
+    let (my_handle, name) = make(&mut qm, "SYSTEM.DEFAULT.MODEL.QUEUE");
+    let other_handle = qm.open(other, &name, OpenOptions::OUTPUT);
     for options in [CloseOptions::DELETE, CloseOptions::DELETE_PURGE] {
-        assert_eq!(qm.close(other, its, options), Reason::OPTION_NOT_VALID_FOR_TYPE);
+        assert_eq!(qm.close(other, other_handle, options), Reason::OPTION_NOT_VALID_FOR_TYPE);
     }
-    assert_eq!(qm.close(conn, mine, CloseOptions::DELETE), Reason::NONE);
-    assert_eq!(qm.put(other, its, "x"), Reason::Q_DELETED);
-    assert_eq!(qm.close(other, its, CloseOptions::DELETE), Reason::NONE);
+    assert_eq!(qm.close(conn, my_handle, CloseOptions::DELETE), Reason::NONE);
+    assert_eq!(qm.put(other, other_handle, "x"), Reason::Q_DELETED);
+    assert_eq!(qm.close(other, other_handle, CloseOptions::DELETE), Reason::NONE);
     qm.script("DEFINE QMODEL(PERM) DEFTYPE(PERMDYN) SHARE DEFSOPT(SHARED)");
-    let (mine, name) = make(&mut qm, "PERM");
-    let its = qm.open(other, &name, IO);
-    assert_eq!(qm.close(other, its, CloseOptions::DELETE), Reason::NONE, "whoever has it open may");
-    assert_eq!(qm.put(conn, mine, "x"), Reason::Q_DELETED);
-    assert_eq!(qm.close(conn, mine, CloseOptions::DELETE_PURGE), Reason::NONE);
+    let (my_handle, name) = make(&mut qm, "PERM");
+    let other_handle = qm.open(other, &name, IO);
+    assert_eq!(qm.close(other, other_handle, CloseOptions::DELETE), Reason::NONE, "whoever has it open may");
+    assert_eq!(qm.put(conn, my_handle, "x"), Reason::Q_DELETED);
+    assert_eq!(qm.close(conn, my_handle, CloseOptions::DELETE_PURGE), Reason::NONE);
 }
 
 /// Non-persistent messages survive a restart if the queue has NPMCLASS(HIGH) and they reached the store.
 #[test]
-fn the_class_of_messages_that_are_not_persistent() {
+fn npmclass_high_messages_survive_restart() {
     let (mut qm, conn) = start();
     qm.script("DEFINE QLOCAL(HIGH) NPMCLASS(HIGH)");
     for queue in ["Q", "HIGH"] {
@@ -156,7 +156,7 @@ fn the_class_of_messages_that_are_not_persistent() {
 
 /// If a message would survive a restart, its deletion must be durable before it is delivered.
 #[test]
-fn a_get_of_what_survives_waits_for_the_disk() {
+fn npmclass_high_get_waits_for_disk() {
     let (mut qm, conn) = start();
     qm.script("DEFINE QLOCAL(HIGH) NPMCLASS(HIGH)");
     for (queue, waits) in [("Q", false), ("HIGH", true)] {
@@ -164,15 +164,15 @@ fn a_get_of_what_survives_waits_for_the_disk() {
         qm.put_md(conn, handle, Mqmd::default(), PutOptions::empty(), "x");
         let got = qm.call(conn, Verb::Get(Box::new(request(handle, GetOptions::empty(), 0))));
         assert!(matches!(got.reply, Reply::Got(_)));
-        assert_eq!(got.needs.is_some(), waits, "{queue}");
+        assert_eq!(got.after_durable.is_some(), waits, "{queue}");
     }
 }
 
 #[test]
-fn a_delete_that_is_refused_changes_nothing() {
+fn refused_delete_changes_nothing() {
     let (mut qm, conn) = start();
     qm.script("DEFINE QMODEL(PERM) DEFTYPE(PERMDYN) SHARE DEFSOPT(SHARED)");
-    let od = Mqod { dynamic_q_name: ObjectName(Chars::cut("DYN.*")), ..od("", "PERM") };
+    let od = Mqod { dynamic_q_name: ObjectName(Chars::truncated("DYN.*")), ..od("", "PERM") };
     let opened = qm.open_od(conn, od, IO).unwrap();
     let name = opened.od.object_name.to_string();
     qm.put_md(conn, opened.handle, Mqmd::default(), PutOptions::SYNCPOINT, "x");
@@ -183,7 +183,7 @@ fn a_delete_that_is_refused_changes_nothing() {
 }
 
 #[test]
-fn a_selection_string_is_refused() {
+fn rejects_unparsed_or_inapplicable_selection_string() {
     let (mut qm, conn) = start();
     let mut open = |object: Mqod, length, options| {
         let selection_string = Mqcharv { offset: 400, length, ..Mqcharv::default() };

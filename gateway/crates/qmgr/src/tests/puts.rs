@@ -7,7 +7,7 @@ use mq_wire::*;
 use super::harness::*;
 use crate::{ConnId, Put1Request, PutDone, PutRequest, Reply, Verb};
 
-fn world(attributes: &str) -> (Qm, ConnId, i32) {
+fn with_queue(attributes: &str) -> (Qm, ConnId, i32) {
     let mut qm = Qm::new();
     qm.script(&format!("DEFINE QLOCAL(Q) {attributes}"));
     let conn = qm.connect();
@@ -40,32 +40,32 @@ fn put1(qm: &mut Qm, conn: ConnId, od: Mqod, pmo: Mqpmo) -> Result<PutDone, Reas
     }
 }
 
-fn options(options: PutOptions) -> Mqpmo {
+fn pmo_with(options: PutOptions) -> Mqpmo {
     Mqpmo { options, ..Mqpmo::default() }
 }
 
-fn flagged(msg_flags: MessageFlags) -> Mqmd {
+fn md_with_flags(msg_flags: MessageFlags) -> Mqmd {
     Mqmd { version: 2, msg_flags, ..persistent() }
 }
 
 /// Starts with a call that has every error and fixes one at a time, which reveals the order of the checks.
 #[test]
-fn faults_are_found_in_this_order() {
-    let (mut qm, conn, _) = world("MAXDEPTH(1) MAXMSGL(3)");
+fn put_errors_are_reported_in_order() {
+    let (mut qm, conn, _) = with_queue("MAXDEPTH(1) MAXMSGL(3)");
     let first = qm.open(conn, "Q", OpenOptions::OUTPUT);
     qm.put(conn, first, "x");
     qm.script("ALTER QLOCAL(Q) PUT(DISABLED)");
     let input = qm.open(conn, "Q", OpenOptions::INPUT_SHARED);
     let output = qm.open(conn, "Q", OpenOptions::OUTPUT);
     let passing = qm.open(conn, "Q", OpenOptions::OUTPUT | OpenOptions::PASS_ALL_CONTEXT);
-    let wrong = PutOptions::SYNCPOINT | PutOptions::NO_SYNCPOINT;
+    let invalid = PutOptions::SYNCPOINT | PutOptions::NO_SYNCPOINT;
     let pass = PutOptions::PASS_ALL_CONTEXT;
     let bad = Mqmd { expiry: 0, ..Mqmd::default() };
     let find = |qm: &mut Qm, handle, options_given, md: &Mqmd, body: &'static str| {
-        put(qm, conn, handle, md.clone(), options(options_given), body).unwrap_err().0
+        put(qm, conn, handle, md.clone(), pmo_with(options_given), body).unwrap_err().0
     };
-    assert_eq!(find(&mut qm, 999, wrong, &bad, "long"), 2019);
-    assert_eq!(find(&mut qm, input, wrong, &bad, "long"), 2046);
+    assert_eq!(find(&mut qm, 999, invalid, &bad, "long"), 2019);
+    assert_eq!(find(&mut qm, input, invalid, &bad, "long"), 2046);
     assert_eq!(find(&mut qm, input, pass, &bad, "long"), 2039);
     assert_eq!(find(&mut qm, output, pass, &bad, "long"), 2093);
     assert_eq!(find(&mut qm, passing, pass, &bad, "long"), 2097);
@@ -76,26 +76,26 @@ fn faults_are_found_in_this_order() {
     assert_eq!(find(&mut qm, output, PutOptions::empty(), &Mqmd::default(), "x"), 2053);
     qm.script("ALTER QLOCAL(Q) MAXDEPTH(2)");
     qm.script("ALTER QMGR MAXUMSGS(1)");
-    put(&mut qm, conn, output, persistent(), options(PutOptions::SYNCPOINT), "x").unwrap();
+    put(&mut qm, conn, output, persistent(), pmo_with(PutOptions::SYNCPOINT), "x").unwrap();
     qm.script("ALTER QLOCAL(Q) MAXDEPTH(9)");
     assert_eq!(find(&mut qm, output, PutOptions::SYNCPOINT, &Mqmd::default(), "x"), 2024);
 }
 
 #[test]
-fn a_quiescing_queue_manager_refuses_whom_it_was_asked_to() {
-    let (mut qm, conn, handle) = world("");
+fn fail_if_quiescing_rejects_puts() {
+    let (mut qm, conn, handle) = with_queue("");
     qm.turn(|qm, _, _, out| qm.quiesce(out));
-    let wanted = options(PutOptions::FAIL_IF_QUIESCING);
-    assert_eq!(put(&mut qm, conn, handle, persistent(), wanted.clone(), "x").unwrap_err().0, 2161);
+    let requested = pmo_with(PutOptions::FAIL_IF_QUIESCING);
+    assert_eq!(put(&mut qm, conn, handle, persistent(), requested.clone(), "x").unwrap_err().0, 2161);
     put(&mut qm, conn, handle, persistent(), Mqpmo::default(), "x").unwrap();
-    assert_eq!(put1(&mut qm, conn, od("", "Q"), wanted).unwrap_err().0, 2161);
+    assert_eq!(put1(&mut qm, conn, od("", "Q"), requested).unwrap_err().0, 2161);
     put1(&mut qm, conn, od("", "Q"), Mqpmo::default()).unwrap();
     assert_eq!(qm.depth("Q"), 2);
 }
 
 #[test]
 fn distribution_lists_are_refused() {
-    let (mut qm, conn, handle) = world("");
+    let (mut qm, conn, handle) = with_queue("");
     let lists = Mqpmo { version: 2, recs_present: 2, ..Mqpmo::default() };
     assert_eq!(put(&mut qm, conn, handle, persistent(), lists.clone(), "x").unwrap_err().0, 2154);
     let list = Mqod { recs_present: 2, ..od("", "") };
@@ -107,22 +107,22 @@ fn distribution_lists_are_refused() {
 }
 
 #[test]
-fn an_alternate_user_is_for_those_who_may() {
-    let (mut qm, conn, handle) = world("");
-    let wanted = options(PutOptions::ALTERNATE_USER_AUTHORITY);
-    let other = Mqod { alternate_user_id: Chars::cut("other"), ..od("", "Q") };
-    put1(&mut qm, conn, other.clone(), wanted.clone()).unwrap();
+fn alternate_user_requires_authority() {
+    let (mut qm, conn, handle) = with_queue("");
+    let requested = pmo_with(PutOptions::ALTERNATE_USER_AUTHORITY);
+    let other = Mqod { alternate_user_id: Chars::truncated("other"), ..od("", "Q") };
+    put1(&mut qm, conn, other.clone(), requested.clone()).unwrap();
     let taken = qm.get(conn, handle, GetOptions::empty()).unwrap();
     assert_eq!(taken.md.user_identifier.text(), "app", "whose rights are used is not who puts");
     let app = qm.connect_as(app());
-    assert_eq!(put1(&mut qm, app, other, wanted).unwrap_err(), Reason::NOT_AUTHORIZED);
+    assert_eq!(put1(&mut qm, app, other, requested).unwrap_err(), Reason::NOT_AUTHORIZED);
 }
 
 #[test]
-fn groups_come_back_and_are_stored_as_they_are() {
-    let (mut qm, conn, handle) = world("");
-    let logical = options(PutOptions::LOGICAL_ORDER);
-    let member = flagged(MessageFlags::MSG_IN_GROUP);
+fn group_fields_are_returned_and_stored() {
+    let (mut qm, conn, handle) = with_queue("");
+    let logical = pmo_with(PutOptions::LOGICAL_ORDER);
+    let member = md_with_flags(MessageFlags::MSG_IN_GROUP);
     let first = put(&mut qm, conn, handle, member.clone(), logical.clone(), "a").unwrap();
     let second = put(&mut qm, conn, handle, first.md.clone(), logical.clone(), "b").unwrap();
     assert_eq!((first.md.msg_seq_number, second.md.msg_seq_number), (1, 2));
@@ -130,12 +130,12 @@ fn groups_come_back_and_are_stored_as_they_are() {
     assert_eq!(first.md.group_id, second.md.group_id);
     let warned = put(&mut qm, conn, handle, persistent(), Mqpmo::default(), "c").unwrap();
     assert_eq!((warned.cc, warned.reason), (CompCode::WARNING, Reason::INCOMPLETE_GROUP));
-    let last = flagged(MessageFlags::LAST_MSG_IN_GROUP);
+    let last = md_with_flags(MessageFlags::LAST_MSG_IN_GROUP);
     let other = put(&mut qm, conn, handle, last.clone(), logical.clone(), "d").unwrap();
     assert_ne!(other.md.group_id, first.md.group_id, "the put between ended what was kept");
     assert_eq!(other.md.msg_flags, last.msg_flags, "flags that others imply are not given back");
     put(&mut qm, conn, handle, member.clone(), logical.clone(), "e").unwrap();
-    let alone = flagged(MessageFlags::empty());
+    let alone = md_with_flags(MessageFlags::empty());
     let refused = put(&mut qm, conn, handle, alone, logical.clone(), "f").unwrap_err();
     assert_eq!(refused, Reason::INCOMPLETE_GROUP);
     let refused = put(&mut qm, conn, handle, persistent(), logical, "f").unwrap_err();
@@ -152,10 +152,10 @@ fn groups_come_back_and_are_stored_as_they_are() {
 }
 
 #[test]
-fn what_a_put_that_failed_would_have_been_is_not_kept() {
-    let (mut qm, conn, handle) = world("MAXMSGL(3)");
-    let logical = options(PutOptions::LOGICAL_ORDER);
-    let member = flagged(MessageFlags::MSG_IN_GROUP);
+fn failed_put_does_not_advance_group() {
+    let (mut qm, conn, handle) = with_queue("MAXMSGL(3)");
+    let logical = pmo_with(PutOptions::LOGICAL_ORDER);
+    let member = md_with_flags(MessageFlags::MSG_IN_GROUP);
     put(&mut qm, conn, handle, member.clone(), logical.clone(), "a").unwrap();
     assert_eq!(put(&mut qm, conn, handle, member.clone(), logical.clone(), "long").unwrap_err().0, 2030);
     let next = put(&mut qm, conn, handle, member.clone(), logical.clone(), "b").unwrap();
@@ -166,13 +166,13 @@ fn what_a_put_that_failed_would_have_been_is_not_kept() {
 }
 
 #[test]
-fn a_long_message_is_cut_if_it_may_be() {
-    let (mut qm, conn, handle) = world("MAXMSGL(1000)");
+fn long_message_is_segmented_if_allowed() {
+    let (mut qm, conn, handle) = with_queue("MAXMSGL(1000)");
     let body = Bytes::from((0..2_500).map(|byte| byte as u8).collect::<Vec<_>>());
     let whole = put(&mut qm, conn, handle, persistent(), Mqpmo::default(), body.clone());
     assert_eq!(whole.unwrap_err(), Reason::MSG_TOO_BIG_FOR_Q);
-    let may = flagged(MessageFlags::SEGMENTATION_ALLOWED);
-    let done = put(&mut qm, conn, handle, may.clone(), Mqpmo::default(), body.clone()).unwrap();
+    let segmentable = md_with_flags(MessageFlags::SEGMENTATION_ALLOWED);
+    let done = put(&mut qm, conn, handle, segmentable.clone(), Mqpmo::default(), body.clone()).unwrap();
     assert_eq!((done.reason, qm.depth("Q"), done.md.offset), (Reason::NONE, 3, 0));
     let mut qm = qm.restart();
     let conn = qm.connect();
@@ -187,7 +187,7 @@ fn a_long_message_is_cut_if_it_may_be() {
     assert_eq!(found, [(0, 992, 3, true), (992, 992, 3, false), (1_984, 516, 7, false)]);
     assert_eq!(data, body);
     // A message with a structured format cannot be segmented.
-    let commands = Mqmd { format: FormatName::CHANNEL_COMPLETED, ..may };
+    let commands = Mqmd { format: FormatName::CHANNEL_COMPLETED, ..segmentable };
     let refused = put(&mut qm, conn, handle, commands.clone(), Mqpmo::default(), body.clone()).unwrap_err();
     assert_eq!(refused, Reason::MSG_TOO_BIG_FOR_Q);
     qm.script("ALTER QMGR MAXMSGL(32768)");
@@ -197,37 +197,37 @@ fn a_long_message_is_cut_if_it_may_be() {
 }
 
 #[test]
-fn segments_are_put_together_or_not_at_all() {
-    let (mut qm, conn, handle) = world("MAXMSGL(100) MAXDEPTH(4)");
-    let may = flagged(MessageFlags::SEGMENTATION_ALLOWED);
+fn segmented_put_is_atomic() {
+    let (mut qm, conn, handle) = with_queue("MAXMSGL(100) MAXDEPTH(4)");
+    let segmentable = md_with_flags(MessageFlags::SEGMENTATION_ALLOWED);
     let three = "x".repeat(250);
-    let sync = options(PutOptions::SYNCPOINT);
-    put(&mut qm, conn, handle, may.clone(), sync.clone(), three.clone()).unwrap();
+    let sync = pmo_with(PutOptions::SYNCPOINT);
+    put(&mut qm, conn, handle, segmentable.clone(), sync.clone(), three.clone()).unwrap();
     assert_eq!((qm.depth("Q"), qm.view("Q").uncommitted), (3, 3));
-    let full = put(&mut qm, conn, handle, may.clone(), sync.clone(), three.clone()).unwrap_err();
+    let full = put(&mut qm, conn, handle, segmentable.clone(), sync.clone(), three.clone()).unwrap_err();
     assert_eq!((full, qm.depth("Q")), (Reason::Q_FULL, 3));
-    let other = put(&mut qm, conn, handle, may.clone(), Mqpmo::default(), three.clone()).unwrap_err();
+    let other = put(&mut qm, conn, handle, segmentable.clone(), Mqpmo::default(), three.clone()).unwrap_err();
     assert_eq!(other, Reason::Q_FULL);
     qm.script("ALTER QLOCAL(Q) MAXDEPTH(9)");
-    let other = put(&mut qm, conn, handle, may.clone(), Mqpmo::default(), three.clone()).unwrap_err();
+    let other = put(&mut qm, conn, handle, segmentable.clone(), Mqpmo::default(), three.clone()).unwrap_err();
     assert_eq!(other, Reason::UOW_NOT_AVAILABLE, "they would need a unit beside the one there is");
-    put(&mut qm, conn, handle, may.clone(), Mqpmo::default(), "short").unwrap();
-    qm.back(conn);
+    put(&mut qm, conn, handle, segmentable.clone(), Mqpmo::default(), "short").unwrap();
+    qm.backout(conn);
     assert_eq!(qm.depth("Q"), 1);
     qm.script("ALTER QMGR MAXUMSGS(2)");
-    let many = put(&mut qm, conn, handle, may.clone(), sync, three.clone()).unwrap_err();
+    let many = put(&mut qm, conn, handle, segmentable.clone(), sync, three.clone()).unwrap_err();
     assert_eq!(many, Reason::SYNCPOINT_LIMIT_REACHED);
-    put(&mut qm, conn, handle, may, Mqpmo::default(), three).unwrap();
+    put(&mut qm, conn, handle, segmentable, Mqpmo::default(), three).unwrap();
     assert_eq!((qm.depth("Q"), qm.restart().depth("Q")), (4, 4));
 }
 
 #[test]
-fn segments_for_another_queue_manager() {
-    let (mut qm, conn, _) = world("");
+fn remote_segments_carry_mqmde() {
+    let (mut qm, conn, _) = with_queue("");
     qm.script("DEFINE QLOCAL(QM2) USAGE(XMITQ) MAXMSGL(4100)");
     let handle = qm.try_open(conn, ("QM2", "THERE"), OpenOptions::OUTPUT).unwrap().handle;
-    let may = flagged(MessageFlags::SEGMENTATION_ALLOWED);
-    let done = put(&mut qm, conn, handle, may, Mqpmo::default(), "x".repeat(150)).unwrap();
+    let segmentable = md_with_flags(MessageFlags::SEGMENTATION_ALLOWED);
+    let done = put(&mut qm, conn, handle, segmentable, Mqpmo::default(), "x".repeat(150)).unwrap();
     let transmission = qm.open_all(conn, "QM2");
     let mut found = Vec::new();
     while let Ok(taken) = qm.get(conn, transmission, GetOptions::empty()) {
@@ -248,7 +248,7 @@ fn segments_for_another_queue_manager() {
 
 /// Returns a body of an MQMDE followed by "text". The MQMDE describes the fifth message of a group, and is
 /// passed to `change` first.
-fn extended(change: impl FnOnce(&mut Mqmde)) -> Bytes {
+fn body_with_mqmde(change: impl FnOnce(&mut Mqmde)) -> Bytes {
     let mut extension = Mqmde {
         ccsid: Ccsid::UTF_8,
         encoding: Encoding::BIG,
@@ -267,11 +267,11 @@ fn extended(change: impl FnOnce(&mut Mqmde)) -> Bytes {
 }
 
 #[test]
-fn an_extension_in_front_of_the_data_counts() {
-    let (mut qm, conn, handle) = world("");
+fn leading_mqmde_is_merged_into_descriptor() {
+    let (mut qm, conn, handle) = with_queue("");
     let plain = Mqmd { format: FormatName::MD_EXTENSION, ..persistent() };
-    let same = extended(|_| ());
-    for (md, counts) in [
+    let same = body_with_mqmde(|_| ());
+    for (md, is_merged) in [
         (plain.clone(), true),
         (Mqmd { ccsid: Ccsid::LATIN_1, ..plain.clone() }, true),
         (Mqmd { version: 2, ..plain.clone() }, true),
@@ -282,7 +282,7 @@ fn an_extension_in_front_of_the_data_counts() {
     ] {
         put(&mut qm, conn, handle, md.clone(), Mqpmo::default(), same.clone()).unwrap();
         let taken = qm.get(conn, handle, GetOptions::empty()).unwrap();
-        if counts {
+        if is_merged {
             let found = (taken.md.group_id.0, taken.md.msg_seq_number, taken.md.msg_flags.bits());
             assert_eq!(found, (id(9), 5, 8), "{md:?}");
             let form = (taken.md.format, taken.md.ccsid, taken.md.encoding);
@@ -296,23 +296,23 @@ fn an_extension_in_front_of_the_data_counts() {
     for length in 0..72 {
         assert_eq!(refused(same.slice(..length)), Some(Reason::MDE_ERROR), "{length}");
     }
-    for wrong in [
-        extended(|extension| extension.struc_length = 60),
-        extended(|extension| extension.flags = 1),
-        extended(|extension| extension.version = 1),
+    for invalid in [
+        body_with_mqmde(|extension| extension.struc_length = 60),
+        body_with_mqmde(|extension| extension.flags = 1),
+        body_with_mqmde(|extension| extension.version = 1),
     ] {
-        assert_eq!(refused(wrong), Some(Reason::MDE_ERROR));
+        assert_eq!(refused(invalid), Some(Reason::MDE_ERROR));
     }
     // The MQMDE's fields are validated like those of the descriptor.
     assert_eq!(
-        refused(extended(|extension| extension.msg_seq_number = 0)),
+        refused(body_with_mqmde(|extension| extension.msg_seq_number = 0)),
         Some(Reason::MSG_SEQ_NUMBER_ERROR)
     );
 }
 
 #[test]
-fn headers_are_looked_at_behind_a_descriptor_of_version_2() {
-    let (mut qm, conn, handle) = world("");
+fn headers_are_validated_with_version_2_mqmd() {
+    let (mut qm, conn, handle) = with_queue("");
     qm.script("DEFINE QLOCAL(X) USAGE(XMITQ)");
     let raw = qm.open(conn, "X", OpenOptions::OUTPUT);
     let first = Mqmd { format: FormatName::XMIT_Q_HEADER, ..persistent() };
@@ -325,8 +325,8 @@ fn headers_are_looked_at_behind_a_descriptor_of_version_2() {
 }
 
 #[test]
-fn of_several_warnings_one_is_given() {
-    let (mut qm, conn, handle) = world("");
+fn put_returns_one_of_several_warnings() {
+    let (mut qm, conn, handle) = with_queue("");
     let report = ReportOptions::from_bits_retain(0x8);
     let unknown = Mqmd { version: 2, report, ..persistent() };
     let done = put(&mut qm, conn, handle, unknown.clone(), Mqpmo::default(), "x").unwrap();
@@ -343,7 +343,7 @@ fn of_several_warnings_one_is_given() {
 
 /// Expects reason 2478, as in the IBM MQ reference.
 #[test]
-fn properties_that_are_longer_than_maxpropl() {
+fn rejects_properties_longer_than_maxpropl() {
     let mut qm = Qm::new();
     qm.script("DEFINE QLOCAL(Q)");
     let conn = qm.connect();

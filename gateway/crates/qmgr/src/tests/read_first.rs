@@ -15,7 +15,7 @@ fn start() -> (Qm, ConnId, i32, i32) {
     (qm, conn, handles.0, handles.1)
 }
 
-fn asking(report: ReportOptions) -> Mqmd {
+fn requesting_report(report: ReportOptions) -> Mqmd {
     Mqmd { report, reply_to_q: QName::new("REPORTS").unwrap(), ..persistent() }
 }
 
@@ -23,151 +23,151 @@ fn put(qm: &mut Qm, conn: ConnId, handle: i32, md: Mqmd, body: &str) {
     assert_eq!(reason(&qm.put_md(conn, handle, md, PutOptions::empty(), body).reply), Reason::NONE);
 }
 
-fn report(qm: &mut Qm, conn: ConnId, reports: i32) -> Result<(Feedback, String), Reason> {
+fn get_report(qm: &mut Qm, conn: ConnId, reports: i32) -> Result<(Feedback, String), Reason> {
     qm.get(conn, reports, GetOptions::empty()).map(|taken| (taken.md.feedback, text(&taken.body)))
 }
 
 #[test]
-fn a_delivery_is_reported_with_the_get() {
+fn cod_report_commits_with_get() {
     let (mut qm, conn, handle, reports) = start();
-    put(&mut qm, conn, handle, asking(ReportOptions::COD_WITH_FULL_DATA), "x");
+    put(&mut qm, conn, handle, requesting_report(ReportOptions::COD_WITH_FULL_DATA), "x");
     let mut small = request(handle, GetOptions::empty(), 0);
     small.buffer_length = 0;
     assert_eq!(qm.get_with(conn, small).unwrap().got.reason, Reason::TRUNCATED_MSG_FAILED);
     qm.get(conn, handle, GetOptions::BROWSE_FIRST).unwrap();
-    assert_eq!(report(&mut qm, conn, reports), Err(Reason::NO_MSG_AVAILABLE), "it was not delivered");
+    assert_eq!(get_report(&mut qm, conn, reports), Err(Reason::NO_MSG_AVAILABLE), "it was not delivered");
     let taken = qm.get(conn, handle, GetOptions::SYNCPOINT).unwrap();
     assert_eq!((text(&taken.body).as_str(), taken.got.taken), ("x", true));
-    assert_eq!(report(&mut qm, conn, reports), Err(Reason::NO_MSG_AVAILABLE), "not yet");
-    qm.back(conn);
-    assert_eq!(report(&mut qm, conn, reports), Err(Reason::NO_MSG_AVAILABLE), "it never was");
+    assert_eq!(get_report(&mut qm, conn, reports), Err(Reason::NO_MSG_AVAILABLE), "not yet");
+    qm.backout(conn);
+    assert_eq!(get_report(&mut qm, conn, reports), Err(Reason::NO_MSG_AVAILABLE), "it never was");
     qm.get(conn, handle, GetOptions::SYNCPOINT).unwrap();
     qm.commit(conn);
-    assert_eq!(report(&mut qm, conn, reports), Ok((Feedback::COD, "x".to_owned())));
-    put(&mut qm, conn, handle, asking(ReportOptions::COD_WITH_FULL_DATA), "y");
+    assert_eq!(get_report(&mut qm, conn, reports), Ok((Feedback::COD, "x".to_owned())));
+    put(&mut qm, conn, handle, requesting_report(ReportOptions::COD_WITH_FULL_DATA), "y");
     let call = qm.send(conn, Verb::Get(Box::new(request(handle, GetOptions::empty(), 0))));
-    let answered = qm.answer(call);
-    assert!(matches!(answered.reply, Reply::Got(_)) && answered.needs.is_some(), "{answered:?}");
-    assert_eq!(report(&mut qm, conn, reports), Ok((Feedback::COD, "y".to_owned())));
+    let response = qm.take_response(call);
+    assert!(matches!(response.reply, Reply::Got(_)) && response.after_durable.is_some(), "{response:?}");
+    assert_eq!(get_report(&mut qm, conn, reports), Ok((Feedback::COD, "y".to_owned())));
     assert!(qm.restart().store().recovered().messages.is_empty());
 }
 
 #[test]
-fn a_wait_ends_with_a_message_that_is_read_first() {
+fn waiting_get_receives_cod_message() {
     let (mut qm, conn, handle, reports) = start();
     let waiting = request(handle, GetOptions::WAIT | GetOptions::NO_SYNCPOINT, -1);
     let call = qm.send(conn, Verb::Get(Box::new(waiting)));
-    put(&mut qm, conn, handle, asking(ReportOptions::COD), "x");
-    assert_eq!(text(&qm.taken(call).unwrap().body), "x");
-    assert_eq!(report(&mut qm, conn, reports), Ok((Feedback::COD, String::new())));
+    put(&mut qm, conn, handle, requesting_report(ReportOptions::COD), "x");
+    assert_eq!(text(&qm.get_result(call).unwrap().body), "x");
+    assert_eq!(get_report(&mut qm, conn, reports), Ok((Feedback::COD, String::new())));
 }
 
 #[test]
-fn what_is_being_read_is_held_for_its_call() {
+fn message_is_reserved_during_read() {
     let (mut qm, conn, handle, reports) = start();
-    put(&mut qm, conn, handle, asking(ReportOptions::COD), "x");
-    qm.reads_late = true;
+    put(&mut qm, conn, handle, requesting_report(ReportOptions::COD), "x");
+    qm.defer_reads = true;
     let lost = qm.connect();
-    let its = qm.open_all(lost, "Q");
-    let call = qm.send(lost, Verb::Get(Box::new(request(its, GetOptions::empty(), 0))));
-    assert!(matches!(qm.answer(call).reply, Reply::ReadFirst(_)));
+    let lost_handle = qm.open_all(lost, "Q");
+    let call = qm.send(lost, Verb::Get(Box::new(request(lost_handle, GetOptions::empty(), 0))));
+    assert!(matches!(qm.take_response(call).reply, Reply::ReadFirst(_)));
     assert_eq!(qm.get(conn, handle, GetOptions::empty()).unwrap_err(), Reason::NO_MSG_AVAILABLE);
     qm.closed(lost);
-    qm.reads_late = false;
+    qm.defer_reads = false;
     qm.compact();
-    for later in std::mem::take(&mut qm.later) {
-        qm.read_late(later);
+    for pending in std::mem::take(&mut qm.pending_reads) {
+        qm.complete_read(pending);
     }
     let taken = qm.get(conn, handle, GetOptions::empty()).unwrap();
     assert_eq!((text(&taken.body).as_str(), taken.got.backout_count), ("x", 0), "it went back, uncounted");
-    assert_eq!(report(&mut qm, conn, reports), Ok((Feedback::COD, String::new())));
-    assert_eq!(report(&mut qm, conn, reports), Err(Reason::NO_MSG_AVAILABLE), "once");
+    assert_eq!(get_report(&mut qm, conn, reports), Ok((Feedback::COD, String::new())));
+    assert_eq!(get_report(&mut qm, conn, reports), Err(Reason::NO_MSG_AVAILABLE), "once");
 }
 
 #[test]
-fn a_unit_that_ends_during_the_read_of_its_own_put_restarts_the_get() {
+fn commit_or_backout_during_read_restarts_get() {
     for commits in [true, false] {
         let (mut qm, conn, handle, reports) = start();
-        qm.put_md(conn, handle, asking(ReportOptions::COD), PutOptions::SYNCPOINT, "x");
-        qm.reads_late = true;
+        qm.put_md(conn, handle, requesting_report(ReportOptions::COD), PutOptions::SYNCPOINT, "x");
+        qm.defer_reads = true;
         let call = qm.send(conn, Verb::Get(Box::new(request(handle, GetOptions::SYNCPOINT, 0))));
-        let Reply::ReadFirst(_) = qm.answer(call).reply else { panic!("no read was requested") };
+        let Reply::ReadFirst(_) = qm.take_response(call).reply else { panic!("no read was requested") };
         qm.call(conn, if commits { Verb::Commit } else { Verb::Back });
-        qm.reads_late = false;
+        qm.defer_reads = false;
         qm.turn(|qm, now, batch, out| qm.record_read(now, conn, call, None, batch, out));
-        assert_eq!(qm.taken(call).is_ok(), commits);
+        assert_eq!(qm.get_result(call).is_ok(), commits);
         qm.commit(conn);
-        assert_eq!(report(&mut qm, conn, reports).is_ok(), commits);
+        assert_eq!(get_report(&mut qm, conn, reports).is_ok(), commits);
         assert_eq!((qm.depth("Q"), qm.view("Q").uncommitted), (0, 0));
     }
 }
 
 #[test]
-fn an_unreadable_own_put_stays_uncommitted() {
+fn unreadable_own_put_stays_uncommitted() {
     let (mut qm, conn, handle, _) = start();
     qm.put_sync(conn, handle, "x");
     let id = qm.get(conn, handle, GetOptions::SYNCPOINT).unwrap().got.id;
-    qm.turn(|qm, now, batch, out| qm.unreadable(now, conn, vec![id], batch, out));
+    qm.turn(|qm, now, batch, out| qm.handle_unreadable(now, conn, vec![id], batch, out));
     assert_eq!(qm.next(conn, handle), Err(Reason::NO_MSG_AVAILABLE));
     qm.commit(conn);
     assert_eq!(qm.drain(conn, handle), ["x"]);
 }
 
 #[test]
-fn what_cannot_be_read_stays() {
+fn unreadable_message_stays_on_queue() {
     let (mut qm, conn, handle, reports) = start();
-    put(&mut qm, conn, handle, asking(ReportOptions::COD), "x");
-    qm.reads_late = true;
+    put(&mut qm, conn, handle, requesting_report(ReportOptions::COD), "x");
+    qm.defer_reads = true;
     let call = qm.send(conn, Verb::Get(Box::new(request(handle, GetOptions::empty(), 0))));
-    qm.answer(call);
+    qm.take_response(call);
     qm.turn(|qm, now, batch, out| qm.record_read(now, conn, call, None, batch, out));
-    assert_eq!(qm.taken(call).unwrap_err(), Reason::OBJECT_DAMAGED);
+    assert_eq!(qm.get_result(call).unwrap_err(), Reason::OBJECT_DAMAGED);
     assert_eq!((qm.depth("Q"), qm.view("Q").uncommitted), (1, 0));
-    assert_eq!(report(&mut qm, conn, reports), Err(Reason::NO_MSG_AVAILABLE));
+    assert_eq!(get_report(&mut qm, conn, reports), Err(Reason::NO_MSG_AVAILABLE));
     qm.turn(|qm, now, batch, out| qm.record_read(now, conn, call, None, batch, out));
-    assert!(qm.answers.is_empty(), "there is no such call any more");
+    assert!(qm.responses.is_empty(), "there is no such call any more");
 }
 
 #[test]
 fn expiry_is_reported_once() {
     let (mut qm, conn, handle, reports) = start();
-    let md = Mqmd { expiry: 10, ..asking(ReportOptions::EXPIRATION_WITH_FULL_DATA) };
+    let md = Mqmd { expiry: 10, ..requesting_report(ReportOptions::EXPIRATION_WITH_FULL_DATA) };
     put(&mut qm, conn, handle, md.clone(), "x");
     put(&mut qm, conn, handle, Mqmd { expiry: 10, ..persistent() }, "no report");
-    qm.reads_late = true;
-    qm.pass(2_000);
-    assert_eq!((qm.depth("Q"), qm.later.len()), (0, 1));
+    qm.defer_reads = true;
+    qm.advance(2_000);
+    assert_eq!((qm.depth("Q"), qm.pending_reads.len()), (0, 1));
     assert_eq!(qm.view("Q").expired, 1, "the other is not dead before it was read");
-    qm.pass(10_000);
-    assert_eq!(qm.later.len(), 1, "said once");
+    qm.advance(10_000);
+    assert_eq!(qm.pending_reads.len(), 1, "said once");
     // If the process exits before the record is read, the read is requested again after the restart.
     let mut qm = qm.restart();
-    qm.pass(1_000);
+    qm.advance(1_000);
     let conn = qm.connect();
     let reports_again = qm.open_all(conn, "REPORTS");
-    assert_eq!(report(&mut qm, conn, reports_again), Ok((Feedback::EXPIRATION, "x".to_owned())));
-    assert_eq!(report(&mut qm, conn, reports_again), Err(Reason::NO_MSG_AVAILABLE));
+    assert_eq!(get_report(&mut qm, conn, reports_again), Ok((Feedback::EXPIRATION, "x".to_owned())));
+    assert_eq!(get_report(&mut qm, conn, reports_again), Err(Reason::NO_MSG_AVAILABLE));
     assert_eq!(qm.view("Q").expired, 2);
     assert!(qm.restart().store().recovered().messages.is_empty());
     let _ = reports;
 }
 
 #[test]
-fn a_get_or_browse_finds_what_has_expired() {
+fn get_or_browse_triggers_expiry_report() {
     for options in [GetOptions::empty(), GetOptions::BROWSE_FIRST] {
         let (mut qm, conn, handle, reports) = start();
-        let md = Mqmd { expiry: 10, ..asking(ReportOptions::EXPIRATION) };
+        let md = Mqmd { expiry: 10, ..requesting_report(ReportOptions::EXPIRATION) };
         put(&mut qm, conn, handle, md, "x");
         qm.now.wall_ms += 2_000;
         assert_eq!(qm.get(conn, handle, options).unwrap_err(), Reason::NO_MSG_AVAILABLE);
-        assert_eq!(report(&mut qm, conn, reports), Ok((Feedback::EXPIRATION, String::new())));
+        assert_eq!(get_report(&mut qm, conn, reports), Ok((Feedback::EXPIRATION, String::new())));
     }
 }
 
 /// Delivery of properties depends on the get options and on PROPCTL of the object that was opened, here an
 /// alias.
 #[test]
-fn properties_that_are_not_delivered_are_skipped() {
+fn propctl_and_options_control_property_stripping() {
     let mut qm = Qm::new();
     qm.script("DEFINE QLOCAL(Q)");
     let conn = qm.connect();
@@ -217,7 +217,7 @@ fn properties_that_are_not_delivered_are_skipped() {
 /// Segments requested by id are removed only after the id in the record is verified, because the hash can
 /// collide.
 #[test]
-fn ids_of_segments_are_looked_at_before_they_are_taken() {
+fn segment_ids_are_verified_before_removal() {
     let (mut qm, conn, handle, _) = start();
     for (group, body) in [(1, "first"), (2, "other")] {
         for (offset, flag) in [(0, MessageFlags::SEGMENT), (5, MessageFlags::LAST_SEGMENT)] {
@@ -226,19 +226,19 @@ fn ids_of_segments_are_looked_at_before_they_are_taken() {
             put(&mut qm, conn, handle, md, body);
         }
     }
-    qm.reads_late = true;
-    let mut wanted = request(handle, GetOptions::COMPLETE_MSG, 0);
-    wanted.msg_id = MsgId(id(9));
-    let call = qm.send(conn, Verb::Get(Box::new(wanted)));
-    assert!(matches!(qm.answer(call).reply, Reply::ReadFirst(_)));
+    qm.defer_reads = true;
+    let mut get_request = request(handle, GetOptions::COMPLETE_MSG, 0);
+    get_request.msg_id = MsgId(id(9));
+    let call = qm.send(conn, Verb::Get(Box::new(get_request)));
+    assert!(matches!(qm.take_response(call).reply, Reply::ReadFirst(_)));
     // Simulate a different id with the same hash.
     let md = Mqmd { version: 2, msg_id: MsgId(id(8)), ..persistent() };
-    let record = (message::envelope::envelope(&md), bytes::Bytes::from_static(b"firstfirst"));
+    let record = (message::envelope::encode_envelope(&md), bytes::Bytes::from_static(b"firstfirst"));
     qm.turn(|qm, now, batch, out| qm.record_read(now, conn, call, Some(record), batch, out));
-    let Reply::ReadFirst(behind) = qm.answer(call).reply else { panic!("it goes on behind it") };
-    qm.reads_late = false;
-    qm.read_late(Later::Got(conn, call, behind));
-    assert_eq!(text(&qm.taken(call).unwrap().body), "otherother");
+    let Reply::ReadFirst(next_read) = qm.take_response(call).reply else { panic!("it goes on behind it") };
+    qm.defer_reads = false;
+    qm.complete_read(PendingRead::Got(conn, call, next_read));
+    assert_eq!(text(&qm.get_result(call).unwrap().body), "otherother");
     assert_eq!(qm.depth("Q"), 2);
     let rest = qm.get(conn, handle, GetOptions::COMPLETE_MSG).unwrap();
     assert_eq!((text(&rest.body).as_str(), rest.got.backout_count), ("firstfirst", 0));

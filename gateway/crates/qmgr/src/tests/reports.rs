@@ -11,7 +11,7 @@ const COA: ReportOptions = ReportOptions::COA;
 const COD: ReportOptions = ReportOptions::COD;
 
 /// Creates a queue manager with the queues Q and REPORTS, and opens both.
-fn world() -> (Qm, ConnId, i32, i32) {
+fn start() -> (Qm, ConnId, i32, i32) {
     let mut qm = Qm::new();
     qm.script("DEFINE QLOCAL(Q)");
     qm.script("DEFINE QLOCAL(REPORTS)");
@@ -21,11 +21,11 @@ fn world() -> (Qm, ConnId, i32, i32) {
 }
 
 /// Returns a descriptor that requests the given reports.
-fn asking(report: ReportOptions) -> Mqmd {
+fn requesting_report(report: ReportOptions) -> Mqmd {
     Mqmd {
         version: 2,
         report,
-        user_identifier: Chars::cut("mqm"),
+        user_identifier: Chars::truncated("mqm"),
         reply_to_q: QName::new("REPORTS").unwrap(),
         ..persistent()
     }
@@ -38,21 +38,21 @@ fn put(qm: &mut Qm, conn: ConnId, handle: i32, md: Mqmd, options: PutOptions, bo
     }
 }
 
-fn header_of(taken: &Taken) -> Mqdlh {
+fn dead_letter_header(taken: &Retrieved) -> Mqdlh {
     Mqdlh::decode(&mut Reader::new(&taken.body, Coding::NATIVE)).unwrap()
 }
 
 /// Runs COD reporting as if a message with descriptor `md` had been retrieved.
-fn delivered(qm: &mut Qm, conn: ConnId, in_unit: bool, md: &Mqmd, expiry: i32) {
-    let (envelope, body) = (message::envelope::envelope(md), Bytes::from_static(b"data"));
+fn report_delivery(qm: &mut Qm, conn: ConnId, in_unit: bool, md: &Mqmd, expiry: i32) {
+    let (envelope, body) = (message::envelope::encode_envelope(md), Bytes::from_static(b"data"));
     qm.turn(|qm, now, batch, out| {
         qm.report_cod(now, conn, in_unit, Some((&envelope, &body)), expiry, Commit::default(), batch, out);
     });
 }
 
 #[test]
-fn the_descriptor_of_a_report_field_by_field() {
-    let (mut qm, conn, _, reports) = world();
+fn report_descriptor_has_expected_fields() {
+    let (mut qm, conn, _, reports) = start();
     let options = OpenOptions::OUTPUT | OpenOptions::SET_ALL_CONTEXT;
     let handle = qm.open(conn, "Q", options);
     let md = Mqmd {
@@ -61,22 +61,22 @@ fn the_descriptor_of_a_report_field_by_field() {
         feedback: Feedback(70_000),
         encoding: Encoding::BIG,
         ccsid: Ccsid(850),
-        format: Chars::cut("MQSTR"),
+        format: Chars::truncated("MQSTR"),
         priority: 7,
         msg_id: MsgId(id(1)),
         correl_id: CorrelId(id(2)),
-        user_identifier: Chars::cut("somebody"),
+        user_identifier: Chars::truncated("somebody"),
         accounting_token: AccountingToken([3; 32]),
-        appl_identity_data: Chars::cut("identity"),
+        appl_identity_data: Chars::truncated("identity"),
         put_appl_type: ApplType::JAVA,
-        put_appl_name: Chars::cut("other"),
-        put_date: Chars::cut("19991231"),
-        put_time: Chars::cut("23595999"),
-        appl_origin_data: Chars::cut("orig"),
+        put_appl_name: Chars::truncated("other"),
+        put_date: Chars::truncated("19991231"),
+        put_time: Chars::truncated("23595999"),
+        appl_origin_data: Chars::truncated("orig"),
         group_id: GroupId(id(4)),
         msg_seq_number: 5,
         msg_flags: MessageFlags::MSG_IN_GROUP,
-        ..asking(COA)
+        ..requesting_report(COA)
     };
     put(&mut qm, conn, handle, md.clone(), PutOptions::SET_ALL_CONTEXT, "hello");
     let report = qm.get(conn, reports, GetOptions::empty()).unwrap();
@@ -90,9 +90,9 @@ fn the_descriptor_of_a_report_field_by_field() {
         reply_to_q: QName::BLANK,
         reply_to_q_mgr: QMgrName::new("QM1").unwrap(),
         put_appl_type: ApplType::QMGR,
-        put_appl_name: Chars::cut("QM1"),
-        put_date: Chars::cut("20250101"),
-        put_time: Chars::cut("00000000"),
+        put_appl_name: Chars::truncated("QM1"),
+        put_date: Chars::truncated("20250101"),
+        put_time: Chars::truncated("00000000"),
         appl_origin_data: Chars::BLANK,
         original_length: -1,
         ..md
@@ -103,8 +103,8 @@ fn the_descriptor_of_a_report_field_by_field() {
 }
 
 #[test]
-fn data_of_reports() {
-    let (mut qm, conn, handle, reports) = world();
+fn report_data_length_follows_options() {
+    let (mut qm, conn, handle, reports) = start();
     let long = "x".repeat(250);
     for (report, length, expected) in [
         (ReportOptions::COA, 250, 0),
@@ -113,7 +113,7 @@ fn data_of_reports() {
         (ReportOptions::COA_WITH_DATA, 5, 5),
         (ReportOptions::COA_WITH_FULL_DATA, 250, 250),
     ] {
-        put(&mut qm, conn, handle, asking(report), PutOptions::empty(), &long[..length]);
+        put(&mut qm, conn, handle, requesting_report(report), PutOptions::empty(), &long[..length]);
         let report = qm.get(conn, reports, GetOptions::empty()).unwrap();
         assert_eq!(report.body, long.as_bytes()[..expected]);
         assert_eq!(report.md.original_length, -1, "it is for segments only");
@@ -122,7 +122,7 @@ fn data_of_reports() {
     let mut header = BytesMut::from(&b"RFH \x02\0\0\0\x24\0\0\0\x22\x02\0\0\xB8\x04\0\0MQSTR   "[..]);
     header.extend_from_slice(&[0, 0, 0, 0, 0xB8, 4, 0, 0]);
     let data = format!("{}{long}", header.iter().map(|byte| char::from(*byte)).collect::<String>());
-    let md = Mqmd { format: FormatName::RF_HEADER_2, ..asking(ReportOptions::COA_WITH_DATA) };
+    let md = Mqmd { format: FormatName::RF_HEADER_2, ..requesting_report(ReportOptions::COA_WITH_DATA) };
     let pmo = Mqpmo::default();
     let body = Bytes::from(data.chars().map(|c| c as u8).collect::<Vec<_>>());
     let properties = crate::Properties::default();
@@ -132,15 +132,16 @@ fn data_of_reports() {
 }
 
 #[test]
-fn ids_of_reports() {
-    let (mut qm, conn, handle, reports) = world();
+fn report_ids_follow_pass_options() {
+    let (mut qm, conn, handle, reports) = start();
     for (passed, msg_id, correl_id) in [
         (ReportOptions::empty(), None, id(1)),
         (ReportOptions::PASS_MSG_ID, Some(id(1)), id(1)),
         (ReportOptions::PASS_CORREL_ID, None, id(2)),
         (ReportOptions::PASS_MSG_ID | ReportOptions::PASS_CORREL_ID, Some(id(1)), id(2)),
     ] {
-        let ids = Mqmd { msg_id: MsgId(id(1)), correl_id: CorrelId(id(2)), ..asking(COA | passed) };
+        let ids =
+            Mqmd { msg_id: MsgId(id(1)), correl_id: CorrelId(id(2)), ..requesting_report(COA | passed) };
         put(&mut qm, conn, handle, ids, PutOptions::empty(), "x");
         let md = qm.get(conn, reports, GetOptions::empty()).unwrap().md;
         assert_eq!(md.correl_id.0, correl_id, "{passed:?}");
@@ -152,39 +153,39 @@ fn ids_of_reports() {
 }
 
 #[test]
-fn arrival_is_in_the_unit_of_work_of_the_put() {
-    let (mut qm, conn, handle, reports) = world();
-    put(&mut qm, conn, handle, asking(COA), PutOptions::SYNCPOINT, "never");
+fn coa_report_commits_with_put() {
+    let (mut qm, conn, handle, reports) = start();
+    put(&mut qm, conn, handle, requesting_report(COA), PutOptions::SYNCPOINT, "never");
     assert_eq!(qm.depth("REPORTS"), 1, "not committed");
     assert_eq!(qm.next(conn, reports), Err(Reason::NO_MSG_AVAILABLE));
-    qm.back(conn);
+    qm.backout(conn);
     assert_eq!((qm.depth("Q"), qm.depth("REPORTS")), (0, 0));
-    put(&mut qm, conn, handle, asking(COA), PutOptions::SYNCPOINT, "a");
-    assert!(qm.commit(conn).needs.is_some());
+    put(&mut qm, conn, handle, requesting_report(COA), PutOptions::SYNCPOINT, "a");
+    assert!(qm.commit(conn).after_durable.is_some());
     assert_eq!(qm.get(conn, reports, GetOptions::empty()).unwrap().md.feedback, Feedback::COA);
-    put(&mut qm, conn, handle, asking(COA), PutOptions::SYNCPOINT, "lost");
+    put(&mut qm, conn, handle, requesting_report(COA), PutOptions::SYNCPOINT, "lost");
     qm.closed(conn);
     let qm = qm.restart();
     assert_eq!((qm.depth("Q"), qm.depth("REPORTS")), (1, 0));
 }
 
 #[test]
-fn a_message_and_the_report_on_it_survive_together() {
-    let (mut qm, conn, handle, _) = world();
-    put(&mut qm, conn, handle, asking(COA), PutOptions::empty(), "a");
-    let light = Mqmd { persistence: Persistence::NOT_PERSISTENT, ..asking(COA) };
-    put(&mut qm, conn, handle, light, PutOptions::empty(), "b");
+fn report_inherits_message_persistence() {
+    let (mut qm, conn, handle, _) = start();
+    put(&mut qm, conn, handle, requesting_report(COA), PutOptions::empty(), "a");
+    let non_persistent = Mqmd { persistence: Persistence::NOT_PERSISTENT, ..requesting_report(COA) };
+    put(&mut qm, conn, handle, non_persistent, PutOptions::empty(), "b");
     assert_eq!((qm.depth("Q"), qm.depth("REPORTS")), (2, 2));
     let qm = qm.restart();
     assert_eq!((qm.depth("Q"), qm.depth("REPORTS")), (1, 1));
 }
 
 #[test]
-fn arrival_counts_in_the_limit_of_the_unit() {
-    let (mut qm, conn, handle, _) = world();
+fn coa_report_counts_toward_maxumsgs() {
+    let (mut qm, conn, handle, _) = start();
     qm.script("ALTER QMGR MAXUMSGS(3)");
     let put = |qm: &mut Qm, report| {
-        let md = if report { asking(COA) } else { persistent() };
+        let md = if report { requesting_report(COA) } else { persistent() };
         reason(&qm.put_md(conn, handle, md, PutOptions::SYNCPOINT, "x").reply)
     };
     assert_eq!(put(&mut qm, true), Reason::NONE);
@@ -196,8 +197,8 @@ fn arrival_counts_in_the_limit_of_the_unit() {
 }
 
 #[test]
-fn expiry_and_discard_are_passed_on() {
-    let (mut qm, conn, handle, reports) = world();
+fn report_inherits_expiry_and_discard_on_request() {
+    let (mut qm, conn, handle, reports) = start();
     let passed = ReportOptions::PASS_DISCARD_AND_EXPIRY;
     for (report, expiry, expected, discard) in [
         (COA, 600, -1, false),
@@ -206,7 +207,7 @@ fn expiry_and_discard_are_passed_on() {
         (COA | passed | ReportOptions::DISCARD_MSG, 600, 600, true),
         (COA | passed, -1, -1, false),
     ] {
-        let md = Mqmd { expiry, ..asking(report) };
+        let md = Mqmd { expiry, ..requesting_report(report) };
         put(&mut qm, conn, handle, md, PutOptions::empty(), "x");
         let taken = qm.get(conn, reports, GetOptions::empty()).unwrap();
         assert_eq!((taken.md.expiry, taken.md.report == ReportOptions::DISCARD_MSG), (expected, discard));
@@ -214,33 +215,33 @@ fn expiry_and_discard_are_passed_on() {
 }
 
 #[test]
-fn delivery_at_once_and_in_a_unit_of_work() {
-    let (mut qm, conn, handle, reports) = world();
+fn cod_report_follows_syncpoint_of_get() {
+    let (mut qm, conn, handle, reports) = start();
     let passed = ReportOptions::PASS_DISCARD_AND_EXPIRY;
-    let md = Mqmd { expiry: 600, ..asking(COD | passed) };
-    delivered(&mut qm, conn, false, &md, 250);
+    let md = Mqmd { expiry: 600, ..requesting_report(COD | passed) };
+    report_delivery(&mut qm, conn, false, &md, 250);
     let report = qm.get(conn, reports, GetOptions::empty()).unwrap();
     assert_eq!((report.md.feedback, report.md.expiry), (Feedback::COD, 250));
-    delivered(&mut qm, conn, true, &md, 250);
+    report_delivery(&mut qm, conn, true, &md, 250);
     assert_eq!(qm.next(conn, reports), Err(Reason::NO_MSG_AVAILABLE));
     assert_eq!(qm.depth("REPORTS"), 1);
-    qm.back(conn);
+    qm.backout(conn);
     assert_eq!(qm.depth("REPORTS"), 0);
     qm.put_sync(conn, handle, "in the same unit");
-    delivered(&mut qm, conn, true, &md, 250);
+    report_delivery(&mut qm, conn, true, &md, 250);
     qm.commit(conn);
     assert_eq!(qm.get(conn, reports, GetOptions::empty()).unwrap().md.feedback, Feedback::COD);
     assert_eq!(qm.depth("Q"), 1);
-    delivered(&mut qm, conn, false, &asking(COA), 250);
+    report_delivery(&mut qm, conn, false, &requesting_report(COA), 250);
     assert_eq!(qm.depth("REPORTS"), 0, "it was not asked for");
 }
 
 #[test]
-fn expiration() {
-    let (mut qm, conn, _, reports) = world();
+fn expiration_report_has_data_and_expiry() {
+    let (mut qm, conn, _, reports) = start();
     for (passed, expiry) in [(ReportOptions::empty(), -1), (ReportOptions::PASS_DISCARD_AND_EXPIRY, 600)] {
-        let md = asking(ReportOptions::EXPIRATION_WITH_DATA | passed);
-        let envelope = message::envelope::envelope(&md);
+        let md = requesting_report(ReportOptions::EXPIRATION_WITH_DATA | passed);
+        let envelope = message::envelope::encode_envelope(&md);
         let body = Bytes::from(vec![7; 250]);
         qm.turn(|qm, now, batch, out| {
             qm.report_expiration(now, Some((&envelope, &body)), Commit::default(), batch, out);
@@ -252,48 +253,48 @@ fn expiration() {
 }
 
 #[test]
-fn exceptions_are_reported_in_the_unit_of_the_owner() {
-    let (mut qm, conn, _, reports) = world();
+fn exception_report_commits_with_callers_unit() {
+    let (mut qm, conn, _, reports) = start();
     let body = Bytes::from_static(b"not delivered");
-    let report = |qm: &mut Qm, report: ReportOptions, real: bool| {
+    let report = |qm: &mut Qm, report: ReportOptions, commits: bool| {
         qm.turn(|qm, now, batch, out| {
             let unit: UnitId = batch.new_unit();
             let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-            let md = asking(report);
+            let md = requesting_report(report);
             let feedback = Feedback::from(Reason::Q_FULL);
-            let what = qm.exception_report(now, &md, &body, feedback, &mut commit, batch).unwrap();
-            if real {
+            let disposition = qm.exception_report(now, &md, &body, feedback, &mut commit, batch).unwrap();
+            if commits {
                 batch.commit(commit);
-                qm.unit_is_real(now, unit, batch, out);
+                qm.on_commit(now, unit, batch, out);
             } else {
                 qm.unit_dropped(unit, batch);
             }
-            what
+            disposition
         })
     };
     let all = ReportOptions::EXCEPTION_WITH_FULL_DATA;
-    assert_eq!(report(&mut qm, all, false), Undelivered::DeadLetter);
+    assert_eq!(report(&mut qm, all, false), UndeliveredAction::DeadLetter);
     assert_eq!(qm.depth("REPORTS"), 0, "the unit was dropped");
-    assert_eq!(report(&mut qm, all | ReportOptions::DISCARD_MSG, true), Undelivered::Discard);
+    assert_eq!(report(&mut qm, all | ReportOptions::DISCARD_MSG, true), UndeliveredAction::Discard);
     let taken = qm.get(conn, reports, GetOptions::empty()).unwrap();
     assert_eq!((taken.md.feedback.0, text(&taken.body).as_str()), (2053, "not delivered"));
-    assert_eq!(report(&mut qm, ReportOptions::DISCARD_MSG, true), Undelivered::Discard);
+    assert_eq!(report(&mut qm, ReportOptions::DISCARD_MSG, true), UndeliveredAction::Discard);
     assert_eq!(qm.depth("REPORTS"), 0, "none was asked for");
     let mut commit = Commit::default();
     let refused = qm.turn(|qm, now, batch, _| {
-        qm.exception_report(now, &asking(all), &body, Feedback::NONE, &mut commit, batch)
+        qm.exception_report(now, &requesting_report(all), &body, Feedback::NONE, &mut commit, batch)
     });
     assert_eq!(refused, Err(Reason::UOW_NOT_AVAILABLE));
 }
 
 #[test]
-fn a_report_that_cannot_be_put_is_a_dead_letter() {
-    let (mut qm, conn, handle, _) = world();
+fn undeliverable_report_is_dead_lettered() {
+    let (mut qm, conn, handle, _) = start();
     qm.script("DEFINE QLOCAL(FULL) MAXDEPTH(0)");
     qm.script("DEFINE QLOCAL(CLOSED) PUT(DISABLED)");
     qm.script("DEFINE QLOCAL(SHORT) MAXMSGL(3)");
     let dead = qm.open_all(conn, "DEV.DEAD.LETTER.QUEUE");
-    for (queue, q_mgr, why) in [
+    for (queue, q_mgr, expected_reason) in [
         ("FULL", "", 2053),
         ("CLOSED", "", 2051),
         ("SHORT", "", 2030),
@@ -306,13 +307,13 @@ fn a_report_that_cannot_be_put_is_a_dead_letter() {
         let md = Mqmd {
             format: FormatName::STRING,
             reply_to_q: QName::new(queue).unwrap(),
-            reply_to_q_mgr: QMgrName(Chars::cut(q_mgr)),
-            ..asking(ReportOptions::COA_WITH_FULL_DATA)
+            reply_to_q_mgr: QMgrName(Chars::truncated(q_mgr)),
+            ..requesting_report(ReportOptions::COA_WITH_FULL_DATA)
         };
         put(&mut qm, conn, handle, md, PutOptions::empty(), "data");
         let taken = qm.get(conn, dead, GetOptions::empty()).unwrap();
-        let header = header_of(&taken);
-        assert_eq!((header.reason.0, header.dest_q_name.to_string().as_str()), (why, queue));
+        let header = dead_letter_header(&taken);
+        assert_eq!((header.reason.0, header.dest_q_name.to_string().as_str()), (expected_reason, queue));
         let expected = if q_mgr.is_empty() { "QM1" } else { q_mgr };
         assert_eq!(header.dest_q_mgr_name.to_string(), expected);
         assert_eq!((header.put_appl_type, header.put_appl_name.text()), (ApplType::QMGR, "QM1".to_owned()));
@@ -327,18 +328,18 @@ fn a_report_that_cannot_be_put_is_a_dead_letter() {
         reply_to_q: QName::new("NOQ").unwrap(),
         msg_flags: MessageFlags::MSG_IN_GROUP,
         msg_seq_number: 5,
-        ..asking(ReportOptions::COA_WITH_FULL_DATA)
+        ..requesting_report(ReportOptions::COA_WITH_FULL_DATA)
     };
     put(&mut qm, conn, handle, md, PutOptions::empty(), "data");
     let taken = qm.get(conn, dead, GetOptions::empty()).unwrap();
-    assert_eq!((header_of(&taken).format, taken.md.msg_seq_number), (FormatName::MD_EXTENSION, 1));
+    assert_eq!((dead_letter_header(&taken).format, taken.md.msg_seq_number), (FormatName::MD_EXTENSION, 1));
     assert_eq!(taken.body[172 + 72..], *b"data");
 }
 
 #[test]
-fn what_no_queue_takes_is_counted_and_harms_nobody() {
-    let (mut qm, conn, handle, _) = world();
-    let nowhere = Mqmd { reply_to_q: QName::new("NOQ").unwrap(), ..asking(COA) };
+fn dropped_report_is_counted_and_put_succeeds() {
+    let (mut qm, conn, handle, _) = start();
+    let nowhere = Mqmd { reply_to_q: QName::new("NOQ").unwrap(), ..requesting_report(COA) };
     let passed = ReportOptions::PASS_DISCARD_AND_EXPIRY | ReportOptions::DISCARD_MSG;
     let discard = Mqmd { report: COA | passed, ..nowhere.clone() };
     put(&mut qm, conn, handle, discard, PutOptions::empty(), "x");
@@ -347,7 +348,7 @@ fn what_no_queue_takes_is_counted_and_harms_nobody() {
     put(&mut qm, conn, handle, nowhere.clone(), PutOptions::empty(), "x");
     qm.script("ALTER QMGR DEADQ(' ')");
     put(&mut qm, conn, handle, nowhere.clone(), PutOptions::SYNCPOINT, "x");
-    qm.back(conn);
+    qm.backout(conn);
     put(&mut qm, conn, handle, nowhere, PutOptions::SYNCPOINT, "x");
     assert_eq!(qm.qm.reports_dropped(), 2, "a unit of work counts when it is committed");
     qm.commit(conn);
@@ -355,10 +356,10 @@ fn what_no_queue_takes_is_counted_and_harms_nobody() {
 }
 
 #[test]
-fn a_report_goes_to_another_queue_manager() {
-    let (mut qm, conn, handle, _) = world();
+fn report_is_routed_to_remote_qmgr() {
+    let (mut qm, conn, handle, _) = start();
     qm.script("DEFINE QLOCAL(QM2) USAGE(XMITQ)");
-    let md = Mqmd { reply_to_q_mgr: QMgrName::new("QM2").unwrap(), ..asking(COA) };
+    let md = Mqmd { reply_to_q_mgr: QMgrName::new("QM2").unwrap(), ..requesting_report(COA) };
     put(&mut qm, conn, handle, md, PutOptions::empty(), "x");
     let transmission = qm.open_all(conn, "QM2");
     let taken = qm.get(conn, transmission, GetOptions::empty()).unwrap();
@@ -368,31 +369,31 @@ fn a_report_goes_to_another_queue_manager() {
 }
 
 #[test]
-fn neither_transmission_nor_dead_letter_queues_are_where_a_message_arrives() {
-    let (mut qm, conn, handle, _) = world();
+fn transmission_and_dead_letter_headers_suppress_reports() {
+    let (mut qm, conn, handle, _) = start();
     qm.script("DEFINE QLOCAL(QM2) USAGE(XMITQ)");
     qm.script("DEFINE QREMOTE(AWAY) RNAME(Q) RQMNAME(QM2)");
-    qm.put1(conn, ("", "AWAY"), PutOptions::empty(), asking(COA | COD)).unwrap();
+    qm.put1(conn, ("", "AWAY"), PutOptions::empty(), requesting_report(COA | COD)).unwrap();
     let transmission = qm.open_all(conn, "QM2");
     let taken = qm.get(conn, transmission, GetOptions::empty()).unwrap();
     assert_eq!(taken.md.report, ReportOptions::empty());
     let header = Mqxqh::decode(&mut Reader::new(&taken.body, Coding::NATIVE)).unwrap();
     assert_eq!(header.msg_desc.report, COA | COD, "for the queue manager at the other end");
     for format in [FormatName::XMIT_Q_HEADER, FormatName::DEAD_LETTER_HEADER] {
-        let md = Mqmd { version: 1, format, ..asking(COA | COD) };
+        let md = Mqmd { version: 1, format, ..requesting_report(COA | COD) };
         put(&mut qm, conn, handle, md.clone(), PutOptions::empty(), "x");
-        delivered(&mut qm, conn, false, &md, -1);
+        report_delivery(&mut qm, conn, false, &md, -1);
     }
     assert_eq!(qm.depth("REPORTS"), 0);
 }
 
 #[test]
-fn each_segment_is_reported_on() {
-    let (mut qm, conn, _, reports) = world();
+fn each_segment_gets_coa_report() {
+    let (mut qm, conn, _, reports) = start();
     qm.script("DEFINE QLOCAL(S) MAXMSGL(200)");
     let handle = qm.open_all(conn, "S");
     let msg_flags = MessageFlags::SEGMENTATION_ALLOWED;
-    let md = Mqmd { msg_flags, ..asking(ReportOptions::COA_WITH_DATA) };
+    let md = Mqmd { msg_flags, ..requesting_report(ReportOptions::COA_WITH_DATA) };
     let back = put(&mut qm, conn, handle, md, PutOptions::empty(), &"x".repeat(500));
     let mut found = Vec::new();
     while let Ok(report) = qm.get(conn, reports, GetOptions::empty()) {
@@ -405,12 +406,12 @@ fn each_segment_is_reported_on() {
 
 /// A reassembled logical message counts as one delivery.
 #[test]
-fn one_report_on_the_delivery_of_all_segments() {
-    let (mut qm, conn, handle, reports) = world();
+fn reassembled_message_gets_one_cod_report() {
+    let (mut qm, conn, handle, reports) = start();
     for (body, offset, flags) in [("aaaa", 0, 2), ("bb", 4, 4)] {
         let msg_flags = MessageFlags::from_bits_retain(flags);
         let group_id = GroupId(id(7));
-        let md = Mqmd { group_id, offset, msg_flags, ..asking(ReportOptions::COD_WITH_FULL_DATA) };
+        let md = Mqmd { group_id, offset, msg_flags, ..requesting_report(ReportOptions::COD_WITH_FULL_DATA) };
         put(&mut qm, conn, handle, md, PutOptions::empty(), body);
     }
     assert_eq!(text(&qm.get(conn, handle, GetOptions::COMPLETE_MSG).unwrap().body), "aaaabb");
@@ -423,13 +424,13 @@ fn one_report_on_the_delivery_of_all_segments() {
 /// Reports on segments represent those segments, in any order, and are reassembled by report type. See
 /// "Reports and segmented messages" in the IBM MQ documentation.
 #[test]
-fn reports_on_segments_are_like_segments() {
-    let (mut qm, conn, handle, reports) = world();
+fn segment_reports_are_reassembled_by_type() {
+    let (mut qm, conn, handle, reports) = start();
     let segment = |offset: i32, flags: u32, report: ReportOptions| Mqmd {
         group_id: GroupId(id(7)),
         offset,
         msg_flags: MessageFlags::from_bits_retain(flags),
-        ..asking(report)
+        ..requesting_report(report)
     };
     let get = |qm: &mut Qm, options: GetOptions| {
         let taken = qm.get(conn, reports, options).map_err(|reason| reason.0)?;
@@ -455,44 +456,47 @@ fn reports_on_segments_are_like_segments() {
 }
 
 #[test]
-fn a_report_on_delivery_counts_in_the_unit_of_work() {
-    let (mut qm, conn, handle, _) = world();
+fn cod_report_counts_toward_maxumsgs() {
+    let (mut qm, conn, handle, _) = start();
     qm.script("ALTER QMGR MAXUMSGS(2)");
     for _ in 0..2 {
-        put(&mut qm, conn, handle, asking(COD), PutOptions::empty(), "x");
+        put(&mut qm, conn, handle, requesting_report(COD), PutOptions::empty(), "x");
     }
     let sync = GetOptions::SYNCPOINT;
     qm.get(conn, handle, sync).unwrap();
     assert_eq!(qm.get(conn, handle, sync).unwrap_err(), Reason::SYNCPOINT_LIMIT_REACHED);
-    qm.back(conn);
+    qm.backout(conn);
     qm.script("ALTER QMGR MAXUMSGS(1)");
     assert_eq!(qm.get(conn, handle, sync).unwrap_err(), Reason::SYNCPOINT_LIMIT_REACHED);
     qm.get(conn, handle, GetOptions::NO_SYNCPOINT).unwrap();
 }
 
 #[test]
-fn expiry_on_a_transmission_queue_is_reported_after_a_restart() {
-    let (mut qm, conn, _, _) = world();
+fn xmitq_expiry_is_reported_after_restart() {
+    let (mut qm, conn, _, _) = start();
     qm.script("DEFINE QLOCAL(XQ) USAGE(XMITQ)");
     qm.script("DEFINE QREMOTE(FAR) RNAME(FAR) RQMNAME(QM2) XMITQ(XQ)");
     let far = qm.open(conn, "FAR", OpenOptions::OUTPUT);
-    let md = Mqmd { expiry: 10, ..asking(ReportOptions::EXPIRATION) };
+    let md = Mqmd { expiry: 10, ..requesting_report(ReportOptions::EXPIRATION) };
     put(&mut qm, conn, far, md, PutOptions::empty(), "x");
     let mut qm = qm.restart();
-    qm.pass(5_000);
+    qm.advance(5_000);
     assert_eq!((qm.depth("XQ"), qm.depth("REPORTS")), (0, 1));
     assert_eq!(qm.store().recovered().keyed.iter().filter(|(key, _)| key.starts_with(b"qs")).count(), 0);
 }
 
 /// If a queue is deleted while a unit of work has messages for it, their extra attributes are discarded too.
 #[test]
-fn nothing_is_kept_of_messages_whose_queue_is_gone() {
-    let (mut qm, maker, _, _) = world();
-    let od = Mqod { dynamic_q_name: ObjectName(Chars::cut("DYN.*")), ..od("", "SYSTEM.DEFAULT.MODEL.QUEUE") };
+fn deleted_queue_leaves_no_message_state() {
+    let (mut qm, maker, _, _) = start();
+    let od = Mqod {
+        dynamic_q_name: ObjectName(Chars::truncated("DYN.*")),
+        ..od("", "SYSTEM.DEFAULT.MODEL.QUEUE")
+    };
     let opened = qm.open_od(maker, od, OpenOptions::INPUT_EXCLUSIVE).unwrap();
     let conn = qm.connect();
     let handle = qm.open(conn, &opened.od.object_name.to_string(), OpenOptions::OUTPUT);
-    let md = Mqmd { persistence: Persistence::NOT_PERSISTENT, ..asking(COD) };
+    let md = Mqmd { persistence: Persistence::NOT_PERSISTENT, ..requesting_report(COD) };
     put(&mut qm, conn, handle, md, PutOptions::SYNCPOINT, "x");
     let kept = |qm: &mut Qm| qm.turn(|qm, _, _, _| format!("{:?}", qm.specials));
     assert_ne!(kept(&mut qm), "Specials({})");

@@ -32,7 +32,7 @@ const OBJECTS: &str = "
 /// destination or a reason code.
 fn check(qm: &mut Qm, q_mgr: &str, queue: &str, expected: &str) {
     let names = format!("M {q_mgr:?} N {queue:?}");
-    let explained = qm.qm.explain_route(QName(Chars::cut(queue)), QMgrName(Chars::cut(q_mgr)));
+    let explained = qm.qm.explain_route(QName(Chars::truncated(queue)), QMgrName(Chars::truncated(q_mgr)));
     let outcome = match &explained.outcome {
         RouteOutcome::Refused(reason) => reason.0.to_string(),
         outcome => outcome.to_string(),
@@ -122,26 +122,26 @@ const VECTORS: &[(&str, &str, &str, &str)] = &[
 ];
 
 /// The number of base vectors at the start of `VECTORS`.
-const VECTORS_OF_5_7: usize = 31;
+const BASE_VECTOR_COUNT: usize = 31;
 
 #[test]
-fn vectors() {
+fn resolution_matches_test_vectors() {
     let mut qm = Qm::new();
     qm.script(OBJECTS);
     for (default_xmitq, q_mgr, queue, expected) in VECTORS {
         qm.script(&format!("ALTER QMGR DEFXMITQ('{default_xmitq}')"));
         check(&mut qm, q_mgr, queue, expected);
     }
-    println!("name resolution: {VECTORS_OF_5_7} vectors of 5.7, {} in all", VECTORS.len());
-    assert_eq!(VECTORS[VECTORS_OF_5_7].2, "QA4");
+    println!("name resolution: {BASE_VECTOR_COUNT} vectors of 5.7, {} in all", VECTORS.len());
+    assert_eq!(VECTORS[BASE_VECTOR_COUNT].2, "QA4");
 }
 
 #[test]
-fn a_route_is_explained_step_by_step() {
+fn route_is_explained_step_by_step() {
     let mut qm = Qm::new();
     qm.script(OBJECTS);
     let explain = |qm: &Qm, q_mgr: &str, queue: &str| {
-        qm.qm.explain_route(QName(Chars::cut(queue)), QMgrName(Chars::cut(q_mgr)))
+        qm.qm.explain_route(QName(Chars::truncated(queue)), QMgrName(Chars::truncated(q_mgr)))
     };
     let explained = explain(&qm, "", "QA2");
     let steps = [
@@ -169,7 +169,7 @@ fn a_route_is_explained_step_by_step() {
 }
 
 #[test]
-fn options_after_resolution() {
+fn open_options_are_checked_after_resolution() {
     let mut qm = Qm::new();
     qm.script(OBJECTS);
     let conn = qm.connect();
@@ -188,7 +188,7 @@ fn options_after_resolution() {
 }
 
 #[test]
-fn puts_are_inhibited_anywhere_on_the_way() {
+fn any_object_on_route_can_inhibit_puts() {
     let mut qm = Qm::new();
     qm.script(OBJECTS);
     let conn = qm.connect();
@@ -209,7 +209,7 @@ fn puts_are_inhibited_anywhere_on_the_way() {
 }
 
 #[test]
-fn defaults_are_those_of_the_definition_named_first() {
+fn defaults_come_from_opened_object() {
     let mut qm = Qm::new();
     qm.script("DEFINE QLOCAL(Q) DEFPRTY(2) DEFPSIST(NO)");
     qm.script("DEFINE QALIAS(A) TARGET(Q) DEFPRTY(7) DEFPSIST(YES)");
@@ -225,13 +225,14 @@ fn defaults_are_those_of_the_definition_named_first() {
 }
 
 #[test]
-fn reply_to_aliases() {
+fn put_resolves_reply_to_alias() {
     let mut qm = Qm::new();
     qm.script("DEFINE QREMOTE(REPLYALIAS) RNAME(REPLIES) RQMNAME(BACKROUTE) XMITQ(NOQ)");
     let conn = qm.connect();
     let handle = qm.open_all(conn, "DEV.QUEUE.1");
     let mut check = |queue: &str, q_mgr: &str, expected: (&str, &str)| {
-        let (reply_to_q, reply_to_q_mgr) = (QName(Chars::cut(queue)), QMgrName(Chars::cut(q_mgr)));
+        let (reply_to_q, reply_to_q_mgr) =
+            (QName(Chars::truncated(queue)), QMgrName(Chars::truncated(q_mgr)));
         let md = Mqmd { reply_to_q, reply_to_q_mgr, ..Mqmd::default() };
         qm.put_md(conn, handle, md, PutOptions::empty(), "x");
         let md = qm.get(conn, handle, GetOptions::empty()).unwrap().md;
@@ -246,11 +247,11 @@ fn reply_to_aliases() {
 
 /// Checks the MQXQH and both descriptors of a message that an application puts to a device.
 #[test]
-fn a_message_for_the_gateway_is_wrapped() {
+fn message_for_gateway_gets_mqxqh() {
     let mut qm = Qm::new();
     let conn = qm.connect();
     let md = Mqmd {
-        format: Chars::cut("MQSTR"),
+        format: Chars::truncated("MQSTR"),
         reply_to_q: QName::new("REPLY").unwrap(),
         correl_id: CorrelId(id(9)),
         ..Mqmd::default()
@@ -285,7 +286,7 @@ fn a_message_for_the_gateway_is_wrapped() {
 }
 
 #[test]
-fn open_handles_know_when_their_way_has_changed() {
+fn forced_alter_invalidates_open_handles() {
     let mut qm = Qm::new();
     qm.script(OBJECTS);
     let conn = qm.connect();

@@ -6,7 +6,7 @@ use super::harness::*;
 use crate::*;
 
 #[test]
-fn persistent_messages_survive_in_their_order_and_others_do_not() {
+fn only_persistent_messages_survive_in_order() {
     let mut qm = Qm::new();
     qm.script("DEFINE QLOCAL(Q)");
     let conn = qm.connect();
@@ -34,7 +34,7 @@ fn persistent_messages_survive_in_their_order_and_others_do_not() {
 
 /// The stored id hashes use the hash key from the first start, even if the settings have changed.
 #[test]
-fn ids_match_after_a_restart() {
+fn get_by_id_works_after_restart() {
     let mut qm = Qm::new();
     let conn = qm.connect();
     let handle = qm.open_all(conn, "DEV.QUEUE.1");
@@ -44,9 +44,9 @@ fn ids_match_after_a_restart() {
     let mut qm = qm.restart();
     let conn = qm.connect();
     let handle = qm.open_all(conn, "DEV.QUEUE.1");
-    let mut wanted = request(handle, GetOptions::empty(), 0);
-    wanted.msg_id = MsgId(id(3));
-    assert_eq!(text(&qm.get_with(conn, wanted).unwrap().body), "mine");
+    let mut get_request = request(handle, GetOptions::empty(), 0);
+    get_request.msg_id = MsgId(id(3));
+    assert_eq!(text(&qm.get_with(conn, get_request).unwrap().body), "mine");
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn backout_counts_are_hardened() {
         qm.put(conn, handle, "x");
         for _ in 0..2 {
             qm.get(conn, handle, GetOptions::SYNCPOINT).unwrap();
-            qm.back(conn);
+            qm.backout(conn);
         }
     }
     let mut qm = qm.restart();
@@ -73,15 +73,19 @@ fn backout_counts_are_hardened() {
 }
 
 #[test]
-fn definitions_survive() {
+fn definitions_survive_restart() {
     let mut qm = Qm::new();
     qm.script("DEFINE QLOCAL(Q) MAXDEPTH(3) DESCR('it''s mine')");
     qm.script("ALTER QMGR DEFXMITQ(GATE1) MAXUMSGS(5)");
-    let before =
-        (qm.qm.this.clone(), qm.qm.directory.by_name(QName::new("Q").unwrap()).unwrap().definition.clone());
+    let before = (
+        qm.qm.own_definition.clone(),
+        qm.qm.directory.by_name(QName::new("Q").unwrap()).unwrap().definition.clone(),
+    );
     let mut qm = qm.restart();
-    let after =
-        (qm.qm.this.clone(), qm.qm.directory.by_name(QName::new("Q").unwrap()).unwrap().definition.clone());
+    let after = (
+        qm.qm.own_definition.clone(),
+        qm.qm.directory.by_name(QName::new("Q").unwrap()).unwrap().definition.clone(),
+    );
     assert_eq!(before, after);
     qm.script("DEFINE QLOCAL(R)");
     let number = qm.qm.directory.number(QName::new("R").unwrap()).unwrap();
@@ -92,22 +96,22 @@ fn definitions_survive() {
 
 /// A refused open must not use up a queue number without storing its reservation.
 #[test]
-fn numbers_are_never_given_twice_though_opens_were_refused() {
+fn queue_numbers_stay_unique_after_refused_open() {
     let model = "SYSTEM.DEFAULT.MODEL.QUEUE";
-    let dynamic = |name| Mqod { dynamic_q_name: ObjectName(Chars::cut(name)), ..od("", model) };
+    let dynamic = |name| Mqod { dynamic_q_name: ObjectName(Chars::truncated(name)), ..od("", model) };
     for refused in ["NOT A NAME", "DEV.QUEUE.1"] {
         // The first queue number allocated after a restart needs a new reservation.
         let mut qm = Qm::new().restart();
         let conn = qm.connect();
         qm.open_od(conn, dynamic(refused), IO).unwrap_err();
         qm.script("DEFINE QLOCAL(Q)");
-        let given = number(&qm, "Q");
+        let given = queue_number(&qm, "Q");
         let handle = qm.open_all(conn, "Q");
         qm.put(conn, handle, "mine");
         let mut qm = qm.restart();
         qm.script("DEFINE QLOCAL(R)");
         qm.script("DEFINE QLOCAL(S)");
-        let later = [number(&qm, "R"), number(&qm, "S")];
+        let later = [queue_number(&qm, "R"), queue_number(&qm, "S")];
         assert!(later.iter().all(|later| *later > given), "{given}, then {later:?}");
         let mut qm = qm.restart();
         assert_eq!([qm.depth("Q"), qm.depth("R"), qm.depth("S")], [1, 0, 0]);
@@ -115,13 +119,13 @@ fn numbers_are_never_given_twice_though_opens_were_refused() {
         qm.script("DELETE QLOCAL(S)");
         let mut qm = qm.restart();
         qm.script("DEFINE QLOCAL(T)");
-        assert!(number(&qm, "T") > later[1]);
+        assert!(queue_number(&qm, "T") > later[1]);
     }
 }
 
 /// If the store has lost the reservation, numbering resumes after the highest number in use.
 #[test]
-fn numbers_begin_behind_the_highest_that_a_definition_has() {
+fn queue_numbers_resume_after_highest_defined() {
     let mut qm = Qm::new();
     qm.script("DEFINE QLOCAL(Q)");
     qm.turn(|_, _, batch, _| {
@@ -131,15 +135,15 @@ fn numbers_begin_behind_the_highest_that_a_definition_has() {
     });
     let mut qm = qm.restart();
     qm.script("DEFINE QLOCAL(R)");
-    assert!(number(&qm, "R") > number(&qm, "Q"));
+    assert!(queue_number(&qm, "R") > queue_number(&qm, "Q"));
 }
 
-fn number(qm: &Qm, queue: &str) -> u64 {
+fn queue_number(qm: &Qm, queue: &str) -> u64 {
     qm.qm.directory.number(QName::new(queue).unwrap()).unwrap()
 }
 
 #[test]
-fn a_store_belongs_to_one_queue_manager() {
+fn rejects_store_of_another_queue_manager() {
     let qm = Qm::new();
     let other = Settings { name: QMgrName::new("QM2").unwrap(), ..settings() };
     let recovered = qm.store().recovered();
@@ -149,7 +153,7 @@ fn a_store_belongs_to_one_queue_manager() {
 
 /// The queue manager's messages have the top bit of their owner id clear. It ignores all other messages.
 #[test]
-fn messages_of_others_are_left_alone() {
+fn recovery_ignores_messages_of_other_owners() {
     let mut qm = Qm::new();
     let message = |owner| store::NewMessage {
         unit: None,

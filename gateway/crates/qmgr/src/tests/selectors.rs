@@ -4,7 +4,7 @@ use bytes::Bytes;
 use mq_wire::*;
 
 use super::harness::*;
-use crate::{ConnId, Inquired, Reply, SetRequest, Verb};
+use crate::{ConnId, InquireResult, Reply, SetRequest, Verb};
 
 /// The queue manager's selectors, each with the length of its character attribute, or 0 for an integer.
 const QUEUE_MANAGER: &[(i32, usize)] = &[
@@ -154,7 +154,7 @@ const QUEUES: &[(i32, usize, &str)] = &[
     (2030, 48, "LAR"),
 ];
 
-struct World {
+struct Fixture {
     qm: Qm,
     conn: ConnId,
     q_mgr: i32,
@@ -163,7 +163,7 @@ struct World {
     remote: i32,
 }
 
-fn world() -> World {
+fn fixture() -> Fixture {
     let mut qm = Qm::new();
     qm.script("DEFINE QLOCAL(Q)");
     qm.script("DEFINE QALIAS(A) TARGET(Q)");
@@ -174,12 +174,17 @@ fn world() -> World {
     let local = qm.open(conn, "Q", OpenOptions::INQUIRE | OpenOptions::SET | IO);
     let alias = qm.open(conn, "A", OpenOptions::INQUIRE | OpenOptions::SET);
     let remote = qm.open(conn, "R", OpenOptions::INQUIRE);
-    World { qm, conn, q_mgr, local, alias, remote }
+    Fixture { qm, conn, q_mgr, local, alias, remote }
 }
 
-impl World {
-    fn inquire(&mut self, handle: i32, selectors: &[i32], room: (u32, u32)) -> Result<Inquired, Reason> {
-        let (int_count, char_length) = room;
+impl Fixture {
+    fn inquire(
+        &mut self,
+        handle: i32,
+        selectors: &[i32],
+        capacity: (u32, u32),
+    ) -> Result<InquireResult, Reason> {
+        let (int_count, char_length) = capacity;
         let verb = Verb::Inquire { handle, selectors: selectors.to_vec(), int_count, char_length };
         match self.qm.call(self.conn, verb).reply {
             Reply::Inquired(inquired) => Ok(*inquired),
@@ -196,20 +201,20 @@ impl World {
 }
 
 #[test]
-fn every_selector_of_every_type_of_object() {
-    let mut world = world();
-    let (q_mgr, room) = (world.q_mgr, (256, 4_096));
-    let mut asked = 0;
+fn inquires_every_selector_on_every_object_type() {
+    let mut world = fixture();
+    let (q_mgr, capacity) = (world.q_mgr, (256, 4_096));
+    let mut inquiries = 0;
     for (selector, length) in QUEUE_MANAGER {
-        let inquired = world.inquire(q_mgr, &[*selector], room).unwrap();
+        let inquired = world.inquire(q_mgr, &[*selector], capacity).unwrap();
         assert_eq!(inquired.reason, Reason::NONE, "{selector}");
         let found = (inquired.integers.len(), inquired.characters.len());
         assert_eq!(found, (usize::from(*length == 0), *length), "{selector}");
-        asked += 1;
+        inquiries += 1;
     }
     for (kind, handle) in [("L", world.local), ("A", world.alias), ("R", world.remote)] {
         for (selector, length, kinds) in QUEUES {
-            let inquired = world.inquire(handle, &[*selector], room).unwrap();
+            let inquired = world.inquire(handle, &[*selector], capacity).unwrap();
             let found = (inquired.integers.len(), inquired.characters.len());
             assert_eq!(found, (usize::from(*length == 0), *length), "{kind} {selector}");
             let has = kinds.contains(kind);
@@ -219,17 +224,17 @@ fn every_selector_of_every_type_of_object() {
                 let none = inquired.integers == [-1] || inquired.characters == vec![b'*'; *length];
                 assert!(none, "{kind} {selector}: {inquired:?}");
             }
-            asked += 1;
+            inquiries += 1;
         }
     }
     println!(
-        "MQINQ: {} selectors of the queue manager, {} of queues, {asked} asked",
+        "MQINQ: {} selectors of the queue manager, {} of queues, {inquiries} asked",
         QUEUE_MANAGER.len(),
         QUEUES.len()
     );
     // Inquire all selectors in one call.
     let all: Vec<i32> = QUEUES.iter().map(|(selector, ..)| *selector).collect();
-    let inquired = world.inquire(world.remote, &all, room).unwrap();
+    let inquired = world.inquire(world.remote, &all, capacity).unwrap();
     assert_eq!(inquired.reason, Reason::SELECTOR_NOT_FOR_TYPE);
     let integers = QUEUES.iter().filter(|(_, length, _)| *length == 0).count();
     let characters: usize = QUEUES.iter().map(|(_, length, _)| length).sum();
@@ -237,9 +242,9 @@ fn every_selector_of_every_type_of_object() {
 }
 
 #[test]
-fn the_process_and_the_namelist_that_there_are() {
-    let mut world = world();
-    let mut asked = 0;
+fn inquires_default_process_and_namelist() {
+    let mut world = fixture();
+    let mut inquiries = 0;
     for (object_type, name, selectors) in [
         (
             ObjectType::PROCESS,
@@ -258,25 +263,29 @@ fn the_process_and_the_namelist_that_there_are() {
             let inquired = world.inquire(handle, &[*selector], (9, 999)).unwrap();
             let found = (inquired.reason, inquired.integers.len(), inquired.characters.len());
             assert_eq!(found, (Reason::NONE, usize::from(*length == 0), *length), "{selector}");
-            asked += 1;
+            inquiries += 1;
         }
         for selector in [3, 20, 2016, 2015, 9_999] {
             assert_eq!(world.inquire(handle, &[selector], (9, 99)).err(), Some(Reason::SELECTOR_ERROR));
         }
         assert_eq!(world.set(handle, &[10], &[1], ""), 2040);
     }
-    println!("MQINQ: {asked} selectors of the default process and namelist");
+    println!("MQINQ: {inquiries} selectors of the default process and namelist");
 }
 
 #[test]
-fn what_there_is_no_room_for_is_left_out() {
-    let mut world = world();
+fn inquire_omits_values_that_do_not_fit() {
+    let mut world = fixture();
     let local = world.local;
-    let check = |world: &mut World, room, reason: Reason, integers: usize, characters: usize| {
-        let inquired = world.inquire(local, &[15, 2013, 2016, 3, 2023], room).unwrap();
+    let check = |world: &mut Fixture, capacity, reason: Reason, integers: usize, characters: usize| {
+        let inquired = world.inquire(local, &[15, 2013, 2016, 3, 2023], capacity).unwrap();
         let cc = if reason == Reason::NONE { CompCode::OK } else { CompCode::WARNING };
-        assert_eq!((inquired.cc, inquired.reason), (cc, reason), "{room:?}");
-        assert_eq!((inquired.integers.len(), inquired.characters.len()), (integers, characters), "{room:?}");
+        assert_eq!((inquired.cc, inquired.reason), (cc, reason), "{capacity:?}");
+        assert_eq!(
+            (inquired.integers.len(), inquired.characters.len()),
+            (integers, characters),
+            "{capacity:?}"
+        );
     };
     check(&mut world, (2, 176), Reason::NONE, 2, 176);
     check(&mut world, (1, 176), Reason::INT_ATTR_COUNT_TOO_SMALL, 1, 176);
@@ -292,8 +301,8 @@ fn what_there_is_no_room_for_is_left_out() {
 }
 
 #[test]
-fn selectors_of_nothing_here() {
-    let mut world = world();
+fn inquire_rejects_invalid_selectors() {
+    let mut world = fixture();
     for handle in [world.q_mgr, world.local, world.alias, world.remote] {
         for selector in [0, -5, 1, 1999, 2001, 2011, 3501, 5000] {
             let refused = world.inquire(handle, &[20, selector], (9, 99)).err();
@@ -309,8 +318,8 @@ fn selectors_of_nothing_here() {
 }
 
 #[test]
-fn what_can_be_set_and_what_not() {
-    let mut world = world();
+fn set_accepts_only_settable_attributes() {
+    let mut world = fixture();
     let (local, alias) = (world.local, world.alias);
     // Each integer attribute that MQSET can change: selector, valid values, an invalid value and its reason
     // code.
@@ -323,12 +332,12 @@ fn what_can_be_set_and_what_not() {
         (29, &[1, 999_999_999], 0, 2076),
         (34, &[1, 0], 2, 2067),
     ];
-    for (selector, good, wrong, refusal) in settable {
-        for value in good {
+    for (selector, valid, invalid, refusal) in settable {
+        for value in valid {
             assert_eq!(world.set(local, &[selector], &[*value], ""), 0, "{selector}");
             assert_eq!(world.inquire(local, &[selector], (1, 0)).unwrap().integers, [*value]);
         }
-        assert_eq!(world.set(local, &[selector], &[wrong], ""), refusal, "{selector}");
+        assert_eq!(world.set(local, &[selector], &[invalid], ""), refusal, "{selector}");
         assert_eq!(world.set(local, &[selector], &[], ""), 2021, "{selector}");
     }
     assert_eq!(world.set(local, &[2023], &[], &format!("{:64}", "data")), 0);
@@ -347,8 +356,8 @@ fn what_can_be_set_and_what_not() {
 }
 
 #[test]
-fn all_is_set_or_nothing() {
-    let mut world = world();
+fn set_is_atomic() {
+    let mut world = fixture();
     let local = world.local;
     let data = format!("{:64}", "data");
     for (selectors, integers, characters, expected) in [

@@ -15,21 +15,21 @@ fn two_connections() -> (Qm, (ConnId, i32), (ConnId, i32)) {
 }
 
 #[test]
-fn an_uncommitted_put_is_invisible_outside_its_unit() {
+fn uncommitted_put_is_invisible_outside_its_unit() {
     let (mut qm, (one, put), (other, get)) = two_connections();
     qm.put_sync(one, put, "a");
     qm.put(one, put, "b");
     assert_eq!(qm.next(one, put).unwrap(), "b", "a get without syncpoint is outside the unit");
     assert_eq!(qm.next(other, get), Err(Reason::NO_MSG_AVAILABLE));
-    assert!(qm.commit(one).needs.is_some());
+    assert!(qm.commit(one).after_durable.is_some());
     assert_eq!(qm.next(other, get).unwrap(), "a");
 }
 
 #[test]
-fn a_unit_gets_its_own_put() {
+fn unit_gets_its_own_put() {
     type End = fn(&mut Qm, ConnId);
     let ends: [(End, &[&str]); 3] =
-        [(|qm, conn| drop(qm.commit(conn)), &["b"]), (Qm::back, &["old"]), (|_, _| {}, &["old"])];
+        [(|qm, conn| drop(qm.commit(conn)), &["b"]), (Qm::backout, &["old"]), (|_, _| {}, &["old"])];
     for (end, left) in ends {
         let (mut qm, (one, handle), (other, reader)) = two_connections();
         qm.put(one, handle, "old");
@@ -52,7 +52,7 @@ fn a_unit_gets_its_own_put() {
 }
 
 #[test]
-fn a_unit_reassembles_its_own_segments() {
+fn unit_reassembles_its_own_segments() {
     let (mut qm, (one, handle), _) = two_connections();
     for (msg_flags, body) in [(MessageFlags::SEGMENT, "a"), (MessageFlags::LAST_SEGMENT, "b")] {
         let md = Mqmd { version: 2, msg_flags, ..persistent() };
@@ -67,7 +67,7 @@ fn a_unit_reassembles_its_own_segments() {
 }
 
 #[test]
-fn a_committed_put_stands_where_it_was_put() {
+fn committed_put_keeps_its_position() {
     let (mut qm, (one, put), (other, get)) = two_connections();
     qm.put_sync(one, put, "a");
     qm.put(other, get, "b");
@@ -76,7 +76,7 @@ fn a_committed_put_stands_where_it_was_put() {
 }
 
 #[test]
-fn a_back_out_puts_messages_back_to_their_places() {
+fn backout_restores_message_positions() {
     let (mut qm, (one, handle), (other, reader)) = two_connections();
     for body in ["a", "b", "c"] {
         qm.put(one, handle, body);
@@ -86,11 +86,11 @@ fn a_back_out_puts_messages_back_to_their_places() {
     qm.put_sync(one, handle, "never");
     assert_eq!((qm.depth("Q"), qm.view("Q").uncommitted), (2, 3));
     assert_eq!(text(&qm.get(other, reader, GetOptions::BROWSE_FIRST).unwrap().body), "c");
-    qm.back(one);
+    qm.backout(one);
     assert_eq!((qm.depth("Q"), qm.view("Q").uncommitted), (3, 0));
     let again = qm.get(other, reader, GetOptions::SYNCPOINT).unwrap();
     assert_eq!((text(&again.body).as_str(), again.got.backout_count), ("a", 1));
-    qm.back(other);
+    qm.backout(other);
     let again = qm.get(other, reader, GetOptions::SYNCPOINT).unwrap();
     assert_eq!(again.got.backout_count, 2);
     qm.commit(other);
@@ -98,7 +98,7 @@ fn a_back_out_puts_messages_back_to_their_places() {
 }
 
 #[test]
-fn disconnecting_commits_and_a_lost_connection_backs_out() {
+fn disconnect_commits_and_lost_connection_backs_out() {
     let (mut qm, (one, handle), (other, reader)) = two_connections();
     qm.put(one, handle, "got");
     qm.get(one, handle, GetOptions::SYNCPOINT).unwrap();
@@ -108,14 +108,14 @@ fn disconnecting_commits_and_a_lost_connection_backs_out() {
     let third = qm.connect();
     let handle = qm.open_all(third, "Q");
     qm.put_sync(third, handle, "put");
-    assert!(qm.call(third, Verb::Disconnect).needs.is_some());
+    assert!(qm.call(third, Verb::Disconnect).after_durable.is_some());
     assert_eq!(qm.drain(other, reader), ["put"]);
     assert_eq!(reason(&qm.call(third, Verb::Commit).reply), Reason::HCONN_ERROR);
     assert_eq!(qm.view("Q").open_input, 1);
 }
 
 #[test]
-fn a_unit_has_a_limit() {
+fn maxumsgs_limits_unit_size() {
     let (mut qm, (one, handle), _) = two_connections();
     qm.script("ALTER QMGR MAXUMSGS(3)");
     qm.put(one, handle, "x");
@@ -131,19 +131,19 @@ fn a_unit_has_a_limit() {
 }
 
 #[test]
-fn syncpoint_if_persistent() {
+fn syncpoint_if_persistent_excludes_non_persistent_messages() {
     let (mut qm, (one, handle), _) = two_connections();
     qm.put(one, handle, "persistent");
     qm.put_md(one, handle, Mqmd::default(), PutOptions::empty(), "not");
     qm.get(one, handle, GetOptions::SYNCPOINT_IF_PERSISTENT).unwrap();
     qm.get(one, handle, GetOptions::SYNCPOINT_IF_PERSISTENT).unwrap();
-    qm.back(one);
+    qm.backout(one);
     assert_eq!(qm.drain(one, handle), ["persistent"]);
 }
 
 /// Ten thousand messages held by a unit of work add no cost to other gets.
 #[test]
-fn what_is_locked_costs_a_get_nothing() {
+fn get_does_not_scan_locked_messages() {
     let (mut qm, (one, handle), (other, reader)) = two_connections();
     qm.script("ALTER QLOCAL(Q) MAXDEPTH(100000)");
     for number in 0..10_001 {

@@ -4,11 +4,11 @@
 use std::time::{Duration, Instant};
 
 use mq_wire::QName;
-use mqsc::{Attribute, Attributes, Keyword, Name, ObjectKind, Space};
+use mqsc::{Attribute, Attributes, Keyword, Name, Namespace, ObjectKind};
 
 use crate::manager::QueueManager;
 use crate::object::Definition;
-use crate::queue::Object;
+use crate::queue::QueueObject;
 
 /// The trigger type (TRIGTYPE).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub(crate) enum TriggerType {
 
 /// The trigger attributes of a queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct TriggerFacts {
+pub(crate) struct TriggerAttributes {
     pub(crate) on: bool,
     pub(crate) kind: TriggerType,
     pub(crate) priority: u8,
@@ -30,8 +30,8 @@ pub(crate) struct TriggerFacts {
     pub(crate) process: Name,
 }
 
-impl TriggerFacts {
-    pub(crate) fn of(attributes: &Attributes) -> Self {
+impl TriggerAttributes {
+    pub(crate) fn from_attributes(attributes: &Attributes) -> Self {
         let name = |attribute| QName::from(attributes.name(attribute).unwrap_or_default());
         Self {
             on: attributes.flag(Attribute::TRIGGER).unwrap_or_default(),
@@ -49,9 +49,9 @@ impl TriggerFacts {
     }
 
     /// Returns `true` if triggering was turned on, or if its type, priority or depth changed while it was on.
-    pub(crate) fn is_set_anew(&self, old: &Self) -> bool {
-        let goes_by = |facts: &Self| (facts.on, facts.kind, facts.priority, facts.depth);
-        self.on && goes_by(self) != goes_by(old)
+    pub(crate) fn is_enabled_or_changed(&self, old: &Self) -> bool {
+        let settings = |attrs: &Self| (attrs.on, attrs.kind, attrs.priority, attrs.depth);
+        self.on && settings(self) != settings(old)
     }
 }
 
@@ -118,7 +118,7 @@ impl Condition {
     ];
 
     /// The evaluation order, which starts with the conditions that fail most often and cost least.
-    const DECIDING: [Self; 10] = [
+    const EVALUATION_ORDER: [Self; 10] = [
         Self::TriggerOn,
         Self::TriggerType,
         Self::LocalQueue,
@@ -132,22 +132,24 @@ impl Condition {
     ];
 
     /// Returns `true` if the condition holds.
-    pub(crate) fn holds(self, of: &Situation<'_>) -> bool {
-        let facts = &of.object.facts;
-        let (trigger, served_alone) = (&facts.trigger, facts.trigger.kind != TriggerType::Every);
+    pub(crate) fn holds(self, context: &TriggerContext<'_>) -> bool {
+        let attrs = &context.object.attrs;
+        let (trigger, requires_no_consumer) = (&attrs.trigger, attrs.trigger.kind != TriggerType::Every);
         match self {
-            Self::LocalQueue => of.object.local.is_some(),
-            Self::Priority => match of.event {
-                TriggerEvent::Put { priority, .. } => of.object.counts(priority),
+            Self::LocalQueue => context.object.local.is_some(),
+            Self::Priority => match context.event {
+                TriggerEvent::Put { priority, .. } => context.object.qualifies_for_trigger(priority),
                 _ => true,
             },
-            Self::Count => of.count_fits(),
-            Self::NotOpen => !served_alone || !of.manager.is_read(of.object),
-            Self::GetEnabled => facts.get || !facts.transmission || of.event == TriggerEvent::Closed,
-            Self::Process => !matches!(of.process(), Process::Missing | Process::Blank),
-            Self::InitiationQueue => matches!(of.initiation_queue(), InitiationQueue::Ready(_)),
-            Self::Monitor => match of.initiation_queue() {
-                InitiationQueue::Ready(object) => of.manager.is_read(object),
+            Self::Count => context.is_count_met(),
+            Self::NotOpen => !requires_no_consumer || !context.manager.has_consumer(context.object),
+            Self::GetEnabled => {
+                attrs.get_enabled || !attrs.transmission || context.event == TriggerEvent::Closed
+            }
+            Self::Process => !matches!(context.process(), Process::Missing | Process::Blank),
+            Self::InitiationQueue => matches!(context.initiation_queue(), InitiationQueue::Ready(_)),
+            Self::Monitor => match context.initiation_queue() {
+                InitiationQueue::Ready(object) => context.manager.has_consumer(object),
                 _ => false,
             },
             Self::TriggerOn => trigger.on,
@@ -167,7 +169,7 @@ pub(crate) enum Process<'a> {
 
 /// The result of looking up a queue's INITQ.
 pub(crate) enum InitiationQueue<'a> {
-    Ready(&'a Object),
+    Ready(&'a QueueObject),
     Blank,
     Missing,
     NotLocal(ObjectKind),
@@ -177,51 +179,51 @@ pub(crate) enum InitiationQueue<'a> {
 }
 
 /// A queue and a trigger event, against which the conditions are evaluated.
-pub(crate) struct Situation<'a> {
+pub(crate) struct TriggerContext<'a> {
     pub(crate) manager: &'a QueueManager,
-    pub(crate) object: &'a Object,
+    pub(crate) object: &'a QueueObject,
     pub(crate) event: TriggerEvent,
     pub(crate) now: Instant,
 }
 
-impl<'a> Situation<'a> {
+impl<'a> TriggerContext<'a> {
     /// Returns the first condition that fails, or `None` if a trigger message is due.
-    pub(crate) fn unmet(&self) -> Option<Condition> {
-        Condition::DECIDING.into_iter().find(|condition| !condition.holds(self))
+    pub(crate) fn first_unmet(&self) -> Option<Condition> {
+        Condition::EVALUATION_ORDER.into_iter().find(|condition| !condition.holds(self))
     }
 
-    fn count_fits(&self) -> bool {
-        let TriggerFacts { kind, depth, .. } = self.object.facts.trigger;
+    fn is_count_met(&self) -> bool {
+        let TriggerAttributes { kind, depth, .. } = self.object.attrs.trigger;
         match (self.event, kind) {
             (TriggerEvent::Put { .. }, TriggerType::Every | TriggerType::None) => true,
             (TriggerEvent::Put { before, .. }, TriggerType::First) => {
-                before == 0 || self.since_last() >= self.manager.trigger_interval()
+                before == 0 || self.time_since_last_trigger() >= self.manager.trigger_interval()
             }
             (TriggerEvent::Put { before, messages, .. }, TriggerType::Depth) => before + messages >= depth,
             // Each message has already generated its own trigger message.
             (TriggerEvent::Closed, TriggerType::Every) => false,
-            (_, TriggerType::Depth) => self.object.counted() >= depth,
-            _ => self.object.counted() > 0,
+            (_, TriggerType::Depth) => self.object.trigger_depth() >= depth,
+            _ => self.object.trigger_depth() > 0,
         }
     }
 
     /// Returns the time since the queue's last trigger message, or since the queue manager started.
-    pub(crate) fn since_last(&self) -> Duration {
-        let last = self.object.local.as_ref().and_then(|local| local.past.triggered);
+    pub(crate) fn time_since_last_trigger(&self) -> Duration {
+        let last = self.object.local.as_ref().and_then(|local| local.trigger_history.triggered);
         self.now.saturating_duration_since(last.unwrap_or(self.manager.triggers.started))
     }
 
     pub(crate) fn process(&self) -> Process<'a> {
-        let facts = &self.object.facts;
-        if facts.trigger.process != Name::BLANK {
-            let found = self.manager.others.get(&(Space::Process, facts.trigger.process));
+        let attrs = &self.object.attrs;
+        if attrs.trigger.process != Name::BLANK {
+            let found = self.manager.others.get(&(Namespace::Process, attrs.trigger.process));
             return found.map_or(Process::Missing, Process::Found);
         }
-        if facts.transmission { Process::Channel } else { Process::Blank }
+        if attrs.transmission { Process::Channel } else { Process::Blank }
     }
 
     pub(crate) fn initiation_queue(&self) -> InitiationQueue<'a> {
-        let name = self.object.facts.trigger.init_q;
+        let name = self.object.attrs.trigger.init_q;
         if name.is_blank() {
             return InitiationQueue::Blank;
         }
@@ -229,37 +231,37 @@ impl<'a> Situation<'a> {
         if object.local.is_none() {
             return InitiationQueue::NotLocal(object.definition.kind);
         }
-        match &object.facts {
-            facts if facts.transmission => InitiationQueue::Transmission,
-            facts if !facts.get => InitiationQueue::GetDisabled,
-            facts if !facts.put => InitiationQueue::PutDisabled,
+        match &object.attrs {
+            attrs if attrs.transmission => InitiationQueue::Transmission,
+            attrs if !attrs.get_enabled => InitiationQueue::GetDisabled,
+            attrs if !attrs.put_enabled => InitiationQueue::PutDisabled,
             _ => InitiationQueue::Ready(object),
         }
     }
 }
 
-impl Object {
+impl QueueObject {
     /// Returns `true` if a message of this priority counts for triggering. On a FIFO queue, every message
     /// counts as having the queue's default priority.
-    fn counts(&self, priority: u8) -> bool {
-        let priority = if self.facts.fifo { self.facts.def_priority } else { priority };
-        priority >= self.facts.trigger.priority
+    fn qualifies_for_trigger(&self, priority: u8) -> bool {
+        let priority = if self.attrs.fifo { self.attrs.def_priority } else { priority };
+        priority >= self.attrs.trigger.priority
     }
 
     /// Returns the number of messages that count for triggering. Uncommitted puts count, but uncommitted gets
     /// and delayed messages do not.
-    pub(crate) fn counted(&self) -> u64 {
+    pub(crate) fn trigger_depth(&self) -> u64 {
         let Some(local) = self.local.as_deref() else { return 0 };
-        match self.facts.trigger.priority {
+        match self.attrs.trigger.priority {
             0 => local.depth() - local.delayed,
-            _ if self.facts.fifo => {
-                if self.counts(0) {
+            _ if self.attrs.fifo => {
+                if self.qualifies_for_trigger(0) {
                     local.depth() - local.delayed
                 } else {
                     0
                 }
             }
-            least => local.depth_from(least),
+            min_priority => local.depth_at_priority(min_priority),
         }
     }
 }

@@ -4,9 +4,9 @@
 use std::fmt;
 
 use mq_wire::{QMgrName, QName, Reason};
-use mqsc::{Attribute, Name, Space};
+use mqsc::{Attribute, Name, Namespace};
 
-use super::condition::{Condition, InitiationQueue, Process, Situation, TriggerEvent, TriggerType};
+use super::condition::{Condition, InitiationQueue, Process, TriggerContext, TriggerEvent, TriggerType};
 use super::history::TriggerRecord;
 use crate::manager::QueueManager;
 use crate::mqi::verb::Now;
@@ -17,7 +17,7 @@ pub struct TriggerExplanation {
     /// The local queue that the name resolves to.
     pub queue: QName,
     /// All conditions in order, evaluated for a new message with the queue's default priority.
-    pub conditions: Vec<ConditionFound>,
+    pub conditions: Vec<ConditionStatus>,
     /// The condition that would prevent the next message from triggering, if any.
     pub unmet: Option<Condition>,
     /// The number of messages on the queue.
@@ -28,7 +28,7 @@ pub struct TriggerExplanation {
 
 /// The current state of a trigger condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ConditionFound {
+pub struct ConditionStatus {
     /// The condition that was evaluated.
     pub condition: Condition,
     /// Whether the condition holds.
@@ -60,34 +60,35 @@ impl QueueManager {
     /// Explains whether the next message put to `name` would trigger, and why.
     pub fn explain_trigger(&mut self, now: Now, name: QName) -> Result<TriggerExplanation, Reason> {
         let number = self.resolver().resolve(QMgrName::BLANK, name, &mut ())?.used;
-        let before = self.counted_before(now, number).unwrap_or_default();
+        let before = self.trigger_depth_before_put(now, number).unwrap_or_default();
         let object = self.directory.get(number).ok_or(Reason::UNKNOWN_OBJECT_NAME)?;
-        let event = TriggerEvent::Put { priority: object.facts.def_priority, before, messages: 1 };
-        let situation = Situation { manager: self, object, event, now: now.instant };
-        let conditions = Condition::ALL.into_iter().map(|condition| situation.found(condition)).collect();
+        let event = TriggerEvent::Put { priority: object.attrs.def_priority, before, messages: 1 };
+        let context = TriggerContext { manager: self, object, event, now: now.instant };
+        let conditions =
+            Condition::ALL.into_iter().map(|condition| context.condition_status(condition)).collect();
         let local = object.local.as_deref();
         Ok(TriggerExplanation {
             queue: object.definition.queue_name(),
             conditions,
-            unmet: situation.unmet(),
-            depth: local.map_or(0, crate::queue::Local::depth),
-            past: local.map(|local| local.past.records().copied().collect()).unwrap_or_default(),
+            unmet: context.first_unmet(),
+            depth: local.map_or(0, crate::queue::LocalQueue::depth),
+            past: local.map(|local| local.trigger_history.records().copied().collect()).unwrap_or_default(),
         })
     }
 }
 
-impl Situation<'_> {
+impl TriggerContext<'_> {
     /// Evaluates and describes a condition.
-    pub(super) fn found(&self, condition: Condition) -> ConditionFound {
+    pub(super) fn condition_status(&self, condition: Condition) -> ConditionStatus {
         let (found, advice) = self.describe(condition);
         let holds = condition.holds(self);
-        ConditionFound { condition, holds, found, advice: if holds { String::new() } else { advice } }
+        ConditionStatus { condition, holds, found, advice: if holds { String::new() } else { advice } }
     }
 
     /// Returns a description of the condition's state, and the advice to give if it fails.
     fn describe(&self, condition: Condition) -> (String, String) {
-        let (queue, facts) = (self.object.definition.queue_name(), &self.object.facts);
-        let trigger = &facts.trigger;
+        let (queue, attrs) = (self.object.definition.queue_name(), &self.object.attrs);
+        let trigger = &attrs.trigger;
         let alter = |what: &str| format!("ALTER QLOCAL({queue}) {what}");
         match condition {
             Condition::LocalQueue => (
@@ -95,25 +96,26 @@ impl Situation<'_> {
                 "specify a local queue: only local queues trigger".to_owned(),
             ),
             Condition::Priority => {
-                let (least, default) = (trigger.priority, facts.def_priority);
+                let (min_priority, default) = (trigger.priority, attrs.def_priority);
                 let found = match self.event {
-                    _ if facts.fifo => {
+                    _ if attrs.fifo => {
                         format!(
-                            "TRIGMPRI is {least}; with MSGDLVSQ(FIFO) each message counts as having DEFPRTY, {default}"
+                            "TRIGMPRI is {min_priority}; with MSGDLVSQ(FIFO) each message counts as having DEFPRTY, {default}"
                         )
                     }
                     TriggerEvent::Put { priority, .. } => {
-                        format!("TRIGMPRI is {least}, and the message's priority is {priority}")
+                        format!("TRIGMPRI is {min_priority}, and the message's priority is {priority}")
                     }
-                    _ => format!("TRIGMPRI is {least}"),
+                    _ => format!("TRIGMPRI is {min_priority}"),
                 };
-                let advice = format!("put with priority {least} or higher, or {}", alter("TRIGMPRI(0)"));
+                let advice =
+                    format!("put with priority {min_priority} or higher, or {}", alter("TRIGMPRI(0)"));
                 (found, advice)
             }
             Condition::Count => self.describe_count(),
             Condition::NotOpen => {
                 let open = self.object.local.as_ref().map_or(0, |local| local.open_input);
-                let found = match (open, self.manager.is_read(self.object)) {
+                let found = match (open, self.manager.has_consumer(self.object)) {
                     (0, true) => "the gateway reads the queue".to_owned(),
                     (0, false) => "no program has it open".to_owned(),
                     (1, _) => "1 handle has it open".to_owned(),
@@ -125,7 +127,7 @@ impl Situation<'_> {
                 (found, advice)
             }
             Condition::GetEnabled => {
-                let found = if facts.get { "GET(ENABLED)" } else { "GET(DISABLED)" };
+                let found = if attrs.get_enabled { "GET(ENABLED)" } else { "GET(DISABLED)" };
                 let advice = "START CHANNEL, if its channel was stopped; else ";
                 (found.to_owned(), format!("{advice}{}", alter("GET(ENABLED)")))
             }
@@ -163,8 +165,8 @@ impl Situation<'_> {
     }
 
     fn describe_count(&self) -> (String, String) {
-        let (queue, trigger) = (self.object.definition.queue_name(), &self.object.facts.trigger);
-        let counted = self.object.counted();
+        let (queue, trigger) = (self.object.definition.queue_name(), &self.object.attrs.trigger);
+        let counted = self.object.trigger_depth();
         let again = format!("ALTER QLOCAL({queue}) NOTRIGGER, then ALTER QLOCAL({queue}) TRIGGER");
         match trigger.kind {
             TriggerType::Depth => {
@@ -173,7 +175,7 @@ impl Situation<'_> {
             }
             TriggerType::First if counted > 0 => {
                 let interval = self.manager.trigger_interval();
-                let left = interval.saturating_sub(self.since_last());
+                let left = interval.saturating_sub(self.time_since_last_trigger());
                 let found = format!(
                     "{counted} messages are already on the queue, and FIRST triggers only on the first"
                 );
@@ -188,12 +190,12 @@ impl Situation<'_> {
     }
 
     fn describe_process(&self) -> (String, String) {
-        let (queue, trigger) = (self.object.definition.queue_name(), &self.object.facts.trigger);
+        let (queue, trigger) = (self.object.definition.queue_name(), &self.object.attrs.trigger);
         let process = trigger.process;
         // Naming the process in TRIGDATA instead of PROCESS is a common error.
         let data = self.object.definition.attributes.text(Attribute::TRIGDATA).unwrap_or_default();
         let data = QName::new(data).ok().map(Name::from);
-        let data = data.filter(|name| self.manager.others.contains_key(&(Space::Process, *name)));
+        let data = data.filter(|name| self.manager.others.contains_key(&(Namespace::Process, *name)));
         match self.process() {
             Process::Found(_) => (format!("PROCESS({process}) exists"), String::new()),
             Process::Channel => {
@@ -221,12 +223,12 @@ impl Situation<'_> {
     }
 
     fn describe_initiation_queue(&self) -> (String, String) {
-        let (queue, init_q) = (self.object.definition.queue_name(), self.object.facts.trigger.init_q);
+        let (queue, init_q) = (self.object.definition.queue_name(), self.object.attrs.trigger.init_q);
         let other = format!("name another one: ALTER QLOCAL({queue}) INITQ(...)");
         match self.initiation_queue() {
             InitiationQueue::Ready(_) => (format!("{init_q} can be used"), String::new()),
             InitiationQueue::Blank => {
-                let name = if self.object.facts.transmission {
+                let name = if self.object.attrs.transmission {
                     "SYSTEM.CHANNEL.INITQ"
                 } else {
                     "SYSTEM.DEFAULT.INITIATION.QUEUE"

@@ -94,21 +94,21 @@ impl fmt::Display for TriggerOutcome {
 
 /// The trigger history of one queue.
 #[derive(Debug, Default)]
-pub(crate) struct Past {
+pub(crate) struct TriggerHistory {
     /// The time of the last trigger message.
     pub(crate) triggered: Option<Instant>,
     /// The condition that was last logged, so that the warning appears once per queue instead of once per
     /// message.
-    pub(super) told: Option<Condition>,
+    pub(super) last_warning: Option<Condition>,
     records: VecDeque<TriggerRecord>,
 }
 
-impl Past {
+impl TriggerHistory {
     pub(super) fn records(&self) -> impl Iterator<Item = &TriggerRecord> {
         self.records.iter()
     }
 
-    pub(super) fn note(&mut self, wall_ms: u64, cause: TriggerCause, outcome: TriggerOutcome) {
+    pub(super) fn record(&mut self, wall_ms: u64, cause: TriggerCause, outcome: TriggerOutcome) {
         if let Some(last) =
             self.records.back_mut().filter(|last| (last.cause, last.outcome) == (cause, outcome))
         {
@@ -129,8 +129,8 @@ impl Past {
 
     /// Records that a trigger message was cancelled by a backout. The current time is not available here, so
     /// the time of the last event is used.
-    pub(super) fn note_backed_out(&mut self, cause: TriggerCause) {
+    pub(super) fn record_backout(&mut self, cause: TriggerCause) {
         let wall_ms = self.records.back().map_or(0, |last| last.last_ms);
-        self.note(wall_ms, cause, TriggerOutcome::BackedOut);
+        self.record(wall_ms, cause, TriggerOutcome::BackedOut);
     }
 }

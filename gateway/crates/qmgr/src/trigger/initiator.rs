@@ -2,7 +2,7 @@
 //! reads the initiation queues.
 
 use mq_wire::{ChannelName, Chars, Mqtm, QName};
-use mqsc::{Amq, Attribute, Attributes, Keyword, Name, ObjectKind, Refusal, Runs, Space, Start};
+use mqsc::{Amq, Attribute, Attributes, Keyword, Name, Namespace, ObjectKind, Refusal, Runnable, Start};
 use store::Batch;
 
 use crate::admin::running::RunRequest;
@@ -51,11 +51,11 @@ impl QueueManager {
     fn triggered_channel(&self, message: &Mqtm, out: &mut Vec<Effect>) -> Result<Name, NotTriggered> {
         let named = [message.trigger_data.text(), message.user_data.text()];
         if let Some(name) = named.iter().find(|text| !text.trim_end().is_empty()) {
-            return Ok(Name::from(ChannelName(Chars::cut(name))));
+            return Ok(Name::from(ChannelName(Chars::truncated(name))));
         }
         let queue = message.q_name;
         let senders = self.others.iter().filter(|((space, _), definition)| {
-            *space == Space::Channel
+            *space == Namespace::Channel
                 && matches!(definition.kind, ObjectKind::Sender | ObjectKind::Server)
                 && definition.attributes.name(Attribute::XMITQ) == Some(queue.into())
         });
@@ -77,7 +77,7 @@ impl QueueManager {
     }
 
     fn initiators(&self) -> impl Iterator<Item = Name> {
-        self.running.keys().filter(|(space, _)| *space == Space::Queue).map(|(_, name)| *name)
+        self.running.keys().filter(|(space, _)| *space == Namespace::Queue).map(|(_, name)| *name)
     }
 
     /// Runs START CHINIT.
@@ -88,7 +88,7 @@ impl QueueManager {
         out: &mut Vec<Effect>,
     ) -> Result<(), Refusal> {
         let (kind, name) = (ObjectKind::LocalQueue, start.name);
-        if self.kind_of(name.queue()) != Some(kind) {
+        if self.queue_kind(name.queue()) != Some(kind) {
             return Err(Refusal::NotFound { kind, name });
         }
         if self.initiators().any(|other| other == name) {
@@ -102,7 +102,7 @@ impl QueueManager {
             let why = format!("{INITIATORS_MAX} channel initiators are running, which is the limit");
             return Err(Refusal::State { name, message: Amq::UNEXPECTED, why });
         }
-        self.starts(now, (kind, name), Attributes::new(), out);
+        self.request_start(now, (kind, name), Attributes::new(), out);
         Ok(())
     }
 
@@ -125,12 +125,12 @@ impl QueueManager {
 
     /// Starts the default channel initiator if the queue manager has SCHINIT(QMGR).
     pub(crate) fn start_default_initiator(&mut self, now: Now, out: &mut Vec<Effect>) {
-        if self.this.attributes.is(Attribute::SCHINIT, Keyword::QMGR) {
-            let name = Name::from(QName(Chars::cut(DEFAULT_QUEUE)));
+        if self.own_definition.attributes.is(Attribute::SCHINIT, Keyword::QMGR) {
+            let name = Name::from(QName(Chars::truncated(DEFAULT_QUEUE)));
             // If the queue is missing, no initiator starts. DISPLAY QMSTATUS shows this.
             let _ = self.start_initiator(
                 now,
-                &Start { what: Runs::ChannelInitiator, name, ignore_state: true },
+                &Start { what: Runnable::ChannelInitiator, name, ignore_state: true },
                 out,
             );
         }

@@ -7,23 +7,23 @@ use mq_wire::{
 };
 use mqsc::{Attribute, ObjectKind};
 
-use super::condition::{Process, Situation};
+use super::condition::{Process, TriggerContext};
 use crate::clock::put_date_time;
 use crate::message::headers::Headers;
 use crate::mqi::verb::Now;
 use crate::object::Definition;
 
 /// Encodes the trigger message's MQTM from the current attributes.
-pub(super) fn body(of: &Situation<'_>, ccsid: Ccsid) -> Bytes {
-    let queue = &of.object.definition;
+pub(super) fn body(context: &TriggerContext<'_>, ccsid: Ccsid) -> Bytes {
+    let queue = &context.object.definition;
     let mut tm = Mqtm {
         q_name: queue.queue_name(),
-        process_name: of.object.facts.trigger.process.object().0,
+        process_name: context.object.attrs.trigger.process.object().0,
         trigger_data: text(queue, Attribute::TRIGDATA),
         appl_type: ApplType::UNKNOWN,
         ..Mqtm::default()
     };
-    if let Process::Found(process) = of.process() {
+    if let Process::Found(process) = context.process() {
         let appl_type = process.attributes.number(ObjectKind::Process, Attribute::APPLTYPE);
         tm.appl_type = appl_type.map_or(ApplType::UNKNOWN, ApplType);
         tm.appl_id = text(process, Attribute::APPLICID);
@@ -38,11 +38,11 @@ pub(super) fn body(of: &Situation<'_>, ccsid: Ccsid) -> Bytes {
 /// Returns `true` if the message is a dead letter that contains a trigger message for `queue` itself. A
 /// trigger monitor puts one when it cannot start the program of the dead-letter queue, and triggering on it
 /// would loop forever.
-pub(crate) fn is_dead_trigger_of(queue: QName, md: &Mqmd, data: &[u8]) -> bool {
+pub(crate) fn is_dead_lettered_trigger_for(queue: QName, md: &Mqmd, data: &[u8]) -> bool {
     if md.format != FormatName::DEAD_LETTER_HEADER {
         return false;
     }
-    let headers = Headers::of(md, data);
+    let headers = Headers::parse(md, data);
     let coding = |trigger| Coding::of_header(headers.encoding, headers.ccsid, trigger);
     let trigger = data.get(headers.length..).filter(|_| headers.format == FormatName::TRIGGER);
     let trigger = trigger.and_then(|trigger| Mqtm::decode(&mut Reader::new(trigger, coding(trigger))).ok());
@@ -50,7 +50,7 @@ pub(crate) fn is_dead_trigger_of(queue: QName, md: &Mqmd, data: &[u8]) -> bool {
 }
 
 fn text<const N: usize>(definition: &Definition, attribute: Attribute) -> Chars<N> {
-    Chars::cut(definition.attributes.text(attribute).unwrap_or_default())
+    Chars::truncated(definition.attributes.text(attribute).unwrap_or_default())
 }
 
 /// Returns the trigger message's descriptor, which uses the initiation queue's default priority.
@@ -65,7 +65,7 @@ pub(super) fn descriptor(now: Now, this: QMgrName, ccsid: Ccsid, msg_id: MsgId) 
         msg_id,
         reply_to_q_mgr: this,
         put_appl_type: ApplType::QMGR,
-        put_appl_name: Chars::cut(&this.0.text()),
+        put_appl_name: Chars::truncated(&this.0.text()),
         put_date,
         put_time,
         ..Mqmd::default()

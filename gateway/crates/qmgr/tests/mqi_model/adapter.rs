@@ -2,8 +2,8 @@
 //! clock. It maps the names, ids and tokens that each side generates, and translates responses into the
 //! model's outcomes.
 
-mod names;
 mod locations;
+mod names;
 mod responses;
 
 use std::collections::BTreeMap;
@@ -17,17 +17,17 @@ use mq_wire::{
 };
 use mqsc::Refusal;
 use qmgr::{
-    CallId, ConnId, Connect, Context, Effect, Entrance, GetRequest, Limits, Mismatch, Now, OpenRequest,
+    CallId, ConnId, Connect, ConnectionKind, Context, Effect, GetRequest, Limits, Mismatch, Now, OpenRequest,
     Properties, Put1Request, PutRequest, QueueManager, Reply, Rights, SetRequest, Verb,
 };
 use store::mem::MemStore;
-use store::{Batch, Id, Place, Record, Store};
+use store::{Batch, Id, Location, Record, Store};
 
 use crate::calls::value::*;
-use crate::calls::{Call, Conn, Gmo, Hobj, Md, Outcome, Seen, Step};
-use crate::model::{Definition, Kind, Settings, TEMPORARY, program_of, user_of};
+use crate::calls::{Call, Conn, Gmo, Hobj, Md, Outcome, Output, Step};
+use crate::model::{Definition, Kind, Settings, TEMPORARY, program_name, user_name};
+use locations::Locations;
 use names::Names;
-use locations::Places;
 
 /// A call that is waiting for its response.
 #[derive(Debug, Clone)]
@@ -39,37 +39,41 @@ struct Pending {
 
 /// A handle's saved context. The outer `None` means that the handle does not save context, and the inner one
 /// that it has none yet.
-type Kept = Option<Option<Box<Context>>>;
+type SavedContext = Option<Option<Box<Context>>>;
 
 pub(crate) struct Engine {
     qm: QueueManager,
     store: Option<MemStore>,
-    places: Places,
+    locations: Locations,
     settings: qmgr::Settings,
     now: Now,
     next: u64,
     conns: BTreeMap<Conn, ConnId>,
     /// The real handle and its saved context, keyed by the model's handle number.
-    handles: BTreeMap<Hobj, (i32, Kept)>,
+    handles: BTreeMap<Hobj, (i32, SavedContext)>,
     pending: BTreeMap<CallId, Pending>,
-    answers: BTreeMap<CallId, Reply>,
+    responses: BTreeMap<CallId, Reply>,
     names: Names,
 }
 
 impl Engine {
     pub(crate) fn new(model: &Settings, definitions: &[Definition]) -> Self {
-        let name = QMgrName(Chars::cut(&model.name));
+        let name = QMgrName(Chars::truncated(&model.name));
         let limits = Limits { sweep_interval_ms: 0, clear_messages_max: 3, ..Limits::default() };
         let settings = qmgr::Settings {
             hash_key: [1, 2],
             limits,
-            ..qmgr::Settings::new(name, Chars::cut("QM1_2025-01-01_00.00.00"), QMgrName(Chars::cut("GATE1")))
+            ..qmgr::Settings::new(
+                name,
+                Chars::truncated("QM1_2025-01-01_00.00.00"),
+                QMgrName(Chars::truncated("GATE1")),
+            )
         };
         let now = Now { wall_ms: 1_735_689_600_000, instant: Instant::now() };
         let (qm, store) = start(settings.clone(), MemStore::new(None), now);
         let mut engine = Self {
             qm,
-            places: Places::of(&store),
+            locations: Locations::from_store(&store),
             store: Some(store),
             settings,
             now,
@@ -77,7 +81,7 @@ impl Engine {
             conns: BTreeMap::new(),
             handles: BTreeMap::new(),
             pending: BTreeMap::new(),
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
             names: Names::default(),
         };
         for def in definitions {
@@ -131,20 +135,20 @@ impl Engine {
         let store = self.store.as_mut().expect("a store");
         let (mut batch, mut out) = (store.begin(), Vec::new());
         let result = act(&mut self.qm, self.now, &mut batch, &mut out);
-        self.places.note(batch.ops());
+        self.locations.track(batch.ops());
         let position = store.submit(batch);
-        let mut first = Vec::new();
+        let mut reads = Vec::new();
         for effect in out {
             match effect {
                 Effect::Answer { conn, call, reply: Reply::ReadFirst(read), .. } => {
                     let parts = read.parts.iter().map(|part| (part.id, part.place));
-                    let places = std::iter::once((read.id, read.place)).chain(parts).collect();
-                    first.push((Some((conn, call)), places));
+                    let locations = std::iter::once((read.id, read.place)).chain(parts).collect();
+                    reads.push((Some((conn, call)), locations));
                 }
-                Effect::ReadExpired { id, place } => first.push((None, vec![(id, place)])),
+                Effect::ReadExpired { id, place } => reads.push((None, vec![(id, place)])),
                 Effect::Answer { call, needs, reply, .. } => {
                     assert!(needs.is_none_or(|needs| needs <= position), "{needs:?} will never come");
-                    let before = self.answers.insert(call, reply);
+                    let before = self.responses.insert(call, reply);
                     assert!(before.is_none(), "two answers to one call");
                 }
                 Effect::Arrived { .. }
@@ -154,14 +158,14 @@ impl Engine {
                 | Effect::Refused(_) => {}
             }
         }
-        first.into_iter().for_each(|(call, places)| self.read_first(call, &places));
+        reads.into_iter().for_each(|(call, locations)| self.read_first(call, &locations));
         result
     }
 
     /// Reads the records that the queue manager requested, for the get in `call` or else for an expired
     /// message.
-    fn read_first(&mut self, call: Option<(ConnId, CallId)>, places: &[(Id, Place)]) {
-        let records: Vec<_> = places.iter().map(|(id, place)| self.record(*id, *place)).collect();
+    fn read_first(&mut self, call: Option<(ConnId, CallId)>, locations: &[(Id, Location)]) {
+        let records: Vec<_> = locations.iter().map(|(id, place)| self.read_record(*id, *place)).collect();
         let body: Vec<u8> = records.iter().flat_map(|record| record.body.to_vec()).collect();
         let record = Some((records[0].envelope.clone(), Bytes::from(body)));
         match call {
@@ -169,29 +173,29 @@ impl Engine {
                 self.turn(|qm, now, batch, out| qm.record_read(now, conn, call, record, batch, out));
             }
             None => {
-                let id = places[0].0;
+                let id = locations[0].0;
                 self.turn(|qm, now, batch, out| qm.expired_read(now, id, record, batch, out));
             }
         }
     }
 
     /// Reads a record, and asserts that `place` is its current location.
-    fn record(&self, id: Id, place: Place) -> Record {
+    fn read_record(&self, id: Id, place: Location) -> Record {
         let store = self.store.as_ref().expect("a store");
-        store.body(id, self.places.real(id, place)).read().expect("a record")
+        store.body(id, self.locations.actual_location(id, place)).read().expect("a record")
     }
 
     /// Simulates a compaction that moves half of the messages.
     pub(crate) fn compact(&mut self) {
         let qm = &mut self.qm;
-        self.places.compact(|moved| assert!(qm.moved(moved), "an old place is kept somewhere"));
+        self.locations.compact(|moved| assert!(qm.moved(moved), "an old place is kept somewhere"));
     }
 
     /// Runs `call` if it is an administrative command. Returns the refusal code if the command was refused.
-    fn command(&mut self, call: &Call) -> Option<i32> {
+    fn run_command(&mut self, call: &Call) -> Option<i32> {
         let done = match call {
             Call::Clear { name } => {
-                let name = QName(Chars::cut(self.names.queue(name)));
+                let name = QName(Chars::truncated(self.names.queue(name)));
                 self.turn(|qm, now, batch, out| qm.clear(now, &name, batch, out))
             }
             Call::Delete { name, purge } => {
@@ -215,13 +219,13 @@ impl Engine {
 
     /// Applies a call. `expected` is used only to map generated names, ids and tokens to those of the model.
     pub(crate) fn apply(&mut self, call: &Call, expected: &Step) -> Step {
-        let refused = self.command(call);
+        let refused = self.run_command(call);
         let own = match call {
             Call::Crash => {
                 let store = self.store.take().expect("a store");
                 self.settings.hash_key = [7, 7];
                 let (qm, store) = start(self.settings.clone(), store.restart(), self.now);
-                self.places = Places::of(&store);
+                self.locations = Locations::from_store(&store);
                 (self.qm, self.store) = (qm, Some(store));
                 self.conns.clear();
                 self.handles.clear();
@@ -233,11 +237,11 @@ impl Engine {
                 for _ in 0..ms / 100 {
                     self.now.wall_ms += 100;
                     self.now.instant += Duration::from_millis(100);
-                    self.time_out();
+                    self.handle_timeouts();
                 }
                 None
             }
-            Call::Lost { conn } => {
+            Call::ConnectionLost { conn } => {
                 let id = self.conns.remove(conn);
                 self.pending.retain(|_, pending| pending.conn != *conn);
                 if let Some(id) = id {
@@ -250,27 +254,27 @@ impl Engine {
                 self.conns.insert(*conn, ConnId(self.next));
                 let connect = Connect {
                     q_mgr: QMgrName::BLANK,
-                    user: Chars::cut(&user_of(*conn)),
-                    appl_name: Chars::cut(&program_of(*conn)),
+                    user: Chars::truncated(&user_name(*conn)),
+                    appl_name: Chars::truncated(&program_name(*conn)),
                     appl_type: ApplType::UNIX,
-                    entrance: Entrance::Owner(Rights::Admin),
+                    entrance: ConnectionKind::Owner(Rights::Admin),
                 };
                 Some(self.send(*conn, 0, Verb::Connect(Box::new(connect))))
             }
-            call => self.verb(call).map(|(conn, hobj, verb)| self.send(conn, hobj, verb)),
+            call => self.to_verb(call).map(|(conn, hobj, verb)| self.send(conn, hobj, verb)),
         };
-        self.time_out();
+        self.handle_timeouts();
         let mut step = self.outcomes(own, call, expected);
         if let Some(reason) = refused {
             step.outcome = Outcome::failed(reason);
         }
-        self.places.forget_dead();
+        self.locations.clear_deleted();
         step
     }
 
     /// Handles due timeouts. The loop is bounded because, with a sweep interval of zero, another timeout is
     /// always due.
-    fn time_out(&mut self) {
+    fn handle_timeouts(&mut self) {
         for _ in 0..3 {
             if self.qm.poll_timeout().is_some_and(|at| at <= self.now.instant) {
                 self.turn(QueueManager::handle_timeout);
@@ -280,16 +284,16 @@ impl Engine {
 
     /// Collects the outcomes of the call itself and of the waiting calls that it completed.
     fn outcomes(&mut self, own: Option<CallId>, call: &Call, expected: &Step) -> Step {
-        let mut outcome = Outcome::ok(if own.is_some() { Seen::Waits } else { Seen::Nothing });
+        let mut outcome = Outcome::ok(if own.is_some() { Output::Waiting } else { Output::Nothing });
         let mut woken = Vec::new();
-        let answers = std::mem::take(&mut self.answers);
-        for (id, reply) in answers {
+        let responses = std::mem::take(&mut self.responses);
+        for (id, reply) in responses {
             let Some(pending) = self.pending.remove(&id) else { continue };
             if Some(id) == own {
                 outcome = self.outcome(&pending, id, reply, &expected.outcome, call);
             } else {
                 let other = expected.woken.iter().find(|(conn, _)| *conn == pending.conn);
-                let nothing = Outcome::ok(Seen::Nothing);
+                let nothing = Outcome::ok(Output::Nothing);
                 let expected = other.map_or(&nothing, |(_, outcome)| outcome);
                 woken.push((pending.conn, self.outcome(&pending, id, reply, expected, call)));
             }
@@ -297,7 +301,7 @@ impl Engine {
         if let Call::Disconnect { conn } = call {
             self.conns.remove(conn);
         }
-        Step { outcome, woken, also: Vec::new() }
+        Step { outcome, woken, possible_reasons: Vec::new() }
     }
 
     fn send(&mut self, conn: Conn, hobj: Hobj, verb: Verb) -> CallId {
@@ -310,30 +314,30 @@ impl Engine {
         call
     }
 
-    fn hobj(&self, hobj: Hobj) -> i32 {
+    fn real_handle(&self, hobj: Hobj) -> i32 {
         self.handles.get(&hobj).map_or(-1, |(handle, _)| *handle)
     }
 
-    fn verb(&self, call: &Call) -> Option<(Conn, Hobj, Verb)> {
+    fn to_verb(&self, call: &Call) -> Option<(Conn, Hobj, Verb)> {
         let verb = match call {
             Call::Open { conn, name, qm, dynamic, options } => {
-                let od = Mqod { dynamic_q_name: ObjectName(Chars::cut(dynamic)), ..self.od(name, qm) };
+                let od = Mqod { dynamic_q_name: ObjectName(Chars::truncated(dynamic)), ..self.od(name, qm) };
                 let options = OpenOptions::from_bits_retain(options.cast_unsigned());
                 (*conn, 0, Verb::Open(Box::new(OpenRequest { od, options })))
             }
             Call::Close { conn, hobj, options } => {
                 let options = CloseOptions::from_bits_retain(options.cast_unsigned());
-                (*conn, *hobj, Verb::Close { handle: self.hobj(*hobj), options })
+                (*conn, *hobj, Verb::Close { handle: self.real_handle(*hobj), options })
             }
             Call::Put { conn, hobj, md, options, context, data } => {
                 let (handle, passed) = match self.handles.get(context) {
-                    Some((handle, kept)) => (*handle, kept.clone().flatten()),
+                    Some((handle, saved)) => (*handle, saved.clone().flatten()),
                     None => (0, None),
                 };
                 let options = PutOptions::from_bits_retain(options.cast_unsigned());
                 let pmo = Mqpmo { options, context: handle, ..Mqpmo::default() };
                 let request = PutRequest {
-                    handle: self.hobj(*hobj),
+                    handle: self.real_handle(*hobj),
                     md: self.md(md),
                     pmo,
                     body: Bytes::copy_from_slice(&data.0),
@@ -355,12 +359,12 @@ impl Engine {
                 (*conn, 0, Verb::Put1(Box::new(request)))
             }
             Call::Get { conn, hobj, gmo, buffer } => {
-                (*conn, *hobj, Verb::Get(Box::new(self.get(*hobj, gmo, *buffer))))
+                (*conn, *hobj, Verb::Get(Box::new(self.get_request(*hobj, gmo, *buffer))))
             }
             Call::Inquire { conn, hobj, selectors } => {
                 let int_count = selectors.len() as u32;
                 let verb = Verb::Inquire {
-                    handle: self.hobj(*hobj),
+                    handle: self.real_handle(*hobj),
                     selectors: selectors.clone(),
                     int_count,
                     char_length: 0,
@@ -369,15 +373,19 @@ impl Engine {
             }
             Call::Set { conn, hobj, values } => {
                 let (selectors, integers) = values.iter().copied().unzip();
-                let request =
-                    SetRequest { handle: self.hobj(*hobj), selectors, integers, characters: Bytes::new() };
+                let request = SetRequest {
+                    handle: self.real_handle(*hobj),
+                    selectors,
+                    integers,
+                    characters: Bytes::new(),
+                };
                 (*conn, *hobj, Verb::Set(Box::new(request)))
             }
             Call::Commit { conn } => (*conn, 0, Verb::Commit),
-            Call::Back { conn } => (*conn, 0, Verb::Back),
+            Call::Backout { conn } => (*conn, 0, Verb::Back),
             Call::Disconnect { conn } => (*conn, 0, Verb::Disconnect),
             Call::Connect { .. }
-            | Call::Lost { .. }
+            | Call::ConnectionLost { .. }
             | Call::Clear { .. }
             | Call::Delete { .. }
             | Call::Advance { .. }
@@ -389,8 +397,8 @@ impl Engine {
     fn od(&self, name: &str, qm: &str) -> Mqod {
         Mqod {
             version: 4,
-            object_name: ObjectName(Chars::cut(self.names.queue(name))),
-            object_q_mgr_name: QMgrName(Chars::cut(qm)),
+            object_name: ObjectName(Chars::truncated(self.names.queue(name))),
+            object_q_mgr_name: QMgrName(Chars::truncated(qm)),
             ..Mqod::default()
         }
     }
@@ -401,18 +409,18 @@ impl Engine {
             report: ReportOptions::from_bits_retain(md.report.cast_unsigned()),
             msg_type: MsgType(md.msg_type),
             expiry: md.expiry,
-            format: FormatName::cut(&md.format),
+            format: FormatName::truncated(&md.format),
             priority: md.priority,
             persistence: Persistence(md.persistence),
             msg_id: MsgId(self.names.id(&md.msg_id)),
             correl_id: CorrelId(self.names.id(&md.correl_id)),
-            reply_to_q: QName(Chars::cut(self.names.queue(&md.reply_q))),
-            reply_to_q_mgr: QMgrName(Chars::cut(&md.reply_qm)),
-            user_identifier: Chars::cut(&md.user),
-            appl_identity_data: Chars::cut(&md.identity),
+            reply_to_q: QName(Chars::truncated(self.names.queue(&md.reply_q))),
+            reply_to_q_mgr: QMgrName(Chars::truncated(&md.reply_qm)),
+            user_identifier: Chars::truncated(&md.user),
+            appl_identity_data: Chars::truncated(&md.identity),
             put_appl_type: ApplType(md.put_type),
-            put_appl_name: ApplName::cut(&md.put_name),
-            appl_origin_data: Chars::cut(&md.origin),
+            put_appl_name: ApplName::truncated(&md.put_name),
+            appl_origin_data: Chars::truncated(&md.origin),
             group_id: GroupId(self.names.id(&md.group_id)),
             msg_seq_number: md.seq,
             offset: md.offset,
@@ -422,7 +430,7 @@ impl Engine {
         }
     }
 
-    fn get(&self, hobj: Hobj, gmo: &Gmo, buffer: usize) -> GetRequest {
+    fn get_request(&self, hobj: Hobj, gmo: &Gmo, buffer: usize) -> GetRequest {
         let options = Mqgmo {
             version: 4,
             options: GetOptions::from_bits_retain(gmo.options.cast_unsigned()),
@@ -437,22 +445,28 @@ impl Engine {
             group_id: GroupId(self.names.id(&gmo.group_id)),
             msg_seq_number: gmo.seq,
             offset: gmo.offset,
-            ..GetRequest::new(self.hobj(hobj), options, buffer as u32)
+            ..GetRequest::new(self.real_handle(hobj), options, buffer as u32)
         }
     }
 
     /// Reports an id mismatch to the queue manager, as a connection task does when a record's ids differ from
     /// those requested.
-    fn mismatched(&mut self, pending: Pending, call: CallId, got: qmgr::Got, record: (Bytes, Bytes)) {
+    fn report_mismatch(
+        &mut self,
+        pending: Pending,
+        call: CallId,
+        got: qmgr::GetResult,
+        record: (Bytes, Bytes),
+    ) {
         let Some(request) = pending.get.clone() else { return };
         let id = self.conns[&pending.conn];
         self.pending.insert(call, pending);
         let mismatch = Mismatch { got, record, request };
-        self.turn(|qm, now, batch, out| qm.mismatched(now, id, call, mismatch, batch, out));
+        self.turn(|qm, now, batch, out| qm.handle_mismatch(now, id, call, mismatch, batch, out));
     }
 
     /// Returns `true` if every id and token in `call` is already mapped to one of the queue manager's.
-    pub(crate) fn can_say(&self, call: &Call) -> bool {
+    pub(crate) fn can_translate(&self, call: &Call) -> bool {
         let Call::Get { gmo, .. } = call else { return true };
         let ids = [&gmo.msg_id, &gmo.correl_id, &gmo.group_id];
         if !ids.into_iter().all(|id| self.names.knows_id(id)) {
@@ -463,15 +477,17 @@ impl Engine {
 
     /// Returns the CURDEPTH of each non-empty queue, keyed by the model's queue name.
     pub(crate) fn depths(&self) -> BTreeMap<String, usize> {
-        let depths =
-            self.qm.queues().map(|view| (self.names.known_queue(view.name.0.text()), view.depth as usize));
+        let depths = self
+            .qm
+            .queues()
+            .map(|view| (self.names.model_queue_name(view.name.0.text()), view.depth as usize));
         depths.filter(|(_, depth)| *depth > 0).collect()
     }
 
     /// Registers a newly opened handle, with an empty saved context if it has MQOO_SAVE_ALL_CONTEXT.
-    fn opened(&mut self, hobj: Hobj, handle: i32, options: i32) {
-        let keeps = (options & OO_SAVE_ALL != 0).then_some(None);
-        self.handles.insert(hobj, (handle, keeps));
+    fn register_handle(&mut self, hobj: Hobj, handle: i32, options: i32) {
+        let context = (options & OO_SAVE_ALL != 0).then_some(None);
+        self.handles.insert(hobj, (handle, context));
     }
 }
 

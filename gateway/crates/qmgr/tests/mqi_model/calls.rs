@@ -180,7 +180,7 @@ impl fmt::Debug for Md {
             ($($field:ident)*) => { $(if self.$field != initial.$field { out.field(stringify!($field), &self.$field); })* };
         }
         macro_rules! ids {
-            ($($field:ident)*) => { $(if self.$field != NO_ID { out.field(stringify!($field), &Short(&self.$field)); })* };
+            ($($field:ident)*) => { $(if self.$field != NO_ID { out.field(stringify!($field), &ShortId(&self.$field)); })* };
         }
         numbers!(report msg_type expiry feedback format priority persistence backout reply_q reply_qm user identity);
         numbers!(put_type put_name origin seq offset flags original_length);
@@ -190,9 +190,9 @@ impl fmt::Debug for Md {
 }
 
 /// Formats an id as text if it is printable, and as hexadecimal otherwise.
-pub(crate) struct Short<'a>(pub &'a Id);
+pub(crate) struct ShortId<'a>(pub &'a Id);
 
-impl fmt::Debug for Short<'_> {
+impl fmt::Debug for ShortId<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.0.iter().all(|byte| *byte == 0 || byte.is_ascii_graphic()) {
             let text: String =
@@ -280,7 +280,7 @@ impl fmt::Debug for Gmo {
         let ids = [(1, "msg", &self.msg_id), (2, "correl", &self.correl_id), (4, "group", &self.group_id)];
         for (bit, name, id) in ids {
             if self.matches & bit != 0 {
-                write!(f, " {name} {:?}", Short(id))?;
+                write!(f, " {name} {:?}", ShortId(id))?;
             }
         }
         if self.matches & 0x38 != 0 {
@@ -299,7 +299,7 @@ pub(crate) enum Call {
         conn: Conn,
     },
     /// The connection is lost without an MQDISC.
-    Lost {
+    ConnectionLost {
         conn: Conn,
     },
     Open {
@@ -339,7 +339,7 @@ pub(crate) enum Call {
     Commit {
         conn: Conn,
     },
-    Back {
+    Backout {
         conn: Conn,
     },
     Inquire {
@@ -387,10 +387,10 @@ pub(crate) struct Got {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Seen {
+pub(crate) enum Output {
     Nothing,
     /// The call has not completed yet.
-    Waits,
+    Waiting,
     Opened {
         hobj: Hobj,
         q: String,
@@ -411,20 +411,20 @@ pub(crate) enum Seen {
 pub(crate) struct Outcome {
     pub(crate) cc: i32,
     pub(crate) reason: i32,
-    pub(crate) seen: Seen,
+    pub(crate) output: Output,
 }
 
 impl Outcome {
-    pub(crate) fn ok(seen: Seen) -> Self {
-        Self { cc: 0, reason: 0, seen }
+    pub(crate) fn ok(output: Output) -> Self {
+        Self { cc: 0, reason: 0, output }
     }
 
     pub(crate) fn failed(reason: i32) -> Self {
-        Self { cc: 2, reason, seen: Seen::Nothing }
+        Self { cc: 2, reason, output: Output::Nothing }
     }
 
-    pub(crate) fn warning(reason: i32, seen: Seen) -> Self {
-        Self { cc: if reason == 0 { 0 } else { 1 }, reason, seen }
+    pub(crate) fn warning(reason: i32, output: Output) -> Self {
+        Self { cc: if reason == 0 { 0 } else { 1 }, reason, output }
     }
 }
 
@@ -435,5 +435,5 @@ pub(crate) struct Step {
     pub(crate) woken: Vec<(Conn, Outcome)>,
     /// Every reason code that applies to a failed call. Any of them is accepted, because IBM does not
     /// document which takes precedence.
-    pub(crate) also: Vec<i32>,
+    pub(crate) possible_reasons: Vec<i32>,
 }

@@ -5,12 +5,12 @@ use std::fmt::Write;
 
 use crate::adapter::Engine;
 use crate::calls::value::*;
-use crate::calls::{Call, Gmo, Got, NO_ID, Outcome, Seen, Step};
+use crate::calls::{Call, Gmo, Got, NO_ID, Outcome, Output, Step};
 use crate::generate::{self, Features, Generator};
 use crate::model::{Kind, Model};
 
 /// Reads a number from an environment variable, or returns `default`.
-pub(crate) fn number(name: &str, default: usize) -> usize {
+pub(crate) fn env_number(name: &str, default: usize) -> usize {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
@@ -20,11 +20,11 @@ pub(crate) type Fault<'a> = &'a mut dyn FnMut(&Call, &mut Step);
 pub(crate) struct Pair {
     seed: u64,
     step: usize,
-    shown: usize,
+    history_max: usize,
     features: Features,
     model: Model,
     engine: Engine,
-    last: VecDeque<(usize, Call, Step)>,
+    history: VecDeque<(usize, Call, Step)>,
 }
 
 impl Pair {
@@ -35,17 +35,17 @@ impl Pair {
             seed,
             features,
             step: 0,
-            shown: number("MQI_MODEL_SHOWN", 20),
+            history_max: env_number("MQI_MODEL_SHOWN", 20),
             model: Model::new(settings, definitions),
             engine,
-            last: VecDeque::new(),
+            history: VecDeque::new(),
         }
     }
 
     /// Runs `calls` generated calls, then checks every message left on the queues.
     pub(crate) fn run(&mut self, calls: usize, fault: Fault<'_>) -> Result<(), String> {
         let mut generator = Generator::new(self.seed, self.features);
-        let audit_every = number("MQI_MODEL_AUDIT", 1000);
+        let audit_every = env_number("MQI_MODEL_AUDIT", 1000);
         for number in 1..=calls {
             if number % audit_every == 0 {
                 self.audit(fault)?;
@@ -54,7 +54,7 @@ impl Pair {
                 self.engine.compact();
             }
             let call = generator.next(&self.model);
-            if !self.engine.can_say(&call) {
+            if !self.engine.can_translate(&call) {
                 continue;
             }
             self.step(&call, fault)?;
@@ -68,30 +68,31 @@ impl Pair {
     pub(crate) fn step(&mut self, call: &Call, fault: Fault<'_>) -> Result<Outcome, String> {
         self.step += 1;
         let expected = self.model.apply(call);
-        let mut came = self.engine.apply(call, &expected);
-        fault(call, &mut came);
-        if self.last.len() >= self.shown {
-            self.last.pop_front();
+        let mut actual = self.engine.apply(call, &expected);
+        fault(call, &mut actual);
+        if self.history.len() >= self.history_max {
+            self.history.pop_front();
         }
-        self.last.push_back((self.step, call.clone(), expected.clone()));
-        let (a, mut b) = (shown(expected.clone()), shown(came));
-        if b.outcome.cc == 2 && a.also.contains(&b.outcome.reason) {
+        self.history.push_back((self.step, call.clone(), expected.clone()));
+        let (a, mut b) = (normalize(expected.clone()), normalize(actual));
+        if b.outcome.cc == 2 && a.possible_reasons.contains(&b.outcome.reason) {
             b.outcome.reason = a.outcome.reason;
         }
-        b.also.clone_from(&a.also);
-        let (should, is) = (self.model.depths(), self.engine.depths());
-        if a == b && should == is {
+        b.possible_reasons.clone_from(&a.possible_reasons);
+        let (expected_depths, actual_depths) = (self.model.depths(), self.engine.depths());
+        if a == b && expected_depths == actual_depths {
             return Ok(expected.outcome);
         }
         let mut text = format!("seed {} step {}\n", self.seed, self.step);
-        for (number, call, step) in &self.last {
+        for (number, call, step) in &self.history {
             let _ = writeln!(text, "{number:>6} {call:?}\n         -> {:?}", Brief(step));
         }
         let _ = write!(text, "expected {a:?}\ncame     {b:?}");
-        for name in should.keys().chain(is.keys()).collect::<BTreeSet<_>>() {
-            let (should, is) = (should.get(name).unwrap_or(&0), is.get(name).unwrap_or(&0));
-            if should != is {
-                let _ = write!(text, "\ndepth of {name}: expected {should}, came {is}");
+        for name in expected_depths.keys().chain(actual_depths.keys()).collect::<BTreeSet<_>>() {
+            let (expected_depths, actual_depths) =
+                (expected_depths.get(name).unwrap_or(&0), actual_depths.get(name).unwrap_or(&0));
+            if expected_depths != actual_depths {
+                let _ = write!(text, "\ndepth of {name}: expected {expected_depths}, came {actual_depths}");
             }
         }
         Err(text)
@@ -107,7 +108,7 @@ impl Pair {
         for name in names {
             let options = OO_BROWSE | OO_INQUIRE;
             let open = Call::Open { conn, name, qm: String::new(), dynamic: String::new(), options };
-            let Seen::Opened { hobj, .. } = self.step(&open, fault)?.seen else { continue };
+            let Output::Opened { hobj, .. } = self.step(&open, fault)?.output else { continue };
             let selectors = vec![SEL_DEPTH, SEL_OPEN_INPUT, SEL_OPEN_OUTPUT];
             self.step(&Call::Inquire { conn, hobj, selectors }, fault)?;
             let gmo = Gmo {
@@ -131,20 +132,20 @@ impl Pair {
 
 /// Normalizes a step for comparison: sorts the woken calls by connection, and truncates data to the returned
 /// length.
-fn shown(mut step: Step) -> Step {
+fn normalize(mut step: Step) -> Step {
     step.woken.sort_by_key(|(conn, _)| *conn);
     for outcome in step.woken.iter_mut().map(|(_, outcome)| outcome).chain([&mut step.outcome]) {
-        match &mut outcome.seen {
-            Seen::Got(got) => comparable(got),
+        match &mut outcome.output {
+            Output::Got(got) => normalize_got(got),
             // For an ungrouped message, these fields only echo the input.
-            Seen::Put { group_id, seq, offset, .. } if *group_id == NO_ID => (*seq, *offset) = (1, 0),
+            Output::Put { group_id, seq, offset, .. } if *group_id == NO_ID => (*seq, *offset) = (1, 0),
             _ => {}
         }
     }
     step
 }
 
-fn comparable(got: &mut Got) {
+fn normalize_got(got: &mut Got) {
     let header = got.data.header_length();
     if got.returned < header {
         got.data.header = None;
@@ -164,22 +165,22 @@ struct Brief<'a>(&'a Step);
 
 impl std::fmt::Debug for Brief<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        brief(f, &self.0.outcome)?;
+        fmt_outcome(f, &self.0.outcome)?;
         self.0.woken.iter().try_for_each(|(conn, outcome)| {
             write!(f, ", wakes {conn}: ")?;
-            brief(f, outcome)
+            fmt_outcome(f, outcome)
         })
     }
 }
 
-fn brief(f: &mut std::fmt::Formatter<'_>, outcome: &Outcome) -> std::fmt::Result {
+fn fmt_outcome(f: &mut std::fmt::Formatter<'_>, outcome: &Outcome) -> std::fmt::Result {
     write!(f, "{}/{} ", outcome.cc, outcome.reason)?;
-    match &outcome.seen {
-        Seen::Got(got) => {
+    match &outcome.output {
+        Output::Got(got) => {
             write!(f, "{:?} of {} {:?} token {}", got.data.bytes, got.length, got.md, got.token)
         }
-        Seen::Put { msg_id, group_id, seq, offset, .. } => {
-            let (msg_id, group_id) = (crate::calls::Short(msg_id), crate::calls::Short(group_id));
+        Output::Put { msg_id, group_id, seq, offset, .. } => {
+            let (msg_id, group_id) = (crate::calls::ShortId(msg_id), crate::calls::ShortId(group_id));
             write!(f, "msg {msg_id:?} group {group_id:?} {seq} {offset}")
         }
         other => write!(f, "{other:?}"),

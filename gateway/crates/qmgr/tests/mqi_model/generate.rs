@@ -75,17 +75,17 @@ impl Generator {
             return Call::Connect { conn };
         }
         if free.is_empty() || self.random.below(200) == 0 {
-            return Call::Lost { conn: self.random.pick(&all) };
+            return Call::ConnectionLost { conn: self.random.pick(&all) };
         }
         let conn = self.random.pick(&free);
-        let mine: Vec<Hobj> = model.conns[&conn].handles.clone();
-        if mine.is_empty() || mine.len() < 4 && self.random.percent(25) {
+        let conn_handles: Vec<Hobj> = model.conns[&conn].handles.clone();
+        if conn_handles.is_empty() || conn_handles.len() < 4 && self.random.percent(25) {
             return self.open(conn, model);
         }
         if model.uncommitted(conn) > 5 && self.random.percent(12) {
-            return if self.random.percent(60) { Call::Commit { conn } } else { Call::Back { conn } };
+            return if self.random.percent(60) { Call::Commit { conn } } else { Call::Backout { conn } };
         }
-        let hobj = self.random.pick(&mine);
+        let hobj = self.random.pick(&conn_handles);
         let handle = &model.handles[&hobj];
         match self.random.below(1000) {
             0..5 => Call::Disconnect { conn },
@@ -100,14 +100,14 @@ impl Generator {
             75..120 => self.close(conn, hobj, handle, model),
             120..170 => self.put1(conn, model),
             170..215 => Call::Commit { conn },
-            215..245 => Call::Back { conn },
-            245..290 => self.inquire(conn, &mine, model),
-            290..330 => self.set(conn, &mine, model),
-            330..630 => match self.handle_for(OO_OUTPUT, &mine, model) {
-                Some(hobj) => self.put(conn, hobj, &mine, model),
+            215..245 => Call::Backout { conn },
+            245..290 => self.inquire(conn, &conn_handles, model),
+            290..330 => self.set(conn, &conn_handles, model),
+            330..630 => match self.handle_for(OO_OUTPUT, &conn_handles, model) {
+                Some(hobj) => self.put(conn, hobj, &conn_handles, model),
                 None => self.open(conn, model),
             },
-            _ => match self.handle_for(OO_INPUT_ANY | OO_BROWSE, &mine, model) {
+            _ => match self.handle_for(OO_INPUT_ANY | OO_BROWSE, &conn_handles, model) {
                 Some(hobj) => self.get(conn, hobj, model),
                 None => self.open(conn, model),
             },
@@ -129,16 +129,16 @@ impl Generator {
     }
 
     /// Picks a handle that was opened with one of `bits`. Occasionally picks any handle, to provoke an error.
-    fn handle_for(&mut self, bits: i32, mine: &[Hobj], model: &Model) -> Option<Hobj> {
+    fn handle_for(&mut self, bits: i32, conn_handles: &[Hobj], model: &Model) -> Option<Hobj> {
         if self.features.wrong && self.random.percent(1) {
-            return Some(self.random.pick(mine));
+            return Some(self.random.pick(conn_handles));
         }
-        let able: Vec<Hobj> =
-            mine.iter().copied().filter(|hobj| model.handles[hobj].options & bits != 0).collect();
-        (!able.is_empty()).then(|| self.random.pick(&able))
+        let suitable: Vec<Hobj> =
+            conn_handles.iter().copied().filter(|hobj| model.handles[hobj].options & bits != 0).collect();
+        (!suitable.is_empty()).then(|| self.random.pick(&suitable))
     }
 
-    fn queue(&mut self, model: &Model) -> String {
+    fn pick_queue(&mut self, model: &Model) -> String {
         let locals =
             ["Q.A", "Q.A", "Q.FIFO", "Q.PERSISTENT", "Q.HIGH", "Q.ALONE", "Q.GROUPS", "Q.GROUPS", "Q.REPLY"];
         match self.random.below(100) {
@@ -157,16 +157,16 @@ impl Generator {
         let mut qm = if self.random.percent(10) { QM.to_owned() } else { String::new() };
         let mut dynamic = "MADE.*".to_owned();
         let options;
-        let mut name = self.queue(model);
-        let output = OO_OUTPUT | self.context_opens();
+        let mut name = self.pick_queue(model);
+        let output = OO_OUTPUT | self.context_open_option();
         match self.random.below(100) {
             0..8 if self.features.remotes => {
                 name = self.random.pick(&["REMOTE", "REMOTE", "ALIAS.REMOTE", "THERE"]).to_owned();
                 if name == "THERE" {
                     qm = self.random.pick(&["QM.ALIAS", "XMIT"]).to_owned();
                 }
-                let wrong = self.features.wrong && self.random.percent(5);
-                options = output | if wrong { OO_BROWSE } else { 0 };
+                let invalid = self.features.wrong && self.random.percent(5);
+                options = output | if invalid { OO_BROWSE } else { 0 };
             }
             8..16 if self.features.dynamic => {
                 name = self.random.pick(&["MODEL.TEMPORARY", "MODEL.PERMANENT"]).to_owned();
@@ -189,8 +189,8 @@ impl Generator {
             }
             22..45 => options = output | OO_INQUIRE,
             45..60 => options = OO_BROWSE | OO_INQUIRE,
-            60..80 => options = OO_BROWSE | self.input() | OO_INQUIRE,
-            80..95 => options = self.input() | output,
+            60..80 => options = OO_BROWSE | self.input_option() | OO_INQUIRE,
+            80..95 => options = self.input_option() | output,
             _ => options = OO_INQUIRE | OO_SET,
         }
         let mut options = options;
@@ -203,7 +203,7 @@ impl Generator {
         Call::Open { conn, name, qm, dynamic, options }
     }
 
-    fn input(&mut self) -> i32 {
+    fn input_option(&mut self) -> i32 {
         self.random.pick(&[
             OO_INPUT_AS_Q_DEF,
             OO_INPUT_SHARED,
@@ -213,7 +213,7 @@ impl Generator {
         ])
     }
 
-    fn context_opens(&mut self) -> i32 {
+    fn context_open_option(&mut self) -> i32 {
         if !self.features.contexts || !self.random.percent(40) {
             return 0;
         }
@@ -223,19 +223,21 @@ impl Generator {
     fn close(&mut self, conn: Conn, hobj: Hobj, handle: &Handle, model: &Model) -> Call {
         let dynamic = model.objects[handle.resolved.object].def.dynamic != 0;
         let foreign = model.objects[handle.resolved.object].def.dynamic == TEMPORARY && !handle.creator;
-        let gone = model.objects[handle.resolved.object].deleted && !self.features.deleted_delete;
-        let dynamic = dynamic && (self.features.foreign_delete || !foreign) && !gone;
+        let is_deleted = model.objects[handle.resolved.object].deleted && !self.features.deleted_delete;
+        let dynamic = dynamic && (self.features.foreign_delete || !foreign) && !is_deleted;
         let options = match self.random.below(100) {
             0..40 if dynamic => CO_DELETE,
             40..80 if dynamic => CO_DELETE_PURGE,
-            0..3 if self.features.wrong && !foreign && !gone => CO_DELETE,
+            0..3 if self.features.wrong && !foreign && !is_deleted => CO_DELETE,
             _ => CO_NONE,
         };
         Call::Close { conn, hobj, options }
     }
 
-    fn inquire(&mut self, conn: Conn, mine: &[Hobj], model: &Model) -> Call {
-        let Some(hobj) = self.handle_for(OO_INQUIRE, mine, model) else { return self.open(conn, model) };
+    fn inquire(&mut self, conn: Conn, conn_handles: &[Hobj], model: &Model) -> Call {
+        let Some(hobj) = self.handle_for(OO_INQUIRE, conn_handles, model) else {
+            return self.open(conn, model);
+        };
         let first = &model.objects[model.handles[&hobj].resolved.path[0]].def;
         let selectors = match first.kind {
             Kind::Local => vec![
@@ -252,16 +254,16 @@ impl Generator {
         Call::Inquire { conn, hobj, selectors }
     }
 
-    fn set(&mut self, conn: Conn, mine: &[Hobj], model: &Model) -> Call {
+    fn set(&mut self, conn: Conn, conn_handles: &[Hobj], model: &Model) -> Call {
         if !self.features.inhibits {
             return self.open(conn, model);
         }
-        let able: Vec<Hobj> =
-            mine.iter().copied().filter(|hobj| model.handles[hobj].options & OO_SET != 0).collect();
-        let hobj = match able.is_empty() {
-            true if self.features.wrong && self.random.percent(3) => self.random.pick(mine),
+        let suitable: Vec<Hobj> =
+            conn_handles.iter().copied().filter(|hobj| model.handles[hobj].options & OO_SET != 0).collect();
+        let hobj = match suitable.is_empty() {
+            true if self.features.wrong && self.random.percent(3) => self.random.pick(conn_handles),
             true => return self.open(conn, model),
-            false => self.random.pick(&able),
+            false => self.random.pick(&suitable),
         };
         let value = if self.random.percent(30) { 1 } else { 0 };
         let values = match self.random.below(20) {

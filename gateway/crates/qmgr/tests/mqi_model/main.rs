@@ -23,14 +23,14 @@ mod generate;
 mod model;
 
 use calls::value::SEL_DEPTH;
-use calls::{Call, Got, Outcome, Seen, Step};
-use compare::{Pair, number};
+use calls::{Call, Got, Outcome, Output, Step};
+use compare::{Pair, env_number};
 use generate::{Features, Generator};
 use model::Model;
 
 /// Runs the model alone, to check that it handles every call and that the interesting reason codes occur.
 #[test]
-fn the_generator_reaches_what_it_aims_at() {
+fn generator_covers_expected_reason_codes() {
     let mut seen = std::collections::BTreeMap::<i32, usize>::new();
     for seed in 1..=10 {
         let mut model = Model::new(generate::settings(), generate::definitions());
@@ -42,18 +42,18 @@ fn the_generator_reaches_what_it_aims_at() {
         }
     }
     println!("reasons of 50,000 calls: {seen:?}");
-    let aims = [
+    let expected_reasons = [
         0, 2001, 2016, 2024, 2033, 2034, 2042, 2045, 2051, 2052, 2053, 2055, 2079, 2080, 2082, 2085, 2087,
         2185, 2209, 2241, 2242, 2245,
     ];
-    for reason in aims {
+    for reason in expected_reasons {
         assert!(seen.contains_key(&reason), "no call ended with {reason}");
     }
 }
 
 /// Returns the seeds to run: `MQI_MODEL_SEEDS` of them, starting at `MQI_MODEL_FIRST`.
 fn seeds() -> std::ops::RangeInclusive<u64> {
-    let (first, count) = (number("MQI_MODEL_FIRST", 1) as u64, number("MQI_MODEL_SEEDS", 20) as u64);
+    let (first, count) = (env_number("MQI_MODEL_FIRST", 1) as u64, env_number("MQI_MODEL_SEEDS", 20) as u64);
     first..=first + count - 1
 }
 
@@ -63,7 +63,7 @@ fn features() -> Features {
 }
 
 #[test]
-fn hundred_thousand_calls() {
+fn random_calls_match_model() {
     let seeds = seeds();
     let features = features();
     println!("seeds {seeds:?}, 5,000 calls each, {features:?}");
@@ -75,17 +75,17 @@ fn hundred_thousand_calls() {
 }
 
 /// Corrupts a step if the fault applies to it, and returns whether it did.
-type Plant = Box<dyn FnMut(&Call, &mut Step) -> bool>;
+type FaultInjector = Box<dyn FnMut(&Call, &mut Step) -> bool>;
 
 /// The comparison must detect each kind of injected fault. Each fault corrupts the first outcome to which it
 /// applies.
 #[test]
-fn the_model_finds_planted_faults() {
-    let mut plants: Vec<(&str, Plant)> = vec![
+fn comparison_detects_injected_faults() {
+    let mut plants: Vec<(&str, FaultInjector)> = vec![
         (
             "a message is lost",
-            Box::new(|_, step| match &step.outcome.seen {
-                Seen::Got(_) => {
+            Box::new(|_, step| match &step.outcome.output {
+                Output::Got(_) => {
                     step.outcome = Outcome::failed(2033);
                     true
                 }
@@ -95,7 +95,7 @@ fn the_model_finds_planted_faults() {
         (
             "a message has other data",
             Box::new(|_, step| {
-                change(step, |got| match got.data.bytes.0.first_mut() {
+                modify_got(step, |got| match got.data.bytes.0.first_mut() {
                     Some(byte) => {
                         *byte ^= 1;
                         true
@@ -107,7 +107,7 @@ fn the_model_finds_planted_faults() {
         (
             "the backout count is one too high",
             Box::new(|_, step| {
-                change(step, |got| {
+                modify_got(step, |got| {
                     got.md.backout += 1;
                     true
                 })
@@ -117,8 +117,8 @@ fn the_model_finds_planted_faults() {
             "two messages have one id",
             Box::new({
                 let mut before = None;
-                move |_, step| match &mut step.outcome.seen {
-                    Seen::Put { msg_id, .. } => {
+                move |_, step| match &mut step.outcome.output {
+                    Output::Put { msg_id, .. } => {
                         let first = *before.get_or_insert(*msg_id);
                         let other = first != *msg_id;
                         *msg_id = first;
@@ -130,8 +130,8 @@ fn the_model_finds_planted_faults() {
         ),
         (
             "the depth is one too low",
-            Box::new(|call, step| match &mut step.outcome.seen {
-                Seen::Values(values) if matches!(call, Call::Inquire { selectors, .. } if selectors[0] == SEL_DEPTH) =>
+            Box::new(|call, step| match &mut step.outcome.output {
+                Output::Values(values) if matches!(call, Call::Inquire { selectors, .. } if selectors[0] == SEL_DEPTH) =>
                 {
                     values[0] -= 1;
                     true
@@ -182,6 +182,6 @@ fn the_model_finds_planted_faults() {
     }
 }
 
-fn change(step: &mut Step, change: impl FnOnce(&mut Got) -> bool) -> bool {
-    if let Seen::Got(got) = &mut step.outcome.seen { change(got) } else { false }
+fn modify_got(step: &mut Step, change: impl FnOnce(&mut Got) -> bool) -> bool {
+    if let Output::Got(got) = &mut step.outcome.output { change(got) } else { false }
 }

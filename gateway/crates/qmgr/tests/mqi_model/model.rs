@@ -12,7 +12,7 @@ mod units;
 use std::collections::BTreeMap;
 
 use crate::calls::value::*;
-use crate::calls::{Call, Conn, Data, Gmo, Hobj, Id, Md, Outcome, Seen, Step};
+use crate::calls::{Call, Conn, Data, Gmo, Hobj, Id, Md, Outcome, Output, Step};
 pub(crate) use groups::Progress;
 pub(crate) use objects::{Definition, Kind, Resolved};
 
@@ -116,7 +116,7 @@ pub(crate) struct Model {
     pub(crate) handles: BTreeMap<Hobj, Handle>,
     pub(crate) waiters: Vec<Waiter>,
     /// Every reason code with which the current call could fail.
-    also: Vec<i32>,
+    possible_reasons: Vec<i32>,
     next_serial: u64,
     next_id: u64,
     next_hobj: Hobj,
@@ -124,11 +124,11 @@ pub(crate) struct Model {
 }
 
 /// Returns the user id that appears in a connection's messages.
-pub(crate) fn user_of(conn: Conn) -> String {
+pub(crate) fn user_name(conn: Conn) -> String {
     format!("user{conn}")
 }
 
-pub(crate) fn program_of(conn: Conn) -> String {
+pub(crate) fn program_name(conn: Conn) -> String {
     format!("program {conn}")
 }
 
@@ -141,7 +141,7 @@ impl Model {
             conns: BTreeMap::new(),
             handles: BTreeMap::new(),
             waiters: Vec::new(),
-            also: Vec::new(),
+            possible_reasons: Vec::new(),
             next_serial: 0,
             next_id: 0,
             next_hobj: 0,
@@ -163,10 +163,10 @@ impl Model {
         let outcome = match call.clone() {
             Call::Connect { conn } => {
                 self.conns.insert(conn, Connection { handles: Vec::new() });
-                Outcome::ok(Seen::Nothing)
+                Outcome::ok(Output::Nothing)
             }
-            Call::Disconnect { conn } => self.end(conn, true),
-            Call::Lost { conn } => self.end(conn, false),
+            Call::Disconnect { conn } => self.end_connection(conn, true),
+            Call::ConnectionLost { conn } => self.end_connection(conn, false),
             Call::Open { conn, name, qm, dynamic, options } => {
                 self.open(conn, &name, &qm, &dynamic, options).unwrap_or_else(Outcome::failed)
             }
@@ -182,11 +182,11 @@ impl Model {
             Call::Get { conn, hobj, gmo, buffer } => self.get(conn, hobj, gmo, buffer),
             Call::Commit { conn } => {
                 self.commit(conn);
-                Outcome::ok(Seen::Nothing)
+                Outcome::ok(Output::Nothing)
             }
-            Call::Back { conn } => {
+            Call::Backout { conn } => {
                 self.back_out(conn);
-                Outcome::ok(Seen::Nothing)
+                Outcome::ok(Output::Nothing)
             }
             Call::Inquire { hobj, selectors, .. } => {
                 self.inquire(hobj, &selectors).unwrap_or_else(Outcome::failed)
@@ -195,17 +195,17 @@ impl Model {
             Call::Clear { name } => self.clear(&name),
             Call::Delete { name, purge } => self.delete_local(&name, purge),
             Call::Advance { ms } => {
-                woken = self.pass(ms);
-                Outcome::ok(Seen::Nothing)
+                woken = self.advance(ms);
+                Outcome::ok(Output::Nothing)
             }
             Call::Crash => {
                 self.crash();
-                Outcome::ok(Seen::Nothing)
+                Outcome::ok(Output::Nothing)
             }
         };
         self.expire();
         woken.extend(self.wake());
-        Step { outcome, woken, also: std::mem::take(&mut self.also) }
+        Step { outcome, woken, possible_reasons: std::mem::take(&mut self.possible_reasons) }
     }
 
     pub(crate) fn new_id(&mut self) -> Id {
@@ -232,8 +232,8 @@ impl Model {
 
     /// Returns the CURDEPTH of each non-empty queue.
     pub(crate) fn depths(&self) -> BTreeMap<String, usize> {
-        let there = self.objects.iter().enumerate().filter(|(_, object)| !object.deleted);
-        let depths = there.map(|(index, object)| (object.def.name.clone(), self.depth(index)));
+        let existing = self.objects.iter().enumerate().filter(|(_, object)| !object.deleted);
+        let depths = existing.map(|(index, object)| (object.def.name.clone(), self.depth(index)));
         depths.filter(|(_, depth)| *depth > 0).collect()
     }
 
@@ -248,7 +248,7 @@ impl Model {
     }
 
     /// Returns a message's sort key: priority and arrival, or arrival alone, depending on MSGDLVSQ.
-    pub(crate) fn key(&self, object: usize, message: &Message) -> (i32, u64) {
+    pub(crate) fn sort_key(&self, object: usize, message: &Message) -> (i32, u64) {
         let fifo = self.objects[object].def.fifo;
         (if fifo { 0 } else { 9 - message.md.priority.min(9) }, message.serial)
     }
@@ -288,7 +288,7 @@ impl Model {
                 _ => return Err(2067),
             });
         }
-        Ok(Outcome::ok(Seen::Values(values)))
+        Ok(Outcome::ok(Output::Values(values)))
     }
 
     fn set(&mut self, hobj: Hobj, values: &[(i32, i32)]) -> Result<Outcome, i32> {
@@ -315,6 +315,6 @@ impl Model {
                 _ => def.put_inhibited = *value == 1,
             }
         }
-        Ok(Outcome::ok(Seen::Nothing))
+        Ok(Outcome::ok(Output::Nothing))
     }
 }

@@ -7,13 +7,13 @@ use bytes::Bytes;
 use mq_wire::*;
 use mqsc::{Outcome, Value};
 use qmgr::{
-    CallId, ConnId, Connect, Effect, Entrance, GetRequest, Now, OpenRequest, Properties, Put1Request,
+    CallId, ConnId, Connect, ConnectionKind, Effect, GetRequest, Now, OpenRequest, Properties, Put1Request,
     QueueManager, Reply, Rights, Settings, Verb,
 };
 use store::mem::MemStore;
 use store::{Batch, Recovered, Store};
 
-use crate::model::{Change, DEAD, INIT1, INIT2, QUEUES, SHORT, Step, Type};
+use crate::model::{Change, DEAD, INIT1, INIT2, INIT2_MAX_DEPTH, QUEUES, Step, Type};
 
 pub(crate) struct Driver {
     qm: QueueManager,
@@ -27,7 +27,7 @@ pub(crate) struct Driver {
 }
 
 /// A dedicated connection that only browses.
-const LOOKS: usize = usize::MAX;
+const BROWSER_CONN: usize = usize::MAX;
 
 impl Driver {
     pub(crate) fn new() -> Self {
@@ -38,7 +38,7 @@ impl Driver {
         for command in [
             "DEFINE PROCESS(P)".to_owned(),
             "DEFINE QLOCAL(INIT1)".to_owned(),
-            format!("DEFINE QLOCAL(INIT2) MAXDEPTH({SHORT})"),
+            format!("DEFINE QLOCAL(INIT2) MAXDEPTH({INIT2_MAX_DEPTH})"),
             "DEFINE QLOCAL(APP1) TRIGGER TRIGTYPE(FIRST) INITQ(INIT1) PROCESS(P)".to_owned(),
             "DEFINE QLOCAL(APP2) TRIGGER TRIGTYPE(FIRST) INITQ(INIT2) PROCESS(P)".to_owned(),
             "DEFINE QLOCAL(XMIT) TRIGGER TRIGTYPE(FIRST) INITQ(INIT1) USAGE(XMITQ)".to_owned(),
@@ -89,7 +89,7 @@ impl Driver {
             user: Chars::BLANK,
             appl_name: Chars::BLANK,
             appl_type: ApplType::UNIX,
-            entrance: Entrance::Owner(Rights::Admin),
+            entrance: ConnectionKind::Owner(Rights::Admin),
         };
         assert!(matches!(self.call(conn, Verb::Connect(Box::new(connect))), Reply::Connected(_)));
         id
@@ -111,7 +111,7 @@ impl Driver {
             }
             Step::Browse { conn, queue } => _ = self.open(conn, queue, OpenOptions::BROWSE),
             Step::Close { conn, queue } => {
-                let Some(at) = self.inputs.iter().position(|(who, _)| *who == (conn, queue)) else {
+                let Some(at) = self.inputs.iter().position(|(key, _)| *key == (conn, queue)) else {
                     return false;
                 };
                 let (_, handle) = self.inputs.remove(at);
@@ -134,7 +134,7 @@ impl Driver {
                 return matches!(self.call(conn, Verb::Put1(Box::new(put))), Reply::Put(_));
             }
             Step::Get { conn, queue, in_unit } => {
-                let Some((_, handle)) = self.inputs.iter().find(|(who, _)| *who == (conn, queue)) else {
+                let Some((_, handle)) = self.inputs.iter().find(|(key, _)| *key == (conn, queue)) else {
                     return false;
                 };
                 let options = if in_unit { GetOptions::SYNCPOINT } else { GetOptions::NO_SYNCPOINT };
@@ -143,18 +143,18 @@ impl Driver {
                 return matches!(self.call(conn, Verb::Get(Box::new(get))), Reply::Got(_));
             }
             Step::Commit { conn } => _ = self.call(conn, Verb::Commit),
-            Step::Back { conn } => _ = self.call(conn, Verb::Back),
-            Step::Lost { conn } => {
+            Step::Backout { conn } => _ = self.call(conn, Verb::Back),
+            Step::ConnectionLost { conn } => {
                 if let Some(id) = self.conns.remove(&conn) {
                     self.turn(|qm, now, batch, out| qm.closed(now, id, batch, out));
                 }
-                self.inputs.retain(|((who, _), _)| *who != conn);
+                self.inputs.retain(|((key, _), _)| *key != conn);
             }
-            Step::Alter { queue, change } => _ = self.mqsc(&alter(queue, change)),
+            Step::Alter { queue, change } => _ = self.mqsc(&alter_command(queue, change)),
             Step::DefineProcess => _ = self.mqsc("DEFINE PROCESS(P) REPLACE"),
             Step::DeleteProcess => _ = self.mqsc("DELETE PROCESS(P)"),
             Step::TrigInt { ms } => _ = self.mqsc(&format!("ALTER QMGR TRIGINT({ms})")),
-            Step::Pass { ms } => {
+            Step::AdvanceTime { ms } => {
                 self.now.wall_ms += ms;
                 self.now.instant += Duration::from_millis(ms);
                 while self.qm.poll_timeout().is_some_and(|at| at <= self.now.instant) {
@@ -163,7 +163,7 @@ impl Driver {
             }
             Step::Restart => {
                 (self.qm, self.store) = {
-                    let (qm, store) = start_again(self.store.take().expect("a store"), self.now);
+                    let (qm, store) = restart(self.store.take().expect("a store"), self.now);
                     (qm, Some(store))
                 };
                 self.conns.clear();
@@ -176,15 +176,15 @@ impl Driver {
     /// Returns the trigger messages in the same form as the model. An entry is `None` if its queue cannot be
     /// browsed because gets are inhibited.
     pub(crate) fn trigger_messages(&mut self) -> Vec<Option<Vec<usize>>> {
-        [INIT1, INIT2, DEAD].map(|queue| self.told_on(queue)).to_vec()
+        [INIT1, INIT2, DEAD].map(|queue| self.browse_triggers(queue)).to_vec()
     }
 
-    fn told_on(&mut self, queue: usize) -> Option<Vec<usize>> {
-        let handle = self.open(LOOKS, queue, OpenOptions::BROWSE);
-        let (mut told, mut options) = (Vec::new(), GetOptions::BROWSE_FIRST);
+    fn browse_triggers(&mut self, queue: usize) -> Option<Vec<usize>> {
+        let handle = self.open(BROWSER_CONN, queue, OpenOptions::BROWSE);
+        let (mut triggered, mut options) = (Vec::new(), GetOptions::BROWSE_FIRST);
         let inhibited = loop {
             let gmo = Mqgmo { options, ..Mqgmo::default() };
-            match self.call(LOOKS, Verb::Get(Box::new(GetRequest::new(handle, gmo, 1 << 16)))) {
+            match self.call(BROWSER_CONN, Verb::Get(Box::new(GetRequest::new(handle, gmo, 1 << 16)))) {
                 Reply::Got(got) => {
                     let record = self
                         .store
@@ -197,7 +197,7 @@ impl Driver {
                     if record.body.len() >= 684 {
                         let tm = &record.body[record.body.len() - 684..];
                         let tm = Mqtm::decode(&mut Reader::new(tm, Coding::NATIVE)).expect("an MQTM");
-                        told.extend(QUEUES.iter().position(|name| *name == tm.q_name.to_string()));
+                        triggered.extend(QUEUES.iter().position(|name| *name == tm.q_name.to_string()));
                     }
                 }
                 Reply::NotGot(not) => break not.reason == Reason::GET_INHIBITED,
@@ -206,12 +206,12 @@ impl Driver {
             }
             options = GetOptions::BROWSE_NEXT;
         };
-        self.call(LOOKS, Verb::Close { handle, options: CloseOptions::empty() });
-        (!inhibited).then_some(told)
+        self.call(BROWSER_CONN, Verb::Close { handle, options: CloseOptions::empty() });
+        (!inhibited).then_some(triggered)
     }
 
     /// Returns, for each queue, whether `explain-trigger` predicts that the next message will trigger.
-    pub(crate) fn next_triggers(&mut self) -> Vec<bool> {
+    pub(crate) fn predicted_triggers(&mut self) -> Vec<bool> {
         let now = self.now;
         let mut explained = |name: &&str| {
             let explained = self.qm.explain_trigger(now, QName::new(name).expect("a name")).expect("a queue");
@@ -223,7 +223,7 @@ impl Driver {
     }
 
     /// Returns, for each queue, whether TRIGGER is set.
-    pub(crate) fn armed(&mut self) -> Vec<bool> {
+    pub(crate) fn trigger_flags(&mut self) -> Vec<bool> {
         let armed = |name: &&str| {
             let Outcome::Displayed(objects) = self.mqsc(&format!("DISPLAY QLOCAL({name}) TRIGGER")) else {
                 panic!()
@@ -235,10 +235,10 @@ impl Driver {
 }
 
 fn od(queue: usize) -> Mqod {
-    Mqod { object_name: ObjectName(Chars::cut(QUEUES[queue])), ..Mqod::default() }
+    Mqod { object_name: ObjectName(Chars::truncated(QUEUES[queue])), ..Mqod::default() }
 }
 
-fn alter(queue: usize, change: Change) -> String {
+fn alter_command(queue: usize, change: Change) -> String {
     let enabled = |on| if on { "ENABLED" } else { "DISABLED" };
     let change = match change {
         Change::Trigger(true) => "TRIGGER".to_owned(),
@@ -262,7 +262,11 @@ fn start((mut store, recovered): (MemStore, Recovered), now: Now) -> (QueueManag
     let name = QMgrName::new("QM1").expect("a name");
     let settings = Settings {
         hash_key: [1, 2],
-        ..Settings::new(name, Chars::cut("QM1_2025-01-01_00.00.00"), QMgrName::new("GATE1").expect("a name"))
+        ..Settings::new(
+            name,
+            Chars::truncated("QM1_2025-01-01_00.00.00"),
+            QMgrName::new("GATE1").expect("a name"),
+        )
     };
     let mut batch = store.begin();
     let qm = QueueManager::new(settings, &recovered, now, &mut batch).expect("a start");
@@ -270,6 +274,6 @@ fn start((mut store, recovered): (MemStore, Recovered), now: Now) -> (QueueManag
     (qm, store)
 }
 
-fn start_again(store: MemStore, now: Now) -> (QueueManager, MemStore) {
+fn restart(store: MemStore, now: Now) -> (QueueManager, MemStore) {
     start(store.restart(), now)
 }

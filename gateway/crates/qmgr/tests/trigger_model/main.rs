@@ -28,14 +28,14 @@ fn conn() -> impl Strategy<Value = usize> {
     0..3_usize
 }
 
-fn kind() -> impl Strategy<Value = Type> {
+fn trigger_type() -> impl Strategy<Value = Type> {
     prop_oneof![1 => Just(Type::None), 3 => Just(Type::First), 3 => Just(Type::Every), 3 => Just(Type::Depth)]
 }
 
 fn change() -> impl Strategy<Value = Change> {
     prop_oneof![
         3 => any::<bool>().prop_map(Change::Trigger),
-        3 => kind().prop_map(Change::Type),
+        3 => trigger_type().prop_map(Change::Type),
         1 => (0..3_u8).prop_map(Change::Priority),
         1 => (1..4_u64).prop_map(Change::Depth),
         1 => any::<bool>().prop_map(Change::Get),
@@ -59,13 +59,13 @@ fn step() -> impl Strategy<Value = Step> {
         4 => (conn(), initiation, any::<bool>())
             .prop_map(|(conn, queue, in_unit)| Step::Get { conn, queue, in_unit }),
         3 => conn().prop_map(|conn| Step::Commit { conn }),
-        3 => conn().prop_map(|conn| Step::Back { conn }),
-        1 => conn().prop_map(|conn| Step::Lost { conn }),
+        3 => conn().prop_map(|conn| Step::Backout { conn }),
+        1 => conn().prop_map(|conn| Step::ConnectionLost { conn }),
         6 => (queue(), change()).prop_map(|(queue, change)| Step::Alter { queue, change }),
         1 => Just(Step::DefineProcess),
         1 => Just(Step::DeleteProcess),
         1 => prop_oneof![Just(0), Just(1_000), Just(999_999_999)].prop_map(|ms| Step::TrigInt { ms }),
-        1 => prop_oneof![Just(999), Just(1)].prop_map(|ms| Step::Pass { ms }),
+        1 => prop_oneof![Just(999), Just(1)].prop_map(|ms| Step::AdvanceTime { ms }),
         1 => Just(Step::Restart),
     ]
 }
@@ -76,26 +76,26 @@ fn cases() -> u32 {
 }
 
 #[test]
-fn exactly_the_trigger_messages_of_the_manual() {
+fn trigger_messages_match_model() {
     let config = ProptestConfig { cases: cases(), failure_persistence: None, ..ProptestConfig::default() };
     let triggered = Cell::new(0);
-    let courses = prop::collection::vec(step(), 1..80);
-    let result = TestRunner::new(config).run(&courses, |steps| {
+    let sequences = prop::collection::vec(step(), 1..80);
+    let result = TestRunner::new(config).run(&sequences, |steps| {
         let (mut model, mut driver) = (Model::new(), Driver::new());
         for (number, step) in steps.iter().enumerate() {
             let expected = model.apply(*step);
             prop_assert_eq!(driver.apply(*step), expected, "step {}: {:?}", number, step);
             let messages = model.trigger_messages();
-            for (came, expected) in driver.trigger_messages().into_iter().zip(&messages) {
-                if let Some(came) = came {
-                    prop_assert_eq!(&came, expected, "after step {}: {:?}", number, step);
+            for (actual, expected) in driver.trigger_messages().into_iter().zip(&messages) {
+                if let Some(actual) = actual {
+                    prop_assert_eq!(&actual, expected, "after step {}: {:?}", number, step);
                 }
             }
-            let (said, expected) = (driver.next_triggers(), model.next_triggers());
-            prop_assert_eq!(said, expected, "explained after step {}: {:?}", number, step);
+            let (predicted, expected) = (driver.predicted_triggers(), model.predicted_triggers());
+            prop_assert_eq!(predicted, expected, "explained after step {}: {:?}", number, step);
             triggered.set(triggered.get() + messages.iter().filter(|messages| !messages.is_empty()).count());
         }
-        prop_assert_eq!(driver.armed(), model.armed());
+        prop_assert_eq!(driver.trigger_flags(), model.trigger_flags());
         Ok(())
     });
     result.unwrap_or_else(|error| panic!("{error}"));

@@ -32,11 +32,11 @@ pub(crate) enum Step {
     Commit {
         conn: usize,
     },
-    Back {
+    Backout {
         conn: usize,
     },
     /// The connection is lost, which backs out its unit of work and closes its handles.
-    Lost {
+    ConnectionLost {
         conn: usize,
     },
     Alter {
@@ -48,7 +48,7 @@ pub(crate) enum Step {
     TrigInt {
         ms: u64,
     },
-    Pass {
+    AdvanceTime {
         ms: u64,
     },
     Restart,
@@ -82,11 +82,11 @@ pub(crate) const INIT1: usize = 3;
 pub(crate) const INIT2: usize = 4;
 pub(crate) const DEAD: usize = 5;
 /// The MAXDEPTH of `INIT2`.
-pub(crate) const SHORT: usize = 2;
+pub(crate) const INIT2_MAX_DEPTH: usize = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum State {
-    There,
+    Available,
     PutBy(usize),
     GotBy(usize),
 }
@@ -101,7 +101,7 @@ struct Message {
 
 impl Message {
     fn about(queue: usize) -> Self {
-        Self { priority: 0, state: State::There, about: Some(queue) }
+        Self { priority: 0, state: State::Available, about: Some(queue) }
     }
 }
 
@@ -117,7 +117,7 @@ struct Queue {
     init_q: Option<usize>,
     /// Whether the queue's PROCESS attribute is set. The process itself may have been deleted.
     process: bool,
-    last: Option<u64>,
+    last_triggered: Option<u64>,
 }
 
 /// A trigger message that is waiting for its unit of work to end.
@@ -135,8 +135,8 @@ pub(crate) struct Model {
     /// The connection and queue of each handle that is open for input.
     inputs: Vec<(usize, usize)>,
     pending: Vec<Pending>,
-    process: bool,
-    interval: u64,
+    process_exists: bool,
+    trigger_interval: u64,
     now: u64,
     started: u64,
 }
@@ -153,7 +153,7 @@ impl Model {
             put: true,
             init_q: None,
             process: false,
-            last: None,
+            last_triggered: None,
         };
         let triggered =
             |init_q| Queue { trigger: true, init_q: Some(init_q), process: true, ..queue.clone() };
@@ -168,8 +168,8 @@ impl Model {
             ],
             inputs: Vec::new(),
             pending: Vec::new(),
-            process: true,
-            interval: 999_999_999,
+            process_exists: true,
+            trigger_interval: 999_999_999,
             now: 0,
             started: 0,
         }
@@ -178,21 +178,22 @@ impl Model {
     /// Returns the trigger messages on `INIT1`, `INIT2` and `DEAD` in order, each as the queue that caused
     /// it.
     pub(crate) fn trigger_messages(&self) -> Vec<Vec<usize>> {
-        let there = |message: &&Message| message.state == State::There;
-        let told =
-            |queue: &Queue| queue.messages.iter().filter(there).filter_map(|message| message.about).collect();
-        [INIT1, INIT2, DEAD].into_iter().map(|queue| told(&self.queues[queue])).collect()
+        let is_available = |message: &&Message| message.state == State::Available;
+        let triggered_queues = |queue: &Queue| {
+            queue.messages.iter().filter(is_available).filter_map(|message| message.about).collect()
+        };
+        [INIT1, INIT2, DEAD].into_iter().map(|queue| triggered_queues(&self.queues[queue])).collect()
     }
 
     /// Returns, for each queue, whether TRIGGER is set.
-    pub(crate) fn armed(&self) -> Vec<bool> {
+    pub(crate) fn trigger_flags(&self) -> Vec<bool> {
         self.queues.iter().map(|queue| queue.trigger).collect()
     }
 
     /// Returns, for each queue, whether one more message of priority 0 would trigger.
-    pub(crate) fn next_triggers(&self) -> Vec<bool> {
+    pub(crate) fn predicted_triggers(&self) -> Vec<bool> {
         let next = |queue| {
-            let before = self.qualifying(queue);
+            let before = self.qualifying_count(queue);
             let after = before + u64::from(self.queues[queue].priority == 0);
             self.put_fires(queue, 0, before, after)
         };
@@ -209,7 +210,7 @@ impl Model {
                     // The first open of an initiation queue for input can trigger every queue that uses it.
                     for other in 0..self.queues.len() {
                         if self.queues[other].init_q == Some(queue) {
-                            self.event(other);
+                            self.on_event(other);
                         }
                     }
                 }
@@ -220,7 +221,7 @@ impl Model {
                     return false;
                 };
                 self.inputs.remove(at);
-                self.closed(&BTreeSet::from([queue]));
+                self.on_close(&BTreeSet::from([queue]));
             }
             Step::Put { conn, queue, priority, in_unit } => return self.put(conn, queue, priority, in_unit),
             Step::Get { conn, queue, in_unit } => return self.get(conn, queue, in_unit),
@@ -230,33 +231,33 @@ impl Model {
                     for message in
                         queue.messages.iter_mut().filter(|message| message.state == State::PutBy(conn))
                     {
-                        message.state = State::There;
+                        message.state = State::Available;
                     }
                 }
                 self.end_unit(conn, true);
             }
-            Step::Back { conn } => self.back(conn),
-            Step::Lost { conn } => {
+            Step::Backout { conn } => self.back_out(conn),
+            Step::ConnectionLost { conn } => {
                 let closed =
-                    self.inputs.iter().filter(|(who, _)| *who == conn).map(|(_, queue)| *queue).collect();
+                    self.inputs.iter().filter(|(owner, _)| *owner == conn).map(|(_, queue)| *queue).collect();
                 // Close the inputs first, so that this connection does not count as a reader for the
                 // resulting triggers.
-                self.inputs.retain(|(who, _)| *who != conn);
-                self.back(conn);
-                self.closed(&closed);
+                self.inputs.retain(|(owner, _)| *owner != conn);
+                self.back_out(conn);
+                self.on_close(&closed);
             }
             Step::Alter { queue, change } => self.alter(queue, change),
-            Step::DefineProcess => self.process = true,
-            Step::DeleteProcess => self.process = false,
-            Step::TrigInt { ms } => self.interval = ms,
-            Step::Pass { ms } => self.now += ms,
+            Step::DefineProcess => self.process_exists = true,
+            Step::DeleteProcess => self.process_exists = false,
+            Step::TrigInt { ms } => self.trigger_interval = ms,
+            Step::AdvanceTime { ms } => self.now += ms,
             Step::Restart => {
                 for queue in &mut self.queues {
                     queue.messages.retain(|message| {
                         message.about.is_none() && !matches!(message.state, State::PutBy(_))
                     });
-                    queue.messages.iter_mut().for_each(|message| message.state = State::There);
-                    queue.last = None;
+                    queue.messages.iter_mut().for_each(|message| message.state = State::Available);
+                    queue.last_triggered = None;
                 }
                 self.inputs.clear();
                 self.pending.clear();
@@ -275,36 +276,36 @@ impl Model {
         self.deliver(due.map(|pending| (pending.about, pending.init_q)));
     }
 
-    fn back(&mut self, conn: usize) {
+    fn back_out(&mut self, conn: usize) {
         for queue in &mut self.queues {
             queue.messages.retain(|message| message.state != State::PutBy(conn));
             for message in queue.messages.iter_mut().filter(|message| message.state == State::GotBy(conn)) {
-                message.state = State::There;
+                message.state = State::Available;
             }
         }
         self.end_unit(conn, false);
     }
 
     /// Evaluates triggering after a close. The last close for input can trigger, except with TRIGTYPE(EVERY).
-    fn closed(&mut self, queues: &BTreeSet<usize>) {
+    fn on_close(&mut self, queues: &BTreeSet<usize>) {
         for queue in queues {
             let open = self.inputs.iter().any(|(_, open)| open == queue);
             if !open && self.queues[*queue].kind != Type::Every {
-                self.event_after_close(*queue);
+                self.trigger_if_ready(*queue);
             }
         }
     }
 
     fn put(&mut self, conn: usize, queue: usize, priority: u8, in_unit: bool) -> bool {
-        if !self.queues[queue].put || (queue == INIT2 && self.on_queue(queue) >= SHORT) {
+        if !self.queues[queue].put || (queue == INIT2 && self.current_depth(queue) >= INIT2_MAX_DEPTH) {
             return false;
         }
-        let state = if in_unit { State::PutBy(conn) } else { State::There };
+        let state = if in_unit { State::PutBy(conn) } else { State::Available };
         let (before, after) = self.add(queue, Message { priority, state, about: None });
         let fires = self.put_fires(queue, priority, before, after);
         if let (true, Some(init_q)) = (fires, self.queues[queue].init_q) {
             let every = self.queues[queue].kind == Type::Every;
-            self.generated(queue);
+            self.record_trigger(queue);
             if in_unit {
                 self.pending.push(Pending { conn, about: queue, init_q, every });
             } else {
@@ -319,13 +320,14 @@ impl Model {
             return false;
         }
         let messages = &mut self.queues[queue].messages;
-        let is_visible = |m: &Message| m.state == State::There || in_unit && m.state == State::PutBy(conn);
+        let is_visible =
+            |m: &Message| m.state == State::Available || in_unit && m.state == State::PutBy(conn);
         let highest = messages.iter().filter(|m| is_visible(m)).map(|m| m.priority).max();
         let Some(at) = messages.iter().position(|m| is_visible(m) && Some(m.priority) == highest) else {
             return false;
         };
         // A unit's own put that it retrieves is removed by both a commit and a backout.
-        if in_unit && messages[at].state == State::There {
+        if in_unit && messages[at].state == State::Available {
             messages[at].state = State::GotBy(conn);
         } else {
             messages.remove(at);
@@ -336,7 +338,7 @@ impl Model {
     fn alter(&mut self, number: usize, change: Change) {
         let queue = &mut self.queues[number];
         let before = (queue.trigger, queue.kind, queue.priority, queue.depth);
-        let got = queue.get;
+        let could_get = queue.get;
         match change {
             Change::Trigger(on) => queue.trigger = on,
             Change::Type(kind) => queue.kind = kind,
@@ -348,18 +350,19 @@ impl Model {
             Change::Process(named) => queue.process = named,
         }
         // Enabling triggering, changing its criteria or enabling gets can trigger.
-        let turned = queue.trigger && before != (queue.trigger, queue.kind, queue.priority, queue.depth);
-        if turned || (!got && queue.get) {
-            self.event(number);
+        let criteria_changed =
+            queue.trigger && before != (queue.trigger, queue.kind, queue.priority, queue.depth);
+        if criteria_changed || (!could_get && queue.get) {
+            self.on_event(number);
         }
     }
 
     /// Returns the queue's depth, which includes uncommitted puts and excludes uncommitted gets.
-    fn on_queue(&self, queue: usize) -> usize {
+    fn current_depth(&self, queue: usize) -> usize {
         self.queues[queue].messages.iter().filter(|message| !matches!(message.state, State::GotBy(_))).count()
     }
 
-    fn qualifying(&self, queue: usize) -> u64 {
+    fn qualifying_count(&self, queue: usize) -> u64 {
         let queue = &self.queues[queue];
         let on_queue = queue.messages.iter().filter(|message| !matches!(message.state, State::GotBy(_)));
         on_queue.filter(|message| message.priority >= queue.priority).count() as u64
@@ -367,9 +370,9 @@ impl Model {
 
     /// Adds a message, and returns the number of qualifying messages before and after.
     fn add(&mut self, queue: usize, message: Message) -> (u64, u64) {
-        let before = self.qualifying(queue);
+        let before = self.qualifying_count(queue);
         self.queues[queue].messages.push(message);
-        (before, self.qualifying(queue))
+        (before, self.qualifying_count(queue))
     }
 
     /// Returns `true` if a put triggers. Checks the priority, the message count and TRIGINT, then the
@@ -379,55 +382,64 @@ impl Model {
         let count = match queue.kind {
             Type::None => false,
             Type::Every => true,
-            Type::First => before == 0 || self.now - queue.last.unwrap_or(self.started) >= self.interval,
+            Type::First => {
+                before == 0
+                    || self.now - queue.last_triggered.unwrap_or(self.started) >= self.trigger_interval
+            }
             Type::Depth => after >= queue.depth,
         };
-        priority >= queue.priority && count && self.c4(number) && self.c5(number) && self.c6_to_c10(number)
+        priority >= queue.priority
+            && count
+            && self.readers_allow_trigger(number)
+            && self.get_setting_allows_trigger(number)
+            && self.is_ready_to_trigger(number)
     }
 
-    fn c4(&self, queue: usize) -> bool {
+    fn readers_allow_trigger(&self, queue: usize) -> bool {
         self.queues[queue].kind == Type::Every || !self.inputs.iter().any(|(_, open)| *open == queue)
     }
 
-    fn c5(&self, queue: usize) -> bool {
+    fn get_setting_allows_trigger(&self, queue: usize) -> bool {
         queue != XMIT || self.queues[queue].get
     }
 
-    fn c6_to_c10(&self, number: usize) -> bool {
+    fn is_ready_to_trigger(&self, number: usize) -> bool {
         let queue = &self.queues[number];
-        let c6 = if queue.process { self.process } else { number == XMIT };
-        let c7 = queue
+        let process_ok = if queue.process { self.process_exists } else { number == XMIT };
+        let init_q_usable = queue
             .init_q
             .is_some_and(|init_q| init_q != XMIT && self.queues[init_q].get && self.queues[init_q].put);
-        let c8 = queue.init_q.is_some_and(|init_q| self.inputs.iter().any(|(_, open)| *open == init_q));
-        c6 && c7 && c8 && queue.trigger && queue.kind != Type::None
+        let has_monitor =
+            queue.init_q.is_some_and(|init_q| self.inputs.iter().any(|(_, open)| *open == init_q));
+        process_ok && init_q_usable && has_monitor && queue.trigger && queue.kind != Type::None
     }
 
-    fn enough(&self, queue: usize) -> bool {
+    fn has_enough_messages(&self, queue: usize) -> bool {
         let least = if self.queues[queue].kind == Type::Depth { self.queues[queue].depth } else { 1 };
-        self.qualifying(queue) >= least
+        self.qualifying_count(queue) >= least
     }
 
     /// Evaluates an event other than a put. It generates at most one trigger message, however many messages
     /// are waiting.
-    fn event(&mut self, queue: usize) {
-        if self.c5(queue) && self.c4(queue) {
-            self.event_after_close(queue);
+    fn on_event(&mut self, queue: usize) {
+        if self.get_setting_allows_trigger(queue) && self.readers_allow_trigger(queue) {
+            self.trigger_if_ready(queue);
         }
     }
 
-    fn event_after_close(&mut self, queue: usize) {
-        if let (true, Some(init_q)) = (self.enough(queue) && self.c6_to_c10(queue), self.queues[queue].init_q)
+    fn trigger_if_ready(&mut self, queue: usize) {
+        if let (true, Some(init_q)) =
+            (self.has_enough_messages(queue) && self.is_ready_to_trigger(queue), self.queues[queue].init_q)
         {
-            self.generated(queue);
+            self.record_trigger(queue);
             self.deliver([(queue, init_q)]);
         }
     }
 
     /// Records that a trigger message was generated. This restarts TRIGINT, and sets NOTRIGGER for
     /// TRIGTYPE(DEPTH).
-    fn generated(&mut self, queue: usize) {
-        self.queues[queue].last = Some(self.now);
+    fn record_trigger(&mut self, queue: usize) {
+        self.queues[queue].last_triggered = Some(self.now);
         if self.queues[queue].kind == Type::Depth {
             self.queues[queue].trigger = false;
         }
@@ -436,27 +448,27 @@ impl Model {
     /// Delivers trigger messages, each given as (triggered queue, initiation queue). They are already
     /// generated, so they precede any that their dead letters cause.
     fn deliver(&mut self, generated: impl IntoIterator<Item = (usize, usize)>) {
-        let mut seconds = Vec::new();
+        let mut follow_ups = Vec::new();
         for (about, init_q) in generated {
-            if self.initiate(about, init_q) || !self.queues[DEAD].put {
+            if self.put_trigger_message(about, init_q) || !self.queues[DEAD].put {
                 continue;
             }
             // Dead-letter the trigger message. This can trigger the dead-letter queue, but does not recurse
             // further.
             let (before, after) = self.add(DEAD, Message::about(about));
             if self.put_fires(DEAD, 0, before, after) {
-                self.generated(DEAD);
-                seconds.extend(self.queues[DEAD].init_q);
+                self.record_trigger(DEAD);
+                follow_ups.extend(self.queues[DEAD].init_q);
             }
         }
-        for init_q in seconds {
-            self.initiate(DEAD, init_q);
+        for init_q in follow_ups {
+            self.put_trigger_message(DEAD, init_q);
         }
     }
 
     /// Puts a trigger message on an initiation queue, and returns whether it was accepted.
-    fn initiate(&mut self, about: usize, init_q: usize) -> bool {
-        let full = init_q == INIT2 && self.on_queue(init_q) >= SHORT;
+    fn put_trigger_message(&mut self, about: usize, init_q: usize) -> bool {
+        let full = init_q == INIT2 && self.current_depth(init_q) >= INIT2_MAX_DEPTH;
         let takes = self.queues[init_q].put && !full;
         if takes {
             self.queues[init_q].messages.push(Message::about(about));

@@ -42,14 +42,14 @@ const STEP_BYTES: u64 = 4 << 20;
 
 /// A baseline file and its next write offset.
 #[derive(Debug)]
-pub(crate) struct FloorFile {
+pub(crate) struct BaselineFile {
     file: File,
     mode: Mode,
     at: u64,
     reserved: u64,
 }
 
-impl FloorFile {
+impl BaselineFile {
     pub(crate) fn create(path: &Path, mode: Mode) -> Self {
         let file = File::create(path).unwrap();
         if mode == Mode::Overwritten {
@@ -64,7 +64,7 @@ impl FloorFile {
 
     /// Truncates the file if it has grown too long. Call this before each measurement, outside the timed
     /// part.
-    pub(crate) fn renew(&mut self) {
+    pub(crate) fn reset_if_large(&mut self) {
         if self.mode != Mode::Overwritten && self.at > LENGTH_MAX {
             self.file.set_len(0).unwrap();
             self.file.sync_all().unwrap();

@@ -3,8 +3,8 @@
 
 #![allow(dead_code, reason = "each bench uses a part of it")]
 
-mod core;
 pub(crate) mod baseline;
+mod core;
 
 use std::path::{Path, PathBuf};
 
@@ -115,8 +115,9 @@ pub(crate) fn percentile(values: &[f64], percent: usize) -> f64 {
 }
 
 /// Returns the median of the per-run ratios.
-pub(crate) fn ratio(ours: &[f64], theirs: &[f64]) -> f64 {
-    let ratios: Vec<f64> = ours.iter().zip(theirs).map(|(ours, theirs)| ours / theirs).collect();
+pub(crate) fn ratio(measured: &[f64], baseline: &[f64]) -> f64 {
+    let ratios: Vec<f64> =
+        measured.iter().zip(baseline).map(|(measured, baseline)| measured / baseline).collect();
     median(&ratios)
 }
 

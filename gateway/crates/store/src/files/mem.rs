@@ -69,7 +69,7 @@ impl Files for MemFiles {
         Ok(Some(Box::new(MemLock)))
     }
 
-    fn show(&self, path: &str) -> String {
+    fn display_path(&self, path: &str) -> String {
         format!("memory:{path}")
     }
 }

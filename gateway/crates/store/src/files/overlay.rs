@@ -125,7 +125,7 @@ impl Files for Overlay {
         }
     }
 
-    fn show(&self, path: &str) -> String {
+    fn display_path(&self, path: &str) -> String {
         if path.is_empty() { self.root.clone() } else { self.root.join(path) }.display().to_string()
     }
 }

@@ -12,7 +12,7 @@ use super::{File, Files, Lock};
 /// The number of attempts to take the lock. `tools::is_in_use` holds the lock briefly, which must not make
 /// startup fail.
 const LOCK_TRIES: u32 = 3;
-const LOOKED_AT: Duration = Duration::from_millis(5);
+const LOCK_RETRY_DELAY: Duration = Duration::from_millis(5);
 
 /// The files under one directory.
 #[derive(Debug)]
@@ -94,7 +94,7 @@ impl Files for RealFiles {
         for tries_left in (0..LOCK_TRIES).rev() {
             match file.try_lock() {
                 Ok(()) => return Ok(Some(Box::new(RealLock { file, path }))),
-                Err(TryLockError::WouldBlock) if tries_left > 0 => std::thread::sleep(LOOKED_AT),
+                Err(TryLockError::WouldBlock) if tries_left > 0 => std::thread::sleep(LOCK_RETRY_DELAY),
                 Err(TryLockError::WouldBlock) => break,
                 Err(TryLockError::Error(error)) => return Err(error),
             }
@@ -102,7 +102,7 @@ impl Files for RealFiles {
         Ok(None)
     }
 
-    fn show(&self, path: &str) -> String {
+    fn display_path(&self, path: &str) -> String {
         self.path(path).display().to_string()
     }
 }
@@ -125,7 +125,7 @@ impl Lock for RealLock {
     fn is_in_place(&self) -> bool {
         // The inode number cannot be reused while the file is open.
         match (self.file.metadata(), fs::metadata(&self.path)) {
-            (Ok(ours), Ok(there)) => (ours.dev(), ours.ino()) == (there.dev(), there.ino()),
+            (Ok(locked), Ok(current)) => (locked.dev(), locked.ino()) == (current.dev(), current.ino()),
             (_, Err(error)) => {
                 !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
             }

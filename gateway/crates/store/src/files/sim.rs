@@ -37,7 +37,7 @@ impl Random {
 /// A durability guarantee that the disk silently violates, to verify that the crash test detects the
 /// violation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Lie {
+pub(crate) enum SyncFault {
     /// The entries of this directory are never synced.
     Directory(&'static str),
     /// Files whose names have this suffix are never synced.
@@ -60,14 +60,14 @@ struct State {
     inodes: Vec<Inode>,
     directories: BTreeMap<String, Directory>,
     /// The number of mutating operations left before the simulated crash.
-    fuse: Option<u32>,
-    stopped: bool,
+    crash_after: Option<u32>,
+    crashed: bool,
     /// The remaining number of syncs that may fail.
     failing_syncs: u32,
     /// The free space in bytes, or `None` if unlimited.
-    room: Option<u64>,
+    free_space: Option<u64>,
     locked: bool,
-    lie: Option<Lie>,
+    sync_fault: Option<SyncFault>,
     /// The mutating operations performed, oldest first.
     log: Vec<String>,
 }
@@ -125,25 +125,25 @@ impl SimFiles {
             random: Random::new(seed),
             inodes: Vec::new(),
             directories: BTreeMap::new(),
-            fuse: None,
-            stopped: false,
+            crash_after: None,
+            crashed: false,
             failing_syncs: 0,
-            room: None,
+            free_space: None,
             locked: false,
-            lie: None,
+            sync_fault: None,
             log: Vec::new(),
         };
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
     /// Schedules a crash inside the operation that follows the next `operations` mutating operations.
-    pub(crate) fn set_fuse(&self, operations: Option<u32>) {
-        self.lock().fuse = operations;
+    pub(crate) fn set_crash_after(&self, operations: Option<u32>) {
+        self.lock().crash_after = operations;
     }
 
     /// Returns whether the scheduled crash has occurred.
-    pub(crate) fn is_stopped(&self) -> bool {
-        self.lock().stopped
+    pub(crate) fn has_crashed(&self) -> bool {
+        self.lock().crashed
     }
 
     /// Makes up to `count` randomly chosen syncs fail.
@@ -152,13 +152,13 @@ impl SimFiles {
     }
 
     /// Sets the free space for creating and extending files. `None` is unlimited.
-    pub(crate) fn set_room(&self, room: Option<u64>) {
-        self.lock().room = room;
+    pub(crate) fn set_free_space(&self, free: Option<u64>) {
+        self.lock().free_space = free;
     }
 
     /// Sets the durability guarantee that the disk violates.
-    pub(crate) fn set_lie(&self, lie: Option<Lie>) {
-        self.lock().lie = lie;
+    pub(crate) fn set_sync_fault(&self, fault: Option<SyncFault>) {
+        self.lock().sync_fault = fault;
     }
 
     /// Returns the operations performed since the last call.
@@ -169,8 +169,8 @@ impl SimFiles {
     /// Simulates killing the process, which preserves the page cache.
     pub(crate) fn kill(&self) {
         let mut state = self.lock();
-        state.stopped = false;
-        state.fuse = None;
+        state.crashed = false;
+        state.crash_after = None;
         state.locked = false;
     }
 
@@ -255,7 +255,7 @@ impl SimFiles {
     }
 
     /// Truncates a file, on disk and in the cache.
-    pub(crate) fn cut(&self, path: &str, length: usize) {
+    pub(crate) fn truncate(&self, path: &str, length: usize) {
         let mut state = self.lock();
         let inode = state.find(path).unwrap();
         state.inodes[inode].cache.truncate(length);
@@ -269,12 +269,12 @@ impl SimFiles {
             random: Random::new(seed),
             inodes: state.inodes.clone(),
             directories: state.directories.clone(),
-            fuse: None,
-            stopped: false,
+            crash_after: None,
+            crashed: false,
             failing_syncs: 0,
-            room: None,
+            free_space: None,
             locked: false,
-            lie: None,
+            sync_fault: None,
             log: Vec::new(),
         };
         Self { state: Arc::new(Mutex::new(copy)) }
@@ -326,14 +326,14 @@ impl State {
     }
 
     /// Counts and logs a mutating operation. Returns whether the crash occurs inside it.
-    fn tick(&mut self, what: &str, path: &str) -> io::Result<bool> {
-        if self.stopped {
+    fn tick(&mut self, operation: &str, path: &str) -> io::Result<bool> {
+        if self.crashed {
             return Err(io::Error::other("the machine has stopped"));
         }
-        self.log.push(format!("{what} {path}"));
-        match &mut self.fuse {
+        self.log.push(format!("{operation} {path}"));
+        match &mut self.crash_after {
             Some(0) => {
-                self.stopped = true;
+                self.crashed = true;
                 Ok(true)
             }
             Some(left) => {
@@ -345,9 +345,9 @@ impl State {
     }
 
     /// Like [`State::tick`], for an atomic operation.
-    fn step(&mut self, what: &str, path: &str) -> io::Result<()> {
-        let before = !self.stopped && self.random.one_in(2);
-        match self.tick(what, path)? {
+    fn tick_atomic(&mut self, operation: &str, path: &str) -> io::Result<()> {
+        let before = !self.crashed && self.random.one_in(2);
+        match self.tick(operation, path)? {
             // The crash precedes or follows the operation at random. In the second case, the next operation
             // reports it.
             true if before => Err(io::Error::other("the machine has stopped")),
@@ -355,9 +355,9 @@ impl State {
         }
     }
 
-    fn failure_of_sync(&self) -> io::Result<()> {
-        match self.lie {
-            Some(Lie::FailedSync) => Ok(()),
+    fn failed_sync_result(&self) -> io::Result<()> {
+        match self.sync_fault {
+            Some(SyncFault::FailedSync) => Ok(()),
             _ => Err(io::Error::other("the sync failed")),
         }
     }
@@ -388,11 +388,11 @@ impl Files for SimFiles {
         if state.find(path).is_some() {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
-        if let Some(room) = state.room {
-            let left = room.checked_sub(reserve.max(1)).ok_or(io::ErrorKind::StorageFull)?;
-            state.room = Some(left);
+        if let Some(free) = state.free_space {
+            let left = free.checked_sub(reserve.max(1)).ok_or(io::ErrorKind::StorageFull)?;
+            state.free_space = Some(left);
         }
-        state.step("create", path)?;
+        state.tick_atomic("create", path)?;
         let inode = state.inodes.len();
         let cache = vec![0; reserve as usize];
         state.inodes.push(Inode { name: path.to_owned(), cache, length_dirty: true, ..Inode::default() });
@@ -408,7 +408,7 @@ impl Files for SimFiles {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let mut state = self.lock();
-        state.step("rename", to)?;
+        state.tick_atomic("rename", to)?;
         let inode = state.find(from).ok_or(io::ErrorKind::NotFound)?;
         let (directory, from) = split(from);
         let change = Change::Rename(from.to_owned(), split(to).1.to_owned(), inode);
@@ -420,10 +420,10 @@ impl Files for SimFiles {
 
     fn remove(&self, path: &str) -> io::Result<()> {
         let mut state = self.lock();
-        state.step("remove", path)?;
+        state.tick_atomic("remove", path)?;
         let inode = state.find(path).ok_or(io::ErrorKind::NotFound)?;
         let bytes = state.inodes[inode].cache.len() as u64;
-        state.room = state.room.map(|room| room + bytes);
+        state.free_space = state.free_space.map(|free| free + bytes);
         let (directory, name) = split(path);
         state.directory(directory).apply(Change::Remove(name.to_owned()));
         Ok(())
@@ -431,11 +431,11 @@ impl Files for SimFiles {
 
     fn sync_directory(&self, path: &str) -> io::Result<()> {
         let mut state = self.lock();
-        state.step("sync directory", path)?;
+        state.tick_atomic("sync directory", path)?;
         if state.sync_fails() {
-            return state.failure_of_sync();
+            return state.failed_sync_result();
         }
-        if state.lie.is_some_and(|lie| matches!(lie, Lie::Directory(of) if of == path)) {
+        if state.sync_fault.is_some_and(|fault| matches!(fault, SyncFault::Directory(of) if of == path)) {
             return Ok(());
         }
         let directory = state.directory(path);
@@ -453,7 +453,7 @@ impl Files for SimFiles {
         Ok(Some(Box::new(SimLock { files: self.clone() })))
     }
 
-    fn show(&self, path: &str) -> String {
+    fn display_path(&self, path: &str) -> String {
         path.to_owned()
     }
 }
@@ -518,7 +518,7 @@ impl File for SimFile {
     fn sync(&self) -> io::Result<()> {
         let state = &mut *self.files.lock();
         let name = state.inodes[self.inode].name.clone();
-        state.step("sync", &name)?;
+        state.tick_atomic("sync", &name)?;
         let fails = state.sync_fails();
         let inode = &mut state.inodes[self.inode];
         if fails {
@@ -531,14 +531,17 @@ impl File for SimFile {
             if std::mem::take(&mut inode.length_dirty) && state.random.one_in(2) {
                 inode.disk.resize(inode.cache.len(), 0);
             }
-            return state.failure_of_sync();
+            return state.failed_sync_result();
         }
-        if state.lie.is_some_and(|lie| matches!(lie, Lie::Files(end) if inode.name.ends_with(end))) {
+        if state
+            .sync_fault
+            .is_some_and(|fault| matches!(fault, SyncFault::Files(end) if inode.name.ends_with(end)))
+        {
             return Ok(());
         }
         let length = inode.disk.len();
         inode.persist_all();
-        if state.lie == Some(Lie::Lengths) && inode.disk.len() > length {
+        if state.sync_fault == Some(SyncFault::Lengths) && inode.disk.len() > length {
             inode.disk.truncate(length);
             inode.length_dirty = true;
         }
@@ -557,8 +560,8 @@ impl File for SimFile {
         if more == 0 {
             return Ok(());
         }
-        state.step("reserve", &name)?;
-        let left = state.room.map(|room| room.checked_sub(more as u64));
+        state.tick_atomic("reserve", &name)?;
+        let left = state.free_space.map(|free| free.checked_sub(more as u64));
         let got = if left == Some(None) { state.random.below(more as u32) as usize } else { more };
         let inode = &mut state.inodes[self.inode];
         inode.cache.resize(present + got, 0);
@@ -566,7 +569,7 @@ impl File for SimFile {
         match left {
             Some(None) => Err(io::ErrorKind::StorageFull.into()),
             Some(left) => {
-                state.room = left;
+                state.free_space = left;
                 Ok(())
             }
             None => Ok(()),
@@ -576,11 +579,11 @@ impl File for SimFile {
     fn set_length(&self, length: u64) -> io::Result<()> {
         let mut state = self.files.lock();
         let name = state.inodes[self.inode].name.clone();
-        state.step("shorten", &name)?;
+        state.tick_atomic("shorten", &name)?;
         let state = &mut *state;
         let inode = &mut state.inodes[self.inode];
-        let given_back = inode.cache.len().saturating_sub(length as usize);
-        state.room = state.room.map(|room| room + given_back as u64);
+        let freed = inode.cache.len().saturating_sub(length as usize);
+        state.free_space = state.free_space.map(|free| free + freed as u64);
         inode.cache.resize(length as usize, 0);
         if length == 0 {
             inode.written.clear();

@@ -1,8 +1,8 @@
 //! The checkpoint format. The file holds two copies: one at offset 0, and one at half of its length.
 
 use super::{Append, BLOCK, Cursor};
-use crate::layout::Spot;
-use crate::{Id, Place, UnitId};
+use crate::layout::JournalOffset;
+use crate::{Id, Location, UnitId};
 
 const MAGIC: &[u8; 8] = b"MQECKPT2";
 /// The magic number of format 1, which has no nonce for each segment.
@@ -16,7 +16,7 @@ pub(crate) struct Checkpoint {
     pub(crate) start: u32,
     pub(crate) nonce: u64,
     /// The journal offset up to which the lists below are complete.
-    pub(crate) position: Spot,
+    pub(crate) position: JournalOffset,
     /// The checksum of the group that ends at `position`.
     pub(crate) previous: u32,
     /// The next message and unit counters of that start.
@@ -59,7 +59,7 @@ impl Checkpoint {
         self.segments.get(self.segments.binary_search_by_key(&number, |entry| entry.number).ok()?)
     }
 
-    pub(crate) fn is_live(&self, place: Place) -> bool {
+    pub(crate) fn is_live(&self, place: Location) -> bool {
         self.segment(place.segment).is_some_and(|entry| !entry.is_dead(place.record))
     }
 
@@ -145,7 +145,7 @@ impl Checkpoint {
         let mut checkpoint = Self {
             start: cursor.u32()?,
             nonce: cursor.u64()?,
-            position: Spot { segment: cursor.u32()?, offset: cursor.u32()? },
+            position: JournalOffset { segment: cursor.u32()?, offset: cursor.u32()? },
             previous: cursor.u32()?,
             next_id: cursor.u64()?,
             next_unit: cursor.u64()?,
@@ -171,11 +171,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_comes_back_and_survives_one_damaged_copy() {
+    fn checkpoint_survives_one_damaged_copy() {
         let checkpoint = Checkpoint {
             start: 4,
             nonce: 99,
-            position: Spot { segment: 7, offset: 4096 },
+            position: JournalOffset { segment: 7, offset: 4096 },
             previous: 5,
             next_id: 6,
             next_unit: 7,

@@ -2,7 +2,7 @@
 //! (store.md#records-units-and-groups).
 
 use super::{Append, Cursor};
-use crate::layout::Spot;
+use crate::layout::JournalOffset;
 
 /// The length of a group header in bytes.
 pub(crate) const HEADER: u64 = 80;
@@ -19,14 +19,14 @@ pub(crate) enum GroupKind {
     Mark,
     /// The first group of a start. The journal continues from the offset `from`, and the group holds copies
     /// of the records that survived after that offset.
-    Start { from: Spot },
+    Start { from: JournalOffset },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct GroupHeader {
     pub(crate) kind: GroupKind,
     pub(crate) start: u32,
-    pub(crate) spot: Spot,
+    pub(crate) position: JournalOffset,
     /// The random nonce of the start, which prevents a message body from being mistaken for a group.
     pub(crate) nonce: u64,
     /// The checksum of the previous group's header, which may be in the previous segment.
@@ -36,20 +36,20 @@ pub(crate) struct GroupHeader {
     pub(crate) first_record: u32,
     pub(crate) records: u32,
     /// The offset up to which the journal was known to be synced when this header was written.
-    pub(crate) claim: Spot,
+    pub(crate) claim: JournalOffset,
 }
 
 impl GroupHeader {
     /// Encodes the header. The last four bytes are its checksum, which the next group stores in `previous`.
     pub(crate) fn encode(&self) -> [u8; HEADER as usize] {
         let (kind, from) = match self.kind {
-            GroupKind::Records => (0, Spot::default()),
-            GroupKind::Mark => (1, Spot::default()),
+            GroupKind::Records => (0, JournalOffset::default()),
+            GroupKind::Mark => (1, JournalOffset::default()),
             GroupKind::Start { from } => (2, from),
         };
         let mut out = Vec::with_capacity(HEADER as usize);
         out.extend_from_slice(MAGIC);
-        for number in [self.start, self.spot.segment, self.spot.offset, kind] {
+        for number in [self.start, self.position.segment, self.position.offset, kind] {
             out.put_u32(number);
         }
         out.put_u64(self.nonce);
@@ -83,7 +83,7 @@ impl GroupHeader {
             return None;
         }
         let start = cursor.u32()?;
-        let spot = Spot { segment: cursor.u32()?, offset: cursor.u32()? };
+        let position = JournalOffset { segment: cursor.u32()?, offset: cursor.u32()? };
         let kind = cursor.u32()?;
         let nonce = cursor.u64()?;
         let previous = cursor.u32()?;
@@ -91,8 +91,8 @@ impl GroupHeader {
         let payload_length = cursor.u32()?;
         let first_record = cursor.u32()?;
         let records = cursor.u32()?;
-        let claim = Spot { segment: cursor.u32()?, offset: cursor.u32()? };
-        let from = Spot { segment: cursor.u32()?, offset: cursor.u32()? };
+        let claim = JournalOffset { segment: cursor.u32()?, offset: cursor.u32()? };
+        let from = JournalOffset { segment: cursor.u32()?, offset: cursor.u32()? };
         cursor.bytes(8)?;
         let checksum = cursor.u32()?;
         if crc32fast::hash(checked) != checksum {
@@ -107,7 +107,7 @@ impl GroupHeader {
         let header = Self {
             kind,
             start,
-            spot,
+            position,
             nonce,
             previous,
             payload_checksum,
@@ -131,9 +131,10 @@ impl GroupHeader {
     }
 
     /// Returns the offset at which the next group begins.
-    pub(crate) fn end(&self) -> Spot {
-        let end = crate::layout::align(u64::from(self.spot.offset) + HEADER + u64::from(self.payload_length));
-        Spot { segment: self.spot.segment, offset: u32::try_from(end).unwrap_or(u32::MAX) }
+    pub(crate) fn end(&self) -> JournalOffset {
+        let end =
+            crate::layout::align(u64::from(self.position.offset) + HEADER + u64::from(self.payload_length));
+        JournalOffset { segment: self.position.segment, offset: u32::try_from(end).unwrap_or(u32::MAX) }
     }
 }
 
@@ -143,24 +144,24 @@ mod tests {
 
     fn sample() -> GroupHeader {
         GroupHeader {
-            kind: GroupKind::Start { from: Spot { segment: 2, offset: 8192 } },
+            kind: GroupKind::Start { from: JournalOffset { segment: 2, offset: 8192 } },
             start: 7,
-            spot: Spot { segment: 3, offset: 0 },
+            position: JournalOffset { segment: 3, offset: 0 },
             nonce: 0x0123_4567_89ab_cdef,
             previous: 1,
             payload_checksum: 2,
             payload_length: 5000,
             first_record: 0,
             records: 3,
-            claim: Spot { segment: 2, offset: 8192 },
+            claim: JournalOffset { segment: 2, offset: 8192 },
         }
     }
 
     #[test]
-    fn a_header_comes_back_and_every_flipped_bit_is_seen() {
+    fn header_round_trips_and_detects_corruption() {
         let bytes = sample().encode();
         assert_eq!(GroupHeader::decode(&bytes).map(|h| h.0), Some(sample()));
-        assert_eq!(sample().end(), Spot { segment: 3, offset: 8192 });
+        assert_eq!(sample().end(), JournalOffset { segment: 3, offset: 8192 });
         for bit in 0..bytes.len() * 8 {
             let mut bad = bytes;
             bad[bit / 8] ^= 1 << (bit % 8);

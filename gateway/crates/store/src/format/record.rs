@@ -8,8 +8,10 @@ use bytes::Bytes;
 
 use super::{Append, Cursor};
 use crate::batch::MovedRecord;
-use crate::bodies::BodyName;
-use crate::{Commit, Id, KeyedChange, NewMessage, OwnerId, Place, Prepare, RecoveredMessage, Stored, UnitId};
+use crate::bodies::BodyFileRef;
+use crate::{
+    Commit, Id, KeyedChange, Location, NewMessage, OwnerId, Prepare, RecoveredMessage, Stored, UnitId,
+};
 
 /// The maximum length of a record, limited by the 32-bit offsets in a record location.
 pub(crate) const LENGTH_MAX: u64 = 1 << 30;
@@ -32,9 +34,9 @@ const SET: u8 = 1;
 /// file.
 const IN_FILE: u8 = 2;
 /// The length of an encoded body file reference.
-const BODY_NAME: u64 = 24;
+const BODY_FILE_REF: u64 = 24;
 /// The length of one copy's old location and flags in a moved record.
-const OLD_PLACE: u64 = 16;
+const OLD_LOCATION: u64 = 16;
 /// The flag for a copy whose unit is still open or prepared.
 const UNDECIDED: u32 = 1;
 
@@ -53,7 +55,7 @@ pub(crate) enum Kind {
 pub(crate) const KINDS: usize = 6;
 
 impl Kind {
-    fn of(byte: u8) -> Option<Self> {
+    fn from_byte(byte: u8) -> Option<Self> {
         Some(match byte {
             1 => Self::Message,
             2 => Self::Keyed,
@@ -91,7 +93,7 @@ struct MessageHead {
 impl Head {
     /// Reads the fields that follow the checksum. `length` is the length of the whole record.
     fn read(length: u32, cursor: &mut Cursor<'_>) -> Option<Self> {
-        let kind = Kind::of(cursor.u8()?)?;
+        let kind = Kind::from_byte(cursor.u8()?)?;
         let (flags, priority) = (cursor.u8()?, cursor.u8()?);
         cursor.u8()?;
         let count = cursor.u32()?;
@@ -128,10 +130,10 @@ impl Head {
     }
 
     /// Returns the index entry of a message, or `None` for other records and inconsistent lengths. The body
-    /// length excludes the part in a body file, which [`body_name`] provides.
-    pub(crate) fn recovered(&self, place: Place) -> Option<RecoveredMessage> {
+    /// length excludes the part in a body file, which [`body_file_ref`] provides.
+    pub(crate) fn to_entry(&self, place: Location) -> Option<RecoveredMessage> {
         let message = self.message?;
-        let name = if self.has_file() { BODY_NAME } else { 0 };
+        let name = if self.has_file() { BODY_FILE_REF } else { 0 };
         let rest = u64::from(self.length).checked_sub(MESSAGE_HEAD + u64::from(self.count) + name)?;
         Some(RecoveredMessage {
             id: message.id,
@@ -150,20 +152,20 @@ impl Head {
 
 /// A decoded record.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Parsed {
+pub(crate) enum ParsedRecord {
     /// A message, its unit, and the file that holds the tail of its body.
-    Message(RecoveredMessage, Option<UnitId>, Option<BodyName>),
+    Message(RecoveredMessage, Option<UnitId>, Option<BodyFileRef>),
     Keyed(Option<UnitId>, KeyedChange),
     /// A commit. Each change is a nested record, and is paired with its own location.
     Commit {
         unit: Option<UnitId>,
-        kills: Vec<Id>,
-        changes: Vec<(KeyedChange, Place)>,
+        deletions: Vec<Id>,
+        changes: Vec<(KeyedChange, Location)>,
     },
     BackOut(UnitId),
     Prepare {
         unit: UnitId,
-        kills: Vec<Id>,
+        deletions: Vec<Id>,
         note: Bytes,
     },
     /// Records that compaction has copied. Each is live at its new location if it was live at the old one.
@@ -173,31 +175,31 @@ pub(crate) enum Parsed {
 /// A decoded copy within a moved record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ParsedCopy {
-    pub(crate) from: Place,
-    pub(crate) to: Place,
+    pub(crate) from: Location,
+    pub(crate) to: Location,
     pub(crate) bytes: u64,
     /// Whether the record's unit was open or prepared at the time of the move. Otherwise the record is
     /// committed, even if it has a unit id.
     pub(crate) undecided: bool,
     /// The copied record: a message, keyed change or prepare record.
-    pub(crate) parsed: Parsed,
+    pub(crate) parsed: ParsedRecord,
 }
 
 /// Returns the encoded length of a message record.
 pub(crate) fn message_length(message: &NewMessage) -> u64 {
-    let name = if message.file.is_some() { BODY_NAME } else { 0 };
-    MESSAGE_HEAD + message.envelope.len() as u64 + inline(message).len() as u64 + name
+    let name = if message.file.is_some() { BODY_FILE_REF } else { 0 };
+    MESSAGE_HEAD + message.envelope.len() as u64 + inline_body(message).len() as u64 + name
 }
 
 /// Returns the part of the body that is stored in the record rather than in a body file.
-fn inline(message: &NewMessage) -> &[u8] {
+fn inline_body(message: &NewMessage) -> &[u8] {
     let in_file = message.file.as_ref().map_or(0, |file| file.name.length as usize);
     &message.body[..message.body.len().saturating_sub(in_file)]
 }
 
 /// Returns the encoded length of a moved record.
 pub(crate) fn moved_length(moved: &[MovedRecord]) -> u64 {
-    LONG_HEAD + moved.iter().map(|m| OLD_PLACE + m.bytes.len() as u64).sum::<u64>()
+    LONG_HEAD + moved.iter().map(|m| OLD_LOCATION + m.bytes.len() as u64).sum::<u64>()
 }
 
 /// Returns the length of the footer lines for a moved record and its copies.
@@ -207,10 +209,10 @@ pub(crate) fn moved_lines_length(moved: &[MovedRecord]) -> u64 {
 }
 
 /// Returns the locations of the copies within the moved record at `place`.
-pub(crate) fn moved_places(moved: &[MovedRecord], place: Place) -> impl Iterator<Item = Place> + '_ {
-    let mut offset = place.offset + (LONG_HEAD + OLD_PLACE * moved.len() as u64) as u32;
+pub(crate) fn moved_locations(moved: &[MovedRecord], place: Location) -> impl Iterator<Item = Location> + '_ {
+    let mut offset = place.offset + (LONG_HEAD + OLD_LOCATION * moved.len() as u64) as u32;
     moved.iter().zip(1..).map(move |(copy, number)| {
-        let at = Place { segment: place.segment, offset, record: place.record + number };
+        let at = Location { segment: place.segment, offset, record: place.record + number };
         offset += copy.bytes.len() as u32;
         at
     })
@@ -242,10 +244,10 @@ pub(crate) fn prepare_length(prepare: &Prepare) -> u64 {
 }
 
 /// Returns the locations of the changes within the commit record at `place`, in order.
-pub(crate) fn change_places(commit: &Commit, place: Place) -> impl Iterator<Item = Place> + '_ {
+pub(crate) fn change_locations(commit: &Commit, place: Location) -> impl Iterator<Item = Location> + '_ {
     let mut offset = place.offset + (LONG_HEAD as u32) + 8 * commit.kills.len() as u32;
     commit.changes.iter().zip(1..).map(move |(change, number)| {
-        let at = Place { segment: place.segment, offset, record: place.record + number };
+        let at = Location { segment: place.segment, offset, record: place.record + number };
         offset += keyed_length(change) as u32;
         at
     })
@@ -256,7 +258,7 @@ fn unit_number(unit: Option<UnitId>) -> u64 {
 }
 
 /// Appends a record head with placeholders for the length and checksum, and returns its offset in `out`.
-fn begin(
+fn begin_record(
     out: &mut Vec<u8>,
     kind: Kind,
     flags: u8,
@@ -272,7 +274,7 @@ fn begin(
 }
 
 /// Fills in the length and checksum of the record that begins at `at`.
-fn end(out: &mut [u8], at: usize) {
+fn finish_record(out: &mut [u8], at: usize) {
     let length = (out.len() - at) as u32;
     out[at..at + 4].copy_from_slice(&length.to_le_bytes());
     let checksum = crc32fast::hash(&out[at + CHECKED_FROM..]);
@@ -283,7 +285,7 @@ fn end(out: &mut [u8], at: usize) {
 pub(crate) fn write_message(out: &mut Vec<u8>, stored: &Stored, message: &NewMessage) {
     let persistent = if message.persistent { PERSISTENT } else { 0 };
     let flags = persistent | if message.file.is_some() { IN_FILE } else { 0 };
-    let at = begin(out, Kind::Message, flags, message.priority, message.envelope.len(), message.unit);
+    let at = begin_record(out, Kind::Message, flags, message.priority, message.envelope.len(), message.unit);
     for number in [
         stored.id.as_u64(),
         message.owner.0,
@@ -295,62 +297,62 @@ pub(crate) fn write_message(out: &mut Vec<u8>, stored: &Stored, message: &NewMes
         out.put_u64(number);
     }
     out.extend_from_slice(&message.envelope);
-    out.extend_from_slice(inline(message));
+    out.extend_from_slice(inline_body(message));
     if let Some(file) = &message.file {
         out.put_u64(file.name.number);
         out.put_u64(file.name.length);
         out.put_u32(file.name.checksum);
         out.put_u32(0);
     }
-    end(out, at);
+    finish_record(out, at);
 }
 
 /// Appends a keyed record to `out`.
 pub(crate) fn write_keyed(out: &mut Vec<u8>, unit: Option<UnitId>, change: &KeyedChange) {
     let flags = if change.value.is_some() { SET } else { 0 };
-    let at = begin(out, Kind::Keyed, flags, 0, change.key.len(), unit);
+    let at = begin_record(out, Kind::Keyed, flags, 0, change.key.len(), unit);
     out.extend_from_slice(&change.key);
     if let Some(value) = &change.value {
         out.extend_from_slice(value);
     }
-    end(out, at);
+    finish_record(out, at);
 }
 
 /// Appends a commit record to `out`.
 pub(crate) fn write_commit(out: &mut Vec<u8>, commit: &Commit) {
-    let at = begin(out, Kind::Commit, 0, 0, commit.kills.len(), commit.unit);
+    let at = begin_record(out, Kind::Commit, 0, 0, commit.kills.len(), commit.unit);
     out.put_u32(commit.changes.len() as u32);
     out.put_u32(0);
-    for kill in &commit.kills {
-        out.put_u64(kill.id.as_u64());
+    for deletion in &commit.kills {
+        out.put_u64(deletion.id.as_u64());
     }
     for change in &commit.changes {
         write_keyed(out, None, change);
     }
-    end(out, at);
+    finish_record(out, at);
 }
 
 /// Appends a back-out record to `out`.
 pub(crate) fn write_back_out(out: &mut Vec<u8>, unit: UnitId) {
-    let at = begin(out, Kind::BackOut, 0, 0, 0, Some(unit));
-    end(out, at);
+    let at = begin_record(out, Kind::BackOut, 0, 0, 0, Some(unit));
+    finish_record(out, at);
 }
 
 /// Appends a prepare record to `out`.
 pub(crate) fn write_prepare(out: &mut Vec<u8>, prepare: &Prepare) {
-    let at = begin(out, Kind::Prepare, 0, 0, prepare.kills.len(), Some(prepare.unit));
+    let at = begin_record(out, Kind::Prepare, 0, 0, prepare.kills.len(), Some(prepare.unit));
     out.put_u32(prepare.note.len() as u32);
     out.put_u32(0);
-    for kill in &prepare.kills {
-        out.put_u64(kill.id.as_u64());
+    for deletion in &prepare.kills {
+        out.put_u64(deletion.id.as_u64());
     }
     out.extend_from_slice(&prepare.note);
-    end(out, at);
+    finish_record(out, at);
 }
 
 /// Appends a moved record, which holds the copies made by compaction.
 pub(crate) fn write_moved(out: &mut Vec<u8>, moved: &[MovedRecord]) {
-    let at = begin(out, Kind::Moved, 0, 0, moved.len(), None);
+    let at = begin_record(out, Kind::Moved, 0, 0, moved.len(), None);
     out.put_u64(0);
     for copy in moved {
         out.put_u32(copy.from.segment);
@@ -361,7 +363,7 @@ pub(crate) fn write_moved(out: &mut Vec<u8>, moved: &[MovedRecord]) {
     for copy in moved {
         out.extend_from_slice(&copy.bytes);
     }
-    end(out, at);
+    finish_record(out, at);
 }
 
 /// Appends the footer lines for `record` and for the changes or copies nested in it, and returns the number
@@ -375,7 +377,7 @@ pub(crate) fn write_lines(out: &mut Vec<u8>, offset: u32, record: &[u8]) -> u32 
     };
     line(offset, record);
     let mut records = 1;
-    for (at, change) in records_in(record) {
+    for (at, change) in nested_records(record) {
         line(offset + at as u32, change);
         records += 1;
     }
@@ -384,10 +386,10 @@ pub(crate) fn write_lines(out: &mut Vec<u8>, offset: u32, record: &[u8]) -> u32 
 
 /// Returns the records nested in a verified commit or moved record, with their offsets. Other kinds have
 /// none.
-fn records_in(record: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
-    let each = match record.get(CHECKED_FROM).copied().and_then(Kind::of) {
+fn nested_records(record: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
+    let each = match record.get(CHECKED_FROM).copied().and_then(Kind::from_byte) {
         Some(Kind::Commit) => Some(8),
-        Some(Kind::Moved) => Some(OLD_PLACE),
+        Some(Kind::Moved) => Some(OLD_LOCATION),
         _ => None,
     };
     let count = record.get(12..16).and_then(|b| b.try_into().ok()).map_or(0, u32::from_le_bytes);
@@ -395,7 +397,7 @@ fn records_in(record: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
     std::iter::from_fn(move || {
         let begin = at?;
         let rest = record.get(begin..)?;
-        let inner = rest.get(..length_of(rest)?)?;
+        let inner = rest.get(..declared_length(rest)?)?;
         at = Some(begin + inner.len());
         Some((begin, inner))
     })
@@ -403,113 +405,117 @@ fn records_in(record: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
 
 /// Returns the declared length of the first record in `bytes`, if the length is valid and the record is
 /// complete.
-fn length_of(bytes: &[u8]) -> Option<usize> {
+fn declared_length(bytes: &[u8]) -> Option<usize> {
     let length = bytes.get(..4).and_then(|b| b.try_into().ok()).map(u32::from_le_bytes)? as usize;
     (length >= SHORT_HEAD as usize && length <= bytes.len()).then_some(length)
 }
 
 /// Returns the first record in `bytes`, if it is complete and its checksum matches.
-pub(crate) fn split(bytes: &[u8]) -> Option<&[u8]> {
-    let record = bytes.get(..length_of(bytes)?)?;
+pub(crate) fn first_verified(bytes: &[u8]) -> Option<&[u8]> {
+    let record = bytes.get(..declared_length(bytes)?)?;
     let checksum = record.get(4..8).and_then(|b| b.try_into().ok()).map(u32::from_le_bytes)?;
     (crc32fast::hash(&record[CHECKED_FROM..]) == checksum).then_some(record)
 }
 
-/// Decodes the head of a record returned by [`split`].
+/// Decodes the head of a record returned by [`first_verified`].
 pub(crate) fn head(record: &[u8]) -> Option<Head> {
     Head::read(record.len() as u32, &mut Cursor::new(record.get(CHECKED_FROM..)?))
 }
 
-/// Decodes a record returned by [`split`]. `place` is the record's location.
-pub(crate) fn parse(record: &[u8], place: Place) -> Option<Parsed> {
+/// Decodes a record returned by [`first_verified`]. `place` is the record's location.
+pub(crate) fn parse(record: &[u8], place: Location) -> Option<ParsedRecord> {
     let head = head(record)?;
     let mut cursor = Cursor::new(record);
     match head.kind {
         Kind::Message => {
-            let mut entry = head.recovered(place)?;
-            let name = head.has_file().then(|| body_name(record));
+            let mut entry = head.to_entry(place)?;
+            let name = head.has_file().then(|| body_file_ref(record));
             if let Some(name) = name {
                 let whole = u64::from(entry.body_length).checked_add(name?.length)?;
                 entry.body_length = u32::try_from(whole).ok()?;
             }
-            Some(Parsed::Message(entry, head.unit, name.flatten()))
+            Some(ParsedRecord::Message(entry, head.unit, name.flatten()))
         }
         Kind::Keyed => {
             cursor.bytes(SHORT_HEAD as usize)?;
             let key = cursor.bytes(head.count as usize)?.to_vec();
             let value = cursor.bytes(cursor.remaining())?;
             let value = (head.flags & SET != 0).then(|| Bytes::copy_from_slice(value));
-            Some(Parsed::Keyed(head.unit, KeyedChange { key, value }))
+            Some(ParsedRecord::Keyed(head.unit, KeyedChange { key, value }))
         }
         Kind::Commit => {
             cursor.bytes(SHORT_HEAD as usize)?;
             let count = cursor.u32()?;
             cursor.u32()?;
-            let kills = ids(&mut cursor, head.count)?;
+            let deletions = read_ids(&mut cursor, head.count)?;
             let mut changes = Vec::new();
-            for ((at, change), number) in records_in(record).zip(1..) {
-                let at = Place {
+            for ((at, change), number) in nested_records(record).zip(1..) {
+                let at = Location {
                     segment: place.segment,
                     offset: place.offset.checked_add(at as u32)?,
                     record: place.record.checked_add(number)?,
                 };
-                let Some(Parsed::Keyed(None, change)) = parse(split(change)?, at) else { return None };
+                let Some(ParsedRecord::Keyed(None, change)) = parse(first_verified(change)?, at) else {
+                    return None;
+                };
                 changes.push((change, at));
             }
             let whole = changes.len() == count as usize;
-            whole.then_some(Parsed::Commit { unit: head.unit, kills, changes })
+            whole.then_some(ParsedRecord::Commit { unit: head.unit, deletions, changes })
         }
-        Kind::BackOut => Some(Parsed::BackOut(head.unit?)),
+        Kind::BackOut => Some(ParsedRecord::BackOut(head.unit?)),
         Kind::Prepare => {
             cursor.bytes(SHORT_HEAD as usize)?;
             let note_length = cursor.u32()? as usize;
             cursor.u32()?;
-            let kills = ids(&mut cursor, head.count)?;
+            let deletions = read_ids(&mut cursor, head.count)?;
             let note = Bytes::copy_from_slice(cursor.bytes(note_length)?);
-            Some(Parsed::Prepare { unit: head.unit?, kills, note })
+            Some(ParsedRecord::Prepare { unit: head.unit?, deletions, note })
         }
         Kind::Moved => {
             cursor.bytes(LONG_HEAD as usize)?;
-            if (cursor.remaining() as u64) < u64::from(head.count) * OLD_PLACE {
+            if (cursor.remaining() as u64) < u64::from(head.count) * OLD_LOCATION {
                 return None;
             }
             let mut copies = Vec::new();
-            for ((at, copy), number) in records_in(record).zip(1..) {
-                let from = Place { segment: cursor.u32()?, offset: cursor.u32()?, record: cursor.u32()? };
+            for ((at, copy), number) in nested_records(record).zip(1..) {
+                let from = Location { segment: cursor.u32()?, offset: cursor.u32()?, record: cursor.u32()? };
                 let undecided = cursor.u32()? & UNDECIDED != 0;
-                let to = Place {
+                let to = Location {
                     segment: place.segment,
                     offset: place.offset.checked_add(at as u32)?,
                     record: place.record.checked_add(number)?,
                 };
-                let parsed = parse(split(copy)?, to)?;
-                let plain =
-                    matches!(parsed, Parsed::Message(..) | Parsed::Keyed(..) | Parsed::Prepare { .. });
+                let parsed = parse(first_verified(copy)?, to)?;
+                let plain = matches!(
+                    parsed,
+                    ParsedRecord::Message(..) | ParsedRecord::Keyed(..) | ParsedRecord::Prepare { .. }
+                );
                 let bytes = copy.len() as u64;
                 copies.push(plain.then_some(ParsedCopy { from, to, bytes, undecided, parsed })?);
             }
-            (copies.len() == head.count as usize).then_some(Parsed::Moved(copies))
+            (copies.len() == head.count as usize).then_some(ParsedRecord::Moved(copies))
         }
     }
 }
 
 /// Decodes the body file reference at the end of a message record. The message must have a body file.
-pub(crate) fn body_name(record: &[u8]) -> Option<BodyName> {
-    let at = record.len().checked_sub(BODY_NAME as usize)?;
+pub(crate) fn body_file_ref(record: &[u8]) -> Option<BodyFileRef> {
+    let at = record.len().checked_sub(BODY_FILE_REF as usize)?;
     let mut cursor = Cursor::new(record.get(at..)?);
-    Some(BodyName { number: cursor.u64()?, length: cursor.u64()?, checksum: cursor.u32()? })
+    Some(BodyFileRef { number: cursor.u64()?, length: cursor.u64()?, checksum: cursor.u32()? })
 }
 
 /// Returns the number of records that `parsed` counts as, including nested changes and copies.
-pub(crate) fn records_of(parsed: &Parsed) -> u32 {
+pub(crate) fn record_count(parsed: &ParsedRecord) -> u32 {
     match parsed {
-        Parsed::Commit { changes, .. } => 1 + changes.len() as u32,
-        Parsed::Moved(copies) => 1 + copies.len() as u32,
+        ParsedRecord::Commit { changes, .. } => 1 + changes.len() as u32,
+        ParsedRecord::Moved(copies) => 1 + copies.len() as u32,
         _ => 1,
     }
 }
 
-fn ids(cursor: &mut Cursor<'_>, count: u32) -> Option<Vec<Id>> {
+fn read_ids(cursor: &mut Cursor<'_>, count: u32) -> Option<Vec<Id>> {
     if cursor.remaining() < count as usize * 8 {
         return None;
     }

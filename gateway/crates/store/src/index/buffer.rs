@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
 
-use super::lookup::Wanted;
+use super::lookup::Query;
 use super::row::{AT_START, Row};
-use crate::format::record::{self, Parsed};
-use crate::{Op, OwnerId, Place};
+use crate::format::record::{self, ParsedRecord};
+use crate::{Location, Op, OwnerId};
 
 #[derive(Debug)]
 pub(crate) struct Buffer {
@@ -27,7 +27,7 @@ impl Buffer {
     }
 
     pub(crate) fn add(&mut self, row: Row) {
-        let (owned, at_start) = row.keyed_for(&self.owners);
+        let (owned, at_start) = row.keyed_copies(&self.owners);
         if let Some(row) = owned {
             let previous = self.newest.insert(row.key(), self.rows.len() as u32);
             self.rows.push((row, previous));
@@ -36,11 +36,11 @@ impl Buffer {
     }
 
     /// Adds the rows of an operation that is being submitted.
-    pub(super) fn add_op(&mut self, op: &Op, place: Place) {
+    pub(super) fn add_op(&mut self, op: &Op, place: Location) {
         match op {
             Op::Message(stored, message) => {
                 let length = record::message_length(message) as u32;
-                self.add(Row::of_message(
+                self.add(Row::from_message(
                     &message.recovered(stored),
                     length,
                     message.unit,
@@ -48,18 +48,18 @@ impl Buffer {
                 ));
             }
             Op::Keyed(unit, change) => {
-                self.add(Row::of_record(place, record::keyed_length(change) as u32, *unit));
+                self.add(Row::from_record(place, record::keyed_length(change) as u32, *unit));
             }
             Op::Commit(commit) => {
-                for (change, place) in commit.changes.iter().zip(record::change_places(commit, place)) {
-                    self.add(Row::of_record(place, record::keyed_length(change) as u32, None));
+                for (change, place) in commit.changes.iter().zip(record::change_locations(commit, place)) {
+                    self.add(Row::from_record(place, record::keyed_length(change) as u32, None));
                 }
             }
             Op::Prepare(prepare) => {
-                self.add(Row::of_record(place, record::prepare_length(prepare) as u32, Some(prepare.unit)));
+                self.add(Row::from_record(place, record::prepare_length(prepare) as u32, Some(prepare.unit)));
             }
             Op::Moved(copies) => {
-                for (copy, to) in copies.iter().zip(record::moved_places(copies, place)) {
+                for (copy, to) in copies.iter().zip(record::moved_locations(copies, place)) {
                     if let Some(parsed) = record::parse(&copy.bytes, to) {
                         self.add_parsed(&parsed, to, copy.bytes.len() as u32);
                     }
@@ -70,28 +70,28 @@ impl Buffer {
     }
 
     /// Adds the rows for a decoded record.
-    pub(crate) fn add_parsed(&mut self, parsed: &Parsed, place: Place, length: u32) {
+    pub(crate) fn add_parsed(&mut self, parsed: &ParsedRecord, place: Location, length: u32) {
         match parsed {
-            Parsed::Message(message, unit, file) => {
-                self.add(Row::of_message(message, length, *unit, file.is_some()));
+            ParsedRecord::Message(message, unit, file) => {
+                self.add(Row::from_message(message, length, *unit, file.is_some()));
             }
-            Parsed::Keyed(unit, _) => self.add(Row::of_record(place, length, *unit)),
-            Parsed::Commit { changes, .. } => {
+            ParsedRecord::Keyed(unit, _) => self.add(Row::from_record(place, length, *unit)),
+            ParsedRecord::Commit { changes, .. } => {
                 for (change, place) in changes {
-                    self.add(Row::of_record(*place, record::keyed_length(change) as u32, None));
+                    self.add(Row::from_record(*place, record::keyed_length(change) as u32, None));
                 }
             }
-            Parsed::Prepare { unit, .. } => self.add(Row::of_record(place, length, Some(*unit))),
-            Parsed::Moved(copies) => {
+            ParsedRecord::Prepare { unit, .. } => self.add(Row::from_record(place, length, Some(*unit))),
+            ParsedRecord::Moved(copies) => {
                 copies.iter().for_each(|copy| self.add_parsed(&copy.parsed, copy.to, copy.bytes as u32));
             }
-            Parsed::BackOut(_) => {}
+            ParsedRecord::BackOut(_) => {}
         }
     }
 
-    pub(super) fn find(&self, wanted: Wanted) -> Vec<Row> {
-        let Wanted::Owner(owner) = wanted else {
-            return self.rows().filter(|row| wanted.matches(row)).collect();
+    pub(super) fn find(&self, query: Query) -> Vec<Row> {
+        let Query::Owner(owner) = query else {
+            return self.rows().filter(|row| query.matches(row)).collect();
         };
         let newest = self.newest.get(&owner).map(|at| &self.rows[*at as usize]);
         let chain = std::iter::successors(newest, |(_, previous)| Some(&self.rows[(*previous)? as usize]));

@@ -14,8 +14,8 @@ pub(crate) use rebuild::rebuild_at_start;
 use super::manifest::{IndexStat, IndexedSegment, Manifest};
 use super::row::{Row, join, split};
 use super::run::{self, Run};
-use super::saved::{REOPENED_NOTE, Saved};
-use super::{Buffer, Setup, Summary};
+use super::saved::{REOPENED_NOTE, SavedIndex};
+use super::{Buffer, IndexConfig, Summary};
 use crate::StoreError;
 use crate::format::checkpoint::Checkpoint;
 use crate::journal::SegmentFile;
@@ -29,9 +29,9 @@ const RUN_ROWS_FULL: u64 = if cfg!(test) { 30 } else { 500_000 };
 /// The maximum number of rows that one merge writes.
 const MERGE_ROWS_MAX: u64 = MERGE_RUNS as u64 * RUN_ROWS_FULL;
 /// The allowance for unused space. sled rarely shrinks its files, so a database is replaced once it exceeds
-/// this size plus `SWOLLEN_FACTOR` times its content.
-const SWOLLEN_BYTES: u64 = if cfg!(test) { 2_000 } else { 16 << 20 };
-const SWOLLEN_FACTOR: u64 = 6;
+/// this size plus `BLOAT_FACTOR` times its content.
+const BLOAT_BYTES: u64 = if cfg!(test) { 2_000 } else { 16 << 20 };
+const BLOAT_FACTOR: u64 = 6;
 
 /// The state of the store at a durable checkpoint, and the rows since the previous one.
 #[derive(Debug, Default)]
@@ -47,12 +47,12 @@ pub(super) struct Flush {
     pub(super) rebuild_from: Option<Vec<Arc<SegmentFile>>>,
     /// Whether the disk has free space. If not, the index is not written, to leave the remaining space to the
     /// journal.
-    pub(super) has_room: bool,
+    pub(super) has_disk_space: bool,
 }
 
 impl Flush {
     /// Merges in the changes of an earlier flush that will not be run.
-    pub(super) fn after(mut self, earlier: Option<Self>) -> Self {
+    pub(super) fn merge_earlier(mut self, earlier: Option<Self>) -> Self {
         if let Some(Self { buffers, summaries, .. }) = earlier {
             self.buffers.splice(..0, buffers);
             self.summaries.splice(..0, summaries);
@@ -79,7 +79,7 @@ pub(super) struct View {
 }
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Published {
+pub(super) struct PublishedState {
     /// The latest epoch whose buffer the core may drop.
     pub(super) epoch: u64,
     pub(super) view: Option<Arc<View>>,
@@ -91,7 +91,7 @@ pub(super) struct Published {
 #[derive(Debug)]
 pub(super) struct Shared {
     folder: Arc<dyn Folder>,
-    published: Mutex<Published>,
+    published: Mutex<PublishedState>,
     /// The content of [`REOPENED_NOTE`], with the epoch of each load.
     reopened: Mutex<Vec<(u64, u64)>>,
     /// Whether the next flush must rebuild the index.
@@ -105,19 +105,19 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Shared {
-    pub(super) fn published(&self) -> Published {
+    pub(super) fn published(&self) -> PublishedState {
         let mut published = lock(&self.published).clone();
         published.stat.entries_read = self.entries_read.load(Ordering::Relaxed);
         published
     }
 
-    pub(super) fn damaged(&self, error: &TableError) {
+    pub(super) fn mark_damaged(&self, error: &TableError) {
         if !self.is_damaged.swap(true, Ordering::Relaxed) {
             tracing::warn!(%error, "the queue index is damaged and will be rebuilt from the journal");
         }
     }
 
-    pub(super) fn note_reopened(&self, owner: u64, epoch: u64) {
+    pub(super) fn record_reopened(&self, owner: u64, epoch: u64) {
         let mut reopened = lock(&self.reopened);
         reopened.push((owner, epoch));
         self.folder.append_note(REOPENED_NOTE, &owner.to_le_bytes());
@@ -152,7 +152,7 @@ impl Worker {
                 while flush.rebuild_from.is_none()
                     && let Ok(next) = flushes.try_recv()
                 {
-                    flush = next.after(Some(flush));
+                    flush = next.merge_earlier(Some(flush));
                 }
                 indexer.flush(flush);
             }
@@ -187,7 +187,7 @@ impl Worker {
 
 #[derive(Debug)]
 pub(super) struct Indexer {
-    setup: Setup,
+    setup: IndexConfig,
     shared: Arc<Shared>,
     /// Whether the runs and the unsaved rows together cover every live record.
     is_complete: bool,
@@ -205,7 +205,7 @@ pub(super) struct Indexer {
 }
 
 impl Indexer {
-    pub(super) fn new(setup: &Setup, saved: Option<Saved>) -> Self {
+    pub(super) fn new(setup: &IndexConfig, saved: Option<SavedIndex>) -> Self {
         let reopened = saved.iter().flat_map(|saved| &saved.reopened).map(|owner| (*owner, 1)).collect();
         let shared = Shared {
             folder: Arc::clone(&setup.folder),
@@ -232,7 +232,7 @@ impl Indexer {
                 ..IndexStat::default()
             },
         };
-        if let Some(Saved { table, manifest, entry_runs, summary_runs, .. }) = saved {
+        if let Some(SavedIndex { table, manifest, entry_runs, summary_runs, .. }) = saved {
             indexer.stat.position = (manifest.position.segment, manifest.position.offset);
             (indexer.table, indexer.entry_runs, indexer.summary_runs) =
                 (Some(table), entry_runs, summary_runs);
@@ -251,23 +251,23 @@ impl Indexer {
             let rebuilt = self.rebuild(&mut flush, &segments, |_| false);
             self.is_complete = rebuilt.is_ok();
             if let Err(error) = rebuilt {
-                self.failed(&error);
+                self.on_failure(&error);
                 self.shared.is_damaged.store(true, Ordering::Relaxed);
             }
         } else if self.is_complete {
             let rows = flush.buffers.iter().flat_map(|buffer| buffer.rows());
             let rows = self.unsaved.iter().copied().chain(rows);
-            self.unsaved = Arc::new(rows.filter(|row| flush.checkpoint.is_live(row.place())).collect());
+            self.unsaved = Arc::new(rows.filter(|row| flush.checkpoint.is_live(row.location())).collect());
             self.unsaved_summaries.extend(flush.summaries.drain(..));
         }
         flush.buffers.clear();
-        Arc::make_mut(&mut self.unsaved).sort_unstable_by_key(Row::rank);
+        Arc::make_mut(&mut self.unsaved).sort_unstable_by_key(Row::sort_key);
         let mut is_saved = false;
-        if self.is_complete && flush.has_room {
+        if self.is_complete && flush.has_disk_space {
             match self.save(&flush) {
                 Ok(()) => (is_saved, self.stat.is_failing) = (true, false),
-                Err(error @ TableError::Read(_)) => self.shared.damaged(&error),
-                Err(error) => self.failed(&error),
+                Err(error @ TableError::Read(_)) => self.shared.mark_damaged(&error),
+                Err(error) => self.on_failure(&error),
             }
         }
         self.publish(flush.epoch, self.is_complete && !is_saved);
@@ -279,7 +279,7 @@ impl Indexer {
 
     /// Records a failure and retires the current database, because sled refuses all writes after an I/O
     /// error.
-    fn failed(&mut self, error: &dyn std::error::Error) {
+    fn on_failure(&mut self, error: &dyn std::error::Error) {
         if !std::mem::replace(&mut self.stat.is_failing, true) {
             tracing::warn!(%error, "cannot update the queue index; its entries stay in memory until that succeeds");
         }
@@ -302,7 +302,7 @@ impl Indexer {
             self.merge_entries(&table, range, flush)?;
         }
         self.merge_summaries(&table)?;
-        if table.disk_bytes() > SWOLLEN_BYTES + SWOLLEN_FACTOR * self.content_bytes() {
+        if table.disk_bytes() > BLOAT_BYTES + BLOAT_FACTOR * self.content_bytes() {
             self.old_tables.extend(self.table.take());
         }
         self.write_manifest(flush)
@@ -317,7 +317,7 @@ impl Indexer {
         }
         if !self.unsaved_summaries.is_empty() {
             let rows =
-                self.unsaved_summaries.iter().map(|(owner, summary)| Ok(Row::of_summary(*owner, summary)));
+                self.unsaved_summaries.iter().map(|(owner, summary)| Ok(Row::from_summary(*owner, summary)));
             self.summary_runs.push(Run::write(&table, rows, (0, 0))?);
             self.unsaved_summaries.clear();
         }
@@ -327,7 +327,7 @@ impl Indexer {
     /// Writes sorted rows as a run that ends at `end`.
     fn write_run(&mut self, rows: &[Row], flush: &Flush, end: u64) -> Result<(), TableError> {
         let table = self.table()?;
-        let live = flush.live_between(self.begin_of(self.entry_runs.len()), end);
+        let live = flush.live_between(self.run_start(self.entry_runs.len()), end);
         self.entry_runs.push(Run::write(&table, rows.iter().copied().map(Ok), (end, live))?);
         Ok(())
     }
@@ -374,7 +374,7 @@ impl Indexer {
     }
 
     /// Returns the beginning of the journal range covered by the run at this index.
-    fn begin_of(&self, run: usize) -> u64 {
+    fn run_start(&self, run: usize) -> u64 {
         run.checked_sub(1).map_or(0, |before| self.entry_runs[before].info.end)
     }
 
@@ -383,7 +383,7 @@ impl Indexer {
     fn next_merge(&self, flush: &Flush) -> Option<Range<usize>> {
         let runs = self.entry_runs.iter().enumerate();
         let live: Vec<u64> =
-            runs.map(|(at, run)| flush.live_between(self.begin_of(at), run.info.end)).collect();
+            runs.map(|(at, run)| flush.live_between(self.run_start(at), run.info.end)).collect();
         if let Some(at) = live.iter().zip(&self.entry_runs).position(|(live, run)| 2 * live < run.info.live) {
             return Some(at..at + 1);
         }
@@ -407,9 +407,10 @@ impl Indexer {
         flush: &Flush,
     ) -> Result<(), TableError> {
         let end = self.entry_runs[range.end - 1].info.end;
-        let live = flush.live_between(self.begin_of(range.start), end);
+        let live = flush.live_between(self.run_start(range.start), end);
         let rows = run::merged(self.entry_runs[range.clone()].iter());
-        let rows = rows.filter(|row| row.as_ref().map_or(true, |row| flush.checkpoint.is_live(row.place())));
+        let rows =
+            rows.filter(|row| row.as_ref().map_or(true, |row| flush.checkpoint.is_live(row.location())));
         let merged = (live > 0).then(|| Run::write(table, rows, (end, live))).transpose()?;
         self.retired.extend(self.entry_runs.splice(range, merged));
         Ok(())
@@ -435,7 +436,7 @@ impl Indexer {
     fn remove_retired(&mut self) {
         let unused = self.retired.extract_if(.., |run| Arc::strong_count(run) == 1).collect::<Vec<_>>();
         if let Err(error) = unused.iter().try_for_each(|run| run.remove()) {
-            self.failed(&error);
+            self.on_failure(&error);
         }
     }
 
@@ -451,7 +452,8 @@ impl Indexer {
             self.table.iter().chain(&self.old_tables).map(|table| table.disk_bytes()).sum();
         self.stat.buffered_entries = self.unsaved.len() as u64;
         let view = || Arc::new(View { runs: self.entry_runs.clone(), unsaved: Arc::clone(&self.unsaved) });
-        let published = Published { epoch, view: self.is_complete.then(view), is_unsaved, stat: self.stat };
+        let published =
+            PublishedState { epoch, view: self.is_complete.then(view), is_unsaved, stat: self.stat };
         // Drop the old view after releasing the lock, because dropping it may close a database.
         let _old = std::mem::replace(&mut *lock(&self.shared.published), published);
     }

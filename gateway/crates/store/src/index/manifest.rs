@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::row::{join, split};
 use super::run::{self, RunInfo};
-use crate::layout::Spot;
+use crate::layout::JournalOffset;
 use crate::packing;
 use crate::table::{Folder, SledFolder, Table, TableError};
 
@@ -37,7 +37,7 @@ pub(crate) struct IndexedSegment {
 pub(super) struct Manifest {
     /// The nonce of the start that took the checkpoint.
     pub(super) nonce: u64,
-    pub(super) position: Spot,
+    pub(super) position: JournalOffset,
     pub(super) owners: (u64, u64),
     pub(super) segments: Vec<IndexedSegment>,
     /// The runs of index entries, oldest first.
@@ -72,7 +72,7 @@ impl Manifest {
             match row {
                 [STAMP, nonce, position, first, last, ..] => {
                     let (segment, offset) = split(position);
-                    (manifest.nonce, manifest.position) = (nonce, Spot { segment, offset });
+                    (manifest.nonce, manifest.position) = (nonce, JournalOffset { segment, offset });
                     manifest.owners = (first, last);
                 }
                 [SEGMENT, place, nonce, messages, message_bytes, ..] => {

@@ -3,9 +3,9 @@
 use std::ops::RangeInclusive;
 
 use super::Summary;
-use crate::format::record::{self, Head, Parsed};
+use crate::format::record::{self, Head, ParsedRecord};
 use crate::journal::SegmentFile;
-use crate::{Id, OwnerId, Place, RecoveredMessage, StoreError, UnitId};
+use crate::{Id, Location, OwnerId, RecoveredMessage, StoreError, UnitId};
 
 pub(super) const WORDS: usize = 12;
 /// The key of the rows that are always read at startup: keyed state, prepared units, messages of unindexed
@@ -30,7 +30,7 @@ pub(super) fn split(word: u64) -> (u32, u32) {
 
 impl Row {
     /// Creates the row for a record that is not a message.
-    pub(crate) fn of_record(place: Place, length: u32, unit: Option<UnitId>) -> Self {
+    pub(crate) fn from_record(place: Location, length: u32, unit: Option<UnitId>) -> Self {
         let mut words = [0; WORDS];
         words[..4].copy_from_slice(&[
             AT_START,
@@ -41,13 +41,13 @@ impl Row {
         Self(words)
     }
 
-    pub(crate) fn of_message(
+    pub(crate) fn from_message(
         message: &RecoveredMessage,
         length: u32,
         unit: Option<UnitId>,
         has_file: bool,
     ) -> Self {
-        let mut row = Self::of_record(message.place, length, unit);
+        let mut row = Self::from_record(message.place, length, unit);
         let flags =
             MESSAGE | if message.persistent { PERSISTENT } else { 0 } | if has_file { HAS_FILE } else { 0 };
         row.0[4..].copy_from_slice(&[
@@ -66,21 +66,21 @@ impl Row {
 
     /// Creates the row for a record from its head. A message with a body file is read from disk, because only
     /// the full record has the body length.
-    pub(crate) fn of_head(segment: &SegmentFile, place: Place, head: &Head) -> Result<Self, StoreError> {
+    pub(crate) fn from_head(segment: &SegmentFile, place: Location, head: &Head) -> Result<Self, StoreError> {
         let message = match head.has_file() {
-            false => head.recovered(place),
+            false => head.to_entry(place),
             true => match record::parse(&segment.record(place.offset)?, place) {
-                Some(Parsed::Message(message, ..)) => Some(message),
+                Some(ParsedRecord::Message(message, ..)) => Some(message),
                 _ => None,
             },
         };
         Ok(match message {
-            Some(message) => Self::of_message(&message, head.length, head.unit, head.has_file()),
-            None => Self::of_record(place, head.length, head.unit),
+            Some(message) => Self::from_message(&message, head.length, head.unit, head.has_file()),
+            None => Self::from_record(place, head.length, head.unit),
         })
     }
 
-    pub(super) fn of_summary(owner: u64, summary: &Summary) -> Self {
+    pub(super) fn from_summary(owner: u64, summary: &Summary) -> Self {
         let Summary { messages, bytes, first, last, next_expiry_ms } = *summary;
         let mut words = [0; WORDS];
         words[..6].copy_from_slice(&[owner, messages, bytes, first.as_u64(), last.as_u64(), next_expiry_ms]);
@@ -98,7 +98,7 @@ impl Row {
 
     /// Returns the copies of this row to index: one keyed by its owner, if that is in `owners`, and one keyed
     /// by [`AT_START`], if startup must always read it.
-    pub(super) fn keyed_for(self, owners: &RangeInclusive<u64>) -> (Option<Self>, Option<Self>) {
+    pub(super) fn keyed_copies(self, owners: &RangeInclusive<u64>) -> (Option<Self>, Option<Self>) {
         let owner = self.message().map(|message| message.owner.0);
         let owned = owner.filter(|owner| owners.contains(owner) && *owner != AT_START).map(|owner| {
             let mut row = self;
@@ -109,13 +109,13 @@ impl Row {
     }
 
     /// Returns the sort key within a run: the row's key, then its position in the journal.
-    pub(super) fn rank(&self) -> (u64, u64) {
+    pub(super) fn sort_key(&self) -> (u64, u64) {
         (self.0[0], self.0[1])
     }
 
-    pub(crate) fn place(&self) -> Place {
+    pub(crate) fn location(&self) -> Location {
         let (segment, record) = split(self.0[1]);
-        Place { segment, record, offset: split(self.0[2]).0 }
+        Location { segment, record, offset: split(self.0[2]).0 }
     }
 
     pub(crate) fn length(&self) -> u32 {
@@ -146,7 +146,7 @@ impl Row {
             persistent: flags & PERSISTENT != 0,
             expiry_ms,
             tags: [first_tag, second_tag],
-            place: self.place(),
+            place: self.location(),
             envelope_length,
             body_length,
         })

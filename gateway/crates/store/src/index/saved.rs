@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::manifest::{IndexedSegment, Manifest};
 use super::row::{AT_START, Row};
 use super::run::{self, Run};
-use super::{Setup, Summary};
+use super::{IndexConfig, Summary};
 use crate::StoreError;
 use crate::format::checkpoint::Checkpoint;
 use crate::planted::{Bug, is_planted};
@@ -21,7 +21,7 @@ const OPENING_NOTE: &str = "opening";
 
 /// The reason why the saved index cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Unusable {
+pub(crate) enum UnusableIndex {
     #[error("no index exists")]
     Missing,
     #[error("the previous start ended while it opened the index")]
@@ -40,7 +40,7 @@ pub(crate) enum Unusable {
 
 /// An index that matches the checkpoint.
 #[derive(Debug)]
-pub(crate) struct Saved {
+pub(crate) struct SavedIndex {
     pub(super) table: Arc<dyn Table>,
     pub(super) manifest: Manifest,
     pub(super) entry_runs: Vec<Arc<Run>>,
@@ -54,16 +54,16 @@ pub(crate) struct Saved {
     pub(crate) is_rebuilt: bool,
 }
 
-impl Saved {
-    pub(crate) fn open(setup: &Setup, checkpoint: &Checkpoint) -> Result<Self, Unusable> {
+impl SavedIndex {
+    pub(crate) fn open(setup: &IndexConfig, checkpoint: &Checkpoint) -> Result<Self, UnusableIndex> {
         let folder = &setup.folder;
         if !folder.read_note(OPENING_NOTE).is_empty() {
             folder.tables().into_iter().for_each(|number| folder.delete(number));
             folder.write_note(OPENING_NOTE, b"");
-            return Err(Unusable::Interrupted);
+            return Err(UnusableIndex::Interrupted);
         }
         folder.write_note(OPENING_NOTE, b"1");
-        let mut saved = Err(Unusable::Missing);
+        let mut saved = Err(UnusableIndex::Missing);
         // The newest database has no manifest if the process exited while copying the index into it.
         for number in folder.tables().into_iter().rev() {
             if saved.is_err() {
@@ -79,38 +79,39 @@ impl Saved {
     }
 
     /// Deletes an index whose summaries do not match the journal.
-    pub(crate) fn discard(setup: &Setup) -> Result<Self, Unusable> {
+    pub(crate) fn discard(setup: &IndexConfig) -> Result<Self, UnusableIndex> {
         setup.folder.tables().into_iter().for_each(|number| setup.folder.delete(number));
         #[cfg(test)]
         super::STALE_INDEXES.set(super::STALE_INDEXES.get() + 1);
-        Err(Unusable::Stale)
+        Err(UnusableIndex::Stale)
     }
 
-    fn open_table(setup: &Setup, number: u32, checkpoint: &Checkpoint) -> Result<Self, Unusable> {
+    fn open_table(setup: &IndexConfig, number: u32, checkpoint: &Checkpoint) -> Result<Self, UnusableIndex> {
         let table = setup.folder.open(number)?;
         let manifest = Manifest::read(&*table)?;
-        if manifest.owners != setup.owners.clone().into_inner() || !describes(&manifest, checkpoint) {
-            return Err(Unusable::Foreign);
+        if manifest.owners != setup.owners.clone().into_inner() || !matches_checkpoint(&manifest, checkpoint)
+        {
+            return Err(UnusableIndex::Foreign);
         }
         Self::read(setup, table, manifest, checkpoint)
     }
 
     /// Reads an index that was just built for this checkpoint.
-    pub(super) fn of_rebuilt(
-        setup: &Setup,
+    pub(super) fn from_rebuilt(
+        setup: &IndexConfig,
         table: Arc<dyn Table>,
         checkpoint: &Checkpoint,
-    ) -> Result<Self, Unusable> {
+    ) -> Result<Self, UnusableIndex> {
         let manifest = Manifest::read(&*table)?;
         Ok(Self { is_rebuilt: true, ..Self::read(setup, table, manifest, checkpoint)? })
     }
 
     fn read(
-        setup: &Setup,
+        setup: &IndexConfig,
         table: Arc<dyn Table>,
         manifest: Manifest,
         checkpoint: &Checkpoint,
-    ) -> Result<Self, Unusable> {
+    ) -> Result<Self, UnusableIndex> {
         let open = |runs: &[run::RunInfo]| {
             runs.iter().map(|info| Run::open(&table, *info)).collect::<Result<Vec<_>, _>>()
         };
@@ -153,12 +154,12 @@ impl Saved {
                 keys.iter().filter(|(key, covered)| *key == AT_START || run.info.last_id > *covered)
             {
                 cursor.visit(*key, |row| {
-                    let is_wanted = *key == AT_START || (row.id() > *covered && !row.has_file());
-                    rows.extend((is_wanted && checkpoint.is_live(row.place())).then_some(row));
+                    let is_needed = *key == AT_START || (row.id() > *covered && !row.has_file());
+                    rows.extend((is_needed && checkpoint.is_live(row.location())).then_some(row));
                 })?;
             }
         }
-        rows.sort_unstable_by_key(Row::place);
+        rows.sort_unstable_by_key(Row::location);
         Ok(rows)
     }
 
@@ -174,7 +175,7 @@ fn find(manifest: &Manifest, number: u32) -> Option<&IndexedSegment> {
 
 /// Returns whether the manifest was written for this checkpoint, or for an earlier checkpoint of the same
 /// journal.
-fn describes(manifest: &Manifest, checkpoint: &Checkpoint) -> bool {
+fn matches_checkpoint(manifest: &Manifest, checkpoint: &Checkpoint) -> bool {
     let older = || checkpoint.segments.iter().filter(|entry| entry.number <= manifest.position.segment);
     let is_same = older().all(|entry| {
         find(manifest, entry.number)

@@ -10,7 +10,7 @@ use crate::StoreError;
 use crate::format::BLOCK;
 use crate::format::checkpoint::{Checkpoint, SegmentEntry};
 use crate::format::group::{GroupHeader, GroupKind, HEADER};
-use crate::layout::Spot;
+use crate::layout::JournalOffset;
 use crate::planted::{Bug, is_planted};
 
 /// The read size when scanning for group headers.
@@ -18,7 +18,7 @@ const SCAN_BYTES: usize = 1 << 20;
 
 /// The segment files found at startup.
 #[derive(Debug)]
-pub(crate) struct View {
+pub(crate) struct JournalView {
     segments: BTreeMap<u32, (Arc<SegmentFile>, u64)>,
     /// The known start numbers and their nonces. A header with any other pair is message data that resembles
     /// a header.
@@ -27,7 +27,7 @@ pub(crate) struct View {
 
 /// A group that has passed verification.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Found {
+pub(crate) struct VerifiedGroup {
     pub(crate) header: GroupHeader,
     pub(crate) checksum: u32,
 }
@@ -35,19 +35,19 @@ pub(crate) struct Found {
 /// The valid groups after the checkpoint, in order.
 #[derive(Debug)]
 pub(crate) struct Chain {
-    pub(crate) groups: Vec<Found>,
+    pub(crate) groups: Vec<VerifiedGroup>,
     /// The offset up to which the journal is known to be synced.
-    pub(crate) claim: Spot,
+    pub(crate) claim: JournalOffset,
 }
 
 /// A contiguous part of the journal. It begins at the checkpoint or at a start group, and ends where the next
 /// start continues from.
 struct Piece {
-    begin: Spot,
-    limit: Option<Spot>,
+    begin: JournalOffset,
+    limit: Option<JournalOffset>,
 }
 
-impl View {
+impl JournalView {
     pub(crate) fn new(
         segments: &BTreeMap<u32, Arc<SegmentFile>>,
         checkpoint: &Checkpoint,
@@ -58,7 +58,7 @@ impl View {
             view.segments.insert(*number, (Arc::clone(segment), segment.length()?));
             // A segment belongs to one start, and its header at offset 0 can be trusted because no message
             // data is stored there.
-            if let Some((header, _)) = view.raw_header(Spot { segment: *number, offset: 0 })? {
+            if let Some((header, _)) = view.raw_header(JournalOffset { segment: *number, offset: 0 })? {
                 view.starts.insert((header.start, header.nonce));
             }
         }
@@ -77,8 +77,8 @@ impl View {
 
     /// Returns the nonce of the start that wrote a listed segment, and checks it against the checkpoint. A
     /// segment from another store could have the same number and valid groups.
-    pub(crate) fn nonce_of(&self, entry: &SegmentEntry) -> Result<u64, StoreError> {
-        let at = Spot { segment: entry.number, offset: 0 };
+    pub(crate) fn segment_nonce(&self, entry: &SegmentEntry) -> Result<u64, StoreError> {
+        let at = JournalOffset { segment: entry.number, offset: 0 };
         let found = self.raw_header(at)?.map(|(header, _)| header.nonce);
         match (found, entry.nonce) {
             // The segment is empty or its first header is damaged. Reading the footer or scanning the groups
@@ -94,23 +94,23 @@ impl View {
         }
     }
 
-    fn raw_header(&self, at: Spot) -> Result<Option<(GroupHeader, u32)>, StoreError> {
+    fn raw_header(&self, at: JournalOffset) -> Result<Option<(GroupHeader, u32)>, StoreError> {
         let Some((segment, length)) = self.segments.get(&at.segment) else { return Ok(None) };
         if u64::from(at.offset) + HEADER > *length {
             return Ok(None);
         }
         let bytes = segment.read(u64::from(at.offset), HEADER as usize)?;
-        Ok(GroupHeader::decode(&bytes).filter(|(header, _)| header.spot == at))
+        Ok(GroupHeader::decode(&bytes).filter(|(header, _)| header.position == at))
     }
 
     /// Returns the header at `at` and its checksum, if it is valid and belongs to a known start.
-    fn header(&self, at: Spot) -> Result<Option<(GroupHeader, u32)>, StoreError> {
+    fn header(&self, at: JournalOffset) -> Result<Option<(GroupHeader, u32)>, StoreError> {
         let header = self.raw_header(at)?;
         Ok(header.filter(|(header, _)| self.starts.contains(&(header.start, header.nonce))))
     }
 
     /// Returns the group at `at` and its payload, if both pass verification.
-    pub(crate) fn group(&self, at: Spot) -> Result<Option<(Found, Vec<u8>)>, StoreError> {
+    pub(crate) fn group(&self, at: JournalOffset) -> Result<Option<(VerifiedGroup, Vec<u8>)>, StoreError> {
         let Some((header, checksum)) = self.header(at)? else { return Ok(None) };
         let Some((segment, length)) = self.segments.get(&at.segment) else { return Ok(None) };
         let begin = u64::from(at.offset) + HEADER;
@@ -127,14 +127,14 @@ impl View {
         let payload = segment.read(begin, header.payload_length as usize)?;
         let whole = payload.len() == header.payload_length as usize
             && crc32fast::hash(&payload) == header.payload_checksum;
-        Ok(whole.then_some((Found { header, checksum }, payload)))
+        Ok(whole.then_some((VerifiedGroup { header, checksum }, payload)))
     }
 
-    fn valid(&self, at: Spot) -> Result<Option<Found>, StoreError> {
+    fn verified_group(&self, at: JournalOffset) -> Result<Option<VerifiedGroup>, StoreError> {
         Ok(self.group(at)?.map(|g| g.0))
     }
 
-    fn damaged(&self, at: Spot, what: String) -> StoreError {
+    fn damaged(&self, at: JournalOffset, what: String) -> StoreError {
         match self.segments.get(&at.segment) {
             Some((segment, _)) => segment.damaged(at.offset, what),
             None => StoreError::Damaged {
@@ -147,23 +147,26 @@ impl View {
 
     /// Splits the journal after `p` into pieces, and returns them oldest first. The search runs backwards,
     /// because each start group records where the previous piece ends.
-    fn pieces(&self, p: Spot) -> Result<Vec<Piece>, StoreError> {
+    fn pieces(&self, p: JournalOffset) -> Result<Vec<Piece>, StoreError> {
         let mut pieces = Vec::new();
-        let mut limit: Option<Spot> = None;
+        let mut limit: Option<JournalOffset> = None;
         loop {
             let newest = limit.map_or(u32::MAX, |l| l.segment);
             let mut found = None;
             for number in self.segments.range(..=newest).rev().map(|(n, _)| *n).take_while(|n| *n > p.segment)
             {
-                let group = self.valid(Spot { segment: number, offset: 0 })?;
-                if let Some(Found { header: GroupHeader { kind: GroupKind::Start { from }, .. }, .. }) = group
+                let group = self.verified_group(JournalOffset { segment: number, offset: 0 })?;
+                if let Some(VerifiedGroup {
+                    header: GroupHeader { kind: GroupKind::Start { from }, .. },
+                    ..
+                }) = group
                 {
                     found = Some((number, from));
                     break;
                 }
             }
             let Some((number, from)) = found else { break };
-            let begin = Spot { segment: number, offset: 0 };
+            let begin = JournalOffset { segment: number, offset: 0 };
             if from < p || from.segment >= number {
                 let what = format!("its start group continues from {from}, but the checkpoint is at {p}");
                 return Err(self.damaged(begin, what));
@@ -178,17 +181,22 @@ impl View {
 
     /// Returns the beginning of the segment in which the journal continues after `at`, if any. `last` is the
     /// checksum of the previous group.
-    fn rolled(&self, at: Spot, limit: Option<Spot>, last: u32) -> Result<Option<Spot>, StoreError> {
+    fn next_segment(
+        &self,
+        at: JournalOffset,
+        limit: Option<JournalOffset>,
+        last: u32,
+    ) -> Result<Option<JournalOffset>, StoreError> {
         let newest = limit.map_or(u32::MAX, |l| l.segment);
         if at.segment >= newest {
             return Ok(None);
         }
         for (number, _) in self.segments.range(at.segment + 1..=newest) {
-            let next = Spot { segment: *number, offset: 0 };
+            let next = JournalOffset { segment: *number, offset: 0 };
             let Some((header, _)) = self.header(next)? else { continue };
             if header.previous == last && !header.is_start() {
-                let real = limit.is_some_and(|l| l > next) || self.valid(next)?.is_some();
-                return Ok(real.then_some(next));
+                let is_valid = limit.is_some_and(|l| l > next) || self.verified_group(next)?.is_some();
+                return Ok(is_valid.then_some(next));
             }
         }
         Ok(None)
@@ -196,9 +204,13 @@ impl View {
 
     /// Returns the valid groups after the checkpoint, or an error that locates the damage.
     ///
-    /// For a recovery in a running process, `cut` is the offset of the last successful sync. All groups
+    /// For a recovery in a running process, `truncate_at` is the offset of the last successful sync. All groups
     /// before it must be valid, and everything after it is ignored.
-    pub(crate) fn chain(&self, checkpoint: &Checkpoint, cut: Option<Spot>) -> Result<Chain, StoreError> {
+    pub(crate) fn chain(
+        &self,
+        checkpoint: &Checkpoint,
+        truncate_at: Option<JournalOffset>,
+    ) -> Result<Chain, StoreError> {
         let p = checkpoint.position;
         let (mut groups, mut claim, mut last) = (Vec::new(), p, checkpoint.previous);
         let mut end = p;
@@ -206,12 +218,12 @@ impl View {
             end = begin;
             let mut fresh = begin != p;
             while limit != Some(end) {
-                let found = self.valid(end)?.filter(|g| {
+                let found = self.verified_group(end)?.filter(|g| {
                     (fresh || !g.header.is_start())
                         && g.header.previous == last
                         && limit.is_none_or(|l| g.header.end() <= l || l.segment > end.segment)
                 });
-                if cut.is_some_and(|cut| end >= cut) {
+                if truncate_at.is_some_and(|truncate_at| end >= truncate_at) {
                     break;
                 }
                 if fresh && found.is_none() {
@@ -224,7 +236,7 @@ impl View {
                     fresh = false;
                     claim = claim.max(found.header.claim);
                     end = found.header.end();
-                } else if let Some(next) = self.rolled(end, limit, last)? {
+                } else if let Some(next) = self.next_segment(end, limit, last)? {
                     end = next;
                 } else if let Some(limit) = limit {
                     let what = format!("the group does not verify, and the journal continues from {limit}");
@@ -234,17 +246,18 @@ impl View {
                 }
             }
         }
-        if let Some(cut) = cut {
-            if end != cut {
-                let what = format!("the group does not verify, and the journal was synced up to {cut}");
+        if let Some(truncate_at) = truncate_at {
+            if end != truncate_at {
+                let what =
+                    format!("the group does not verify, and the journal was synced up to {truncate_at}");
                 return Err(self.damaged(end, what));
             }
-            return Ok(Chain { groups, claim: cut });
+            return Ok(Chain { groups, claim: truncate_at });
         }
-        self.each_header(end, |header| {
-            if header.claim > end && !is_planted(Bug::NothingClaims) {
+        self.for_each_header(end, |header| {
+            if header.claim > end && !is_planted(Bug::ClaimsIgnored) {
                 let what =
-                    format!("the group does not verify, and {} claims that it was synced", header.spot);
+                    format!("the group does not verify, and {} claims that it was synced", header.position);
                 return Err(self.damaged(end, what));
             }
             claim = claim.max(header.claim);
@@ -254,9 +267,9 @@ impl View {
     }
 
     /// Visits every valid header at a block boundary, starting at `from`.
-    fn each_header(
+    fn for_each_header(
         &self,
-        from: Spot,
+        from: JournalOffset,
         mut visit: impl FnMut(&GroupHeader) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         for (number, (segment, length)) in self.segments.range(from.segment..) {
@@ -265,8 +278,8 @@ impl View {
                 let bytes = segment.read(offset, SCAN_BYTES)?;
                 for (block, at) in bytes.chunks(BLOCK as usize).zip((offset..).step_by(BLOCK as usize)) {
                     let Some((header, _)) = GroupHeader::decode(block) else { continue };
-                    let spot = Spot { segment: *number, offset: at as u32 };
-                    if header.spot == spot && self.starts.contains(&(header.start, header.nonce)) {
+                    let position = JournalOffset { segment: *number, offset: at as u32 };
+                    if header.position == position && self.starts.contains(&(header.start, header.nonce)) {
                         visit(&header)?;
                     }
                 }
@@ -284,7 +297,7 @@ impl View {
         end: u32,
         mut visit: impl FnMut(&GroupHeader, &[u8]) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        let mut at = Spot { segment: number, offset: 0 };
+        let mut at = JournalOffset { segment: number, offset: 0 };
         while at.offset < end {
             let Some((found, payload)) = self.group(at)? else {
                 return Err(self.damaged(at, "a group before the checkpoint does not verify".to_owned()));

@@ -3,7 +3,7 @@
 
 use super::space::Space;
 use crate::StoreError;
-use crate::files::{Files, Lock, failed, still_ours};
+use crate::files::{Files, Lock, check_not_replaced, failed};
 use crate::format::checkpoint::Checkpoint;
 use crate::planted::{Bug, is_planted};
 
@@ -12,17 +12,17 @@ const NEW: &str = "checkpoint.new";
 
 /// An error while writing a checkpoint.
 #[derive(Debug)]
-pub(crate) enum Failure {
+pub(crate) enum WriteError {
     /// The write was abandoned, and the previous checkpoint is still valid.
-    GivenUp(StoreError),
+    Abandoned(StoreError),
     /// It is unknown whether the old or the new checkpoint is in effect.
     Unknown(StoreError),
 }
 
-impl Failure {
+impl WriteError {
     pub(crate) fn into_error(self) -> StoreError {
         match self {
-            Self::GivenUp(error) | Self::Unknown(error) => error,
+            Self::Abandoned(error) | Self::Unknown(error) => error,
         }
     }
 }
@@ -34,15 +34,15 @@ pub(crate) fn write(
     lock: &dyn Lock,
     space: &mut Space,
     checkpoint: &Checkpoint,
-) -> Result<(), Failure> {
-    still_ours(files, lock).map_err(Failure::Unknown)?;
+) -> Result<(), WriteError> {
+    check_not_replaced(files, lock).map_err(WriteError::Unknown)?;
     let bytes = checkpoint.encode();
     let mut prepare = || {
         if files.open(NEW).map_err(failed(files, "open", NEW))?.is_some() {
             files.remove(NEW).map_err(failed(files, "remove", NEW))?;
         }
         let create = |files: &dyn Files| files.create(NEW, bytes.len() as u64);
-        let file = space.with_room(create).map_err(failed(files, "create", NEW))?;
+        let file = space.retry_if_full(create).map_err(failed(files, "create", NEW))?;
         file.write_at(&bytes, 0).map_err(failed(files, "write", NEW))?;
         if is_planted(Bug::CheckpointNotSynced) {
             return Ok(());
@@ -52,20 +52,20 @@ pub(crate) fn write(
     let prepared = prepare();
     // Check even after a failure, which a replaced directory may have caused. Renaming this checkpoint into
     // another store's directory would corrupt that store.
-    still_ours(files, lock).map_err(Failure::Unknown)?;
-    prepared.map_err(Failure::GivenUp)?;
-    files.rename(NEW, NAME).map_err(failed(files, "rename", NEW)).map_err(Failure::Unknown)?;
+    check_not_replaced(files, lock).map_err(WriteError::Unknown)?;
+    prepared.map_err(WriteError::Abandoned)?;
+    files.rename(NEW, NAME).map_err(failed(files, "rename", NEW)).map_err(WriteError::Unknown)?;
     if is_planted(Bug::CheckpointRenameNotSynced) {
         return Ok(());
     }
-    files.sync_directory("").map_err(failed(files, "sync", "")).map_err(Failure::Unknown)
+    files.sync_directory("").map_err(failed(files, "sync", "")).map_err(WriteError::Unknown)
 }
 
 /// Reads the checkpoint, and syncs it again before anything is deleted because of it. The page cache may hold
 /// data that never reached the disk.
 pub(crate) fn read(files: &dyn Files) -> Result<Checkpoint, StoreError> {
     let damaged =
-        |what: &str| StoreError::Damaged { path: files.show(NAME), offset: 0, what: what.to_owned() };
+        |what: &str| StoreError::Damaged { path: files.display_path(NAME), offset: 0, what: what.to_owned() };
     let file = files.open(NAME).map_err(failed(files, "open", NAME))?;
     let file = file.ok_or_else(|| damaged("it is missing"))?;
     let length = file.length().map_err(failed(files, "read", NAME))?;
@@ -75,7 +75,7 @@ pub(crate) fn read(files: &dyn Files) -> Result<Checkpoint, StoreError> {
         return Err(damaged("the checkpoint does not verify"));
     };
     if !whole {
-        tracing::warn!(path = files.show(NAME), "one of the checkpoint's two copies is damaged");
+        tracing::warn!(path = files.display_path(NAME), "one of the checkpoint's two copies is damaged");
     }
     if is_planted(Bug::CheckpointNotResynced) {
         return Ok(checkpoint);

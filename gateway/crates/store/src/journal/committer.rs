@@ -7,25 +7,25 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::checkpoints::{self, Failure};
+use super::checkpoints::{self, WriteError};
 use super::reader::Segments;
-use super::shared::{Job, Shared, Submitted, Taken};
-use super::snapshot::Parts;
+use super::shared::{Job, PendingCheckpoint, Shared, SubmittedBatch};
+use super::snapshot::SnapshotFiles;
 use super::writer::Writer;
 use crate::batch::Batch;
-use crate::files::{Files, Lock, still_ours};
+use crate::files::{Files, Lock, check_not_replaced};
 use crate::format::footer;
 use crate::format::group::{self, GroupKind};
 use crate::format::record;
 use crate::layout::GroupPlan;
 use crate::planted::{Bug, is_planted};
-use crate::{BodyFile, Op, Position, Room, StoreError};
+use crate::{BodyFile, DiskSpace, Op, Position, StoreError};
 
 /// The buffered size above which the committer flushes before taking more jobs. This bounds how much data
 /// recovery may have to copy.
 const WRITE_BYTES: usize = 4 << 20;
 /// The interval between checks for free space while the disk is full.
-const LOOK_FOR_ROOM: Duration = Duration::from_secs(1);
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Writes and syncs the batches and checkpoints that the core submits.
 #[derive(Debug)]
@@ -36,16 +36,16 @@ pub(crate) struct Committer {
     shared: Arc<Shared>,
     pub(crate) writer: Writer,
     /// The position of the newest batch, and the number of batches, that are not yet reported as durable.
-    unanswered: Option<(Position, usize)>,
+    unacknowledged: Option<(Position, usize)>,
     /// The submission time of each unacknowledged batch.
-    since: Vec<Instant>,
-    checkpoint: Option<Taken>,
+    submitted_at: Vec<Instant>,
+    checkpoint: Option<PendingCheckpoint>,
     /// Unused body files from abandoned checkpoints. They can be removed after the next durable checkpoint.
     unconfirmed: Vec<BodyFile>,
     /// Body files that a durable checkpoint no longer needs, but that readers still hold.
     lingering: Vec<BodyFile>,
     /// The time of the last check for free space.
-    looked: Instant,
+    space_checked_at: Instant,
 }
 
 impl Committer {
@@ -61,12 +61,12 @@ impl Committer {
             segments,
             shared,
             writer,
-            unanswered: None,
-            since: Vec::new(),
+            unacknowledged: None,
+            submitted_at: Vec::new(),
             checkpoint: None,
             unconfirmed: Vec::new(),
             lingering: Vec::new(),
-            looked: Instant::now(),
+            space_checked_at: Instant::now(),
         }
     }
 
@@ -75,36 +75,36 @@ impl Committer {
     pub(crate) fn turn(&mut self, jobs: Vec<Job>) -> Result<(), StoreError> {
         for job in jobs {
             match job {
-                Job::Batch(submitted) => self.batch(&submitted)?,
-                Job::Checkpoint(taken) if is_planted(Bug::CheckpointAhead) => {
-                    self.capture_ahead(taken);
+                Job::Batch(submitted) => self.append_batch(&submitted)?,
+                Job::Checkpoint(pending) if is_planted(Bug::CheckpointAhead) => {
+                    self.accept_checkpoint_unchecked(pending);
                     self.write_checkpoint()?;
                 }
-                Job::Checkpoint(taken) => {
+                Job::Checkpoint(pending) => {
                     self.flush()?;
-                    self.capture(taken);
+                    self.accept_checkpoint(pending);
                 }
-                Job::Close(taken) => {
+                Job::Close(pending) => {
                     self.flush()?;
-                    self.capture(taken);
+                    self.accept_checkpoint(pending);
                     self.writer.seal()?;
                     self.write_checkpoint()?;
                 }
                 Job::DropSpares => self.writer.space.drop_spares(),
                 Job::Roll(number) => {
                     self.flush()?;
-                    still_ours(self.files.as_ref(), self.lock.as_ref())?;
+                    check_not_replaced(self.files.as_ref(), self.lock.as_ref())?;
                     self.writer.roll(number, 0, 0)?;
                     self.writer.mark(self.writer.written)?;
                     self.flush()?;
                 }
             }
-            if self.writer.waiting_bytes() > WRITE_BYTES {
+            if self.writer.buffered_bytes() > WRITE_BYTES {
                 self.flush()?;
             }
         }
         self.flush()?;
-        self.look_for_room();
+        self.check_disk_space();
         self.write_checkpoint()
     }
 
@@ -113,65 +113,65 @@ impl Committer {
     /// of the journal.
     pub(crate) fn idle(&mut self) -> Result<(), StoreError> {
         if self.writer.is_unclaimed()
-            && let Some(spot) = self.shared.head.take_mark(self.writer.written)
+            && let Some(position) = self.shared.head.take_mark(self.writer.written)
         {
-            self.writer.mark(spot)?;
+            self.writer.mark(position)?;
             self.flush()?;
         }
-        self.look_for_room();
+        self.check_disk_space();
         self.remove_bodies();
         self.write_checkpoint()
     }
 
     /// Returns whether [`Committer::idle`] has work to do.
-    pub(crate) fn wants_idle(&self) -> bool {
+    pub(crate) fn has_idle_work(&self) -> bool {
         self.writer.is_unclaimed()
             || self.checkpoint.is_some()
-            || self.is_short()
+            || self.is_low_on_space()
             || !self.lingering.is_empty()
     }
 
     /// Returns whether disk space is low, or is still reported to the core as low.
-    fn is_short(&self) -> bool {
-        self.writer.space.is_short() || self.shared.room() == Room::Short
+    fn is_low_on_space(&self) -> bool {
+        self.writer.space.is_low_on_space() || self.shared.disk_space() == DiskSpace::Short
     }
 
     /// Checks for free space once a second, for as long as intake is paused
     /// (store.md#a-full-or-failing-disk).
-    fn look_for_room(&mut self) {
-        if self.is_short() && self.looked.elapsed() >= LOOK_FOR_ROOM {
-            self.look_for_room_now();
+    fn check_disk_space(&mut self) {
+        if self.is_low_on_space() && self.space_checked_at.elapsed() >= SPACE_CHECK_INTERVAL {
+            self.check_disk_space_now();
         }
     }
 
-    pub(crate) fn look_for_room_now(&mut self) {
-        self.looked = Instant::now();
+    pub(crate) fn check_disk_space_now(&mut self) {
+        self.space_checked_at = Instant::now();
         self.writer.space.refill();
-        self.shared.set_figures(&self.writer, std::iter::empty());
+        self.shared.publish_stats(&self.writer, std::iter::empty());
     }
 
-    fn batch(&mut self, submitted: &Submitted) -> Result<(), StoreError> {
+    fn append_batch(&mut self, submitted: &SubmittedBatch) -> Result<(), StoreError> {
         let batch = &submitted.batch;
         let ends = batch.groups.iter().skip(1).map(|g| g.first_op).chain([batch.ops.len()]);
         for (plan, end) in batch.groups.iter().zip(ends) {
-            self.group(batch, plan, end)?;
+            self.append_group(batch, plan, end)?;
         }
-        let waiting = self.unanswered.map_or(0, |u| u.1);
-        self.unanswered = Some((batch.position, waiting + 1));
-        self.since.push(submitted.since);
+        let waiting = self.unacknowledged.map_or(0, |u| u.1);
+        self.unacknowledged = Some((batch.position, waiting + 1));
+        self.submitted_at.push(submitted.since);
         Ok(())
     }
 
-    fn group(&mut self, batch: &Batch, plan: &GroupPlan, end: usize) -> Result<(), StoreError> {
+    fn append_group(&mut self, batch: &Batch, plan: &GroupPlan, end: usize) -> Result<(), StoreError> {
         let ops = &batch.ops[plan.first_op..end];
-        if plan.spot.segment != self.writer.written.segment {
+        if plan.position.segment != self.writer.written.segment {
             self.flush()?;
             let (payload, lines) = ops.iter().map(sizes).fold((0, 0), |a, b| (a.0 + b.0, a.1 + b.1));
-            still_ours(self.files.as_ref(), self.lock.as_ref())?;
-            self.writer.roll(plan.spot.segment, payload, lines)?;
+            check_not_replaced(self.files.as_ref(), self.lock.as_ref())?;
+            self.writer.roll(plan.position.segment, payload, lines)?;
         }
-        self.writer.begin_group(plan.spot, plan.first_record)?;
-        for (op, place) in ops.iter().zip(&batch.places[plan.first_op..end]) {
+        self.writer.begin_group(plan.position, plan.first_record)?;
+        for (op, place) in ops.iter().zip(&batch.locations[plan.first_op..end]) {
             let (bytes, _) = sizes(op);
             if bytes > record::LENGTH_MAX {
                 return Err(StoreError::TooLarge { bytes });
@@ -190,17 +190,17 @@ impl Committer {
 
     /// Writes and syncs the buffered groups, and reports all of their batches as durable.
     fn flush(&mut self) -> Result<(), StoreError> {
-        if self.writer.waiting_bytes() == 0 {
+        if self.writer.buffered_bytes() == 0 {
             return Ok(());
         }
         if is_planted(Bug::AckBeforeSync)
-            && let Some((position, count)) = self.unanswered.take()
+            && let Some((position, count)) = self.unacknowledged.take()
         {
             self.shared.durable(position, count);
         }
         self.writer.flush()?;
-        self.shared.set_figures(&self.writer, self.since.drain(..));
-        if let Some((position, count)) = self.unanswered.take() {
+        self.shared.publish_stats(&self.writer, self.submitted_at.drain(..));
+        if let Some((position, count)) = self.unacknowledged.take() {
             self.shared.durable(position, count);
         }
         Ok(())
@@ -208,70 +208,70 @@ impl Committer {
 
     /// Accepts a checkpoint for writing, and fills in the checksum of the preceding group. The journal must
     /// be synced exactly up to the checkpoint's position.
-    fn capture(&mut self, mut taken: Taken) {
-        self.shared.head.captured();
-        if taken.checkpoint.position == self.writer.synced {
-            taken.checkpoint.previous = self.writer.last;
-            self.checkpoint = Some(taken);
+    fn accept_checkpoint(&mut self, mut pending: PendingCheckpoint) {
+        self.shared.head.unpin();
+        if pending.checkpoint.position == self.writer.synced {
+            pending.checkpoint.previous = self.writer.last;
+            self.checkpoint = Some(pending);
         } else {
-            let position = taken.checkpoint.position;
+            let position = pending.checkpoint.position;
             tracing::error!(%position, "internal error: a checkpoint was taken inside a group");
-            self.unconfirmed.extend(taken.dead_bodies);
+            self.unconfirmed.extend(pending.dead_bodies);
             self.shared.checkpointed(None);
         }
     }
 
-    /// Like `capture`, without checking that the journal is synced. Used only for a planted bug.
-    fn capture_ahead(&mut self, mut taken: Taken) {
-        self.shared.head.captured();
-        taken.checkpoint.previous = self.writer.last;
-        self.checkpoint = Some(taken);
+    /// Like `accept_checkpoint`, without checking that the journal is synced. Used only for a planted bug.
+    fn accept_checkpoint_unchecked(&mut self, mut pending: PendingCheckpoint) {
+        self.shared.head.unpin();
+        pending.checkpoint.previous = self.writer.last;
+        self.checkpoint = Some(pending);
     }
 
     /// Writes the pending checkpoint. Once it is durable, removes the segments and body files that it does
     /// not need.
     fn write_checkpoint(&mut self) -> Result<(), StoreError> {
-        let Some(mut taken) = self.checkpoint.take() else { return Ok(()) };
+        let Some(mut pending) = self.checkpoint.take() else { return Ok(()) };
         if is_planted(Bug::DropBeforeCheckpoint) {
-            self.drop_dead(&mut taken);
+            self.remove_unneeded_files(&mut pending);
         }
         let (files, lock) = (self.files.as_ref(), self.lock.as_ref());
-        let outcome = checkpoints::write(files, lock, &mut self.writer.space, &taken.checkpoint);
+        let outcome = checkpoints::write(files, lock, &mut self.writer.space, &pending.checkpoint);
         match outcome {
             Ok(()) => {
-                self.drop_dead(&mut taken);
-                self.shared.checkpointed(Some(taken));
+                self.remove_unneeded_files(&mut pending);
+                self.shared.checkpointed(Some(pending));
                 Ok(())
             }
-            Err(Failure::GivenUp(error)) => {
+            Err(WriteError::Abandoned(error)) => {
                 tracing::warn!(%error, "a checkpoint was abandoned; the next one replaces it");
-                if let Some(request) = &taken.snapshot {
-                    request.fill(Err(error));
+                if let Some(request) = &pending.snapshot {
+                    request.complete(Err(error));
                 }
-                self.unconfirmed.extend(taken.dead_bodies);
+                self.unconfirmed.extend(pending.dead_bodies);
                 self.shared.checkpointed(None);
                 Ok(())
             }
-            Err(Failure::Unknown(error)) => Err(error),
+            Err(WriteError::Unknown(error)) => Err(error),
         }
     }
 }
 
 impl Committer {
     /// Removes the segments and body files that a durable checkpoint does not need.
-    fn drop_dead(&mut self, taken: &mut Taken) {
+    fn remove_unneeded_files(&mut self, pending: &mut PendingCheckpoint) {
         // Complete the snapshot first, because it needs the files as they were at the checkpoint.
-        if let Some(mut request) = taken.snapshot.take() {
-            let checkpoint = taken.checkpoint.clone();
+        if let Some(mut request) = pending.snapshot.take() {
+            let checkpoint = pending.checkpoint.clone();
             let segments = checkpoint.segments.iter().filter_map(|entry| self.segments.get(entry.number));
             let (segments, bodies) = (segments.collect(), std::mem::take(&mut request.bodies));
-            request.fill(Ok(Parts { checkpoint, segments, bodies }));
+            request.complete(Ok(SnapshotFiles { checkpoint, segments, bodies }));
         }
-        for segment in &taken.droppable {
-            let slot = self.segments.forget(*segment);
+        for segment in &pending.droppable {
+            let slot = self.segments.remove(*segment);
             self.writer.retire(*segment, slot);
         }
-        for file in self.unconfirmed.drain(..).chain(taken.dead_bodies.drain(..)) {
+        for file in self.unconfirmed.drain(..).chain(pending.dead_bodies.drain(..)) {
             // A file that was reused and released again is already in the list.
             if !self.lingering.contains(&file) {
                 self.lingering.push(file);
@@ -283,10 +283,10 @@ impl Committer {
     /// Removes the unused body files that no reader holds.
     fn remove_bodies(&mut self) {
         self.lingering.retain(|file| {
-            if !file.is_held() {
+            if !file.is_shared() {
                 file.remove();
             }
-            file.is_held()
+            file.is_shared()
         });
     }
 }

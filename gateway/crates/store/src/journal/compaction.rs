@@ -8,15 +8,15 @@ use std::thread::JoinHandle;
 
 use bytes::Bytes;
 
-use super::reader::{SegmentFile, Window};
-use super::recover::{read_footer, split_all};
+use super::reader::{ReadAhead, SegmentFile};
+use super::recover::{read_footer, split_records};
 use super::shared::Shared;
 use crate::format::Cursor;
 use crate::format::checkpoint::SegmentEntry;
 use crate::format::group::{self, GroupHeader};
 use crate::format::record::{self, Head};
-use crate::layout::Spot;
-use crate::{Place, StoreError};
+use crate::layout::JournalOffset;
+use crate::{Location, StoreError};
 
 /// The number of bytes sent to the core at a time. A chunk is written in one batch, so this bounds how long
 /// compaction can delay a put.
@@ -25,7 +25,7 @@ const CHUNK_BYTES: usize = 128 << 10;
 /// A verified record that was live when its segment was selected.
 #[derive(Debug)]
 pub(crate) struct Candidate {
-    pub(crate) from: Place,
+    pub(crate) from: Location,
     pub(crate) bytes: Bytes,
 }
 
@@ -36,7 +36,7 @@ pub(crate) enum Progress {
     /// The segment has been read completely.
     Done,
     /// A record is damaged or unreadable, so this segment is kept.
-    Stuck(u32, StoreError),
+    Failed(u32, StoreError),
 }
 
 /// Reads segments for compaction, one at a time.
@@ -49,7 +49,7 @@ pub(crate) enum Compactor {
     },
     /// Reads synchronously in `progress`, for single-threaded tests.
     #[cfg(test)]
-    Inline(Option<Reading>),
+    Inline(Option<SegmentReader>),
 }
 
 impl Compactor {
@@ -72,7 +72,7 @@ impl Compactor {
             // at shutdown.
             Self::Thread { work, .. } => drop(work.try_send((segment, entry))),
             #[cfg(test)]
-            Self::Inline(reading) => *reading = Some(Reading::new(segment, entry)),
+            Self::Inline(reading) => *reading = Some(SegmentReader::new(segment, entry)),
         }
     }
 
@@ -112,16 +112,16 @@ impl Drop for Compactor {
 }
 
 fn run(queue: &Receiver<(Arc<SegmentFile>, SegmentEntry)>, progress: &SyncSender<Progress>, shared: &Shared) {
-    let _told = super::TellOfPanic(shared);
+    let _guard = super::PanicGuard(shared);
     while let Ok((segment, entry)) = queue.recv() {
-        let mut reading = Reading::new(segment, entry);
+        let mut reading = SegmentReader::new(segment, entry);
         loop {
             let next = reading.next();
             let more = matches!(next, Progress::Records(_));
             if progress.send(next).is_err() {
                 return;
             }
-            shared.want_turn();
+            shared.request_turn();
             if !more {
                 break;
             }
@@ -131,24 +131,24 @@ fn run(queue: &Receiver<(Arc<SegmentFile>, SegmentEntry)>, progress: &SyncSender
 
 /// Reads the live records of one segment in chunks.
 #[derive(Debug)]
-pub(crate) struct Reading {
+pub(crate) struct SegmentReader {
     segment: Arc<SegmentFile>,
     entry: SegmentEntry,
     /// The locations and lengths of the remaining live records, in order. `None` until the first read.
-    live: Option<std::vec::IntoIter<(Place, u32)>>,
-    window: Window,
+    live: Option<std::vec::IntoIter<(Location, u32)>>,
+    window: ReadAhead,
 }
 
-impl Reading {
+impl SegmentReader {
     pub(crate) fn new(segment: Arc<SegmentFile>, entry: SegmentEntry) -> Self {
-        Self { segment, entry, live: None, window: Window::default() }
+        Self { segment, entry, live: None, window: ReadAhead::default() }
     }
 
     fn next(&mut self) -> Progress {
         match self.read() {
             Ok(records) if records.is_empty() => Progress::Done,
             Ok(records) => Progress::Records(records),
-            Err(error) => Progress::Stuck(self.segment.number, error),
+            Err(error) => Progress::Failed(self.segment.number, error),
         }
     }
 
@@ -170,7 +170,7 @@ impl Reading {
 }
 
 /// Returns the location and length of each live record.
-fn live_records(segment: &SegmentFile, entry: &SegmentEntry) -> Result<Vec<(Place, u32)>, StoreError> {
+fn live_records(segment: &SegmentFile, entry: &SegmentEntry) -> Result<Vec<(Location, u32)>, StoreError> {
     let mut live = Vec::new();
     visit_records(segment, Some(entry.end), |place, head| {
         if place.offset < entry.end && !entry.is_dead(place.record) {
@@ -188,16 +188,16 @@ fn live_records(segment: &SegmentFile, entry: &SegmentEntry) -> Result<Vec<(Plac
 pub(crate) fn visit_records(
     segment: &SegmentFile,
     end: Option<u32>,
-    mut visit: impl FnMut(Place, &Head) -> Result<(), StoreError>,
+    mut visit: impl FnMut(Location, &Head) -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
     let number = segment.number;
     if let Some(lines) = read_footer(segment)? {
         for ((offset, head), record) in lines.iter().zip(0..) {
-            visit(Place { segment: number, offset, record }, &head)?;
+            visit(Location { segment: number, offset, record }, &head)?;
         }
         return Ok(());
     }
-    let mut at = Spot { segment: number, offset: 0 };
+    let mut at = JournalOffset { segment: number, offset: 0 };
     while end.is_none_or(|end| at.offset < end) {
         let (header, payload) = match (read_group(segment, at), end) {
             (Ok(group), _) => group,
@@ -206,7 +206,7 @@ pub(crate) fn visit_records(
         };
         let mut lines = Vec::new();
         let mut offset = at.offset + group::HEADER as u32;
-        for record in split_all(&payload) {
+        for record in split_records(&payload) {
             record::write_lines(&mut lines, offset, record);
             offset += record.len() as u32;
         }
@@ -215,16 +215,16 @@ pub(crate) fn visit_records(
             let Some((offset, head)) = Head::read_line(&mut cursor) else {
                 return Err(segment.damaged(at.offset, "a group has fewer records than its header declares"));
             };
-            visit(Place { segment: number, offset, record }, &head)?;
+            visit(Location { segment: number, offset, record }, &head)?;
         }
         at = header.end();
     }
     Ok(())
 }
 
-fn read_group(segment: &SegmentFile, at: Spot) -> Result<(GroupHeader, Vec<u8>), StoreError> {
+fn read_group(segment: &SegmentFile, at: JournalOffset) -> Result<(GroupHeader, Vec<u8>), StoreError> {
     let bytes = segment.read(u64::from(at.offset), group::HEADER as usize)?;
-    let header = GroupHeader::decode(&bytes).map(|(header, _)| header).filter(|h| h.spot == at);
+    let header = GroupHeader::decode(&bytes).map(|(header, _)| header).filter(|h| h.position == at);
     let header = header.ok_or_else(|| segment.damaged(at.offset, "a group does not verify"))?;
     let begin = u64::from(at.offset) + group::HEADER;
     if begin + u64::from(header.payload_length) > segment.length()? {

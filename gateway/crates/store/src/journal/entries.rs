@@ -9,8 +9,8 @@ use super::compaction::visit_records;
 use super::reader::Slot;
 use crate::batch::Batch;
 use crate::format::checkpoint::SegmentEntry;
-use crate::format::record::{self, Parsed};
-use crate::{Id, Op, OwnerId, Place, RecoveredMessage, StoreError, UnitId};
+use crate::format::record::{self, ParsedRecord};
+use crate::{Id, Location, Op, OwnerId, RecoveredMessage, StoreError, UnitId};
 
 /// A pending read of one owner's messages, as of the time the ticket was created. See
 /// [`crate::Store::entries`].
@@ -40,36 +40,36 @@ impl EntriesTicket {
                 }
                 let entry = if head.has_file() {
                     match record::parse(&segment.record(place.offset)?, place) {
-                        Some(Parsed::Message(entry, ..)) => Some(entry),
+                        Some(ParsedRecord::Message(entry, ..)) => Some(entry),
                         _ => None,
                     }
                 } else {
-                    head.recovered(place)
+                    head.to_entry(place)
                 };
-                self.take(entry, head.unit, &mut found);
+                self.collect(entry, head.unit, &mut found);
                 Ok(())
             })?;
         }
         for batch in &self.batches {
-            for (op, place) in batch.ops.iter().zip(&batch.places) {
-                self.take_op(op, *place, &mut found);
+            for (op, place) in batch.ops.iter().zip(&batch.locations) {
+                self.collect_op(op, *place, &mut found);
             }
         }
         Ok(found.into_values().collect())
     }
 
-    fn take_op(&self, op: &Op, place: Place, found: &mut BTreeMap<Id, RecoveredMessage>) {
+    fn collect_op(&self, op: &Op, place: Location, found: &mut BTreeMap<Id, RecoveredMessage>) {
         match op {
-            Op::Message(stored, message) if message.owner.0 == self.owner && self.lives(place) => {
-                self.take(Some(message.recovered(stored)), message.unit, found);
+            Op::Message(stored, message) if message.owner.0 == self.owner && self.is_live(place) => {
+                self.collect(Some(message.recovered(stored)), message.unit, found);
             }
             Op::Moved(copies) => {
-                for (copy, to) in copies.iter().zip(record::moved_places(copies, place)) {
-                    if let Some(Parsed::Message(entry, unit, _)) = record::parse(&copy.bytes, to)
+                for (copy, to) in copies.iter().zip(record::moved_locations(copies, place)) {
+                    if let Some(ParsedRecord::Message(entry, unit, _)) = record::parse(&copy.bytes, to)
                         && entry.owner.0 == self.owner
-                        && self.lives(to)
+                        && self.is_live(to)
                     {
-                        self.take(Some(entry), unit, found);
+                        self.collect(Some(entry), unit, found);
                     }
                 }
             }
@@ -77,12 +77,12 @@ impl EntriesTicket {
         }
     }
 
-    fn lives(&self, place: Place) -> bool {
+    fn is_live(&self, place: Location) -> bool {
         let entry = self.segments.iter().find(|(entry, _)| entry.number == place.segment);
         entry.is_some_and(|(entry, _)| !entry.is_dead(place.record))
     }
 
-    fn take(
+    fn collect(
         &self,
         entry: Option<RecoveredMessage>,
         unit: Option<UnitId>,

@@ -19,31 +19,34 @@ impl Journal {
 
     /// Lets the inline committer process the queued jobs.
     pub(super) fn turn_inline(&mut self) {
-        self.inline(|committer, shared| committer.turn(shared.take()));
+        self.with_inline_committer(|committer, shared| committer.turn(shared.take()));
     }
 
     /// Runs the inline committer's idle work.
     pub(super) fn idle_inline(&mut self) {
-        self.inline(|committer, _| committer.idle());
+        self.with_inline_committer(|committer, _| committer.idle());
     }
 
     /// Makes the committer check for free space now, regardless of the check interval.
-    pub(super) fn look_for_room_inline(&mut self) {
-        self.inline(|committer, _| {
-            committer.look_for_room_now();
+    pub(super) fn check_disk_space_inline(&mut self) {
+        self.with_inline_committer(|committer, _| {
+            committer.check_disk_space_now();
             Ok(())
         });
     }
 
     /// Releases the entire disk reserve and all spare segments.
-    pub(super) fn use_up_reserve_inline(&mut self) {
-        self.inline(|committer, _| {
-            committer.writer.space.use_up();
+    pub(super) fn exhaust_reserve_inline(&mut self) {
+        self.with_inline_committer(|committer, _| {
+            committer.writer.space.exhaust();
             Ok(())
         });
     }
 
-    fn inline(&mut self, work: impl FnOnce(&mut Committer, &Shared) -> Result<(), StoreError>) {
+    fn with_inline_committer(
+        &mut self,
+        work: impl FnOnce(&mut Committer, &Shared) -> Result<(), StoreError>,
+    ) {
         if let Some(Worker::Inline(committer)) = &mut self.worker
             && self.shared.failure().is_none()
             && let Err(error) = work(committer, &self.shared)

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::batch::Batch;
 use crate::files::{File, Files};
 use crate::format::record;
-use crate::{BodyFile, Id, Place, ReadRecord, Record, StoreError};
+use crate::{BodyFile, Id, Location, ReadRecord, Record, StoreError};
 
 /// The size of the first read of a record, which is enough for most records.
 const FIRST_READ_BYTES: usize = 8192;
@@ -23,26 +23,26 @@ const CACHED_BYTES_MAX: usize = 64 << 10;
 pub(crate) struct SegmentFile {
     pub(crate) number: u32,
     pub(crate) path: String,
-    shown: String,
+    display_path: String,
     pub(crate) file: Arc<dyn File>,
 }
 
 impl SegmentFile {
     pub(crate) fn new(files: &dyn Files, number: u32, file: Arc<dyn File>) -> Self {
         let path = path_of(number);
-        Self { number, shown: files.show(&path), path, file }
+        Self { number, display_path: files.display_path(&path), path, file }
     }
 
     /// Reads up to `length` bytes at `offset`.
     pub(crate) fn read(&self, offset: u64, length: usize) -> Result<Vec<u8>, StoreError> {
         let mut bytes = vec![0; length];
-        let read = self.file.read_at(&mut bytes, offset).map_err(|error| self.io("read", &error))?;
+        let read = self.file.read_at(&mut bytes, offset).map_err(|error| self.io_error("read", &error))?;
         bytes.truncate(read);
         Ok(bytes)
     }
 
     pub(crate) fn length(&self) -> Result<u64, StoreError> {
-        self.file.length().map_err(|error| self.io("read", &error))
+        self.file.length().map_err(|error| self.io_error("read", &error))
     }
 
     /// Reads and verifies the record at `offset`.
@@ -50,13 +50,13 @@ impl SegmentFile {
         let mut bytes = self.read(u64::from(offset), FIRST_READ_BYTES)?;
         let length = bytes.get(..4).and_then(|b| b.try_into().ok()).map_or(0, u32::from_le_bytes);
         if length as usize > bytes.len() {
-            let room = self.length()?.saturating_sub(u64::from(offset));
-            if u64::from(length) > room {
+            let available = self.length()?.saturating_sub(u64::from(offset));
+            if u64::from(length) > available {
                 return Err(self.damaged(offset, "a record extends past the end of the file"));
             }
             bytes = self.read(u64::from(offset), length as usize)?;
         }
-        match record::split(&bytes).map(<[u8]>::len) {
+        match record::first_verified(&bytes).map(<[u8]>::len) {
             Some(length) => {
                 bytes.truncate(length);
                 // Free the excess capacity, because the caller may keep the record for a long time.
@@ -71,14 +71,14 @@ impl SegmentFile {
     pub(crate) fn read_message(
         &self,
         id: Id,
-        place: Place,
+        place: Location,
         file: Option<&BodyFile>,
     ) -> Result<Record, StoreError> {
-        self.message(self.record(place.offset)?.into(), id, place, file)
+        self.decode_message(self.record(place.offset)?.into(), id, place, file)
     }
 
     /// Reads a small message that has no body file from the page cache, without blocking.
-    fn read_cached(&self, id: Id, place: Place) -> Option<Record> {
+    fn read_cached(&self, id: Id, place: Location) -> Option<Record> {
         let (mut first, offset) = ([0; FIRST_CACHED_BYTES], u64::from(place.offset));
         let read = self.file.read_cached_at(&mut first, offset)?;
         let length = u32::from_le_bytes(*first[..read].first_chunk()?) as usize;
@@ -91,20 +91,20 @@ impl SegmentFile {
                 whole
             }
         };
-        record::split(&bytes)?;
-        self.message(bytes.into(), id, place, None).ok()
+        record::first_verified(&bytes)?;
+        self.decode_message(bytes.into(), id, place, None).ok()
     }
 
     /// Decodes a verified message record, and reads its body file if it has one.
-    fn message(
+    fn decode_message(
         &self,
         bytes: Bytes,
         id: Id,
-        place: Place,
+        place: Location,
         file: Option<&BodyFile>,
     ) -> Result<Record, StoreError> {
         let head = record::head(&bytes);
-        let entry = head.and_then(|head| head.recovered(place)).filter(|entry| entry.id == id);
+        let entry = head.and_then(|head| head.to_entry(place)).filter(|entry| entry.id == id);
         let (Some(head), Some(entry)) = (head, entry) else {
             return Err(StoreError::NotThere { id, place, what: "another record" });
         };
@@ -114,32 +114,32 @@ impl SegmentFile {
         if !head.has_file() {
             return Ok(Record { owner: entry.owner, envelope, body: inline, file: None });
         }
-        let file = file.filter(|file| record::body_name(&bytes) == Some(file.name));
+        let file = file.filter(|file| record::body_file_ref(&bytes) == Some(file.name));
         let file = file.ok_or_else(|| self.damaged(place.offset, "its body file is unknown"))?;
         let body = Bytes::from([&inline, file.read()?.as_slice()].concat());
         Ok(Record { owner: entry.owner, envelope, body, file: Some(file.clone()) })
     }
 
     pub(crate) fn damaged(&self, offset: u32, what: impl Into<String>) -> StoreError {
-        StoreError::Damaged { path: self.shown.clone(), offset: u64::from(offset), what: what.into() }
+        StoreError::Damaged { path: self.display_path.clone(), offset: u64::from(offset), what: what.into() }
     }
 
-    fn io(&self, action: &'static str, error: &std::io::Error) -> StoreError {
-        StoreError::Io { action, path: self.shown.clone(), error: error.to_string() }
+    fn io_error(&self, action: &'static str, error: &std::io::Error) -> StoreError {
+        StoreError::Io { action, path: self.display_path.clone(), error: error.to_string() }
     }
 }
 
-/// The minimum size of one read by a [`Window`].
-const WINDOW_BYTES: usize = 64 << 10;
+/// The minimum size of one read by a [`ReadAhead`].
+const READ_AHEAD_BYTES: usize = 64 << 10;
 
 /// A read-ahead buffer for a segment, so that adjacent records need only one read.
 #[derive(Debug, Default)]
-pub(crate) struct Window {
+pub(crate) struct ReadAhead {
     at: u64,
     bytes: Vec<u8>,
 }
 
-impl Window {
+impl ReadAhead {
     /// Verifies the record at `offset`, and returns a copy of exactly its bytes.
     pub(crate) fn record(
         &mut self,
@@ -152,11 +152,11 @@ impl Window {
             if end > segment.length()? {
                 return Err(segment.damaged(offset, "a record extends past the end of the file"));
             }
-            self.bytes = segment.read(offset64, WINDOW_BYTES.max(length as usize))?;
+            self.bytes = segment.read(offset64, READ_AHEAD_BYTES.max(length as usize))?;
             self.at = offset64;
         }
         let begin = (offset64 - self.at) as usize;
-        let record = self.bytes.get(begin..begin + length as usize).and_then(record::split);
+        let record = self.bytes.get(begin..begin + length as usize).and_then(record::first_verified);
         match record.filter(|record| record.len() == length as usize) {
             Some(record) => Ok(Bytes::copy_from_slice(record)),
             None => {
@@ -168,31 +168,31 @@ impl Window {
 
 /// A message in a segment file. It keeps the segment and the body file, if any, readable.
 #[derive(Debug)]
-pub(crate) struct Stored {
+pub(crate) struct SegmentSource {
     pub(crate) segment: Arc<Slot>,
     pub(crate) file: Option<BodyFile>,
 }
 
-impl ReadRecord for Stored {
-    fn read(&self, id: Id, place: Place) -> Result<Record, StoreError> {
+impl ReadRecord for SegmentSource {
+    fn read(&self, id: Id, place: Location) -> Result<Record, StoreError> {
         match self.segment.get() {
             Some(segment) => segment.read_message(id, place, self.file.as_ref()),
-            None => Missing.read(id, place),
+            None => MissingSource.read(id, place),
         }
     }
 
-    fn is_cached(&self, _place: Place) -> bool {
+    fn is_cached(&self, _place: Location) -> bool {
         false
     }
 
-    fn try_read(&self, id: Id, place: Place) -> Option<Record> {
+    fn try_read(&self, id: Id, place: Location) -> Option<Record> {
         self.segment.get()?.read_cached(id, place)
     }
 }
 
 /// Reads from a batch in memory, which is either not yet written or still cached.
 impl ReadRecord for Batch {
-    fn read(&self, id: Id, place: Place) -> Result<Record, StoreError> {
+    fn read(&self, id: Id, place: Location) -> Result<Record, StoreError> {
         let Some((_, message)) = self.find(id).filter(|(stored, _)| stored.place == place) else {
             return Err(StoreError::NotThere { id, place, what: "another record" });
         };
@@ -204,7 +204,7 @@ impl ReadRecord for Batch {
         })
     }
 
-    fn is_cached(&self, _place: Place) -> bool {
+    fn is_cached(&self, _place: Location) -> bool {
         true
     }
 }
@@ -212,35 +212,35 @@ impl ReadRecord for Batch {
 /// A message in a cached batch. The handle does not keep the batch in memory, and reads from the segment once
 /// the journal has evicted it. A batch is never evicted before it is durable.
 #[derive(Debug)]
-pub(crate) struct Recent {
+pub(crate) struct CachedSource {
     batch: Weak<Batch>,
     segment: Arc<Slot>,
     file: Option<BodyFile>,
 }
 
-impl Recent {
+impl CachedSource {
     pub(crate) fn new(batch: &Arc<Batch>, segment: Arc<Slot>, file: Option<BodyFile>) -> Self {
         Self { batch: Arc::downgrade(batch), segment, file }
     }
 }
 
-impl ReadRecord for Recent {
-    fn read(&self, id: Id, place: Place) -> Result<Record, StoreError> {
+impl ReadRecord for CachedSource {
+    fn read(&self, id: Id, place: Location) -> Result<Record, StoreError> {
         if let Some(batch) = self.batch.upgrade() {
             return batch.read(id, place);
         }
         match self.segment.get() {
             Some(segment) => segment.read_message(id, place, self.file.as_ref()),
             // The store stopped before the batch was written.
-            None => Missing.read(id, place),
+            None => MissingSource.read(id, place),
         }
     }
 
-    fn is_cached(&self, _place: Place) -> bool {
+    fn is_cached(&self, _place: Location) -> bool {
         self.batch.strong_count() > 0
     }
 
-    fn try_read(&self, id: Id, place: Place) -> Option<Record> {
+    fn try_read(&self, id: Id, place: Location) -> Option<Record> {
         match self.batch.upgrade() {
             Some(batch) => batch.read(id, place).ok(),
             None => self.segment.get()?.read_cached(id, place),
@@ -250,14 +250,14 @@ impl ReadRecord for Recent {
 
 /// The reader for a location whose segment does not exist. Every read fails.
 #[derive(Debug)]
-pub(crate) struct Missing;
+pub(crate) struct MissingSource;
 
-impl ReadRecord for Missing {
-    fn read(&self, id: Id, place: Place) -> Result<Record, StoreError> {
+impl ReadRecord for MissingSource {
+    fn read(&self, id: Id, place: Location) -> Result<Record, StoreError> {
         Err(StoreError::NotThere { id, place, what: "no such segment" })
     }
 
-    fn is_cached(&self, _place: Place) -> bool {
+    fn is_cached(&self, _place: Location) -> bool {
         true
     }
 }
@@ -269,11 +269,11 @@ pub(crate) type Slot = OnceLock<Arc<SegmentFile>>;
 /// The readable segments, shared by the core and the committer.
 #[derive(Debug, Default)]
 pub(crate) struct Segments {
-    open: Mutex<Open>,
+    open: Mutex<SegmentTable>,
 }
 
 #[derive(Debug, Default)]
-struct Open {
+struct SegmentTable {
     slots: HashMap<u32, Arc<Slot>>,
     /// The highest segment number inserted so far. Numbers are never reused.
     newest: u32,
@@ -308,11 +308,11 @@ impl Segments {
 
     /// Removes a segment from the table, and returns its slot, which may be the last reference. Existing
     /// readers are unaffected.
-    pub(crate) fn forget(&self, number: u32) -> Option<Arc<Slot>> {
+    pub(crate) fn remove(&self, number: u32) -> Option<Arc<Slot>> {
         self.lock().slots.remove(&number)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Open> {
+    fn lock(&self) -> MutexGuard<'_, SegmentTable> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -326,6 +326,6 @@ pub(crate) fn path_of(number: u32) -> String {
 }
 
 /// Parses the segment number from a file name.
-pub(crate) fn number_of(name: &str) -> Option<u32> {
+pub(crate) fn parse_segment_number(name: &str) -> Option<u32> {
     name.strip_suffix(".seg").filter(|n| n.len() >= 8).and_then(|n| n.parse().ok())
 }

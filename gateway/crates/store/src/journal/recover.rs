@@ -7,23 +7,23 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use super::chain::{Chain, View};
+use super::chain::{Chain, JournalView};
 use super::checkpoints;
-use super::reader::{DIRECTORY, SegmentFile, Segments, Window, number_of, path_of};
+use super::reader::{DIRECTORY, ReadAhead, SegmentFile, Segments, parse_segment_number, path_of};
 use super::replay::{Replay, is_covered};
 use super::space::Space;
-use super::writer::{From, Writer};
+use super::writer::{ResumePoint, Writer};
 use crate::bodies::{self, BodyFiles};
 use crate::files::{Files, Lock, failed};
 use crate::format::checkpoint::{Checkpoint, SegmentEntry};
 use crate::format::footer::{self, Trailer};
-use crate::format::record::{self, Head, Kind, Parsed};
+use crate::format::record::{self, Head, Kind, ParsedRecord};
 use crate::format::{VERSION, group};
-use crate::index::{Buffer, IndexedSegment, Resumed, Row, Saved, Setup, rebuild_at_start};
-use crate::layout::Spot;
+use crate::index::{Buffer, IndexConfig, IndexedSegment, RecoveredIndex, Row, SavedIndex, rebuild_at_start};
+use crate::layout::JournalOffset;
 use crate::ledger::Ledger;
 use crate::planted::{Bug, is_planted};
-use crate::{Id, Place, Recovered, StoreError};
+use crate::{Id, Location, Recovered, StoreError};
 
 const FORMAT: &str = "format";
 const FORMAT_NEW: &str = "format.new";
@@ -38,18 +38,18 @@ const STARTS_MAX: u32 = 1 << 24;
 
 /// A recovered journal that is ready for writing.
 #[derive(Debug)]
-pub(crate) struct Opened {
+pub(crate) struct OpenedJournal {
     pub(crate) writer: Writer,
     pub(crate) segments: Arc<Segments>,
     pub(crate) ledger: Ledger,
     pub(crate) recovered: Recovered,
-    pub(crate) index: Option<Resumed>,
+    pub(crate) index: Option<RecoveredIndex>,
 }
 
 /// The outcome of one recovery attempt.
 #[derive(Debug)]
 pub(crate) enum Attempt {
-    Opened(Box<Opened>),
+    OpenedJournal(Box<OpenedJournal>),
     /// The index's summaries do not match the journal, so recovery must be repeated without them. If the
     /// attempt has written its start group, it is treated as a start that crashed.
     IndexIsStale {
@@ -70,34 +70,42 @@ pub(crate) enum IndexPlan {
 }
 
 /// Recovers the journal in a directory, and also returns the nonce of the new start. For a recovery in a
-/// running process, `cut` is the last synced offset.
+/// running process, `truncate_at` is the last synced offset.
 pub(crate) fn open(
     files: &Arc<dyn Files>,
     lock: &dyn Lock,
     segment_bytes: u64,
-    index: Option<&Setup>,
-    cut: Option<Spot>,
-) -> Result<(Opened, u64), StoreError> {
+    index: Option<&IndexConfig>,
+    truncate_at: Option<JournalOffset>,
+) -> Result<(OpenedJournal, u64), StoreError> {
     make_directories(files.as_ref())?;
-    let is_recovery = cut.is_some();
-    let trusts_cache = is_recovery && is_planted(Bug::CutAtValid);
-    let (mut cut, mut index_plan) = (cut.filter(|_| !trusts_cache), IndexPlan::Reuse);
+    let is_recovery = truncate_at.is_some();
+    let trusts_cache = is_recovery && is_planted(Bug::UnsyncedTailTrusted);
+    let (mut truncate_at, mut index_plan) = (truncate_at.filter(|_| !trusts_cache), IndexPlan::Reuse);
     loop {
         let mut space = Space::open(files, segment_bytes)?;
         let version = prepare_directory(files.as_ref(), lock, &mut space)?;
         let nonce = getrandom::u64().map_err(|error| StoreError::Io {
             action: "get random bits for",
-            path: files.show(""),
+            path: files.display_path(""),
             error: error.to_string(),
         })?;
         let index = index.cloned();
-        let begin =
-            Begin { segment_bytes, nonce, version, cut, is_recovery, trusts_cache, index, index_plan };
-        match recover(files, lock, space, &begin)? {
-            Attempt::Opened(opened) => return Ok((*opened, nonce)),
+        let params = RecoveryParams {
+            segment_bytes,
+            nonce,
+            version,
+            truncate_at,
+            is_recovery,
+            trusts_cache,
+            index,
+            index_plan,
+        };
+        match recover(files, lock, space, &params)? {
+            Attempt::OpenedJournal(opened) => return Ok((*opened, nonce)),
             // A start group already records the truncation point, so the next attempt does not need it.
             Attempt::IndexIsStale { has_written, next } => {
-                (cut, index_plan) = (cut.filter(|_| !has_written), next);
+                (truncate_at, index_plan) = (truncate_at.filter(|_| !has_written), next);
             }
         }
     }
@@ -115,23 +123,23 @@ pub(crate) fn prepare_directory(
         let read = file.read_at(&mut bytes, 0).map_err(failed(files, "read", FORMAT))?;
         let text = std::str::from_utf8(&bytes[..read]).ok();
         let found = text.and_then(|t| t.trim().parse::<u32>().ok()).ok_or_else(|| StoreError::Damaged {
-            path: files.show(FORMAT),
+            path: files.display_path(FORMAT),
             offset: 0,
             what: "no version number".to_owned(),
         })?;
         if !(OLDEST_VERSION..=VERSION).contains(&found) {
-            return Err(StoreError::Format { directory: files.show(""), found, known: VERSION });
+            return Err(StoreError::Format { directory: files.display_path(""), found, known: VERSION });
         }
         return Ok(found);
     }
     // The format file is written last, so a store without it was never used.
     let names = files.list(DIRECTORY).map_err(failed(files, "list", DIRECTORY))?;
-    if names.iter().any(|name| number_of(name).is_some()) {
+    if names.iter().any(|name| parse_segment_number(name).is_some()) {
         let what = "it is missing, but there is a journal".to_owned();
-        return Err(StoreError::Damaged { path: files.show(FORMAT), offset: 0, what });
+        return Err(StoreError::Damaged { path: files.display_path(FORMAT), offset: 0, what });
     }
     checkpoints::write(files, lock, space, &Checkpoint::default())
-        .map_err(checkpoints::Failure::into_error)?;
+        .map_err(checkpoints::WriteError::into_error)?;
     write_version(files)?;
     Ok(VERSION)
 }
@@ -158,7 +166,7 @@ fn write_version(files: &dyn Files) -> Result<(), StoreError> {
 
 /// The parameters of one recovery attempt.
 #[derive(Debug)]
-pub(crate) struct Begin {
+pub(crate) struct RecoveryParams {
     pub(crate) segment_bytes: u64,
     /// The random nonce of the new start.
     pub(crate) nonce: u64,
@@ -166,34 +174,34 @@ pub(crate) struct Begin {
     pub(crate) version: u32,
     /// The offset of the last successful sync, for a recovery in a running process. Later data is discarded
     /// even if the page cache has it (store.md#start-and-recovery).
-    pub(crate) cut: Option<Spot>,
+    pub(crate) truncate_at: Option<JournalOffset>,
     /// Whether this is a recovery in a running process.
     pub(crate) is_recovery: bool,
     /// A planted bug that treats every valid group as durable.
     pub(crate) trusts_cache: bool,
-    pub(crate) index: Option<Setup>,
+    pub(crate) index: Option<IndexConfig>,
     pub(crate) index_plan: IndexPlan,
 }
 
 /// Opens the saved index, or rebuilds it. `tail` yields the offsets of the groups after the checkpoint.
 fn open_index(
-    begin: &Begin,
+    params: &RecoveryParams,
     checkpoint: &Checkpoint,
-    view: &View,
+    view: &JournalView,
     segments: &BTreeMap<u32, Arc<SegmentFile>>,
-    tail: impl Iterator<Item = Spot>,
-) -> Result<Option<Saved>, StoreError> {
-    let Some(setup) = &begin.index else { return Ok(None) };
-    let saved = match begin.index_plan {
-        IndexPlan::Reuse => Saved::open(setup, checkpoint),
-        IndexPlan::Rebuild | IndexPlan::Postpone => Saved::discard(setup),
+    tail: impl Iterator<Item = JournalOffset>,
+) -> Result<Option<SavedIndex>, StoreError> {
+    let Some(setup) = &params.index else { return Ok(None) };
+    let saved = match params.index_plan {
+        IndexPlan::Reuse => SavedIndex::open(setup, checkpoint),
+        IndexPlan::Rebuild | IndexPlan::Postpone => SavedIndex::discard(setup),
     };
     let reason = match saved {
         Ok(saved) => return Ok(Some(saved)),
         Err(_) if checkpoint.segments.is_empty() => return Ok(None),
-        Err(_) if begin.index_plan == IndexPlan::Postpone => {
+        Err(_) if params.index_plan == IndexPlan::Postpone => {
             #[cfg(test)]
-            crate::index::WRONG_REBUILDS.set(crate::index::WRONG_REBUILDS.get() + 1);
+            crate::index::MISMATCHED_REBUILDS.set(crate::index::MISMATCHED_REBUILDS.get() + 1);
             tracing::warn!(
                 "the rebuilt queue index disagrees with the journal; loading all entries into memory"
             );
@@ -213,15 +221,18 @@ fn open_index(
 }
 
 /// Returns the ids of the messages that the commit and prepare records in these groups delete.
-fn deleted_by(view: &View, groups: impl Iterator<Item = Spot>) -> Result<HashSet<Id>, StoreError> {
+fn deleted_by(
+    view: &JournalView,
+    groups: impl Iterator<Item = JournalOffset>,
+) -> Result<HashSet<Id>, StoreError> {
     let mut deleted = HashSet::new();
-    for spot in groups {
-        let Some((_, payload)) = view.group(spot)? else { continue };
+    for position in groups {
+        let Some((_, payload)) = view.group(position)? else { continue };
         // Only the ids are used, so the location of each record does not matter.
-        let place = Place { segment: spot.segment, offset: 0, record: 0 };
-        for parsed in split_all(&payload).filter_map(|record| record::parse(record, place)) {
-            if let Parsed::Commit { kills, .. } | Parsed::Prepare { kills, .. } = parsed {
-                deleted.extend(kills);
+        let place = Location { segment: position.segment, offset: 0, record: 0 };
+        for parsed in split_records(&payload).filter_map(|record| record::parse(record, place)) {
+            if let ParsedRecord::Commit { deletions, .. } | ParsedRecord::Prepare { deletions, .. } = parsed {
+                deleted.extend(deletions);
             }
         }
     }
@@ -233,57 +244,63 @@ pub(crate) fn recover(
     files: &Arc<dyn Files>,
     lock: &dyn Lock,
     space: Space,
-    begin: &Begin,
+    params: &RecoveryParams,
 ) -> Result<Attempt, StoreError> {
     let checkpoint = checkpoints::read(files.as_ref())?;
     let p = checkpoint.position;
     let names = files.list(DIRECTORY).map_err(failed(files.as_ref(), "list", DIRECTORY))?;
-    let present: Vec<u32> = names.iter().filter_map(|name| number_of(name)).collect();
+    let present: Vec<u32> = names.iter().filter_map(|name| parse_segment_number(name)).collect();
     let found = open_segments(files.as_ref(), &checkpoint, &present)?;
-    let view = View::new(&found, &checkpoint)?;
+    let view = JournalView::new(&found, &checkpoint)?;
     let start = view.newest_start().max(checkpoint.start).saturating_add(1);
     if start >= STARTS_MAX {
         return Err(damaged(&view, p, "it has an invalid start number"));
     }
     let mut replay = Replay::new(BodyFiles::new(Arc::clone(files), start));
-    let Chain { groups, claim } = view.chain(&checkpoint, begin.cut)?;
+    let Chain { groups, claim } = view.chain(&checkpoint, params.truncate_at)?;
     let claim = match groups.last() {
-        Some(last) if begin.trusts_cache => last.header.end(),
+        Some(last) if params.trusts_cache => last.header.end(),
         _ => claim,
     };
-    let tail = groups.iter().map(|group| group.header.spot);
-    let mut saved = open_index(begin, &checkpoint, &view, &found, tail)?;
+    let tail = groups.iter().map(|group| group.header.position);
+    let mut saved = open_index(params, &checkpoint, &view, &found, tail)?;
     let is_rebuilt = saved.as_ref().is_some_and(|saved| saved.is_rebuilt);
     let next = if is_rebuilt { IndexPlan::Postpone } else { IndexPlan::Rebuild };
     replay.buffer =
-        begin.index.as_ref().filter(|_| saved.is_some()).map(|setup| Buffer::new(setup.owners.clone()));
+        params.index.as_ref().filter(|_| saved.is_some()).map(|setup| Buffer::new(setup.owners.clone()));
     let rows = saved.as_mut().map(|saved| std::mem::take(&mut saved.rows)).unwrap_or_default();
     for entry in &checkpoint.segments {
-        let from = rows.partition_point(|row| row.place().segment < entry.number);
-        let to = rows.partition_point(|row| row.place().segment <= entry.number);
+        let from = rows.partition_point(|row| row.location().segment < entry.number);
+        let to = rows.partition_point(|row| row.location().segment <= entry.number);
         let indexed = saved.as_ref().and_then(|saved| saved.segment(entry.number));
-        load(&view, &checkpoint, entry, indexed.map(|indexed| (indexed, &rows[from..to])), &mut replay)?;
+        restore_segment(
+            &view,
+            &checkpoint,
+            entry,
+            indexed.map(|indexed| (indexed, &rows[from..to])),
+            &mut replay,
+        )?;
     }
     drop(rows);
     let is_stale =
-        |replay: &Replay| saved.as_ref().is_some_and(|saved| !replay.agrees_with(&saved.summaries));
-    let mut from = From { spot: claim, checksum: checkpoint.previous };
+        |replay: &Replay| saved.as_ref().is_some_and(|saved| !replay.matches_summaries(&saved.summaries));
+    let mut from = ResumePoint { position: claim, checksum: checkpoint.previous };
     let mut copies = Vec::new();
     for found in &groups {
-        let Some((_, payload)) = view.group(found.header.spot)? else {
-            return Err(damaged(&view, found.header.spot, "a group changed while it was read"));
+        let Some((_, payload)) = view.group(found.header.position)? else {
+            return Err(damaged(&view, found.header.position, "a group changed while it was read"));
         };
-        if found.header.spot >= claim {
+        if found.header.position >= claim {
             copies.push(payload);
             continue;
         }
         from.checksum = found.checksum;
-        let spot = found.header.spot;
-        let offset = spot.offset + group::HEADER as u32;
-        let first = Place { segment: spot.segment, offset, record: found.header.first_record };
+        let position = found.header.position;
+        let offset = position.offset + group::HEADER as u32;
+        let first = Location { segment: position.segment, offset, record: found.header.first_record };
         replay.ledger.begin_start(found.header.nonce);
         apply_all(&view, &payload, first, &mut replay)?;
-        replay.ledger.set_end(spot.segment, found.header.end().offset);
+        replay.ledger.set_end(position.segment, found.header.end().offset);
     }
     if is_stale(&replay) {
         return Ok(Attempt::IndexIsStale { has_written: false, next });
@@ -297,21 +314,21 @@ pub(crate) fn recover(
     if is_planted(Bug::OrphansEarly) {
         remove_orphans(files.as_ref(), &replay.ledger);
     }
-    let records: Vec<&[u8]> = copies.iter().flat_map(|payload| split_all(payload)).collect();
+    let records: Vec<&[u8]> = copies.iter().flat_map(|payload| split_records(payload)).collect();
     let mut writer = Writer::start(
         Arc::clone(&segments),
         space,
-        begin.segment_bytes,
-        (start, begin.nonce),
+        params.segment_bytes,
+        (start, params.nonce),
         number,
         from,
         &records,
     )?;
-    replay.ledger.begin_start(begin.nonce);
-    if begin.is_recovery {
-        writer.space.write_again_from(number);
+    replay.ledger.begin_start(params.nonce);
+    if params.is_recovery {
+        writer.space.set_recyclable_from(number);
     }
-    let copied = Place { segment: number, offset: group::HEADER as u32, record: 0 };
+    let copied = Location { segment: number, offset: group::HEADER as u32, record: 0 };
     apply_all(&view, &records.concat(), copied, &mut replay)?;
     replay.ledger.set_end(number, writer.written.offset);
     if !records.is_empty() && is_stale(&replay) {
@@ -319,21 +336,21 @@ pub(crate) fn recover(
     }
     let buffer = replay.buffer.take();
     let (mut ledger, mut recovered) = replay.finish();
-    let index = begin.index.as_ref().map(|setup| resume_index(setup, saved, buffer, &mut recovered));
-    let checkpoint = take_checkpoint(&ledger, (start, begin.nonce), writer.written, (1, 1));
+    let index = params.index.as_ref().map(|setup| resume_index(setup, saved, buffer, &mut recovered));
+    let checkpoint = build_checkpoint(&ledger, (start, params.nonce), writer.written, (1, 1));
     let checkpoint = Checkpoint { previous: writer.last, ..checkpoint };
     checkpoints::write(files.as_ref(), lock, &mut writer.space, &checkpoint)
-        .map_err(checkpoints::Failure::into_error)?;
-    if begin.version != VERSION {
+        .map_err(checkpoints::WriteError::into_error)?;
+    if params.version != VERSION {
         write_version(files.as_ref())?;
-        tracing::info!(from = begin.version, to = VERSION, "the store was upgraded");
+        tracing::info!(from = params.version, to = VERSION, "the store was upgraded");
     }
-    ledger.forget(&ledger.wholly_dead(number));
+    ledger.remove_segments(&ledger.dead_segments(number));
     let needed: Vec<u32> = ledger.segments().map(|(number, _)| number).collect();
     // Drop these references, or the segments would appear to be in use and could not be recycled.
     drop((view, found));
     for unneeded in present.iter().filter(|n| !needed.contains(n)) {
-        let slot = segments.forget(*unneeded);
+        let slot = segments.remove(*unneeded);
         writer.retire(*unneeded, slot);
     }
     remove_orphans(files.as_ref(), &ledger);
@@ -341,16 +358,16 @@ pub(crate) fn recover(
     writer.space.refill();
     writer.space.keep_for_next_start();
     recovered.restored = files.open(RESTORED).map_err(failed(files.as_ref(), "open", RESTORED))?.is_some();
-    Ok(Attempt::Opened(Box::new(Opened { writer, segments, ledger, recovered, index })))
+    Ok(Attempt::OpenedJournal(Box::new(OpenedJournal { writer, segments, ledger, recovered, index })))
 }
 
 /// Removes the messages that summaries cover from `recovered`, and returns the index's initial state.
 fn resume_index(
-    setup: &Setup,
-    saved: Option<Saved>,
+    setup: &IndexConfig,
+    saved: Option<SavedIndex>,
     buffer: Option<Buffer>,
     recovered: &mut Recovered,
-) -> Resumed {
+) -> RecoveredIndex {
     if let Some(saved) = &saved {
         recovered.messages.retain(|message| !is_covered(&saved.summaries, message));
     }
@@ -358,7 +375,7 @@ fn resume_index(
     let messages = recovered.messages.iter().chain(recovered.prepared.iter().flat_map(|unit| &unit.messages));
     let open =
         messages.filter(|message| buffer.is_indexed(message.owner)).map(|message| message.owner.0).collect();
-    Resumed { saved, buffer, open }
+    RecoveredIndex { saved, buffer, open }
 }
 
 /// Removes the body files that no live record refers to. They all belong to earlier starts, because this one
@@ -372,17 +389,17 @@ fn remove_orphans(files: &dyn Files, ledger: &Ledger) {
         if ledger.body_file(number).is_none() {
             let path = bodies::path_of(number);
             if let Err(error) = files.remove(&path) {
-                tracing::warn!(%error, path = files.show(&path), "cannot remove an unused body file");
+                tracing::warn!(%error, path = files.display_path(&path), "cannot remove an unused body file");
             }
         }
     }
 }
 
 /// Builds a checkpoint of the ledger at `position`. The caller must fill in the checksum `previous`.
-pub(crate) fn take_checkpoint(
+pub(crate) fn build_checkpoint(
     ledger: &Ledger,
     (start, nonce): (u32, u64),
-    position: Spot,
+    position: JournalOffset,
     (next_id, next_unit): (u64, u64),
 ) -> Checkpoint {
     let (open, prepared) = ledger.units();
@@ -406,7 +423,7 @@ fn open_segments(
             Some(file) => found.insert(number, Arc::new(SegmentFile::new(files, number, file))),
             None => {
                 let what = "the checkpoint needs this segment, and it is missing".to_owned();
-                return Err(StoreError::Damaged { path: files.show(&path), offset: 0, what });
+                return Err(StoreError::Damaged { path: files.display_path(&path), offset: 0, what });
             }
         };
     }
@@ -415,27 +432,29 @@ fn open_segments(
 
 /// Restores the live records of a segment that the checkpoint lists. `indexed` is the part that the index
 /// covers, with the rows to restore from it. The footer is read only for the remainder.
-fn load(
-    view: &View,
+fn restore_segment(
+    view: &JournalView,
     checkpoint: &Checkpoint,
     entry: &SegmentEntry,
     indexed: Option<(&IndexedSegment, &[Row])>,
     replay: &mut Replay,
 ) -> Result<(), StoreError> {
     let Some(segment) = view.segment(entry.number) else { return Ok(()) };
-    replay.restore(entry, view.nonce_of(entry)?);
-    let mut window = Window::default();
+    replay.restore(entry, view.segment_nonce(entry)?);
+    let mut window = ReadAhead::default();
     let mut restore = |row: &Row, replay: &mut Replay| {
         let unit = row.unit().filter(|unit| checkpoint.is_undecided(*unit));
-        let (place, length) = (row.place(), row.length());
+        let (place, length) = (row.location(), row.length());
         if let Some(message) = row.message().filter(|_| !row.has_file()) {
             replay.restore_message(message, unit, length.into(), None);
             return Ok(());
         }
         match record::parse(&window.record(segment, place.offset, length)?, place) {
-            Some(Parsed::Keyed(_, change)) => replay.restore_keyed(unit, change, place),
-            Some(Parsed::Prepare { unit, kills, note }) => replay.restore_prepare(unit, kills, note, place),
-            Some(Parsed::Message(message, _, name)) => {
+            Some(ParsedRecord::Keyed(_, change)) => replay.restore_keyed(unit, change, place),
+            Some(ParsedRecord::Prepare { unit, deletions, note }) => {
+                replay.restore_prepare(unit, deletions, note, place)
+            }
+            Some(ParsedRecord::Message(message, _, name)) => {
                 replay.restore_message(message, unit, length.into(), name);
             }
             _ => return Err(segment.damaged(place.offset, "a live record does not match its footer entry")),
@@ -446,7 +465,7 @@ fn load(
     if let Some((indexed, rows)) = indexed {
         replay.ledger.restore_indexed(entry, indexed);
         for row in rows {
-            replay.ledger.unrestore(row.place(), row.message().map(|_| row.length().into()));
+            replay.ledger.undo_restore_indexed(row.location(), row.message().map(|_| row.length().into()));
             restore(row, replay)?;
         }
         first_record = indexed.records;
@@ -454,7 +473,7 @@ fn load(
             return Ok(());
         }
     }
-    let mut live = |place: Place, head: &Head| {
+    let mut live = |place: Location, head: &Head| {
         if place.offset >= entry.end || place.record < first_record {
             return Ok(());
         }
@@ -464,7 +483,7 @@ fn load(
             }
             return Ok(());
         }
-        let row = Row::of_head(segment, place, head)?;
+        let row = Row::from_head(segment, place, head)?;
         if let Some(buffer) = &mut replay.buffer {
             buffer.add(row);
         }
@@ -472,25 +491,24 @@ fn load(
     };
     if let Some(lines) = read_footer(segment)? {
         for ((offset, head), record) in lines.iter().zip(0..) {
-            live(Place { segment: entry.number, offset, record }, &head)?;
+            live(Location { segment: entry.number, offset, record }, &head)?;
         }
         return Ok(());
     }
     view.scan(entry.number, entry.end, |header, payload| {
         let mut lines = Vec::new();
-        let mut offset = header.spot.offset + group::HEADER as u32;
-        for record in split_all(payload) {
+        let mut offset = header.position.offset + group::HEADER as u32;
+        for record in split_records(payload) {
             record::write_lines(&mut lines, offset, record);
             offset += record.len() as u32;
         }
         let mut cursor = crate::format::Cursor::new(&lines);
         for record in (header.first_record..).take(header.records as usize) {
             let Some((offset, head)) = Head::read_line(&mut cursor) else {
-                return Err(
-                    segment.damaged(header.spot.offset, "a group has fewer records than its header declares")
-                );
+                return Err(segment
+                    .damaged(header.position.offset, "a group has fewer records than its header declares"));
             };
-            live(Place { segment: entry.number, offset, record }, &head)?;
+            live(Location { segment: entry.number, offset, record }, &head)?;
         }
         Ok(())
     })
@@ -502,8 +520,9 @@ pub(crate) fn read_footer(segment: &SegmentFile) -> Result<Option<footer::Lines>
     let length = segment.length()?;
     let Some(at) = length.checked_sub(footer::TRAILER) else { return Ok(None) };
     let bytes = segment.read(at, footer::TRAILER as usize)?;
-    let is_ours = |t: &Trailer| t.segment == segment.number || is_planted(Bug::FooterUnnamed);
-    let Some(trailer) = Trailer::read(&bytes).filter(is_ours) else {
+    let is_same_segment =
+        |t: &Trailer| t.segment == segment.number || is_planted(Bug::FooterSegmentUnchecked);
+    let Some(trailer) = Trailer::read(&bytes).filter(is_same_segment) else {
         return Ok(None);
     };
     if u64::from(trailer.end) + u64::from(trailer.lines_length) != at {
@@ -514,15 +533,20 @@ pub(crate) fn read_footer(segment: &SegmentFile) -> Result<Option<footer::Lines>
 }
 
 /// Replays the records in a group's payload. `place` is the location of the first record.
-fn apply_all(view: &View, payload: &[u8], mut place: Place, replay: &mut Replay) -> Result<(), StoreError> {
-    let spot = Spot { segment: place.segment, offset: place.offset };
+fn apply_all(
+    view: &JournalView,
+    payload: &[u8],
+    mut place: Location,
+    replay: &mut Replay,
+) -> Result<(), StoreError> {
+    let position = JournalOffset { segment: place.segment, offset: place.offset };
     let mut rest = payload;
     while !rest.is_empty() {
-        let parsed = record::split(rest).and_then(|r| Some((r.len(), record::parse(r, place)?)));
+        let parsed = record::first_verified(rest).and_then(|r| Some((r.len(), record::parse(r, place)?)));
         let Some((length, parsed)) = parsed else {
-            return Err(damaged(view, spot, "a group that verifies contains an invalid record"));
+            return Err(damaged(view, position, "a group that verifies contains an invalid record"));
         };
-        let records = record::records_of(&parsed);
+        let records = record::record_count(&parsed);
         replay.apply(parsed, place, length as u64);
         place.offset += length as u32;
         place.record += records;
@@ -532,20 +556,20 @@ fn apply_all(view: &View, payload: &[u8], mut place: Place, replay: &mut Replay)
 }
 
 /// Splits a payload into records, and stops at the first invalid one.
-pub(crate) fn split_all(mut payload: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(crate) fn split_records(mut payload: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
-        let record = record::split(payload)?;
+        let record = record::first_verified(payload)?;
         payload = &payload[record.len()..];
         Some(record)
     })
 }
 
-fn damaged(view: &View, spot: Spot, what: &str) -> StoreError {
-    match view.segment(spot.segment) {
-        Some(segment) => segment.damaged(spot.offset, what),
+fn damaged(view: &JournalView, position: JournalOffset, what: &str) -> StoreError {
+    match view.segment(position.segment) {
+        Some(segment) => segment.damaged(position.offset, what),
         None => StoreError::Damaged {
-            path: path_of(spot.segment),
-            offset: u64::from(spot.offset),
+            path: path_of(position.segment),
+            offset: u64::from(position.offset),
             what: what.to_owned(),
         },
     }

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 
-use crate::bodies::{BodyFile, BodyFiles, BodyName};
+use crate::bodies::{BodyFile, BodyFileRef, BodyFiles};
 use crate::format::checkpoint::SegmentEntry;
-use crate::format::record::Parsed;
+use crate::format::record::ParsedRecord;
 use crate::index::{Buffer, Summary};
-use crate::ledger::{Ledger, RealChange};
+use crate::ledger::{CommittedChange, Ledger};
 use crate::planted::{Bug, is_planted};
-use crate::{Id, KeyedChange, Kill, Place, PreparedUnit, Recovered, RecoveredMessage, UnitId};
+use crate::{Deletion, Id, KeyedChange, Location, PreparedUnit, Recovered, RecoveredMessage, UnitId};
 
 /// The state accumulated during replay.
 #[derive(Debug)]
@@ -20,12 +20,12 @@ pub(crate) struct Replay {
     messages: Messages,
     written: HashMap<UnitId, Vec<Id>>,
     prepared: HashMap<UnitId, (Vec<Id>, Bytes)>,
-    keyed: BTreeMap<Vec<u8>, (Bytes, Place)>,
+    keyed: BTreeMap<Vec<u8>, (Bytes, Location)>,
     files: BodyFiles,
     /// The buffer that collects index rows for the replayed records, if a saved index is used.
     pub(crate) buffer: Option<Buffer>,
     /// Whether a commit deleted a message that had not been restored.
-    has_missed_a_kill: bool,
+    has_unmatched_deletion: bool,
 }
 
 /// Messages by id. They are kept in two large allocations that can be returned to the system whole, because
@@ -39,14 +39,14 @@ struct Messages {
 #[derive(Debug)]
 struct Entry {
     message: RecoveredMessage,
-    is_real: bool,
+    is_committed: bool,
     is_alive: bool,
 }
 
 impl Messages {
-    fn insert(&mut self, message: RecoveredMessage, is_real: bool) {
+    fn insert(&mut self, message: RecoveredMessage, is_committed: bool) {
         let index = self.entries.len() as u32;
-        self.entries.push(Entry { message, is_real, is_alive: true });
+        self.entries.push(Entry { message, is_committed, is_alive: true });
         if let Some(older) = self.by_id.insert(message.id, index)
             && let Some(entry) = self.entries.get_mut(older as usize)
         {
@@ -70,13 +70,13 @@ impl Messages {
     }
 
     /// Returns the live, committed messages, sorted by id.
-    fn into_real(self) -> Vec<RecoveredMessage> {
-        let real = self.entries.into_iter().filter(|entry| entry.is_alive && entry.is_real);
-        let mut real: Vec<RecoveredMessage> = real.map(|entry| entry.message).collect();
-        if !real.is_sorted_by_key(|message| message.id) {
-            real.sort_unstable_by_key(|message| message.id);
+    fn into_committed(self) -> Vec<RecoveredMessage> {
+        let committed = self.entries.into_iter().filter(|entry| entry.is_alive && entry.is_committed);
+        let mut committed: Vec<RecoveredMessage> = committed.map(|entry| entry.message).collect();
+        if !committed.is_sorted_by_key(|message| message.id) {
+            committed.sort_unstable_by_key(|message| message.id);
         }
-        real
+        committed
     }
 }
 
@@ -95,13 +95,13 @@ impl Replay {
             keyed: BTreeMap::new(),
             files,
             buffer: None,
-            has_missed_a_kill: false,
+            has_unmatched_deletion: false,
         }
     }
 
     /// Returns whether the summaries and the restored messages together account for exactly the live
     /// messages.
-    pub(crate) fn agrees_with(&self, summaries: &HashMap<u64, Summary>) -> bool {
+    pub(crate) fn matches_summaries(&self, summaries: &HashMap<u64, Summary>) -> bool {
         let alive = self.messages.entries.iter().filter(|entry| entry.is_alive);
         let restored = alive.filter(|entry| !is_covered(summaries, &entry.message)).count() as u64;
         let summed: u64 = summaries.values().map(|summary| summary.messages).sum();
@@ -109,9 +109,12 @@ impl Replay {
         // deletions were loaded.
         let is_restored =
             |id: &Id| self.messages.get(*id).is_some_and(|message| !is_covered(summaries, message));
-        let has_prepared_kills = self.prepared.values().flat_map(|(kills, _)| kills).all(is_restored);
+        let has_prepared_deletions =
+            self.prepared.values().flat_map(|(deletions, _)| deletions).all(is_restored);
         is_planted(Bug::SummariesUncounted)
-            || (!self.has_missed_a_kill && has_prepared_kills && restored + summed == self.ledger.messages())
+            || (!self.has_unmatched_deletion
+                && has_prepared_deletions
+                && restored + summed == self.ledger.messages())
     }
 
     /// Restores a segment that the checkpoint lists.
@@ -125,106 +128,107 @@ impl Replay {
         entry: RecoveredMessage,
         unit: Option<UnitId>,
         bytes: u64,
-        name: Option<BodyName>,
+        name: Option<BodyFileRef>,
     ) {
-        let file = self.file(name);
+        let file = self.body_file(name);
         self.ledger.restore_message(unit, entry.place, bytes, file.as_ref());
-        self.enter(entry, unit);
+        self.insert_message(entry, unit);
     }
 
     /// Restores a keyed record that is live in the checkpoint.
-    pub(crate) fn restore_keyed(&mut self, unit: Option<UnitId>, change: KeyedChange, place: Place) {
+    pub(crate) fn restore_keyed(&mut self, unit: Option<UnitId>, change: KeyedChange, place: Location) {
         if unit.is_none() {
             let value = change.value.clone().map(|v| (v, place));
-            self.enter_key(RealChange { key: change.key.clone(), value });
+            self.apply_key_change(CommittedChange { key: change.key.clone(), value });
         }
         self.ledger.restore_keyed(unit, change, place);
     }
 
     /// Restores a prepare record that is live in the checkpoint.
-    pub(crate) fn restore_prepare(&mut self, unit: UnitId, kills: Vec<Id>, note: Bytes, place: Place) {
-        self.prepared.insert(unit, (kills, note));
+    pub(crate) fn restore_prepare(&mut self, unit: UnitId, deletions: Vec<Id>, note: Bytes, place: Location) {
+        self.prepared.insert(unit, (deletions, note));
         self.ledger.restore_prepare(unit, place);
     }
 
     /// Applies the next journal record, which is `bytes` long.
-    pub(crate) fn apply(&mut self, parsed: Parsed, place: Place, bytes: u64) {
+    pub(crate) fn apply(&mut self, parsed: ParsedRecord, place: Location, bytes: u64) {
         if let Some(buffer) = &mut self.buffer {
             buffer.add_parsed(&parsed, place, bytes as u32);
         }
-        let mut real = Vec::new();
+        let mut committed = Vec::new();
         match parsed {
-            Parsed::Message(entry, unit, name) => {
-                let file = self.file(name);
-                self.ledger.message(unit, place, bytes, file.as_ref());
-                self.enter(entry, unit);
+            ParsedRecord::Message(entry, unit, name) => {
+                let file = self.body_file(name);
+                self.ledger.add_message(unit, place, bytes, file.as_ref());
+                self.insert_message(entry, unit);
             }
-            Parsed::Keyed(unit, change) => self.ledger.keyed(unit, change, place, &mut real),
-            Parsed::Commit { unit, kills, changes } => {
+            ParsedRecord::Keyed(unit, change) => self.ledger.add_keyed(unit, change, place, &mut committed),
+            ParsedRecord::Commit { unit, deletions, changes } => {
                 for id in unit.and_then(|u| self.written.remove(&u)).unwrap_or_default() {
                     if let Some(entry) = self.messages.get_mut(id) {
-                        entry.is_real = true;
+                        entry.is_committed = true;
                     }
                 }
                 if let Some(unit) = unit {
                     self.prepared.remove(&unit);
                 }
-                let found: Vec<Kill> = kills.iter().filter_map(|id| self.leave(*id)).collect();
-                self.has_missed_a_kill |= found.len() < kills.len();
-                self.ledger.commit(unit, place, found, changes, &mut real);
+                let found: Vec<Deletion> =
+                    deletions.iter().filter_map(|id| self.remove_message(*id)).collect();
+                self.has_unmatched_deletion |= found.len() < deletions.len();
+                self.ledger.commit(unit, place, found, changes, &mut committed);
             }
-            Parsed::BackOut(unit) => self.back_out(unit, Some(place)),
-            Parsed::Prepare { unit, kills, note } => {
-                self.prepared.insert(unit, (kills, note));
+            ParsedRecord::BackOut(unit) => self.back_out(unit, Some(place)),
+            ParsedRecord::Prepare { unit, deletions, note } => {
+                self.prepared.insert(unit, (deletions, note));
                 self.ledger.prepare(unit, place);
             }
-            Parsed::Moved(copies) => {
+            ParsedRecord::Moved(copies) => {
                 for copy in &copies {
                     if let Some((id, to)) = self.ledger.replay_moved(copy)
                         && let Some(entry) = self.messages.get_mut(id)
                     {
                         entry.message.place = to;
                     }
-                    if let Parsed::Keyed(_, change) = &copy.parsed
+                    if let ParsedRecord::Keyed(_, change) = &copy.parsed
                         && let Some((_, place)) = self.keyed.get_mut(&change.key)
                         && *place == copy.from
                     {
                         *place = copy.to;
                     }
                 }
-                self.ledger.pass(place);
+                self.ledger.add_dead(place);
             }
         }
-        for change in real {
-            self.enter_key(change);
+        for change in committed {
+            self.apply_key_change(change);
         }
     }
 
-    fn file(&self, name: Option<BodyName>) -> Option<BodyFile> {
+    fn body_file(&self, name: Option<BodyFileRef>) -> Option<BodyFile> {
         name.map(|name| self.ledger.body_file(name.number).unwrap_or_else(|| self.files.handle(name)))
     }
 
-    fn enter(&mut self, entry: RecoveredMessage, unit: Option<UnitId>) {
+    fn insert_message(&mut self, entry: RecoveredMessage, unit: Option<UnitId>) {
         if let Some(unit) = unit {
             self.written.entry(unit).or_default().push(entry.id);
         }
         self.messages.insert(entry, unit.is_none());
     }
 
-    fn leave(&mut self, id: Id) -> Option<Kill> {
-        self.messages.remove(id).map(|entry| Kill { id, place: entry.place })
+    fn remove_message(&mut self, id: Id) -> Option<Deletion> {
+        self.messages.remove(id).map(|entry| Deletion { id, place: entry.place })
     }
 
-    fn enter_key(&mut self, change: RealChange) {
+    fn apply_key_change(&mut self, change: CommittedChange) {
         match change.value {
             Some(value) => self.keyed.insert(change.key, value),
             None => self.keyed.remove(&change.key),
         };
     }
 
-    fn back_out(&mut self, unit: UnitId, place: Option<Place>) {
+    fn back_out(&mut self, unit: UnitId, place: Option<Location>) {
         for id in self.written.remove(&unit).unwrap_or_default() {
-            self.leave(id);
+            self.remove_message(id);
         }
         self.prepared.remove(&unit);
         self.ledger.back_out(unit, place, &[]);
@@ -241,20 +245,20 @@ impl Replay {
         let mut recovered = Recovered::default();
         let mut prepared: Vec<_> = std::mem::take(&mut self.prepared).into_iter().collect();
         prepared.sort_unstable_by_key(|(unit, _)| *unit);
-        for (unit, (kills, note)) in prepared {
-            let kill = |id| self.messages.get(id).map(|entry| Kill { id, place: entry.place });
+        for (unit, (deletions, note)) in prepared {
+            let to_deletion = |id| self.messages.get(id).map(|entry| Deletion { id, place: entry.place });
             let mut written = self.written.remove(&unit).unwrap_or_default();
             // Sort by id to restore the write order, because compaction may have moved some of the messages.
             written.sort_unstable();
             recovered.prepared.push(PreparedUnit {
                 unit,
                 messages: written.iter().filter_map(|id| self.messages.get(*id)).copied().collect(),
-                changes: self.ledger.changes_of(unit),
-                kills: kills.into_iter().filter_map(kill).collect(),
+                changes: self.ledger.cloned_unit_changes(unit),
+                kills: deletions.into_iter().filter_map(to_deletion).collect(),
                 note,
             });
         }
-        recovered.messages = self.messages.into_real();
+        recovered.messages = self.messages.into_committed();
         recovered.keyed = self.keyed.into_iter().map(|(key, (value, _))| (key, value)).collect();
         (self.ledger, recovered)
     }

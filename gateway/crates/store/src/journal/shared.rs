@@ -6,12 +6,12 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::snapshot::Request;
-use super::writer::{Writer, Written};
+use super::writer::{WriteStats, Writer};
 use crate::batch::Batch;
 use crate::format::checkpoint::Checkpoint;
-use crate::head::Head;
-use crate::layout::Spot;
-use crate::{BodyFile, Histogram, Position, Room, StoreError, Watch};
+use crate::head::JournalHead;
+use crate::layout::JournalOffset;
+use crate::{BodyFile, DiskSpace, Histogram, Position, StoreError, Watch};
 
 /// The limits on the bytes and jobs that the committer takes from the queue at a time.
 const TURN_BYTES: usize = 4 << 20;
@@ -19,14 +19,14 @@ const TURN_JOBS: usize = 256;
 
 /// A submitted batch and its submission time.
 #[derive(Debug)]
-pub(crate) struct Submitted {
+pub(crate) struct SubmittedBatch {
     pub(crate) batch: Arc<Batch>,
     pub(crate) since: Instant,
 }
 
 /// A checkpoint captured by the core, with the files that can be removed once it is durable.
 #[derive(Debug)]
-pub(crate) struct Taken {
+pub(crate) struct PendingCheckpoint {
     pub(crate) checkpoint: Checkpoint,
     pub(crate) droppable: Vec<u32>,
     /// The body files that were unused when the checkpoint was captured.
@@ -38,10 +38,10 @@ pub(crate) struct Taken {
 /// A job for the committer. Jobs run in the order in which the core queued them.
 #[derive(Debug)]
 pub(crate) enum Job {
-    Batch(Submitted),
-    Checkpoint(Taken),
+    Batch(SubmittedBatch),
+    Checkpoint(PendingCheckpoint),
     /// Writes a final checkpoint and seals the segment. No job follows it.
-    Close(Taken),
+    Close(PendingCheckpoint),
     /// Removes the spare segments, because the store is idle.
     DropSpares,
     /// Switches to the segment with this number, which the core has already selected.
@@ -50,7 +50,7 @@ pub(crate) enum Job {
 
 /// The result of the committer's wait for jobs.
 #[derive(Debug)]
-pub(crate) enum Work {
+pub(crate) enum WaitResult {
     Jobs(Vec<Job>),
     Idle,
     Stop,
@@ -58,12 +58,12 @@ pub(crate) enum Work {
 
 #[derive(Debug)]
 pub(crate) struct Shared {
-    pub(crate) head: Arc<Head>,
+    pub(crate) head: Arc<JournalHead>,
     watch: Arc<dyn Watch>,
     start: u32,
     durable: AtomicU64,
     in_flight: AtomicUsize,
-    short: AtomicBool,
+    low_on_space: AtomicBool,
     queue: Mutex<Queue>,
     wake: Condvar,
 }
@@ -73,32 +73,32 @@ struct Queue {
     jobs: VecDeque<Job>,
     stop: bool,
     failed: Option<StoreError>,
-    checkpointed: Option<Option<Taken>>,
-    figures: Figures,
-    synced: Option<Spot>,
+    checkpointed: Option<Option<PendingCheckpoint>>,
+    stats: CommitterStats,
+    synced: Option<JournalOffset>,
 }
 
 /// The committer's statistics.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Figures {
-    pub(crate) written: Written,
+pub(crate) struct CommitterStats {
+    pub(crate) written: WriteStats,
     pub(crate) wait_us: Histogram,
     pub(crate) recycled: u64,
     /// The size of the disk reserve and the spare segments.
-    pub(crate) kept_bytes: u64,
+    pub(crate) reserved_bytes: u64,
     /// The part of the disk reserve that the running service may still use.
-    pub(crate) left_bytes: u64,
+    pub(crate) usable_reserve_bytes: u64,
 }
 
 impl Shared {
-    pub(crate) fn new(head: Arc<Head>, watch: Arc<dyn Watch>, start: u32) -> Self {
+    pub(crate) fn new(head: Arc<JournalHead>, watch: Arc<dyn Watch>, start: u32) -> Self {
         Self {
             head,
             watch,
             start,
             durable: AtomicU64::new(0),
             in_flight: AtomicUsize::new(0),
-            short: AtomicBool::new(false),
+            low_on_space: AtomicBool::new(false),
             queue: Mutex::default(),
             wake: Condvar::new(),
         }
@@ -116,23 +116,23 @@ impl Shared {
         }
     }
 
-    /// Waits for jobs or a stop request. Returns `Work::Idle` if `idle_after` elapses first.
-    pub(crate) fn wait(&self, idle_after: Option<Duration>) -> Work {
+    /// Waits for jobs or a stop request. Returns `WaitResult::Idle` if `idle_after` elapses first.
+    pub(crate) fn wait(&self, idle_after: Option<Duration>) -> WaitResult {
         let until = idle_after.map(|after| Instant::now() + after);
         let mut queue = self.lock();
         loop {
             if !queue.jobs.is_empty() {
-                return Work::Jobs(queue.take());
+                return WaitResult::Jobs(queue.take());
             }
             if queue.stop {
-                return Work::Stop;
+                return WaitResult::Stop;
             }
             queue = match until {
                 None => self.wake.wait(queue).unwrap_or_else(PoisonError::into_inner),
                 Some(until) => {
                     let left = until.saturating_duration_since(Instant::now());
                     if left.is_zero() {
-                        return Work::Idle;
+                        return WaitResult::Idle;
                     }
                     self.wake.wait_timeout(queue, left).unwrap_or_else(PoisonError::into_inner).0
                 }
@@ -187,51 +187,51 @@ impl Shared {
     }
 
     /// Records the result of a checkpoint: `Some` if it is durable, or `None` if it was abandoned.
-    pub(crate) fn checkpointed(&self, outcome: Option<Taken>) {
+    pub(crate) fn checkpointed(&self, outcome: Option<PendingCheckpoint>) {
         self.lock().checkpointed = Some(outcome);
     }
 
     /// Takes the result of the last checkpoint, if the committer has finished it.
-    pub(crate) fn take_checkpointed(&self) -> Option<Option<Taken>> {
+    pub(crate) fn take_checkpointed(&self) -> Option<Option<PendingCheckpoint>> {
         self.lock().checkpointed.take()
     }
 
     /// Publishes the writer's statistics, synced offset and disk space state. Called after each flush.
-    pub(crate) fn set_figures(&self, writer: &Writer, waited: impl Iterator<Item = Instant>) {
+    pub(crate) fn publish_stats(&self, writer: &Writer, waited: impl Iterator<Item = Instant>) {
         let mut queue = self.lock();
         let before = queue.synced.replace(writer.synced);
         let is_sealed = before.is_some_and(|before| before.segment != writer.synced.segment);
-        let figures = &mut queue.figures;
-        figures.written = writer.written_figures;
-        figures.recycled = writer.space.recycled;
-        figures.kept_bytes = writer.space.bytes();
-        figures.left_bytes = writer.space.left();
+        let stats = &mut queue.stats;
+        stats.written = writer.stats;
+        stats.recycled = writer.space.recycled;
+        stats.reserved_bytes = writer.space.bytes();
+        stats.usable_reserve_bytes = writer.space.usable_reserve();
         for since in waited {
-            figures.wait_us.add(u64::try_from(since.elapsed().as_micros()).unwrap_or(u64::MAX));
+            stats.wait_us.add(u64::try_from(since.elapsed().as_micros()).unwrap_or(u64::MAX));
         }
         drop(queue);
-        let short = writer.space.is_short();
-        if self.short.swap(short, Ordering::AcqRel) != short || is_sealed {
+        let short = writer.space.is_low_on_space();
+        if self.low_on_space.swap(short, Ordering::AcqRel) != short || is_sealed {
             self.watch.turn_wanted();
         }
     }
 
-    pub(crate) fn room(&self) -> Room {
-        if self.short.load(Ordering::Acquire) { Room::Short } else { Room::Enough }
+    pub(crate) fn disk_space(&self) -> DiskSpace {
+        if self.low_on_space.load(Ordering::Acquire) { DiskSpace::Short } else { DiskSpace::Enough }
     }
 
     /// Requests an iteration of the core's loop for background work.
-    pub(crate) fn want_turn(&self) {
+    pub(crate) fn request_turn(&self) {
         self.watch.turn_wanted();
     }
 
     /// Returns the offset of the last successful sync.
-    pub(crate) fn synced(&self) -> Option<Spot> {
+    pub(crate) fn synced(&self) -> Option<JournalOffset> {
         self.lock().synced
     }
 
-    pub(crate) fn figures(&self) -> Figures {
-        self.lock().figures
+    pub(crate) fn stats(&self) -> CommitterStats {
+        self.lock().stats
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue> {

@@ -9,13 +9,13 @@ use crate::{BodyFile, StoreError};
 /// The files of the store at one durable checkpoint. They stay readable, and are not recycled, while this is
 /// held.
 #[derive(Debug, Clone)]
-pub(crate) struct Parts {
+pub(crate) struct SnapshotFiles {
     pub(crate) checkpoint: Checkpoint,
     pub(crate) segments: Vec<Arc<SegmentFile>>,
     pub(crate) bodies: Vec<BodyFile>,
 }
 
-type Outcome = Option<Result<Parts, StoreError>>;
+type Outcome = Option<Result<SnapshotFiles, StoreError>>;
 
 #[derive(Debug, Default)]
 struct Slot {
@@ -43,7 +43,7 @@ pub(crate) fn pair() -> (Request, SnapshotTicket) {
 }
 
 impl Request {
-    pub(crate) fn fill(&self, outcome: Result<Parts, StoreError>) {
+    pub(crate) fn complete(&self, outcome: Result<SnapshotFiles, StoreError>) {
         let mut slot = self.slot.outcome.lock().unwrap_or_else(PoisonError::into_inner);
         if slot.is_none() {
             *slot = Some(outcome);
@@ -54,13 +54,13 @@ impl Request {
 
 impl Drop for Request {
     fn drop(&mut self) {
-        self.fill(Err(StoreError::Stopped));
+        self.complete(Err(StoreError::Stopped));
     }
 }
 
 impl SnapshotTicket {
     /// Waits until the checkpoint is durable. This blocks, so the core must not call it.
-    pub(crate) fn parts(self) -> Result<Parts, StoreError> {
+    pub(crate) fn parts(self) -> Result<SnapshotFiles, StoreError> {
         let mut slot = self.slot.outcome.lock().unwrap_or_else(PoisonError::into_inner);
         loop {
             if let Some(outcome) = slot.take() {

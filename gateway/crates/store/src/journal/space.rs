@@ -35,9 +35,9 @@ pub(crate) struct Space {
     files: Arc<dyn Files>,
     reserve: Option<Arc<dyn File>>,
     /// The current size of the reserve in bytes.
-    held: u64,
+    reserve_bytes: u64,
     part: u64,
-    short: bool,
+    low_on_space: bool,
     /// The paths and sizes of the spare segments.
     spares: Vec<(String, u64)>,
     next_spare: u32,
@@ -45,7 +45,7 @@ pub(crate) struct Space {
     floor: u64,
     /// The lowest segment number that may be recycled. Readers from before a recovery may still hold earlier
     /// segments.
-    written_again_from: u32,
+    recyclable_from: u32,
     pub(crate) recycled: u64,
 }
 
@@ -68,17 +68,17 @@ impl Space {
         let mut space = Self {
             files: Arc::clone(files),
             reserve: files.open(RESERVE).map_err(failed(files.as_ref(), "open", RESERVE))?,
-            held: 0,
+            reserve_bytes: 0,
             part: RESERVE_PART_BYTES.min(segment_bytes),
-            short: false,
+            low_on_space: false,
             spares: Vec::new(),
             next_spare: 1,
             floor: 0,
-            written_again_from: 0,
+            recyclable_from: 0,
             recycled: 0,
         };
         if let Some(file) = &space.reserve {
-            space.held = file.length().map_err(failed(files.as_ref(), "read", RESERVE))?;
+            space.reserve_bytes = file.length().map_err(failed(files.as_ref(), "read", RESERVE))?;
         }
         for name in names.iter().filter(|name| name.starts_with(SPARE_PREFIX)) {
             let path = format!("{DIRECTORY}/{name}");
@@ -92,7 +92,7 @@ impl Space {
 
     /// Runs `work`. While it fails because the disk is full, releases spare space and retries, until none is
     /// left.
-    pub(crate) fn with_room<T>(
+    pub(crate) fn retry_if_full<T>(
         &mut self,
         mut work: impl FnMut(&dyn Files) -> io::Result<T>,
     ) -> io::Result<T> {
@@ -106,8 +106,8 @@ impl Space {
 
     /// Excludes segments below `number` from recycling. After a recovery in a running process, readers and
     /// snapshots may still hold them.
-    pub(crate) fn write_again_from(&mut self, number: u32) {
-        self.written_again_from = number;
+    pub(crate) fn set_recyclable_from(&mut self, number: u32) {
+        self.recyclable_from = number;
     }
 
     /// Protects the last part of the reserve for the next start. Called once the current start is complete.
@@ -116,74 +116,74 @@ impl Space {
     }
 
     /// Returns the part of the reserve that the running service may still use.
-    pub(crate) fn left(&self) -> u64 {
-        self.held.saturating_sub(self.floor)
+    pub(crate) fn usable_reserve(&self) -> u64 {
+        self.reserve_bytes.saturating_sub(self.floor)
     }
 
     /// Returns whether intake must pause for lack of space.
-    pub(crate) fn is_short(&self) -> bool {
-        self.short || self.files.is_over_quota()
+    pub(crate) fn is_low_on_space(&self) -> bool {
+        self.low_on_space || self.files.is_over_quota()
     }
 
     /// Restores the reserve to its full size. The low-space state ends if there is also some headroom.
     pub(crate) fn refill(&mut self) {
-        let whole = self.part * RESERVE_PARTS;
-        if !self.short && self.held >= whole {
+        let full_size = self.part * RESERVE_PARTS;
+        if !self.low_on_space && self.reserve_bytes >= full_size {
             return;
         }
-        match self.grow(whole, if self.short { self.part * HEADROOM_PARTS } else { 0 }) {
-            Ok(()) => self.short = false,
-            Err(error) if is_full(&error) => self.short = true,
+        match self.grow(full_size, if self.low_on_space { self.part * HEADROOM_PARTS } else { 0 }) {
+            Ok(()) => self.low_on_space = false,
+            Err(error) if is_full(&error) => self.low_on_space = true,
             Err(error) => {
                 // The disk is not full, so intake can continue.
-                tracing::warn!(%error, path = self.files.show(RESERVE), "cannot create the disk reserve");
-                self.short = false;
+                tracing::warn!(%error, path = self.files.display_path(RESERVE), "cannot create the disk reserve");
+                self.low_on_space = false;
             }
         }
     }
 
-    fn grow(&mut self, whole: u64, headroom: u64) -> io::Result<()> {
+    fn grow(&mut self, full_size: u64, headroom: u64) -> io::Result<()> {
         if self.reserve.is_none() {
             self.reserve = Some(self.files.create(RESERVE, 0)?);
         }
         let Some(file) = &self.reserve else { return Ok(()) };
-        if self.held > whole {
+        if self.reserve_bytes > full_size {
             // An earlier start with larger segments left a larger reserve.
-            file.set_length(whole)?;
-            self.held = whole;
+            file.set_length(full_size)?;
+            self.reserve_bytes = full_size;
         }
-        let outcome = file.reserve(whole + headroom);
-        let mut reached = file.length()?.min(whole);
+        let outcome = file.reserve(full_size + headroom);
+        let mut reached = file.length()?.min(full_size);
         if outcome.is_err() {
             // Leave some of the disk free, because another process that is starting also needs to write a
             // file.
-            reached = reached.saturating_sub(self.part / 8).max(self.held.min(reached));
+            reached = reached.saturating_sub(self.part / 8).max(self.reserve_bytes.min(reached));
         }
         file.set_length(reached)?;
-        self.held = reached;
+        self.reserve_bytes = reached;
         outcome
     }
 
     /// Frees a spare segment or a part of the reserve. Returns `false` if nothing could be freed.
     fn release(&mut self) -> bool {
-        self.short = true;
+        self.low_on_space = true;
         if let Some((path, _)) = self.spares.pop() {
             if let Err(error) = self.files.remove(&path) {
-                tracing::warn!(%error, path = self.files.show(&path), "cannot remove an old segment");
+                tracing::warn!(%error, path = self.files.display_path(&path), "cannot remove an old segment");
             }
             return true;
         }
         let Some(file) = &self.reserve else { return false };
-        if self.held <= self.floor {
+        if self.reserve_bytes <= self.floor {
             return false;
         }
         // Release an eighth of a part at a time, so that some is left for later writes.
-        let left = self.held.saturating_sub((self.part / 8).max(1)).max(self.floor);
+        let left = self.reserve_bytes.saturating_sub((self.part / 8).max(1)).max(self.floor);
         if let Err(error) = file.set_length(left) {
-            tracing::warn!(%error, path = self.files.show(RESERVE), "cannot release the disk reserve");
+            tracing::warn!(%error, path = self.files.display_path(RESERVE), "cannot release the disk reserve");
             return false;
         }
-        self.held = left;
+        self.reserve_bytes = left;
         true
     }
 
@@ -196,7 +196,7 @@ impl Space {
         files.sync_directory(DIRECTORY).map_err(failed(files, "sync", DIRECTORY))?;
         let file = files.open(&path).map_err(failed(files, "open", &path))?;
         let file = file.ok_or_else(|| StoreError::Damaged {
-            path: files.show(&path),
+            path: files.display_path(&path),
             offset: 0,
             what: "it disappeared immediately after it was renamed".to_owned(),
         })?;
@@ -209,17 +209,18 @@ impl Space {
     pub(crate) fn retire(&mut self, number: u32, slot: Option<Arc<Slot>>, segment_bytes: u64) {
         let path = path_of(number);
         let bytes = sole_owner(slot).and_then(|segment| segment.length().ok()).unwrap_or(0);
-        let wanted = !self.short && self.spares.len() < SPARES_MAX && number >= self.written_again_from;
-        if wanted && bytes >= segment_bytes / 2 && bytes <= segment_bytes {
+        let needs_spare =
+            !self.low_on_space && self.spares.len() < SPARES_MAX && number >= self.recyclable_from;
+        if needs_spare && bytes >= segment_bytes / 2 && bytes <= segment_bytes {
             let spare = format!("{DIRECTORY}/{SPARE_PREFIX}{}", self.next_spare);
             self.next_spare += 1;
             match self.files.rename(&path, &spare) {
                 Ok(()) => return self.spares.push((spare, bytes)),
-                Err(error) => tracing::warn!(%error, path = self.files.show(&path), "cannot be kept"),
+                Err(error) => tracing::warn!(%error, path = self.files.display_path(&path), "cannot be kept"),
             }
         }
         if let Err(error) = self.files.remove(&path) {
-            tracing::warn!(%error, path = self.files.show(&path), "cannot remove an unused segment");
+            tracing::warn!(%error, path = self.files.display_path(&path), "cannot remove an unused segment");
         }
     }
 
@@ -227,20 +228,20 @@ impl Space {
     pub(crate) fn drop_spares(&mut self) {
         for (path, _) in self.spares.drain(..) {
             if let Err(error) = self.files.remove(&path) {
-                tracing::warn!(%error, path = self.files.show(&path), "cannot remove an old segment");
+                tracing::warn!(%error, path = self.files.display_path(&path), "cannot remove an old segment");
             }
         }
     }
 
     /// Returns the total size of the reserve and the spare segments.
     pub(crate) fn bytes(&self) -> u64 {
-        self.held + self.spares.iter().map(|s| s.1).sum::<u64>()
+        self.reserve_bytes + self.spares.iter().map(|s| s.1).sum::<u64>()
     }
 }
 
 #[cfg(test)]
 impl Space {
-    pub(crate) fn use_up(&mut self) {
+    pub(crate) fn exhaust(&mut self) {
         self.floor = 0;
         while self.release() {}
     }

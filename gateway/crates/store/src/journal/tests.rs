@@ -11,31 +11,31 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::crash::Told;
+use super::crash::RecordingWatch;
 use super::{Journal, OpenOptions};
 use crate::files::sim::SimFiles;
 use crate::format::group::{GroupHeader, GroupKind};
-use crate::{Batch, Commit, Kill, NewMessage, OwnerId, Recovered, Store, StoreError, Stored, Watch};
+use crate::{Batch, Commit, Deletion, NewMessage, OwnerId, Recovered, Store, StoreError, Stored, Watch};
 
 /// A journal on a simulated disk, whose committer is driven by the test.
 struct Rig {
     files: SimFiles,
-    told: Arc<Told>,
+    watch: Arc<RecordingWatch>,
     journal: Option<Box<Journal>>,
     clock_ms: u64,
 }
 
 impl Rig {
     fn new() -> Self {
-        let mut rig = Self { files: SimFiles::new(1), told: Arc::default(), journal: None, clock_ms: 0 };
+        let mut rig = Self { files: SimFiles::new(1), watch: Arc::default(), journal: None, clock_ms: 0 };
         rig.open().unwrap();
         rig
     }
 
     fn open(&mut self) -> Result<Recovered, StoreError> {
         self.journal = None;
-        self.told = Arc::default();
-        let watch = Arc::clone(&self.told) as Arc<dyn Watch>;
+        self.watch = Arc::default();
+        let watch = Arc::clone(&self.watch) as Arc<dyn Watch>;
         let options =
             OpenOptions { index: false, segment_bytes: 0, cache_bytes: 0, ..OpenOptions::new("", watch) };
         let (journal, recovered) = Journal::open_inline(Arc::new(self.files.clone()), &options)?;
@@ -72,8 +72,8 @@ impl Rig {
         self.write(|batch| batch.message(message(body_bytes)))
     }
 
-    fn kill(&mut self, stored: &Stored) {
-        let kills = vec![Kill { id: stored.id, place: stored.place }];
+    fn delete(&mut self, stored: &Stored) {
+        let kills = vec![Deletion { id: stored.id, place: stored.place }];
         self.write(|batch| batch.commit(Commit { kills, ..Commit::default() }));
     }
 
@@ -101,14 +101,14 @@ impl Rig {
         names.into_iter().filter(|name| name.ends_with(".seg")).collect()
     }
 
-    fn look_for_room(&mut self) {
-        self.journal().look_for_room_inline();
+    fn check_disk_space(&mut self) {
+        self.journal().check_disk_space_inline();
     }
 
     /// Fills the disk completely, including the reserve.
     fn fill_disk(&mut self) {
-        self.journal().use_up_reserve_inline();
-        self.files.set_room(Some(0));
+        self.journal().exhaust_reserve_inline();
+        self.files.set_free_space(Some(0));
     }
 }
 

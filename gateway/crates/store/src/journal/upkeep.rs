@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use super::compaction::{Candidate, Compactor, Progress};
 use super::shared::Job;
-use super::{Journal, Spot};
-use crate::batch::{Batch, MovedRecord, MovedWhat};
-use crate::format::record::{self, Parsed};
+use super::{Journal, JournalOffset};
+use crate::batch::{Batch, MovedKind, MovedRecord};
+use crate::format::record::{self, ParsedRecord};
 use crate::index::Index;
 use crate::ledger::Segment;
-use crate::{Moved, Op, Room, StoreError, UnitId};
+use crate::{DiskSpace, Moved, Op, StoreError, UnitId};
 
 /// A checkpoint is due after this many bytes, or `CHECKPOINT_AFTER_MS` after the first record since the last
 /// checkpoint (store.md#checkpoints-and-compaction).
@@ -19,7 +19,7 @@ const CHECKPOINT_BYTES: u64 = 64 << 20;
 const CHECKPOINT_AFTER_MS: u64 = 60_000;
 /// The minimum interval between early checkpoints, which are taken to free dead segments. It is zero in
 /// tests, so that a simulation seed does not depend on timing.
-const CHECKPOINT_TO_DROP: Duration = Duration::from_millis(if cfg!(test) { 0 } else { 50 });
+const EARLY_CHECKPOINT_INTERVAL: Duration = Duration::from_millis(if cfg!(test) { 0 } else { 50 });
 /// The idle time after which a checkpoint is taken, to flush the index's buffer to sled.
 const FLUSH_INDEX_AFTER_MS: u64 = 1_500;
 /// The idle time after which spare disk space is released.
@@ -27,20 +27,20 @@ const IDLE_AFTER_MS: u64 = 10_000;
 /// The amount of dead data at which an idle store seals the current segment.
 const IDLE_DEAD_BYTES: u64 = 8 << 20;
 /// The amount of dead data at which the current segment is sealed while disk space is low.
-const SHORT_DEAD_BYTES: u64 = 4 << 20;
+const LOW_SPACE_DEAD_BYTES: u64 = 4 << 20;
 /// The disk space allowed for a checkpoint, in addition to the records that compaction moves.
-const CHECKPOINT_ROOM_BYTES: u64 = 1 << 20;
+const CHECKPOINT_SPACE_BYTES: u64 = 1 << 20;
 /// Compaction starts when the sealed segments exceed this percentage of their live bytes, plus half a
 /// segment.
 const EXCESS_PERCENT: u64 = 110;
 /// A segment is compacted when less than this percentage of it is live.
-const SHARE_PERCENT: u64 = 50;
+const LIVE_PERCENT_MAX: u64 = 50;
 /// The number of newest sealed segments that are compacted only when stable, because their messages are often
 /// delivered within seconds.
 const YOUNG_SEGMENTS: u32 = if cfg!(test) { 0 } else { 2 };
 /// The higher live percentage that applies to a stable segment, which has had no deletions for
 /// `STABLE_AFTER_MS`. A segment that is not stable may soon become empty without compaction.
-const STABLE_SHARE_PERCENT: u64 = 90;
+const STABLE_LIVE_PERCENT_MAX: u64 = 90;
 const STABLE_AFTER_MS: u64 = 5_000;
 /// The number of unusually small segments that are tolerated before they are compacted.
 const SHORT_SEGMENTS_MAX: usize = 16;
@@ -57,11 +57,11 @@ pub(crate) struct Upkeep {
     reading: Option<u32>,
     /// The number of the last batch that contains moves. No segment is selected until it is submitted,
     /// because the ledger does not reflect those moves yet and the same records would be moved twice.
-    moved_in: u64,
+    last_move_batch: u64,
     /// Whether a segment was just finished, so that the next one should be selected.
-    choose_again: bool,
+    needs_selection: bool,
     /// The segments with a damaged record, which are never compacted.
-    stuck: BTreeSet<u32>,
+    uncompactable: BTreeSet<u32>,
     /// The number of bytes that compaction may currently write.
     budget: u64,
     budget_at_ms: u64,
@@ -69,7 +69,7 @@ pub(crate) struct Upkeep {
     /// The number of segments that compaction has read completely.
     pub(super) compacted: u64,
     pub(super) damaged: Vec<String>,
-    /// Whether a batch was submitted since the last call to [`Journal::keep_up`].
+    /// Whether a batch was submitted since the last call to [`Journal::run_upkeep`].
     touched: bool,
     idle_since_ms: Option<u64>,
     spares_dropped: bool,
@@ -77,7 +77,7 @@ pub(crate) struct Upkeep {
     /// The segment of the last sync at the previous check. A change means that another segment was sealed.
     segment: u32,
     /// The live record count of each segment, and the time at which it last changed.
-    lived: HashMap<u32, (u32, u64)>,
+    live_counts: HashMap<u32, (u32, u64)>,
     now_ms: u64,
 }
 
@@ -86,9 +86,9 @@ impl Upkeep {
         Self {
             compactor,
             reading: None,
-            moved_in: 0,
-            choose_again: false,
-            stuck: BTreeSet::new(),
+            last_move_batch: 0,
+            needs_selection: false,
+            uncompactable: BTreeSet::new(),
             budget: MOVE_BYTES_PER_SECOND,
             budget_at_ms: 0,
             written_before: 0,
@@ -99,7 +99,7 @@ impl Upkeep {
             spares_dropped: false,
             checkpoint_at: Instant::now(),
             segment: 0,
-            lived: HashMap::new(),
+            live_counts: HashMap::new(),
             now_ms: 0,
         }
     }
@@ -108,26 +108,26 @@ impl Upkeep {
     /// compact.
     pub(super) fn touched(&mut self) -> bool {
         self.touched = true;
-        self.choose_again
+        self.needs_selection
     }
 }
 
 impl Journal {
     /// Runs the periodic maintenance, except for checkpoints.
-    pub(super) fn keep_up(&mut self, monotonic_ms: u64) {
+    pub(super) fn run_upkeep(&mut self, monotonic_ms: u64) {
         self.index.iter_mut().for_each(Index::release_buffers);
         self.refill_budget(monotonic_ms);
-        self.see_what_lives(monotonic_ms);
-        self.give_back_when_idle(monotonic_ms);
-        self.leave_when_short();
-        self.choose();
+        self.update_live_counts(monotonic_ms);
+        self.release_if_idle(monotonic_ms);
+        self.roll_if_low_on_space();
+        self.start_next_compaction();
     }
 
     pub(super) fn is_checkpoint_due(&mut self, monotonic_ms: u64) -> bool {
         let is_idle =
             self.upkeep.idle_since_ms.is_some_and(|since| monotonic_ms >= since + FLUSH_INDEX_AFTER_MS);
-        let index = self.index.as_mut().filter(|_| self.shared.room() == Room::Enough);
-        if index.is_some_and(|index| index.wants_checkpoint(is_idle)) || !self.snapshots.is_empty() {
+        let index = self.index.as_mut().filter(|_| self.shared.disk_space() == DiskSpace::Enough);
+        if index.is_some_and(|index| index.needs_checkpoint(is_idle)) || !self.snapshots.is_empty() {
             return true;
         }
         let bytes = self.uncovered_bytes();
@@ -137,16 +137,16 @@ impl Journal {
         let since = *self.uncovered_since_ms.get_or_insert(monotonic_ms);
         bytes >= CHECKPOINT_BYTES
             || monotonic_ms.saturating_sub(since) >= CHECKPOINT_AFTER_MS
-            || self.can_drop()
+            || self.is_early_checkpoint_due()
     }
 
     /// Returns whether an early checkpoint would free enough space, and the previous one is long enough ago.
-    fn can_drop(&mut self) -> bool {
-        let due = self.upkeep.checkpoint_at.elapsed() >= CHECKPOINT_TO_DROP
-            && match self.shared.room() {
-                Room::Enough => self.dead_bytes() >= self.options.segment_bytes / 2,
+    fn is_early_checkpoint_due(&mut self) -> bool {
+        let due = self.upkeep.checkpoint_at.elapsed() >= EARLY_CHECKPOINT_INTERVAL
+            && match self.shared.disk_space() {
+                DiskSpace::Enough => self.dead_bytes() >= self.options.segment_bytes / 2,
                 // When space is low, any amount is worth a checkpoint.
-                Room::Short => self.dead_bytes() > 0 || self.ledger.has_dead_bodies(),
+                DiskSpace::Short => self.dead_bytes() > 0 || self.ledger.has_dead_bodies(),
             };
         if due {
             self.upkeep.checkpoint_at = Instant::now();
@@ -156,21 +156,21 @@ impl Journal {
 
     /// Checks for segments to free or compact, right after a segment was sealed or compacted. Under load, the
     /// next periodic check would be too late.
-    fn keep_up_in_turn(&mut self) {
-        self.settle_checkpoint();
-        self.choose();
-        if !self.checkpoint_in_work && self.can_drop() {
-            let taken = self.take_checkpoint();
-            self.shared.push(Job::Checkpoint(taken));
+    fn on_segments_changed(&mut self) {
+        self.finish_checkpoint();
+        self.start_next_compaction();
+        if !self.checkpoint_in_progress && self.is_early_checkpoint_due() {
+            let pending = self.take_checkpoint();
+            self.shared.push(Job::Checkpoint(pending));
         }
     }
 
     /// Updates the live record count of each segment, to detect stable segments.
-    fn see_what_lives(&mut self, monotonic_ms: u64) {
-        let lived = &mut self.upkeep.lived;
-        lived.retain(|number, _| self.ledger.segment_lives(*number));
+    fn update_live_counts(&mut self, monotonic_ms: u64) {
+        let live_counts = &mut self.upkeep.live_counts;
+        live_counts.retain(|number, _| self.ledger.has_live_records(*number));
         for (number, segment) in self.ledger.segments() {
-            let (live, since) = lived.entry(number).or_insert((segment.live(), monotonic_ms));
+            let (live, since) = live_counts.entry(number).or_insert((segment.live(), monotonic_ms));
             if *live != segment.live() {
                 (*live, *since) = (segment.live(), monotonic_ms);
             }
@@ -179,22 +179,22 @@ impl Journal {
     }
 
     fn uncovered_bytes(&self) -> u64 {
-        let Spot { segment, offset } = self.shared.head.spot();
-        let segments = u64::from(segment.saturating_sub(self.covered.segment));
+        let JournalOffset { segment, offset } = self.shared.head.next_offset();
+        let segments = u64::from(segment.saturating_sub(self.last_checkpoint.segment));
         (segments * self.options.segment_bytes + u64::from(offset))
-            .saturating_sub(u64::from(self.covered.offset))
+            .saturating_sub(u64::from(self.last_checkpoint.offset))
     }
 
     /// Returns the size of the dead segments that the next checkpoint will free.
     fn dead_bytes(&self) -> u64 {
-        let current = self.shared.head.spot().segment;
+        let current = self.shared.head.next_offset().segment;
         let dead =
             self.ledger.segments().filter(|(number, segment)| *number < current && segment.live() == 0);
         dead.map(|(_, segment)| u64::from(segment.end)).sum()
     }
 
     fn refill_budget(&mut self, monotonic_ms: u64) {
-        let written = self.shared.figures().written;
+        let written = self.shared.stats().written;
         let moved = written.by_kind.last().copied().unwrap_or_default();
         let by_others = written.bytes.saturating_sub(moved);
         let upkeep = &mut self.upkeep;
@@ -207,7 +207,7 @@ impl Journal {
 
     /// Releases resources while the store is idle: cached batches, spare segments, and a current segment with
     /// much dead data.
-    fn give_back_when_idle(&mut self, monotonic_ms: u64) {
+    fn release_if_idle(&mut self, monotonic_ms: u64) {
         if std::mem::take(&mut self.upkeep.touched) {
             self.upkeep.idle_since_ms = None;
             self.upkeep.spares_dropped = false;
@@ -221,49 +221,50 @@ impl Journal {
         if monotonic_ms.saturating_sub(since) < IDLE_AFTER_MS || self.shared.in_flight() > 0 {
             return;
         }
-        self.give_back_spares_and_segment();
+        self.release_idle_space();
     }
 
     /// Seals the current segment if disk space is low and enough of the segment is dead. Only sealed segments
     /// can be freed.
-    fn leave_when_short(&mut self) {
-        if self.shared.room() == Room::Short && self.dead_in_current() >= SHORT_DEAD_BYTES {
-            self.leave_segment();
+    fn roll_if_low_on_space(&mut self) {
+        if self.shared.disk_space() == DiskSpace::Short && self.current_dead_bytes() >= LOW_SPACE_DEAD_BYTES {
+            self.roll_segment();
         }
     }
 
-    fn dead_in_current(&self) -> u64 {
-        let current = self.shared.head.spot();
+    fn current_dead_bytes(&self) -> u64 {
+        let current = self.shared.head.next_offset();
         let live = self.ledger.segments().find(|(number, _)| *number == current.segment);
         u64::from(current.offset).saturating_sub(live.map_or(0, |(_, segment)| segment.live_bytes()))
     }
 
-    fn give_back_spares_and_segment(&mut self) {
+    fn release_idle_space(&mut self) {
         if !std::mem::replace(&mut self.upkeep.spares_dropped, true) {
             self.shared.push(Job::DropSpares);
         }
-        if self.dead_in_current() >= IDLE_DEAD_BYTES.min(self.options.segment_bytes / 4)
-            && self.leave_segment()
+        if self.current_dead_bytes() >= IDLE_DEAD_BYTES.min(self.options.segment_bytes / 4)
+            && self.roll_segment()
         {
             // The sealed segment may become a spare, which must be removed too.
             self.upkeep.spares_dropped = false;
         }
     }
 
-    fn leave_segment(&mut self) -> bool {
-        let Some(left) = self.shared.head.leave_segment() else { return false };
-        self.ledger.set_end(left.segment, left.offset);
-        self.shared.push(Job::Roll(left.segment + 1));
+    fn roll_segment(&mut self) -> bool {
+        let Some(segment_end) = self.shared.head.roll_segment() else { return false };
+        self.ledger.set_end(segment_end.segment, segment_end.offset);
+        self.shared.push(Job::Roll(segment_end.segment + 1));
         true
     }
 
     /// Starts compacting the next segment, if one qualifies.
-    fn choose(&mut self) {
+    fn start_next_compaction(&mut self) {
         let upkeep = &self.upkeep;
-        if upkeep.reading.is_some() || upkeep.moved_in > self.batch || self.shared.failure().is_some() {
+        if upkeep.reading.is_some() || upkeep.last_move_batch > self.batch || self.shared.failure().is_some()
+        {
             return;
         }
-        let Some(number) = self.sparsest() else { return };
+        let Some(number) = self.select_segment() else { return };
         let Some(segment) = self.segments.get(number) else { return };
         if let Some(entry) = self.ledger.entry(number) {
             self.upkeep.reading = Some(number);
@@ -271,12 +272,13 @@ impl Journal {
         }
     }
 
-    fn sparsest(&self) -> Option<u32> {
+    fn select_segment(&self) -> Option<u32> {
         // All segments before that of the last sync are sealed and durable.
         let synced = self.shared.synced()?.segment;
         let sealed = || {
             let before = self.ledger.segments().take_while(|(number, _)| *number < synced);
-            before.filter(|(number, segment)| segment.live() > 0 && !self.upkeep.stuck.contains(number))
+            before
+                .filter(|(number, segment)| segment.live() > 0 && !self.upkeep.uncompactable.contains(number))
         };
         let (bytes, live) = sealed().fold((0, 0), |(bytes, live), (_, segment)| {
             (bytes + u64::from(segment.end), live + segment.live_bytes())
@@ -285,26 +287,28 @@ impl Journal {
         if bytes > live * EXCESS_PERCENT / 100 + usual / 2 {
             let share = |segment: &Segment| segment.live_bytes() * 1000 / u64::from(segment.end).max(1);
             let stable = |number: u32, segment: &Segment| {
-                self.upkeep.lived.get(&number).is_some_and(|(live, since)| {
+                self.upkeep.live_counts.get(&number).is_some_and(|(live, since)| {
                     *live == segment.live() && self.upkeep.now_ms.saturating_sub(*since) >= STABLE_AFTER_MS
                 })
             };
             // Compaction frees nothing until the whole segment is moved and a checkpoint is durable. When
             // space is low, both must fit in the reserve.
-            let fits = match self.shared.room() {
-                Room::Enough => u64::MAX,
-                Room::Short => self.shared.figures().left_bytes.saturating_sub(CHECKPOINT_ROOM_BYTES) / 2,
+            let fits = match self.shared.disk_space() {
+                DiskSpace::Enough => u64::MAX,
+                DiskSpace::Short => {
+                    self.shared.stats().usable_reserve_bytes.saturating_sub(CHECKPOINT_SPACE_BYTES) / 2
+                }
             };
-            let worth = sealed().filter(|(number, segment)| {
+            let candidates = sealed().filter(|(number, segment)| {
                 let share = share(segment);
                 if segment.live_bytes() > fits {
                     return false;
                 }
                 let is_young = number + YOUNG_SEGMENTS >= synced && fits == u64::MAX;
-                (share < SHARE_PERCENT * 10 && !is_young)
-                    || (share < STABLE_SHARE_PERCENT * 10 && stable(*number, segment))
+                (share < LIVE_PERCENT_MAX * 10 && !is_young)
+                    || (share < STABLE_LIVE_PERCENT_MAX * 10 && stable(*number, segment))
             });
-            if let Some((number, _)) = worth.min_by_key(|(_, segment)| share(segment)) {
+            if let Some((number, _)) = candidates.min_by_key(|(_, segment)| share(segment)) {
                 return Some(number);
             }
         }
@@ -316,16 +320,16 @@ impl Journal {
     }
 
     /// Takes the next chunk that compaction has read, and adds copies of its live records to the batch.
-    pub(super) fn move_some(&mut self, batch: &mut Batch, moved: &mut dyn FnMut(&Moved) -> bool) {
+    pub(super) fn compact_chunk(&mut self, batch: &mut Batch, moved: &mut dyn FnMut(&Moved) -> bool) {
         // Ignore the budget when space is low, because freeing space has priority.
-        if self.upkeep.budget == 0 && self.shared.room() == Room::Enough {
+        if self.upkeep.budget == 0 && self.shared.disk_space() == DiskSpace::Enough {
             return;
         }
         let segment = self.shared.synced().map_or(0, |synced| synced.segment);
         let is_new = std::mem::replace(&mut self.upkeep.segment, segment) != segment;
-        if is_new || (self.upkeep.choose_again && self.upkeep.moved_in <= self.batch) {
-            self.upkeep.choose_again = false;
-            self.keep_up_in_turn();
+        if is_new || (self.upkeep.needs_selection && self.upkeep.last_move_batch <= self.batch) {
+            self.upkeep.needs_selection = false;
+            self.on_segments_changed();
         }
         match self.upkeep.compactor.progress() {
             None => {}
@@ -333,26 +337,26 @@ impl Journal {
                 let bytes: u64 = records.iter().map(|r| r.bytes.len() as u64).sum();
                 self.upkeep.budget = self.upkeep.budget.saturating_sub(bytes);
                 if let Err((number, error)) = self.move_records(records, batch, moved) {
-                    self.stuck(number, &error);
+                    self.mark_uncompactable(number, &error);
                 }
             }
             Some(Progress::Done) => {
                 self.upkeep.compacted += 1;
                 self.upkeep.reading = None;
-                self.upkeep.choose_again = true;
-                self.shared.want_turn();
+                self.upkeep.needs_selection = true;
+                self.shared.request_turn();
             }
-            Some(Progress::Stuck(number, error)) => {
-                self.stuck(number, &error);
+            Some(Progress::Failed(number, error)) => {
+                self.mark_uncompactable(number, &error);
                 self.upkeep.reading = None;
             }
         }
     }
 
-    fn stuck(&mut self, number: u32, error: &StoreError) {
+    fn mark_uncompactable(&mut self, number: u32, error: &StoreError) {
         tracing::error!(%error, "cannot move a live record, so its segment is kept; run `store check`");
         self.upkeep.damaged.push(error.to_string());
-        self.upkeep.stuck.insert(number);
+        self.upkeep.uncompactable.insert(number);
     }
 
     /// Adds copies of the records that are still live to the batch. Some may have been deleted since they
@@ -363,40 +367,40 @@ impl Journal {
         batch: &mut Batch,
         moved: &mut dyn FnMut(&Moved) -> bool,
     ) -> Result<(), (u32, StoreError)> {
-        let (mut copies, mut told) = (Vec::new(), Vec::new());
+        let (mut copies, mut messages) = (Vec::new(), Vec::new());
         let mut units = BTreeSet::new();
         for Candidate { from, bytes } in records {
             if !self.ledger.is_live(from) {
                 continue;
             }
             let mut undecided = false;
-            let what = match record::parse(&bytes, from) {
-                Some(Parsed::Message(entry, unit, _)) => {
-                    told.push((copies.len(), entry));
+            let kind = match record::parse(&bytes, from) {
+                Some(ParsedRecord::Message(entry, unit, _)) => {
+                    messages.push((copies.len(), entry));
                     undecided = unit.is_some_and(|unit| self.ledger.is_undecided(unit));
-                    MovedWhat::Message { id: entry.id, unit, kept: true }
+                    MovedKind::Message { id: entry.id, unit, old_location_in_use: true }
                 }
-                Some(Parsed::Keyed(Some(unit), _)) if self.ledger.is_undecided(unit) => {
+                Some(ParsedRecord::Keyed(Some(unit), _)) if self.ledger.is_undecided(unit) => {
                     // Postpone the move if this batch has changes of the same unit, because copies after them
                     // would reorder the unit's changes.
-                    if !is_written_under(batch, unit) {
+                    if !has_unit_changes(batch, unit) {
                         units.insert(unit);
                     }
                     continue;
                 }
-                Some(Parsed::Keyed(_, change)) => MovedWhat::Keyed(change.key),
-                Some(Parsed::Prepare { unit, .. }) => {
+                Some(ParsedRecord::Keyed(_, change)) => MovedKind::Keyed(change.key),
+                Some(ParsedRecord::Prepare { unit, .. }) => {
                     undecided = true;
-                    MovedWhat::OfUnit(unit)
+                    MovedKind::UnitRecord(unit)
                 }
                 _ => {
-                    let what = "a live record is of a kind that cannot be live".to_owned();
-                    let path = self.files.show(&super::reader::path_of(from.segment));
-                    let error = StoreError::Damaged { path, offset: u64::from(from.offset), what };
+                    let kind = "a live record is of a kind that cannot be live".to_owned();
+                    let path = self.files.display_path(&super::reader::path_of(from.segment));
+                    let error = StoreError::Damaged { path, offset: u64::from(from.offset), what: kind };
                     return Err((from.segment, error));
                 }
             };
-            copies.push(MovedRecord { from, bytes, undecided, what });
+            copies.push(MovedRecord { from, bytes, undecided, kind });
         }
         for unit in units {
             self.copy_changes(unit, &mut copies);
@@ -404,13 +408,13 @@ impl Journal {
         if copies.is_empty() {
             return Ok(());
         }
-        let places = batch.moved(copies);
+        let places = batch.add_moved(copies);
         let mut from_places = HashMap::new();
         let Some(Op::Moved(copies)) = batch.ops.last_mut() else { return Ok(()) };
-        for (index, entry) in told {
+        for (index, entry) in messages {
             let (Some(copy), Some(to)) = (copies.get_mut(index), places.get(index)) else { continue };
             from_places.insert(entry.id, copy.from);
-            let now_known = moved(&Moved {
+            let is_updated = moved(&Moved {
                 id: entry.id,
                 owner: entry.owner,
                 order: entry.order,
@@ -418,11 +422,11 @@ impl Journal {
                 from: copy.from,
                 to: *to,
             });
-            if let MovedWhat::Message { kept, .. } = &mut copy.what {
-                *kept = !now_known;
+            if let MovedKind::Message { old_location_in_use, .. } = &mut copy.kind {
+                *old_location_in_use = !is_updated;
             }
         }
-        self.upkeep.moved_in = batch.position.batch;
+        self.upkeep.last_move_batch = batch.position.batch;
         self.moving.push_back((batch.position, from_places));
         Ok(())
     }
@@ -430,22 +434,22 @@ impl Journal {
     /// Copies all keyed changes of an undecided unit, in order, because their locations determine the order
     /// of replay.
     fn copy_changes(&self, unit: UnitId, copies: &mut Vec<MovedRecord>) {
-        for (change, from) in self.ledger.keyed_of(unit) {
+        for (change, from) in self.ledger.unit_changes(unit) {
             let mut bytes = Vec::new();
             record::write_keyed(&mut bytes, Some(unit), change);
-            let what = MovedWhat::OfUnit(unit);
-            copies.push(MovedRecord { from: *from, bytes: bytes.into(), undecided: true, what });
+            let kind = MovedKind::UnitRecord(unit);
+            copies.push(MovedRecord { from: *from, bytes: bytes.into(), undecided: true, kind });
         }
     }
 }
 
 /// Returns whether the batch contains keyed changes of the unit, or moved copies of its changes or prepare
 /// record.
-fn is_written_under(batch: &Batch, unit: UnitId) -> bool {
+fn has_unit_changes(batch: &Batch, unit: UnitId) -> bool {
     batch.ops.iter().any(|op| match op {
         Op::Keyed(of, _) => *of == Some(unit),
         Op::Moved(copies) => {
-            copies.iter().any(|copy| matches!(copy.what, MovedWhat::OfUnit(of) if of == unit))
+            copies.iter().any(|copy| matches!(copy.kind, MovedKind::UnitRecord(of) if of == unit))
         }
         _ => false,
     })

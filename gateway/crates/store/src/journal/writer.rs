@@ -14,9 +14,9 @@ use crate::files::{Files, failed};
 use crate::format::footer::Trailer;
 use crate::format::group::{self, GroupHeader, GroupKind};
 use crate::format::record;
-use crate::layout::{Spot, align, size_of_segment};
+use crate::layout::{JournalOffset, align, required_segment_size};
 use crate::planted::{Bug, is_planted};
-use crate::{Place, StoreError};
+use crate::{Location, StoreError};
 
 /// The maximum capacity that the write buffer keeps after a flush.
 const BUFFER_KEEP_BYTES: usize = 4 << 20;
@@ -40,13 +40,13 @@ pub(crate) struct Writer {
     /// The checksum of the last group.
     pub(crate) last: u32,
     /// The offset of the next group.
-    pub(crate) written: Spot,
+    pub(crate) written: JournalOffset,
     /// The offset up to which the journal is durable.
-    pub(crate) synced: Spot,
+    pub(crate) synced: JournalOffset,
     /// The highest sync claim in a durable group header.
-    claimed: Spot,
+    claimed: JournalOffset,
     /// The end of the last group that is not a mark.
-    records_end: Spot,
+    records_end: JournalOffset,
     lines: Vec<u8>,
     records: u32,
     /// The encoded groups that are not written yet. They belong at the offset `buffer_at`.
@@ -55,12 +55,12 @@ pub(crate) struct Writer {
     group_at: usize,
     group_first_record: u32,
     pub(crate) space: Space,
-    pub(crate) written_figures: Written,
+    pub(crate) stats: WriteStats,
 }
 
 /// Write statistics since the current start.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Written {
+pub(crate) struct WriteStats {
     pub(crate) groups: u64,
     pub(crate) syncs: u64,
     pub(crate) records: u64,
@@ -75,8 +75,8 @@ pub(crate) struct Written {
 /// The point from which a new start continues the journal: an offset, and the checksum of the group that ends
 /// there.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct From {
-    pub(crate) spot: Spot,
+pub(crate) struct ResumePoint {
+    pub(crate) position: JournalOffset,
     pub(crate) checksum: u32,
 }
 
@@ -89,17 +89,17 @@ impl Writer {
         segment_bytes: u64,
         (start, nonce): (u32, u64),
         number: u32,
-        from: From,
+        from: ResumePoint,
         copies: &[&[u8]],
     ) -> Result<Self, StoreError> {
         let files = space.files();
         let payload: u64 = copies.iter().map(|c| c.len() as u64).sum();
         // A record's footer line is never longer than the record. The extra block is for the mark after the
         // start group.
-        let need = size_of_segment(align(group::HEADER + payload) + crate::format::BLOCK, payload);
+        let need = required_segment_size(align(group::HEADER + payload) + crate::format::BLOCK, payload);
         let limit = need.max(segment_bytes);
-        let reserved = step_up(need, segment_bytes, limit);
-        let (segment, reserved) = create(files.as_ref(), &segments, &mut space, number, reserved)?;
+        let reserved = preallocation_length(need, segment_bytes, limit);
+        let (segment, reserved) = create_segment(files.as_ref(), &segments, &mut space, number, reserved)?;
         let mut writer = Self {
             files,
             segments,
@@ -110,10 +110,10 @@ impl Writer {
             reserved,
             limit,
             last: from.checksum,
-            written: Spot { segment: number, offset: 0 },
-            synced: from.spot,
-            claimed: from.spot,
-            records_end: from.spot,
+            written: JournalOffset { segment: number, offset: 0 },
+            synced: from.position,
+            claimed: from.position,
+            records_end: from.position,
             lines: Vec::new(),
             records: 0,
             buffer: Vec::new(),
@@ -121,13 +121,13 @@ impl Writer {
             group_at: 0,
             group_first_record: 0,
             space,
-            written_figures: Written::default(),
+            stats: WriteStats::default(),
         };
         writer.begin_group(writer.written, 0)?;
         for copy in copies {
-            writer.record(writer.next_place(), |out| out.extend_from_slice(copy))?;
+            writer.record(writer.next_location(), |out| out.extend_from_slice(copy))?;
         }
-        writer.end_group(GroupKind::Start { from: from.spot })?;
+        writer.end_group(GroupKind::Start { from: from.position })?;
         if is_planted(Bug::StartNotDurable) {
             writer.flush_without_sync()?;
             return Ok(writer);
@@ -140,8 +140,8 @@ impl Writer {
     }
 
     /// Returns the location of the next record in the open group.
-    pub(crate) fn next_place(&self) -> Place {
-        Place {
+    pub(crate) fn next_location(&self) -> Location {
+        Location {
             segment: self.written.segment,
             offset: self.buffer_at + self.buffer.len() as u32,
             record: self.records,
@@ -158,15 +158,19 @@ impl Writer {
         self.records
     }
 
-    /// Opens a group at `spot`, which must be the end of the journal.
-    pub(crate) fn begin_group(&mut self, spot: Spot, first_record: u32) -> Result<(), StoreError> {
-        if spot != self.written || first_record != self.records {
+    /// Opens a group at `position`, which must be the end of the journal.
+    pub(crate) fn begin_group(
+        &mut self,
+        position: JournalOffset,
+        first_record: u32,
+    ) -> Result<(), StoreError> {
+        if position != self.written || first_record != self.records {
             return Err(self
                 .segment
-                .damaged(spot.offset, "internal error: a group was laid out at the wrong offset"));
+                .damaged(position.offset, "internal error: a group was laid out at the wrong offset"));
         }
         if self.buffer.is_empty() {
-            self.buffer_at = spot.offset;
+            self.buffer_at = position.offset;
         }
         self.group_at = self.buffer.len();
         self.group_first_record = first_record;
@@ -177,10 +181,10 @@ impl Writer {
     /// Adds a record to the open group. `place` must match the location that the layout assigned.
     pub(crate) fn record(
         &mut self,
-        place: Place,
+        place: Location,
         write: impl FnOnce(&mut Vec<u8>),
     ) -> Result<(), StoreError> {
-        if place != self.next_place() {
+        if place != self.next_location() {
             return Err(self
                 .segment
                 .damaged(place.offset, "internal error: a record was laid out at the wrong offset"));
@@ -190,9 +194,8 @@ impl Writer {
         let written = &self.buffer[at..];
         let count = record::write_lines(&mut self.lines, place.offset, written);
         self.records += count;
-        self.written_figures.records += u64::from(count);
-        if let Some(bytes) = record::kind_index(written).and_then(|k| self.written_figures.by_kind.get_mut(k))
-        {
+        self.stats.records += u64::from(count);
+        if let Some(bytes) = record::kind_index(written).and_then(|k| self.stats.by_kind.get_mut(k)) {
             *bytes += written.len() as u64;
         }
         Ok(())
@@ -204,7 +207,7 @@ impl Writer {
         let header = GroupHeader {
             kind,
             start: self.start,
-            spot: self.written,
+            position: self.written,
             nonce: self.nonce,
             previous: self.last,
             payload_checksum: crc32fast::hash(payload),
@@ -222,7 +225,7 @@ impl Writer {
             self.records_end = self.written;
         }
         self.buffer.resize((self.written.offset - self.buffer_at) as usize, 0);
-        self.written_figures.groups += 1;
+        self.stats.groups += 1;
         Ok(())
     }
 
@@ -232,13 +235,13 @@ impl Writer {
     }
 
     /// Appends a mark group, which has no records and only carries a sync claim.
-    pub(crate) fn mark(&mut self, spot: Spot) -> Result<(), StoreError> {
-        self.begin_group(spot, self.records)?;
+    pub(crate) fn mark(&mut self, position: JournalOffset) -> Result<(), StoreError> {
+        self.begin_group(position, self.records)?;
         self.end_group(GroupKind::Mark)
     }
 
     /// Returns the number of buffered bytes.
-    pub(crate) fn waiting_bytes(&self) -> usize {
+    pub(crate) fn buffered_bytes(&self) -> usize {
         self.buffer.len()
     }
 
@@ -251,11 +254,11 @@ impl Writer {
         // Without preallocation, the write itself can fail on a full disk. Retrying the same bytes at the
         // same offset is safe, because they have not been synced yet.
         let (segment, buffer, at) = (&self.segment, &self.buffer, u64::from(self.buffer_at));
-        let written = self.space.with_room(|_| segment.file.write_at(buffer, at));
+        let written = self.space.retry_if_full(|_| segment.file.write_at(buffer, at));
         written.map_err(failed(self.files.as_ref(), "write", &self.segment.path))?;
-        let figures = &mut self.written_figures;
-        figures.bytes += self.buffer.len() as u64;
-        figures.group_bytes.add(self.buffer.len() as u64);
+        let stats = &mut self.stats;
+        stats.bytes += self.buffer.len() as u64;
+        stats.group_bytes.add(self.buffer.len() as u64);
         self.sync()?;
         self.claimed = self.synced;
         self.synced = self.written;
@@ -282,13 +285,13 @@ impl Writer {
     /// entry is synced before anything is written to it.
     pub(crate) fn roll(&mut self, number: u32, payload: u64, lines: u64) -> Result<(), StoreError> {
         self.seal()?;
-        let need = size_of_segment(group::HEADER + payload, lines);
+        let need = required_segment_size(group::HEADER + payload, lines);
         self.limit = need.max(self.segment_bytes);
-        let reserved = step_up(need, self.segment_bytes, self.limit);
+        let reserved = preallocation_length(need, self.segment_bytes, self.limit);
         (self.segment, self.reserved) =
-            create(self.files.as_ref(), &self.segments, &mut self.space, number, reserved)?;
+            create_segment(self.files.as_ref(), &self.segments, &mut self.space, number, reserved)?;
         self.sync_directory()?;
-        self.written = Spot { segment: number, offset: 0 };
+        self.written = JournalOffset { segment: number, offset: 0 };
         self.records = 0;
         self.lines.clear();
         Ok(())
@@ -333,15 +336,15 @@ impl Writer {
     fn reserve(&mut self) -> Result<(), StoreError> {
         let end = u64::from(self.buffer_at) + self.buffer.len() as u64;
         let need = match self.records_end {
-            Spot { segment, offset } if segment == self.written.segment => {
-                size_of_segment(u64::from(offset), self.lines_length()).max(end)
+            JournalOffset { segment, offset } if segment == self.written.segment => {
+                required_segment_size(u64::from(offset), self.lines_length()).max(end)
             }
             _ => end,
         };
         if need > self.reserved {
-            let length = step_up(need, self.segment_bytes, self.limit);
+            let length = preallocation_length(need, self.segment_bytes, self.limit);
             let segment = &self.segment;
-            self.space.with_room(|_| segment.file.reserve(length)).map_err(failed(
+            self.space.retry_if_full(|_| segment.file.reserve(length)).map_err(failed(
                 self.files.as_ref(),
                 "reserve space in",
                 &segment.path,
@@ -360,13 +363,13 @@ impl Writer {
             synced = self.segment.file.sync();
         }
         synced.map_err(failed(self.files.as_ref(), "sync", &self.segment.path))?;
-        self.written_figures.syncs += 1;
-        self.written_figures.sync_us.add(u64::try_from(begin.elapsed().as_micros()).unwrap_or(u64::MAX));
+        self.stats.syncs += 1;
+        self.stats.sync_us.add(u64::try_from(begin.elapsed().as_micros()).unwrap_or(u64::MAX));
         Ok(())
     }
 
     fn sync_directory(&mut self) -> Result<(), StoreError> {
-        self.written_figures.syncs += 1;
+        self.stats.syncs += 1;
         if is_planted(Bug::NoDirSync) {
             return Ok(());
         }
@@ -375,13 +378,13 @@ impl Writer {
 }
 
 /// Rounds `need` up to the next preallocation step. The result exceeds `limit` only if `need` does.
-fn step_up(need: u64, segment_bytes: u64, limit: u64) -> u64 {
+fn preallocation_length(need: u64, segment_bytes: u64, limit: u64) -> u64 {
     let step = align(STEP_BYTES.min(segment_bytes / 2)).max(crate::format::BLOCK);
     need.next_multiple_of(step).min(limit).max(need)
 }
 
 /// Creates a segment, recycling a spare if there is one. Returns the segment and its length.
-fn create(
+fn create_segment(
     files: &dyn Files,
     segments: &Segments,
     space: &mut Space,
@@ -392,12 +395,16 @@ fn create(
     let (file, bytes) = match space.take_spare(number)? {
         Some(Spare { file, bytes }) if bytes >= reserve => (file, bytes),
         Some(Spare { file, .. }) => {
-            space.with_room(|_| file.reserve(reserve)).map_err(failed(files, "reserve space in", &path))?;
+            space.retry_if_full(|_| file.reserve(reserve)).map_err(failed(
+                files,
+                "reserve space in",
+                &path,
+            ))?;
             (file, reserve)
         }
         None => {
             let create = |files: &dyn Files| files.create(&path, reserve);
-            (space.with_room(create).map_err(failed(files, "create", &path))?, reserve)
+            (space.retry_if_full(create).map_err(failed(files, "create", &path))?, reserve)
         }
     };
     let segment = Arc::new(SegmentFile::new(files, number, file));

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use crate::Place;
+use crate::Location;
 use crate::bodies::BodyFile;
 use crate::planted::{Bug, is_planted};
 
@@ -14,26 +14,26 @@ pub(super) struct Bodies {
     dead: Vec<BodyFile>,
     /// The files of the messages that the latest batch deleted or moved, by old location. A caller that
     /// retrieved such a message reads its body after the batch is submitted.
-    before: HashMap<(u32, u32), BodyFile>,
+    recently_released: HashMap<(u32, u32), BodyFile>,
 }
 
-fn key(place: Place) -> (u32, u32) {
+fn key(place: Location) -> (u32, u32) {
     (place.segment, place.record)
 }
 
 impl Bodies {
     /// Records that the message at `place` refers to `file`.
-    pub(super) fn used(&mut self, place: Place, file: &BodyFile) {
-        file.guard.name();
+    pub(super) fn add_reference(&mut self, place: Location, file: &BodyFile) {
+        file.guard.mark_referenced();
         self.uses.entry(file.name.number).or_insert_with(|| (file.clone(), 0)).1 += 1;
         self.at.insert(key(place), file.name.number);
     }
 
     /// Records that the message at `place` was deleted.
-    pub(super) fn released(&mut self, place: Place) {
+    pub(super) fn remove_reference(&mut self, place: Location) {
         let Some(number) = self.at.remove(&key(place)) else { return };
         if let Some((file, _)) = self.uses.get(&number) {
-            self.before.insert(key(place), file.clone());
+            self.recently_released.insert(key(place), file.clone());
         }
         if let Some((_, uses)) = self.uses.get_mut(&number) {
             *uses -= 1;
@@ -48,23 +48,23 @@ impl Bodies {
         }
     }
 
-    pub(super) fn moved(&mut self, from: Place, to: Place) {
+    pub(super) fn move_reference(&mut self, from: Location, to: Location) {
         if let Some(number) = self.at.remove(&key(from)) {
             if let Some((file, _)) = self.uses.get(&number) {
-                self.before.insert(key(from), file.clone());
+                self.recently_released.insert(key(from), file.clone());
             }
             self.at.insert(key(to), number);
         }
     }
 
-    pub(super) fn at(&self, place: Place) -> Option<BodyFile> {
+    pub(super) fn at(&self, place: Location) -> Option<BodyFile> {
         let now = self.at.get(&key(place)).and_then(|number| self.uses.get(number)).map(|(file, _)| file);
-        now.or_else(|| self.before.get(&key(place))).cloned()
+        now.or_else(|| self.recently_released.get(&key(place))).cloned()
     }
 
     /// Drops the references kept for the previous batch's deleted and moved messages.
     pub(super) fn next_batch(&mut self) {
-        self.before.clear();
+        self.recently_released.clear();
     }
 
     pub(super) fn get(&self, number: u64) -> Option<BodyFile> {
@@ -81,7 +81,7 @@ impl Bodies {
         dead.into_iter().filter(|file| !self.uses.contains_key(&file.name.number)).collect()
     }
 
-    pub(super) fn figures(&self) -> (u64, u64) {
+    pub(super) fn stats(&self) -> (u64, u64) {
         (self.uses.len() as u64, self.uses.values().map(|(file, _)| file.name.length).sum())
     }
 

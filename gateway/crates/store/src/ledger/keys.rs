@@ -6,11 +6,11 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, Hash, Hasher, RandomState};
 
-use crate::Place;
+use crate::Location;
 
 #[derive(Debug, Default)]
 pub(super) struct Keys {
-    places: HashMap<KeyHash, Place, BuildHasherDefault<Taken>>,
+    locations: HashMap<KeyHash, Location, BuildHasherDefault<IdentityHasher>>,
     hashers: (RandomState, RandomState),
 }
 
@@ -25,9 +25,9 @@ impl Hash for KeyHash {
 
 /// A pass-through hasher for values that are already hashes.
 #[derive(Debug, Default)]
-struct Taken(u64);
+struct IdentityHasher(u64);
 
-impl Hasher for Taken {
+impl Hasher for IdentityHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -48,23 +48,23 @@ impl Keys {
     }
 
     /// Sets the location of a key's value, and returns the previous location.
-    pub(super) fn insert(&mut self, key: &[u8], place: Place) -> Option<Place> {
-        self.places.insert(self.hash(key), place)
+    pub(super) fn insert(&mut self, key: &[u8], place: Location) -> Option<Location> {
+        self.locations.insert(self.hash(key), place)
     }
 
-    pub(super) fn remove(&mut self, key: &[u8]) -> Option<Place> {
-        self.places.remove(&self.hash(key))
+    pub(super) fn remove(&mut self, key: &[u8]) -> Option<Location> {
+        self.locations.remove(&self.hash(key))
     }
 
-    pub(super) fn get(&self, key: &[u8]) -> Option<Place> {
-        self.places.get(&self.hash(key)).copied()
+    pub(super) fn get(&self, key: &[u8]) -> Option<Location> {
+        self.locations.get(&self.hash(key)).copied()
     }
 
     pub(super) fn len(&self) -> usize {
-        self.places.len()
+        self.locations.len()
     }
 
     pub(super) fn memory(&self) -> usize {
-        self.places.capacity() * (size_of::<(KeyHash, Place)>() + 1)
+        self.locations.capacity() * (size_of::<(KeyHash, Location)>() + 1)
     }
 }

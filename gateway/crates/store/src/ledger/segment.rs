@@ -45,7 +45,7 @@ impl Segment {
     }
 
     /// Marks a record as dead. Returns whether it was live.
-    pub(super) fn kill(&mut self, record: u32) -> bool {
+    pub(super) fn mark_dead(&mut self, record: u32) -> bool {
         let bit = 1 << (record % 8);
         match self.dead.get_mut(record as usize / 8) {
             Some(byte) if record < self.records && *byte & bit == 0 => {
@@ -58,12 +58,12 @@ impl Segment {
     }
 
     /// Marks a message as dead. Returns whether it was live.
-    pub(super) fn kill_message(&mut self, record: u32) -> bool {
-        let lived = self.kill(record);
-        if lived {
+    pub(super) fn mark_message_dead(&mut self, record: u32) -> bool {
+        let was_live = self.mark_dead(record);
+        if was_live {
             self.live_messages -= 1;
         }
-        lived
+        was_live
     }
 
     /// Sets the number of records, and marks all of them as dead.
@@ -82,7 +82,7 @@ impl Segment {
         self.dead[..whole].copy_from_slice(&entry.dead[..whole]);
         (records & !7..records)
             .filter(|record| !entry.is_dead(*record))
-            .for_each(|record| self.revive(record));
+            .for_each(|record| self.clear_dead_bit(record));
         self.live = entry.live_before(records);
         (self.live_messages, self.messages, self.message_bytes) =
             (self.live, indexed.messages, indexed.message_bytes);
@@ -102,7 +102,7 @@ impl Segment {
 
     /// Clears a record's dead bit in a restored segment. The caller must then add the record to update the
     /// counts.
-    pub(super) fn revive(&mut self, record: u32) {
+    pub(super) fn clear_dead_bit(&mut self, record: u32) {
         if let Some(byte) = self.dead.get_mut(record as usize / 8) {
             *byte &= !(1 << (record % 8));
         }

@@ -25,12 +25,12 @@ impl MirroredFiles {
         lease: Arc<Lease>,
         entries: Vec<FileEntry>,
     ) -> Self {
-        lease.note(|pending| pending.adopt(entries));
+        lease.with_pending(|pending| pending.adopt(entries));
         Self { local, lock, lease }
     }
 
     fn wrap(&self, path: &str, local: Arc<dyn File>) -> Arc<dyn File> {
-        let Some(id) = self.lease.note(|pending| pending.id_of(path)) else { return local };
+        let Some(id) = self.lease.with_pending(|pending| pending.id_of(path)) else { return local };
         let is_segment = path.ends_with(".seg");
         Arc::new(MirroredFile { local, id, is_segment, lease: Arc::clone(&self.lease) })
     }
@@ -54,7 +54,7 @@ impl Files for MirroredFiles {
     fn create(&self, path: &str, reserve: u64) -> io::Result<Arc<dyn File>> {
         let file = self.lease.on_disk(|| self.local.create(path, reserve))??;
         if is_mirrored(path) {
-            self.lease.note(|pending| pending.create(path));
+            self.lease.with_pending(|pending| pending.create(path));
         }
         Ok(self.wrap(path, file))
     }
@@ -65,7 +65,7 @@ impl Files for MirroredFiles {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.lease.on_disk(|| self.local.rename(from, to))??;
-        self.lease.note(|pending| match (is_mirrored(from), is_mirrored(to)) {
+        self.lease.with_pending(|pending| match (is_mirrored(from), is_mirrored(to)) {
             (true, true) => pending.rename(from, to),
             // A segment becomes a spare, or a spare a new segment. Its old content does not matter.
             (true, false) => pending.remove(from),
@@ -77,7 +77,7 @@ impl Files for MirroredFiles {
 
     fn remove(&self, path: &str) -> io::Result<()> {
         self.lease.on_disk(|| self.local.remove(path))??;
-        self.lease.note(|pending| pending.remove(path));
+        self.lease.with_pending(|pending| pending.remove(path));
         Ok(())
     }
 
@@ -90,8 +90,8 @@ impl Files for MirroredFiles {
         Ok(Some(Box::new(SharedLock(Arc::clone(&self.lock)))))
     }
 
-    fn show(&self, path: &str) -> String {
-        self.local.show(path)
+    fn display_path(&self, path: &str) -> String {
+        self.local.display_path(path)
     }
 
     fn is_over_quota(&self) -> bool {
@@ -132,7 +132,7 @@ impl File for MirroredFile {
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.lease.on_disk(|| self.local.write_at(bytes, offset))??;
         let bytes = BytesMut::from(bytes);
-        self.lease.note(|pending| pending.append(self.id, offset, bytes))
+        self.lease.with_pending(|pending| pending.append(self.id, offset, bytes))
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -160,7 +160,7 @@ impl File for MirroredFile {
 
     /// Truncates the file. Only preallocated space can be removed, because mirrored files are append-only.
     fn set_length(&self, length: u64) -> io::Result<()> {
-        if self.lease.note(|pending| pending.length_of(self.id)) != Some(length) {
+        if self.lease.with_pending(|pending| pending.length_of(self.id)) != Some(length) {
             return Err(not_an_append());
         }
         self.lease.on_disk(|| self.local.set_length(length))?

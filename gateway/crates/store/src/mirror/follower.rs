@@ -28,12 +28,12 @@ pub(super) type Observer<'a> = &'a mut dyn FnMut(u64) -> ControlFlow<()>;
 #[derive(Debug)]
 pub(crate) struct Follower {
     files: Arc<dyn Files>,
-    verified: HashMap<String, Verified>,
+    verified: HashMap<String, VerifiedPrefix>,
 }
 
 /// The verified prefix of a local file.
 #[derive(Debug, Default)]
-struct Verified {
+struct VerifiedPrefix {
     id: u64,
     length: u64,
     checksum: u64,
@@ -44,7 +44,7 @@ struct Verified {
 
 /// The outcome of a pass.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Pass {
+pub(crate) enum PassOutcome {
     /// The directory matches the mirror's file list.
     Complete,
     /// This file was removed from the mirror during the pass.
@@ -60,8 +60,8 @@ impl Follower {
     /// Runs a complete pass. The file list cannot change meanwhile, because the caller holds the lease.
     pub(crate) fn catch_up(&mut self, mirror: &dyn Mirror, list: &[FileEntry]) -> Result<(), ReplicaError> {
         match self.pass(mirror, list, &mut |_| ControlFlow::Continue(()))? {
-            Pass::Missing(path) => Err(ReplicaError::Damaged { path }),
-            Pass::Complete | Pass::Stopped => Ok(()),
+            PassOutcome::Missing(path) => Err(ReplicaError::Damaged { path }),
+            PassOutcome::Complete | PassOutcome::Stopped => Ok(()),
         }
     }
 
@@ -75,7 +75,7 @@ impl Follower {
         mirror: &dyn Mirror,
         list: &[FileEntry],
         observer: Observer<'_>,
-    ) -> Result<Pass, ReplicaError> {
+    ) -> Result<PassOutcome, ReplicaError> {
         if let Some(FileEntry { path, .. }) = list.iter().find(|entry| !is_mirrored(&entry.path)) {
             let problem = format!("the database holds the file {path:?}, which this version does not know");
             return Err(MirrorError::Unusable(problem).into());
@@ -113,13 +113,13 @@ impl Follower {
         }
         for entry in &nested {
             match self.update(mirror, entry, &mut advance)? {
-                Pass::Complete => {}
-                Pass::Missing(path) => missing = Some(path),
-                Pass::Stopped => return Ok(Pass::Stopped),
+                PassOutcome::Complete => {}
+                PassOutcome::Missing(path) => missing = Some(path),
+                PassOutcome::Stopped => return Ok(PassOutcome::Stopped),
             }
         }
         if let Some(path) = missing {
-            return Ok(Pass::Missing(path));
+            return Ok(PassOutcome::Missing(path));
         }
         if !replacements.is_empty() {
             self.sync_directories()?;
@@ -129,7 +129,7 @@ impl Follower {
             self.sync_directories()?;
         }
         self.remove_unlisted(list)?;
-        Ok(Pass::Complete)
+        Ok(PassOutcome::Complete)
     }
 
     /// Returns the length of a file's verified prefix. Forgets the prefix if the file was modified externally
@@ -154,15 +154,17 @@ impl Follower {
         mirror: &dyn Mirror,
         entry: &FileEntry,
         advance: Observer<'_>,
-    ) -> Result<Pass, ReplicaError> {
+    ) -> Result<PassOutcome, ReplicaError> {
         let (files, path) = (Arc::clone(&self.files), entry.path.as_str());
         let failure = |action| failed(files.as_ref(), action, path);
         let file = match files.open(path).map_err(failure("open"))? {
             Some(file) => file,
             None => files.create(path, 0).map_err(failure("create"))?,
         };
-        let mut known =
-            self.verified.remove(path).unwrap_or(Verified { id: entry.id, ..Verified::default() });
+        let mut known = self
+            .verified
+            .remove(path)
+            .unwrap_or(VerifiedPrefix { id: entry.id, ..VerifiedPrefix::default() });
         let mut local_length = file.length().map_err(failure("read"))?.min(entry.length);
         loop {
             let reuses_local = local_length > 0;
@@ -175,12 +177,12 @@ impl Follower {
                     chunk
                 };
                 if chunk.is_empty() {
-                    return Ok(Pass::Missing(entry.path.clone()));
+                    return Ok(PassOutcome::Missing(entry.path.clone()));
                 }
                 known.hasher.write(&chunk);
                 known.length += chunk.len() as u64;
                 if advance(chunk.len() as u64).is_break() {
-                    return Ok(Pass::Stopped);
+                    return Ok(PassOutcome::Stopped);
                 }
             }
             if known.hasher.finish() == entry.checksum {
@@ -190,20 +192,20 @@ impl Follower {
                 return Err(ReplicaError::Damaged { path: entry.path.clone() });
             }
             tracing::warn!(
-                path = files.show(path),
+                path = files.display_path(path),
                 "a local file differs from the database; fetching it again"
             );
             file.set_length(0).map_err(failure("shorten"))?;
-            (known, local_length) = (Verified { id: entry.id, ..Verified::default() }, 0);
+            (known, local_length) = (VerifiedPrefix { id: entry.id, ..VerifiedPrefix::default() }, 0);
         }
         // A former lease holder may have written more locally than the mirror received.
         if file.length().map_err(failure("read"))? > entry.length {
             file.set_length(entry.length).map_err(failure("shorten"))?;
         }
         file.sync().map_err(failure("sync"))?;
-        let known = Verified { checksum: entry.checksum, modified: file.modified(), ..known };
+        let known = VerifiedPrefix { checksum: entry.checksum, modified: file.modified(), ..known };
         self.verified.insert(entry.path.clone(), known);
-        Ok(Pass::Complete)
+        Ok(PassOutcome::Complete)
     }
 
     fn replace(&mut self, entry: &FileEntry, content: &[u8]) -> io::Result<()> {
@@ -215,7 +217,8 @@ impl Follower {
         file.sync()?;
         self.files.rename(TEMPORARY, &entry.path)?;
         let &FileEntry { id, length, checksum, .. } = entry;
-        let known = Verified { id, length, checksum, modified: file.modified(), ..Verified::default() };
+        let known =
+            VerifiedPrefix { id, length, checksum, modified: file.modified(), ..VerifiedPrefix::default() };
         self.verified.insert(entry.path.clone(), known);
         Ok(())
     }

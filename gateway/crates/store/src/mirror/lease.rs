@@ -6,7 +6,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use super::marker::Marker;
-use super::pending::Pending;
+use super::pending::PendingChanges;
 use super::{Head, Mirror, MirrorError, Receipt, Step};
 use crate::StoreError;
 use crate::planted::{Bug, is_planted};
@@ -60,19 +60,19 @@ pub struct Lease {
     options: LeaseOptions,
     marker: Option<Marker>,
     state: Mutex<Progress>,
-    stepped: Condvar,
+    step_finished: Condvar,
 }
 
 #[derive(Debug)]
 struct Progress {
-    pending: Pending,
+    pending: PendingChanges,
     /// The sequence number of the last durable step.
     seq: u64,
     is_sending: bool,
     succeeded_at: Instant,
     /// The error for which the current step is being retried.
     error: Option<MirrorError>,
-    hand_over: bool,
+    handover_requested: bool,
     end: Option<LeaseEnd>,
     /// The start times of the local disk operations in progress, oldest first.
     disk_operations: BTreeMap<u64, Instant>,
@@ -82,17 +82,25 @@ impl Lease {
     /// Returns the lease that `head` grants. It has no heartbeat yet.
     pub(crate) fn new(mirror: Arc<dyn Mirror>, head: &Head, options: LeaseOptions) -> Self {
         let progress = Progress {
-            pending: Pending::new(head.epoch),
+            pending: PendingChanges::new(head.epoch),
             seq: head.seq,
             is_sending: false,
             succeeded_at: Instant::now(),
             error: None,
-            hand_over: false,
+            handover_requested: false,
             end: None,
             disk_operations: BTreeMap::new(),
         };
         let (epoch, holder) = (head.epoch, head.holder.unwrap_or_default());
-        Self { mirror, epoch, holder, options, marker: None, state: progress.into(), stepped: Condvar::new() }
+        Self {
+            mirror,
+            epoch,
+            holder,
+            options,
+            marker: None,
+            state: progress.into(),
+            step_finished: Condvar::new(),
+        }
     }
 
     /// Starts the heartbeat, which runs until the lease ends or is dropped. Each durable step is recorded in
@@ -125,8 +133,8 @@ impl Lease {
     }
 
     /// Returns whether an operator has requested a handover of the lease to another node.
-    pub fn is_wanted_elsewhere(&self) -> bool {
-        self.lock().hand_over
+    pub fn is_handover_requested(&self) -> bool {
+        self.lock().handover_requested
     }
 
     /// Returns whether the files are larger than [`LeaseOptions::bytes_max`].
@@ -157,12 +165,12 @@ impl Lease {
 
     fn finish(&self, end: LeaseEnd) {
         self.lock().end.get_or_insert(end);
-        self.stepped.notify_all();
+        self.step_finished.notify_all();
     }
 
     /// Accesses the pending changes, which later steps will send. This never waits for the database.
-    pub(super) fn note<T>(&self, note: impl FnOnce(&mut Pending) -> T) -> T {
-        note(&mut self.lock().pending)
+    pub(super) fn with_pending<T>(&self, update: impl FnOnce(&mut PendingChanges) -> T) -> T {
+        update(&mut self.lock().pending)
     }
 
     /// Runs an operation on the local disk. If it hangs, the lease ends so that a healthy node can take over.
@@ -205,15 +213,15 @@ impl Lease {
                 return Ok(());
             }
             if state.is_sending {
-                let waited = self.stepped.wait_timeout(state, self.options.time / 10);
+                let waited = self.step_finished.wait_timeout(state, self.options.time / 10);
                 state = waited.unwrap_or_else(PoisonError::into_inner).0;
                 continue;
             }
             state.is_sending = true;
             let (seq, changes) = (state.seq + 1, state.pending.next_step());
             drop(state);
-            let outcome =
-                self.repeat(&Step { epoch: self.epoch, holder: self.holder, seq, changes }, meanwhile);
+            let outcome = self
+                .send_with_retries(&Step { epoch: self.epoch, holder: self.holder, seq, changes }, meanwhile);
             if let (Ok(_), Some(marker)) = (&outcome, &self.marker) {
                 marker.advance(seq);
             }
@@ -221,18 +229,18 @@ impl Lease {
             state.is_sending = false;
             match outcome {
                 Ok(hand_over) => {
-                    (state.seq, state.hand_over) = (seq, hand_over);
+                    (state.seq, state.handover_requested) = (seq, hand_over);
                     (state.succeeded_at, state.error) = (Instant::now(), None);
                     state.pending.confirm();
                 }
                 Err(end) => drop(state.end.get_or_insert(end)),
             }
-            self.stepped.notify_all();
+            self.step_finished.notify_all();
         }
     }
 
     /// Retries a step until its outcome is known or the lease ends. Returns whether a handover is requested.
-    fn repeat(&self, step: &Step, meanwhile: &mut dyn FnMut()) -> Result<bool, LeaseEnd> {
+    fn send_with_retries(&self, step: &Step, meanwhile: &mut dyn FnMut()) -> Result<bool, LeaseEnd> {
         loop {
             let error = match self.mirror.append(step, meanwhile) {
                 Ok(Receipt::Applied { hand_over }) => return Ok(hand_over),
@@ -264,8 +272,8 @@ impl Lease {
                 state.end =
                     Some(LeaseEnd::LocalDisk("a write has taken longer than the lease time".to_owned()));
             } else if state.succeeded_at.elapsed() > limit {
-                let silent = "the database or the local disk is slow, or this process was suspended";
-                let cause = state.error.as_ref().map_or(silent.to_owned(), ToString::to_string);
+                let default_cause = "the database or the local disk is slow, or this process was suspended";
+                let cause = state.error.as_ref().map_or(default_cause.to_owned(), ToString::to_string);
                 state.end = Some(LeaseEnd::Expired(cause));
             }
         }

@@ -20,13 +20,13 @@ pub fn is_replica(directory: &Path) -> bool {
 /// `head`.
 #[doc(hidden)]
 pub fn step_seen_in(directory: &Path, head: &Head) -> Result<Option<u64>, StoreError> {
-    let is_of_head = |known: &Known| (known.store, known.restored_at) == (head.store, head.restored_at);
-    Ok(Known::read(directory)?.filter(is_of_head).map(|known| known.seq))
+    let is_of_head = |known: &MarkerState| (known.store, known.restored_at) == (head.store, head.restored_at);
+    Ok(MarkerState::read(directory)?.filter(is_of_head).map(|known| known.seq))
 }
 
 /// The content of the marker file: one line of five numbers with 20 digits each.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Known {
+pub(super) struct MarkerState {
     /// A step that is known to have been durable in the database. A database that lacks it has been rolled
     /// back.
     pub(super) seq: u64,
@@ -37,8 +37,8 @@ pub(super) struct Known {
     pub(super) holder: u64,
 }
 
-impl Known {
-    pub(super) fn of_store(head: &Head) -> Self {
+impl MarkerState {
+    pub(super) fn for_store(head: &Head) -> Self {
         Self { store: head.store, restored_at: head.restored_at, ..Self::default() }
     }
 

@@ -19,7 +19,7 @@ struct Servers {
     random: Random,
     has_faults: bool,
     /// The number of calls left before the database becomes unreachable.
-    fuse: Option<u32>,
+    calls_left: Option<u32>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -33,7 +33,7 @@ impl MemMirror {
         let primary =
             Database { head: Head { store: seed, state, ..Head::default() }, ..Database::default() };
         let (replica, random) = (primary.clone(), Random::new(seed));
-        Self(Mutex::new(Servers { primary, replica, random, has_faults: false, fuse: None }))
+        Self(Mutex::new(Servers { primary, replica, random, has_faults: false, calls_left: None }))
     }
 
     /// Makes some writes end with an unknown outcome.
@@ -43,8 +43,8 @@ impl MemMirror {
 
     /// Makes the database unreachable after this many calls. The last call is applied, but its response is
     /// lost.
-    pub(crate) fn set_fuse(&self, calls: Option<u32>) {
-        self.lock().fuse = calls;
+    pub(crate) fn set_call_limit(&self, calls: Option<u32>) {
+        self.lock().calls_left = calls;
     }
 
     /// Promotes the replica, which loses the commits that were never replicated.
@@ -68,32 +68,32 @@ impl MemMirror {
 
     fn query<T>(&self, query: impl FnOnce(&mut Servers) -> Result<T, MirrorError>) -> Result<T, MirrorError> {
         let servers = &mut *self.lock();
-        if servers.fuse == Some(0) {
+        if servers.calls_left == Some(0) {
             return Err(MirrorError::Unusable("the fuse has blown".to_owned()));
         }
-        servers.fuse = servers.fuse.map(|calls| calls - 1);
-        let answer = query(servers);
-        if servers.fuse == Some(0) { Err(lost()) } else { answer }
+        servers.calls_left = servers.calls_left.map(|calls| calls - 1);
+        let result = query(servers);
+        if servers.calls_left == Some(0) { Err(connection_lost()) } else { result }
     }
 
     fn write<T>(&self, write: impl FnOnce(&mut Database) -> T) -> Result<T, MirrorError> {
         self.query(|servers| {
             let fault = if servers.has_faults { servers.random.below(12) } else { u32::MAX };
             if fault == 0 {
-                return Err(lost());
+                return Err(connection_lost());
             }
-            let answer = write(&mut servers.primary);
+            let result = write(&mut servers.primary);
             match fault {
-                1 => return Err(lost()),
+                1 => return Err(connection_lost()),
                 2 => return Err(MirrorError::Unconfirmed("the wait was cancelled".to_owned())),
                 _ => servers.replica = servers.primary.clone(),
             }
-            if fault == 3 { Err(lost()) } else { Ok(answer) }
+            if fault == 3 { Err(connection_lost()) } else { Ok(result) }
         })
     }
 }
 
-fn lost() -> MirrorError {
+fn connection_lost() -> MirrorError {
     MirrorError::Unavailable("the connection was lost".to_owned())
 }
 

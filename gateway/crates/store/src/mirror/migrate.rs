@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::follower::{self, Follower};
-use super::marker::{self, Known};
+use super::marker::{self, MarkerState};
 use super::{FileEntry, Head, Lease, LeaseOptions, Mirror, ReplicaError, State, random_token};
 use crate::files::real::RealFiles;
 use crate::files::{Files, failed};
@@ -41,16 +41,16 @@ pub fn import(
 ) -> Result<Option<Copied>, ReplicaError> {
     let files = RealFiles::new(directory);
     let _lock = journal::lock_directory(&files)?;
-    let (known, seen) = (Known::read(directory)?, mirror.head()?);
+    let (known, seen) = (MarkerState::read(directory)?, mirror.head()?);
     match plan_import(known, &seen)? {
         ImportPlan::Complete => return Ok(None),
         ImportPlan::AsRestore => mark_as_restored(&files)?,
-        ImportPlan::AsItIs => {}
+        ImportPlan::Unchanged => {}
     }
     let head = take(mirror.as_ref(), &seen, random_token()?)?;
     let lease = Lease::new(Arc::clone(&mirror), &head, LeaseOptions::new(IMPORT_LEASE)).start(None)?;
     let (_, leftovers) = mirror.list()?;
-    lease.note(|pending| {
+    lease.with_pending(|pending| {
         pending.adopt(leftovers.clone());
         leftovers.iter().for_each(|entry| pending.remove(&entry.path));
     });
@@ -63,7 +63,7 @@ pub fn import(
     before_live()?;
     // A former replica may have a stale index. Recording epoch 0 makes the next takeover discard it.
     let epoch = if known.is_some() { 0 } else { head.epoch };
-    Known { seq: lease.seq(), epoch, ..Known::of_store(&head) }.write(directory)?;
+    MarkerState { seq: lease.seq(), epoch, ..MarkerState::for_store(&head) }.write(directory)?;
     lease.release()?;
     set_state(mirror.as_ref(), &head, State::Live)?;
     Ok(Some(copied))
@@ -76,10 +76,10 @@ pub fn predict_import(directory: &Path, seen: Option<&Head>) -> Result<Option<Co
     let files = RealFiles::new(directory);
     let _lock = journal::lock_directory(&files)?;
     let new = Head { store: random_token()?, state: State::Importing, ..Head::default() };
-    let is_restore = match plan_import(Known::read(directory)?, seen.unwrap_or(&new))? {
+    let is_restore = match plan_import(MarkerState::read(directory)?, seen.unwrap_or(&new))? {
         ImportPlan::Complete => return Ok(None),
         ImportPlan::AsRestore => true,
-        ImportPlan::AsItIs => directory.join(journal::RESTORED).exists(),
+        ImportPlan::Unchanged => directory.join(journal::RESTORED).exists(),
     };
     let mut copied = Copied { is_restore, ..Copied::default() };
     for path in follower::mirrored_paths(&files)? {
@@ -91,20 +91,20 @@ pub fn predict_import(directory: &Path, seen: Option<&Head>) -> Result<Option<Co
 
 enum ImportPlan {
     Complete,
-    AsItIs,
+    Unchanged,
     AsRestore,
 }
 
-fn plan_import(known: Option<Known>, seen: &Head) -> Result<ImportPlan, ReplicaError> {
-    let is_ours = known.is_some_and(|known| known.store == seen.store);
+fn plan_import(known: Option<MarkerState>, seen: &Head) -> Result<ImportPlan, ReplicaError> {
+    let is_same_store = known.is_some_and(|known| known.store == seen.store);
     match seen.state {
         // The directory is a replica of another mirror, or is ahead of this one. A directory marked by an
         // interrupted import is still the only copy, so it does not count as a restore.
-        State::Importing if known.is_some_and(|known| !is_ours || known.seq > seen.seq) => {
+        State::Importing if known.is_some_and(|known| !is_same_store || known.seq > seen.seq) => {
             Ok(ImportPlan::AsRestore)
         }
-        State::Importing => Ok(ImportPlan::AsItIs),
-        State::Live if is_ours => Ok(ImportPlan::Complete),
+        State::Importing => Ok(ImportPlan::Unchanged),
+        State::Live if is_same_store => Ok(ImportPlan::Complete),
         _ => Err(refused("the schema already holds a store; drop it, or set another [ha] schema")),
     }
 }
@@ -121,7 +121,7 @@ pub fn export(
     let files: Arc<dyn Files> = Arc::new(RealFiles::new(directory));
     let _lock = journal::lock_directory(files.as_ref())?;
     let holder = resumed.map_or_else(random_token, |known| Ok(known.holder))?;
-    Known { holder, ..Known::of_store(&seen) }.write(directory)?;
+    MarkerState { holder, ..MarkerState::for_store(&seen) }.write(directory)?;
     let head = take(mirror, &seen, holder)?;
     set_state(mirror, &head, State::Retired)?;
     let (_, list) = mirror.list()?;
@@ -130,7 +130,7 @@ pub fn export(
     follower.sync_directories()?;
     before_usable()?;
     marker::remove(directory)?;
-    Ok(exported(&list))
+    Ok(export_summary(&list))
 }
 
 /// Returns the result that [`export`] would have, without changing anything.
@@ -138,17 +138,17 @@ pub fn export(
 pub fn predict_export(directory: &Path, mirror: &dyn Mirror) -> Result<Copied, ReplicaError> {
     let (seen, list) = mirror.list()?;
     check_export(directory, &seen)?;
-    Ok(exported(&list))
+    Ok(export_summary(&list))
 }
 
 /// Checks that an export is possible. If it resumes an interrupted export, returns that export's marker.
-fn check_export(directory: &Path, seen: &Head) -> Result<Option<Known>, ReplicaError> {
+fn check_export(directory: &Path, seen: &Head) -> Result<Option<MarkerState>, ReplicaError> {
     let is_empty = |entries: std::fs::ReadDir| {
         entries.flatten().all(|entry| {
             matches!(entry.file_name().to_str(), Some("lock" | "mirror.new" | crate::tools::LOST_AND_FOUND))
         })
     };
-    let known = Known::read(directory)?;
+    let known = MarkerState::read(directory)?;
     // Only an export writes a marker that has a lease token but no epoch.
     let resumed = known.filter(|known| known.store == seen.store && known.epoch == 0 && known.holder != 0);
     if resumed.is_none() && !std::fs::read_dir(directory).map_or(true, is_empty) {
@@ -165,7 +165,7 @@ fn check_export(directory: &Path, seen: &Head) -> Result<Option<Known>, ReplicaE
     Ok(resumed)
 }
 
-fn exported(list: &[FileEntry]) -> Copied {
+fn export_summary(list: &[FileEntry]) -> Copied {
     let is_restore = list.iter().any(|entry| entry.path == journal::RESTORED);
     Copied { files: list.len(), bytes: list.iter().map(|entry| entry.length).sum(), is_restore }
 }
@@ -174,11 +174,12 @@ fn upload(files: &dyn Files, path: &str, lease: &Lease) -> Result<u64, ReplicaEr
     let failure = || failed(files, "read", path);
     let file = files.open(path).and_then(|file| file.ok_or(std::io::ErrorKind::NotFound.into()));
     let file = file.map_err(failure())?;
-    let (length, id) = (file.length().map_err(failure())?, lease.note(|pending| pending.create(path)));
+    let (length, id) =
+        (file.length().map_err(failure())?, lease.with_pending(|pending| pending.create(path)));
     let mut offset = 0;
     while offset < length {
         let chunk = follower::read(file.as_ref(), offset, length).map_err(failure())?;
-        lease.note(|pending| pending.append(id, offset, chunk[..].into())).map_err(failure())?;
+        lease.with_pending(|pending| pending.append(id, offset, chunk[..].into())).map_err(failure())?;
         lease.flush(Some(id), &mut || {})?;
         offset += chunk.len() as u64;
     }
@@ -196,17 +197,17 @@ fn mark_as_restored(files: &dyn Files) -> Result<(), StoreError> {
 }
 
 fn take(mirror: &dyn Mirror, seen: &Head, holder: u64) -> Result<Head, ReplicaError> {
-    mirror.take(seen, holder)?.ok_or_else(changed_meanwhile)
+    mirror.take(seen, holder)?.ok_or_else(concurrent_change)
 }
 
 fn set_state(mirror: &dyn Mirror, head: &Head, state: State) -> Result<(), ReplicaError> {
-    if mirror.set_state(head, state)? { Ok(()) } else { Err(changed_meanwhile()) }
+    if mirror.set_state(head, state)? { Ok(()) } else { Err(concurrent_change()) }
 }
 
-fn changed_meanwhile() -> ReplicaError {
+fn concurrent_change() -> ReplicaError {
     refused("another node or command is using the schema; stop it and try again")
 }
 
-fn refused(why: &str) -> ReplicaError {
-    ReplicaError::Refused(why.to_owned())
+fn refused(reason: &str) -> ReplicaError {
+    ReplicaError::Refused(reason.to_owned())
 }

@@ -11,9 +11,9 @@ use super::{Change, FileEntry, STEP_BYTES_MAX};
 
 /// The lease holder's view of the mirrored files, with their unsent changes.
 #[derive(Debug, Default)]
-pub(super) struct Pending {
+pub(super) struct PendingChanges {
     ids: HashMap<String, u64>,
-    files: HashMap<u64, Tracked>,
+    files: HashMap<u64, TrackedFile>,
     last_id: u64,
     /// Creations, renames and removals. The next step carries all of them.
     changes: Vec<(u64, Change)>,
@@ -23,7 +23,7 @@ pub(super) struct Pending {
 }
 
 #[derive(Debug, Default)]
-struct Tracked {
+struct TrackedFile {
     length: u64,
     unsent: BytesMut,
     /// The running checksum of the bytes sent. Files from earlier epochs have none, because they are never
@@ -31,7 +31,7 @@ struct Tracked {
     hasher: Option<XxHash64>,
 }
 
-impl Pending {
+impl PendingChanges {
     pub(super) fn new(epoch: u64) -> Self {
         Self { last_id: epoch << 32, ..Self::default() }
     }
@@ -40,7 +40,7 @@ impl Pending {
     pub(super) fn adopt(&mut self, entries: Vec<FileEntry>) {
         for FileEntry { id, path, length, .. } in entries {
             self.ids.insert(path, id);
-            self.files.insert(id, Tracked { length, ..Tracked::default() });
+            self.files.insert(id, TrackedFile { length, ..TrackedFile::default() });
             self.bytes += length;
         }
     }
@@ -64,7 +64,7 @@ impl Pending {
         let (id, hasher) = (self.last_id, XxHash64::default());
         self.changes.push((id, Change::Create { path: path.to_owned() }));
         self.ids.insert(path.to_owned(), id);
-        self.files.insert(id, Tracked { hasher: Some(hasher), ..Tracked::default() });
+        self.files.insert(id, TrackedFile { hasher: Some(hasher), ..TrackedFile::default() });
         id
     }
 
@@ -113,18 +113,18 @@ impl Pending {
         let mut changes = std::mem::take(&mut self.changes);
         let mut due = Vec::from_iter(self.due.iter().copied());
         due.sort_by_key(|id| self.files.get(id).map(|file| file.unsent.len()));
-        let mut room = STEP_BYTES_MAX;
+        let mut capacity = STEP_BYTES_MAX;
         for id in due {
-            let Some(Tracked { length, unsent, hasher: Some(hasher) }) = self.files.get_mut(&id) else {
+            let Some(TrackedFile { length, unsent, hasher: Some(hasher) }) = self.files.get_mut(&id) else {
                 continue;
             };
-            let (offset, count) = (*length - unsent.len() as u64, unsent.len().min(room));
+            let (offset, count) = (*length - unsent.len() as u64, unsent.len().min(capacity));
             if count > 0 {
                 // Taking the whole buffer frees it; a split would keep it for as long as the file exists.
                 let bytes =
                     if count == unsent.len() { std::mem::take(unsent) } else { unsent.split_to(count) };
                 hasher.write(&bytes);
-                room -= count;
+                capacity -= count;
                 changes
                     .push((id, Change::Append { offset, bytes: bytes.freeze(), checksum: hasher.finish() }));
             }

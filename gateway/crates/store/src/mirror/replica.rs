@@ -6,11 +6,11 @@ use std::ops::{ControlFlow, RangeInclusive};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::follower::{Follower, Pass};
-use super::marker::{self, Known, Marker};
+use super::follower::{Follower, PassOutcome};
+use super::marker::{self, Marker, MarkerState};
 use super::{Head, Lease, LeaseOptions, Mirror, MirroredFiles, ReplicaError, State, random_token};
 use crate::files::real::RealFiles;
-use crate::files::{Files, Lock, still_ours};
+use crate::files::{Files, Lock, check_not_replaced};
 use crate::{Journal, OpenOptions, Recovered, StoreError, index, journal, tools};
 
 /// A locked data directory that follows a mirror.
@@ -23,7 +23,7 @@ pub struct Replica {
     follower: Follower,
     marker: Option<Marker>,
     /// The `restored_at` and `changed` values of the head that the directory is synchronized with.
-    equals: Option<(u64, u64)>,
+    synced_with: Option<(u64, u64)>,
     /// The token for the next lease. It is reused while the outcome of acquiring that lease is unknown.
     holder: u64,
 }
@@ -67,8 +67,8 @@ impl Replica {
     pub fn open(directory: &Path, mirror: Arc<dyn Mirror>) -> Result<Self, ReplicaError> {
         let files: Arc<dyn Files> = Arc::new(RealFiles::new(directory));
         let lock = journal::lock_directory(files.as_ref())?;
-        if Known::read(directory)?.is_none() && directory.join("format").exists() {
-            return Err(ReplicaError::NotImported { directory: files.show("") });
+        if MarkerState::read(directory)?.is_none() && directory.join("format").exists() {
+            return Err(ReplicaError::NotImported { directory: files.display_path("") });
         }
         Ok(Self {
             directory: directory.to_owned(),
@@ -77,7 +77,7 @@ impl Replica {
             files,
             lock,
             marker: None,
-            equals: None,
+            synced_with: None,
             holder: random_token()?,
         })
     }
@@ -90,8 +90,8 @@ impl Replica {
 
     /// Returns whether this node holds the lease in `head`, from an earlier run or from an attempt with an
     /// unknown outcome. Such a lease is not in use, so there is no need to wait for it to expire.
-    pub fn held(&self, head: &Head) -> bool {
-        let earlier = Known::read(&self.directory).ok().flatten().map(|known| known.holder);
+    pub fn holds_lease(&self, head: &Head) -> bool {
+        let earlier = MarkerState::read(&self.directory).ok().flatten().map(|known| known.holder);
         head.holder.is_some_and(|holder| holder == self.holder || Some(holder) == earlier)
     }
 
@@ -103,19 +103,19 @@ impl Replica {
         &mut self,
         observer: &mut dyn FnMut(u64) -> ControlFlow<()>,
     ) -> Result<(Head, bool), ReplicaError> {
-        still_ours(self.files.as_ref(), self.lock.as_ref())?;
+        check_not_replaced(self.files.as_ref(), self.lock.as_ref())?;
         let mut head = self.mirror.head()?;
         self.check(&head)?;
-        if self.equals != Some((head.restored_at, head.changed)) {
-            self.equals = None;
+        if self.synced_with != Some((head.restored_at, head.changed)) {
+            self.synced_with = None;
             let list;
             (head, list) = self.mirror.list()?;
             self.check(&head)?;
-            if self.follower.pass(self.mirror.as_ref(), &list, observer)? != Pass::Complete {
+            if self.follower.pass(self.mirror.as_ref(), &list, observer)? != PassOutcome::Complete {
                 return Ok((head, false));
             }
             tools::check_format(&self.directory)?;
-            self.equals = Some((head.restored_at, head.changed));
+            self.synced_with = Some((head.restored_at, head.changed));
         }
         Ok((head, true))
     }
@@ -131,8 +131,9 @@ impl Replica {
         if before.epoch + 1 != head.epoch {
             self.remove_index()?;
         }
-        (self.marker, self.equals) = (None, None);
-        let marker = Known { seq: head.seq, epoch: head.epoch, holder, ..before }.write(&self.directory)?;
+        (self.marker, self.synced_with) = (None, None);
+        let marker =
+            MarkerState { seq: head.seq, epoch: head.epoch, holder, ..before }.write(&self.directory)?;
         let lease = Lease::new(Arc::clone(&self.mirror), &head, options).start(Some(marker))?;
         let (_, list) = self.mirror.list()?;
         self.follower.catch_up(self.mirror.as_ref(), &list)?;
@@ -145,13 +146,13 @@ impl Replica {
 
     /// Checks that `head` is consistent with the marker file, and updates the marker. Call this before
     /// changing any file.
-    fn check(&mut self, head: &Head) -> Result<Known, ReplicaError> {
-        let recorded = Known::read(&self.directory)?;
+    fn check(&mut self, head: &Head) -> Result<MarkerState, ReplicaError> {
+        let recorded = MarkerState::read(&self.directory)?;
         if recorded.is_some_and(|known| known.store != head.store) {
-            return Err(ReplicaError::OtherStore { directory: self.files.show("") });
+            return Err(ReplicaError::OtherStore { directory: self.files.display_path("") });
         }
         let current = recorded.filter(|known| known.restored_at >= head.restored_at);
-        let known = current.unwrap_or(Known::of_store(head));
+        let known = current.unwrap_or(MarkerState::for_store(head));
         let steps =
             || format!("this node has seen step {}, and the database is at step {}", known.seq, head.seq);
         match head.state {
@@ -169,7 +170,7 @@ impl Replica {
             return Err(ReplicaError::RolledBack(steps()));
         }
         // The last step may be visible before it is replicated, but the previous step was acknowledged.
-        let known = Known { seq: known.seq.max(head.seq.saturating_sub(1)), ..known };
+        let known = MarkerState { seq: known.seq.max(head.seq.saturating_sub(1)), ..known };
         match &self.marker {
             Some(marker) if current.is_some() => marker.advance(known.seq),
             _ => self.marker = Some(known.write(&self.directory)?),

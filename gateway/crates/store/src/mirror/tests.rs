@@ -89,7 +89,7 @@ pub(crate) fn take_over(directory: &Path, mirror: &Arc<MemMirror>) -> Active {
 
 /// Returns a mirror with the keys a to h in several segments, and the directory of the stopped node that
 /// wrote them.
-fn filled() -> (Arc<MemMirror>, TempDir) {
+fn populated_mirror() -> (Arc<MemMirror>, TempDir) {
     let (mirror, directory) = (Arc::new(MemMirror::new(1, State::Live)), tempdir().unwrap());
     let mut node = Node::active(directory.path(), &mirror);
     for key in 'a'..='h' {
@@ -99,8 +99,8 @@ fn filled() -> (Arc<MemMirror>, TempDir) {
 }
 
 #[test]
-fn a_fenced_holder_acknowledges_nothing_and_loses_what_only_it_has() {
-    let (mirror, first) = filled();
+fn fenced_node_cannot_commit_writes() {
+    let (mirror, first) = populated_mirror();
     let (mut old, second) = (Node::active(first.path(), &mirror), tempdir().unwrap());
     let mut new = Node::active(second.path(), &mirror);
     assert!(old.set("x").unwrap_err().to_string().contains("no longer holds the lease"));
@@ -111,8 +111,8 @@ fn a_fenced_holder_acknowledges_nothing_and_loses_what_only_it_has() {
 }
 
 #[test]
-fn of_two_standbys_that_have_seen_the_same_head_one_wins() {
-    let (mirror, _) = filled();
+fn only_one_standby_wins_takeover() {
+    let (mirror, _) = populated_mirror();
     let directories = [tempdir().unwrap(), tempdir().unwrap()];
     let mut replicas = directories.each_ref().map(|directory| replica(directory.path(), &mirror).unwrap());
     let heads = replicas.each_mut().map(|replica| follow(replica).unwrap().0);
@@ -122,8 +122,8 @@ fn of_two_standbys_that_have_seen_the_same_head_one_wins() {
 }
 
 #[test]
-fn a_damaged_or_missing_file_of_a_standby_is_fetched_again() {
-    let ((mirror, _), directory) = (filled(), tempdir().unwrap());
+fn standby_refetches_damaged_or_missing_files() {
+    let ((mirror, _), directory) = (populated_mirror(), tempdir().unwrap());
     let mut standby = replica(directory.path(), &mirror).unwrap();
     let (head, _) = follow(&mut standby).unwrap();
     let [first, second] = [2, 3].map(|number| directory.path().join(format!("journal/0000000{number}.seg")));
@@ -136,8 +136,8 @@ fn a_damaged_or_missing_file_of_a_standby_is_fetched_again() {
 }
 
 #[test]
-fn a_pass_during_which_a_file_is_trimmed_is_incomplete_and_the_next_one_completes() {
-    let ((mirror, first), second) = (filled(), tempdir().unwrap());
+fn concurrent_trim_requires_another_pass() {
+    let ((mirror, first), second) = (populated_mirror(), tempdir().unwrap());
     let mut standby = replica(second.path(), &mirror).unwrap();
     let mut trim = Some(|| {
         let mut node = Node::active(first.path(), &mirror);
@@ -162,8 +162,8 @@ fn a_pass_during_which_a_file_is_trimmed_is_incomplete_and_the_next_one_complete
 }
 
 #[test]
-fn a_rolled_back_database_stops_every_node_and_the_best_directory_is_imported_as_a_restore() {
-    let (mirror, directory) = filled();
+fn rolled_back_database_requires_import_as_restore() {
+    let (mirror, directory) = populated_mirror();
     let backup = mirror.backup();
     Node::active(directory.path(), &mirror).set("i").unwrap();
     mirror.restore(backup);
@@ -179,8 +179,8 @@ fn a_rolled_back_database_stops_every_node_and_the_best_directory_is_imported_as
 }
 
 #[test]
-fn a_store_above_its_limit_is_short_of_room() {
-    let (mirror, directory) = filled();
+fn store_over_quota_reports_low_space() {
+    let (mirror, directory) = populated_mirror();
     let mut replica = replica(directory.path(), &mirror).unwrap();
     let (head, _) = follow(&mut replica).unwrap();
     let options = LeaseOptions { bytes_max: Some(400_000), time: FOREVER };
@@ -188,25 +188,25 @@ fn a_store_above_its_limit_is_short_of_room() {
     let mut node = Node::open(directory.path(), active.as_ref()).unwrap();
     let accepted = (0..20).take_while(|key| {
         node.set(&key.to_string()).unwrap();
-        node.journal.room() == crate::Room::Enough
+        node.journal.room() == crate::DiskSpace::Enough
     });
     assert!((3..12).contains(&accepted.count()));
 }
 
 /// Returns the number of stores that could be served, counting the standalone directory and the mirror.
-fn servable(directory: &Path, mirror: &MemMirror) -> usize {
+fn count_servable(directory: &Path, mirror: &MemMirror) -> usize {
     let is_standalone = directory.join("format").exists() && Node::open(directory, None).is_ok();
     usize::from(is_standalone) + usize::from(mirror.head().unwrap().state == State::Live)
 }
 
 #[test]
-fn an_export_interrupted_at_any_call_leaves_at_most_one_store_and_can_be_repeated() {
+fn interrupted_export_is_safe_to_repeat() {
     for calls in 0.. {
-        let ((mirror, _), directory) = (filled(), tempdir().unwrap());
-        mirror.set_fuse(Some(calls));
+        let ((mirror, _), directory) = (populated_mirror(), tempdir().unwrap());
+        mirror.set_call_limit(Some(calls));
         let is_done = export(directory.path(), mirror.as_ref(), &mut || Ok(())).is_ok();
-        mirror.set_fuse(None);
-        assert!(servable(directory.path(), &mirror) <= 1, "after {calls} calls");
+        mirror.set_call_limit(None);
+        assert!(count_servable(directory.path(), &mirror) <= 1, "after {calls} calls");
         if !is_done {
             export(directory.path(), mirror.as_ref(), &mut || Ok(())).unwrap();
         }
@@ -222,9 +222,9 @@ fn an_export_interrupted_at_any_call_leaves_at_most_one_store_and_can_be_repeate
 
 /// A mirror wrapper that aborts an import when the mirror's call limit is reached, as a process kill would.
 #[derive(Debug)]
-struct Interrupted(Arc<MemMirror>);
+struct InterruptingMirror(Arc<MemMirror>);
 
-impl Mirror for Interrupted {
+impl Mirror for InterruptingMirror {
     fn append(&self, step: &Step, meanwhile: &mut dyn FnMut()) -> Result<Receipt, MirrorError> {
         // Report errors as fencing, so that the lease fails immediately instead of retrying the step.
         self.0.append(step, meanwhile).or(Ok(Receipt::Fenced))
@@ -256,16 +256,17 @@ impl Mirror for Interrupted {
 }
 
 #[test]
-fn an_import_interrupted_at_any_call_leaves_at_most_one_store_and_can_be_repeated() {
+fn interrupted_import_is_safe_to_repeat() {
     for calls in 0.. {
         let (mirror, directory) = (Arc::new(MemMirror::new(1, State::Importing)), tempdir().unwrap());
         Node::open(directory.path(), None).unwrap().set("a").unwrap();
         assert!(matches!(replica(directory.path(), &mirror), Err(ReplicaError::NotImported { .. })));
-        let run = || import(directory.path(), Arc::new(Interrupted(Arc::clone(&mirror))), &mut || Ok(()));
-        mirror.set_fuse(Some(calls));
+        let run =
+            || import(directory.path(), Arc::new(InterruptingMirror(Arc::clone(&mirror))), &mut || Ok(()));
+        mirror.set_call_limit(Some(calls));
         let is_done = run().is_ok();
-        mirror.set_fuse(None);
-        assert!(servable(directory.path(), &mirror) <= 1, "after {calls} calls");
+        mirror.set_call_limit(None);
+        assert!(count_servable(directory.path(), &mirror) <= 1, "after {calls} calls");
         run().unwrap();
         assert!(matches!(Node::open(directory.path(), None), Err(StoreError::Mirrored { .. })));
         let node = Node::active(tempdir().unwrap().path(), &mirror);
@@ -277,7 +278,7 @@ fn an_import_interrupted_at_any_call_leaves_at_most_one_store_and_can_be_repeate
 }
 
 #[test]
-fn a_path_that_leaves_the_directory_is_not_mirrored() {
+fn only_store_paths_are_mirrored() {
     assert!(["journal/00000001.seg", "bodies/17", "format"].into_iter().all(is_mirrored));
     assert!(
         !["../format", "bodies/../../x", "journal/reserve", "/format", "lock"].into_iter().any(is_mirrored)

@@ -11,17 +11,17 @@ use crate::mirror::State;
 use crate::mirror::mem::MemMirror;
 use crate::mirror::tests::take_over;
 use crate::{
-    Batch, Commit, Id, Journal, KeyedChange, Kill, NewMessage, OpenOptions, OwnerId, Position, Prepare,
+    Batch, Commit, Deletion, Id, Journal, KeyedChange, NewMessage, OpenOptions, OwnerId, Position, Prepare,
     Recovered, Store, StoreError, Stored, UnitId, Watch,
 };
 
 #[derive(Debug, Default)]
-struct Told {
+struct DurabilityWaiter {
     durable: Mutex<Position>,
     wake: Condvar,
 }
 
-impl Watch for Told {
+impl Watch for DurabilityWaiter {
     fn durable(&self, position: Position) {
         *self.durable.lock().unwrap() = position;
         self.wake.notify_all();
@@ -33,9 +33,9 @@ impl Watch for Told {
 }
 
 /// A store under test that can be restarted.
-struct Subject {
+struct TestStore {
     kind: Kind,
-    told: Arc<Told>,
+    waiter: Arc<DurabilityWaiter>,
     store: Option<Box<dyn Store>>,
     memory: Option<MemStore>,
     directory: tempfile::TempDir,
@@ -53,11 +53,11 @@ enum Kind {
     Mirrored,
 }
 
-impl Subject {
+impl TestStore {
     fn new(kind: Kind) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let mirror = Arc::new(MemMirror::new(1, State::Live));
-        let mut subject = Self { kind, told: Arc::default(), store: None, memory: None, directory, mirror };
+        let mut subject = Self { kind, waiter: Arc::default(), store: None, memory: None, directory, mirror };
         let recovered = subject.restart();
         assert_eq!(recovered, Recovered::default());
         subject
@@ -72,8 +72,8 @@ impl Subject {
 
     /// Restarts the store and returns the recovered contents.
     fn restart(&mut self) -> Recovered {
-        self.told = Arc::default();
-        let watch = Arc::clone(&self.told) as Arc<dyn Watch>;
+        self.waiter = Arc::default();
+        let watch = Arc::clone(&self.waiter) as Arc<dyn Watch>;
         if self.kind == Kind::Memory {
             let (store, recovered) = match self.memory.take() {
                 Some(memory) => memory.restart(),
@@ -110,8 +110,8 @@ impl Subject {
         if !empty {
             assert_eq!(submitted, position);
             if self.kind != Kind::Memory {
-                let durable = self.told.durable.lock().unwrap();
-                drop(self.told.wake.wait_while(durable, |durable| *durable < position).unwrap());
+                let durable = self.waiter.durable.lock().unwrap();
+                drop(self.waiter.wake.wait_while(durable, |durable| *durable < position).unwrap());
             }
             assert!(self.store().durable() >= position);
         }
@@ -119,10 +119,10 @@ impl Subject {
     }
 }
 
-fn for_each(test: impl Fn(&mut Subject)) {
+fn for_each_store(test: impl Fn(&mut TestStore)) {
     for kind in [Kind::Memory, Kind::Closed, Kind::Dropped, Kind::Mirrored] {
         println!("{kind:?}");
-        test(&mut Subject::new(kind));
+        test(&mut TestStore::new(kind));
     }
 }
 
@@ -149,8 +149,8 @@ fn set(key: &str, value: &str) -> KeyedChange {
     KeyedChange { key: key.into(), value: Some(Bytes::copy_from_slice(value.as_bytes())) }
 }
 
-fn kill_of(stored: &Stored) -> Kill {
-    Kill { id: stored.id, place: stored.place }
+fn deletion_for(stored: &Stored) -> Deletion {
+    Deletion { id: stored.id, place: stored.place }
 }
 
 fn ids(recovered: &Recovered) -> Vec<Id> {
@@ -163,8 +163,8 @@ fn keyed(recovered: &Recovered) -> Vec<(&str, &str)> {
 }
 
 #[test]
-fn a_single_put_is_real_by_itself() {
-    for_each(|subject| {
+fn put_without_unit_is_committed() {
+    for_each_store(|subject| {
         let stored = subject.write(|batch| put(batch, "body"));
         assert_eq!(stored.order, stored.id.as_u64());
         let recovered = subject.restart();
@@ -181,8 +181,8 @@ fn a_single_put_is_real_by_itself() {
 }
 
 #[test]
-fn an_order_key_and_a_missing_persistence_come_back() {
-    for_each(|subject| {
+fn order_key_and_persistence_flag_survive_restart() {
+    for_each_store(|subject| {
         subject.write(|batch| {
             batch.message(NewMessage { order: Some(42), persistent: false, ..message(None, "") })
         });
@@ -192,8 +192,8 @@ fn an_order_key_and_a_missing_persistence_come_back() {
 }
 
 #[test]
-fn a_unit_is_real_with_its_commit_and_gone_without() {
-    for_each(|subject| {
+fn only_committed_units_survive_restart() {
+    for_each_store(|subject| {
         let (unit, kept) = subject.write(|batch| {
             let unit = batch.new_unit();
             let open = batch.new_unit();
@@ -211,14 +211,14 @@ fn a_unit_is_real_with_its_commit_and_gone_without() {
 }
 
 #[test]
-fn a_commit_kills_and_sets_together() {
-    for_each(|subject| {
+fn commit_applies_deletions_and_key_changes() {
+    for_each_store(|subject| {
         let old = subject.write(|batch| put(batch, "old"));
         let new = subject.write(|batch| {
             let unit = batch.new_unit();
             let new = batch.message(message(Some(unit), "new"));
             let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-            commit.kill(old.id, old.place);
+            commit.delete(old.id, old.place);
             commit.set("mark", "7");
             commit.set("gone", "x");
             commit.remove("gone");
@@ -232,8 +232,8 @@ fn a_commit_kills_and_sets_together() {
 }
 
 #[test]
-fn the_value_committed_last_lives() {
-    for_each(|subject| {
+fn last_committed_value_wins() {
+    for_each_store(|subject| {
         let unit = subject.write(|batch| {
             let unit = batch.new_unit();
             batch.keyed(Some(unit), set("k", "of the unit"));
@@ -250,13 +250,13 @@ fn the_value_committed_last_lives() {
 }
 
 #[test]
-fn a_backed_out_unit_leaves_nothing() {
-    for_each(|subject| {
+fn backed_out_unit_leaves_nothing() {
+    for_each_store(|subject| {
         subject.write(|batch| {
             let unit = batch.new_unit();
             let stored = batch.message(message(Some(unit), "x"));
             batch.keyed(Some(unit), set("k", "v"));
-            batch.back_out(unit, vec![kill_of(&stored)]);
+            batch.back_out(unit, vec![deletion_for(&stored)]);
         });
         assert_eq!(subject.store().stat().messages, 0);
         assert_eq!(subject.restart(), Recovered::default());
@@ -264,21 +264,21 @@ fn a_backed_out_unit_leaves_nothing() {
 }
 
 /// Prepares a unit. Returns the unit, the message that it will delete, and the message that it wrote.
-fn prepare_one(subject: &mut Subject) -> (UnitId, Stored, Stored) {
+fn prepare_one(subject: &mut TestStore) -> (UnitId, Stored, Stored) {
     let held = subject.write(|batch| put(batch, "held"));
     subject.write(|batch| {
         let unit = batch.new_unit();
         let written = batch.message(message(Some(unit), "written"));
         batch.keyed(Some(unit), set("k", "v"));
         let note = Bytes::from_static(b"xid");
-        batch.prepare(Prepare { unit, kills: vec![kill_of(&held)], note });
+        batch.prepare(Prepare { unit, kills: vec![deletion_for(&held)], note });
         (unit, held, written)
     })
 }
 
 #[test]
-fn a_prepared_unit_survives_with_what_it_holds() {
-    for_each(|subject| {
+fn prepared_unit_survives_restart() {
+    for_each_store(|subject| {
         let (unit, held, written) = prepare_one(subject);
         for _ in 0..3 {
             let recovered = subject.restart();
@@ -287,7 +287,7 @@ fn a_prepared_unit_survives_with_what_it_holds() {
             let [prepared] = &recovered.prepared[..] else { panic!("{recovered:?}") };
             assert_eq!(prepared.unit, unit);
             assert_eq!(prepared.messages.iter().map(|m| m.id).collect::<Vec<_>>(), [written.id]);
-            assert_eq!(prepared.kills, [Kill { id: held.id, place: recovered.messages[0].place }]);
+            assert_eq!(prepared.kills, [Deletion { id: held.id, place: recovered.messages[0].place }]);
             assert_eq!(prepared.changes, [set("k", "v")]);
             assert_eq!(prepared.note, "xid");
             let place = prepared.messages[0].place;
@@ -297,8 +297,8 @@ fn a_prepared_unit_survives_with_what_it_holds() {
 }
 
 #[test]
-fn a_prepared_unit_is_decided_after_a_restart() {
-    for_each(|subject| {
+fn prepared_unit_is_resolvable_after_restart() {
+    for_each_store(|subject| {
         let (unit, _, written) = prepare_one(subject);
         let kills = subject.restart().prepared.remove(0).kills;
         subject.write(|batch| batch.commit(Commit { unit: Some(unit), kills, changes: Vec::new() }));
@@ -306,7 +306,7 @@ fn a_prepared_unit_is_decided_after_a_restart() {
         assert_eq!(ids(&recovered), [written.id]);
         assert_eq!((keyed(&recovered), recovered.prepared.len()), (vec![("k", "v")], 0));
     });
-    for_each(|subject| {
+    for_each_store(|subject| {
         let (unit, held, _) = prepare_one(subject);
         subject.restart();
         subject.write(|batch| batch.back_out(unit, Vec::new()));
@@ -317,8 +317,8 @@ fn a_prepared_unit_is_decided_after_a_restart() {
 }
 
 #[test]
-fn ids_and_units_are_given_once() {
-    for_each(|subject| {
+fn ids_are_never_reused() {
+    for_each_store(|subject| {
         let mut seen = std::collections::BTreeSet::new();
         for _ in 0..3 {
             for _ in 0..3 {
@@ -339,15 +339,15 @@ fn ids_and_units_are_given_once() {
 }
 
 #[test]
-fn a_message_is_readable_at_once_and_after_its_death() {
-    for_each(|subject| {
+fn body_is_readable_immediately_and_after_deletion() {
+    for_each_store(|subject| {
         let mut batch = subject.store().begin();
         let stored = put(&mut batch, "body");
         subject.store().submit(batch);
         let handle = subject.store().body(stored.id, stored.place);
         assert_eq!(handle.read().unwrap().body, "body");
         subject.write(|batch| {
-            batch.commit(Commit { kills: vec![kill_of(&stored)], ..Commit::default() });
+            batch.commit(Commit { kills: vec![deletion_for(&stored)], ..Commit::default() });
         });
         assert_eq!(handle.read().unwrap().body, "body");
         assert_eq!(subject.restart(), Recovered::default());
@@ -355,8 +355,8 @@ fn a_message_is_readable_at_once_and_after_its_death() {
 }
 
 #[test]
-fn a_handle_on_another_id_reads_nothing() {
-    for_each(|subject| {
+fn read_with_wrong_id_fails() {
+    for_each_store(|subject| {
         let stored = subject.write(|batch| put(batch, "body"));
         let other = Id::new(stored.id.start(), stored.id.counter() + 1);
         let read = subject.store().body(other, stored.place).read();
@@ -365,8 +365,8 @@ fn a_handle_on_another_id_reads_nothing() {
 }
 
 #[test]
-fn a_batch_that_is_not_handed_over_leaves_nothing() {
-    for_each(|subject| {
+fn unsubmitted_batch_leaves_nothing() {
+    for_each_store(|subject| {
         let mut batch = subject.store().begin();
         put(&mut batch, "dropped");
         drop(batch);
@@ -376,8 +376,8 @@ fn a_batch_that_is_not_handed_over_leaves_nothing() {
 }
 
 #[test]
-fn everything_handed_over_becomes_durable() {
-    for_each(|subject| {
+fn all_submitted_batches_become_durable() {
+    for_each_store(|subject| {
         let mut last = Position::default();
         for number in 0..50 {
             let mut batch = subject.store().begin();
@@ -398,28 +398,28 @@ fn everything_handed_over_becomes_durable() {
 #[test]
 fn memory_and_journal_agree() {
     for (kind, seed) in [(Kind::Closed, 1), (Kind::Closed, 2), (Kind::Dropped, 3), (Kind::Dropped, 4)] {
-        let mut subjects = [Subject::new(Kind::Memory), Subject::new(kind)];
-        let mut lives: [Lives; 2] = [Lives::default(), Lives::default()];
+        let mut subjects = [TestStore::new(Kind::Memory), TestStore::new(kind)];
+        let mut workload: [Workload; 2] = [Workload::default(), Workload::default()];
         let mut random = Random::new(seed);
         for _ in 0..6 {
             for _ in 0..40 {
                 let script: Vec<u32> = (0..8).map(|_| random.below(1000)).collect();
-                for (subject, lives) in subjects.iter_mut().zip(&mut lives) {
-                    subject.write(|batch| lives.play(batch, &script));
+                for (subject, workload) in subjects.iter_mut().zip(&mut workload) {
+                    subject.write(|batch| workload.play(batch, &script));
                 }
             }
             let [memory, journal] = &mut subjects;
             let (mut expected, mut found) = (memory.restart(), journal.restart());
-            lives[0].after_restart(&expected);
-            lives[1].after_restart(&found);
+            workload[0].after_restart(&expected);
+            workload[1].after_restart(&found);
             for recovered in [&mut expected, &mut found] {
                 for entry in recovered.prepared.iter_mut().flat_map(|p| &mut p.messages) {
-                    entry.place = crate::Place::default();
+                    entry.place = crate::Location::default();
                 }
                 for kill in recovered.prepared.iter_mut().flat_map(|p| &mut p.kills) {
-                    kill.place = crate::Place::default();
+                    kill.place = crate::Location::default();
                 }
-                recovered.messages.iter_mut().for_each(|m| m.place = crate::Place::default());
+                recovered.messages.iter_mut().for_each(|m| m.place = crate::Location::default());
             }
             assert_eq!(expected, found, "{kind:?}, seed {seed}");
         }
@@ -428,33 +428,33 @@ fn memory_and_journal_agree() {
 
 /// The messages and units that later steps of a script can use.
 #[derive(Default)]
-struct Lives {
-    free: BTreeMap<Id, Kill>,
+struct Workload {
+    free: BTreeMap<Id, Deletion>,
     open: Vec<UnitWork>,
-    prepared: Vec<(UnitId, Vec<Kill>)>,
+    prepared: Vec<(UnitId, Vec<Deletion>)>,
 }
 
 struct UnitWork {
     unit: UnitId,
-    written: Vec<Kill>,
-    kills: Vec<Kill>,
+    written: Vec<Deletion>,
+    kills: Vec<Deletion>,
 }
 
-impl Lives {
+impl Workload {
     fn play(&mut self, batch: &mut Batch, script: &[u32]) {
         for step in script {
             let pick = *step as usize / 10;
             match step % 10 {
                 0..3 => {
                     let stored = put(batch, &"b".repeat(pick * 17));
-                    self.free.insert(stored.id, kill_of(&stored));
+                    self.free.insert(stored.id, deletion_for(&stored));
                 }
                 3 => {
                     let unit = batch.new_unit();
                     let stored = batch.message(message(Some(unit), "in a unit"));
                     batch.keyed(Some(unit), set(&format!("k{}", pick % 7), &pick.to_string()));
                     let kills = self.free.pop_first().map(|f| f.1).into_iter().collect();
-                    self.open.push(UnitWork { unit, written: vec![kill_of(&stored)], kills });
+                    self.open.push(UnitWork { unit, written: vec![deletion_for(&stored)], kills });
                 }
                 4 | 5 if !self.open.is_empty() => {
                     let work = self.open.remove(pick % self.open.len());
@@ -492,6 +492,6 @@ impl Lives {
         self.prepared = recovered.prepared.iter().map(|p| (p.unit, p.kills.clone())).collect();
         let held: Vec<Id> = self.prepared.iter().flat_map(|p| &p.1).map(|k| k.id).collect();
         let free = recovered.messages.iter().filter(|m| !held.contains(&m.id));
-        self.free = free.map(|m| (m.id, Kill { id: m.id, place: m.place })).collect();
+        self.free = free.map(|m| (m.id, Deletion { id: m.id, place: m.place })).collect();
     }
 }

@@ -15,9 +15,9 @@ mod state;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use checkpoint::{Checkpoint, Listed};
-use records::{InFile, MessageRecord, Record};
-use segments::{Group, Segments, Spot};
+use checkpoint::{Checkpoint, ListedSegment};
+use records::{BodyFileRef, MessageRecord, Record};
+use segments::{Group, JournalOffset, Segments};
 use state::State;
 
 /// The files of a real or simulated data directory. Paths are relative to it, such as `journal`,
@@ -31,7 +31,7 @@ pub(crate) trait Source {
 
 /// The contents of a store.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Held {
+pub(crate) struct Contents {
     /// The committed messages, by id.
     pub(crate) messages: BTreeMap<u64, Message>,
     pub(crate) keyed: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -63,7 +63,7 @@ pub(crate) struct Prepared {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub(crate) enum ReadError {
     /// The `format` file exists but holds no version number.
     NotAStore,
     Version(u32),
@@ -76,10 +76,10 @@ pub(crate) enum Refusal {
 
 /// Reads the store as "Reading a store" in disk-format.md specifies. A directory that is not yet a store has
 /// no contents.
-pub(crate) fn read(source: &dyn Source) -> Result<Held, Refusal> {
+pub(crate) fn read(source: &dyn Source) -> Result<Contents, ReadError> {
     let numbers = segment_numbers(source);
     match source.read("format") {
-        None if numbers.is_empty() => return Ok(Held::default()),
+        None if numbers.is_empty() => return Ok(Contents::default()),
         None => return Err(damaged("format", 0, "it is missing, and there are segments")),
         Some(text) => check_version(&text)?,
     }
@@ -100,26 +100,26 @@ pub(crate) fn read(source: &dyn Source) -> Result<Held, Refusal> {
 
     let mut state = State::default();
     for listed in &checkpoint.segments {
-        take_listed(&segments, listed, &checkpoint, &mut state)?;
+        load_listed_segment(&segments, listed, &checkpoint, &mut state)?;
     }
     state.check_prepared(&checkpoint).map_err(|what| damaged("checkpoint", 0, what))?;
 
-    let mut journal = Journal::at(&segments, &checkpoint);
+    let mut journal = JournalCursor::from_checkpoint(&segments, &checkpoint);
     let mut end = checkpoint.position;
-    for piece in pieces(&segments, checkpoint.position)? {
+    for piece in split_into_pieces(&segments, checkpoint.position)? {
         end = journal.read(piece, &mut state)?;
     }
     check_claims(&segments, end)?;
-    hold(source, state)
+    collect_contents(source, state)
 }
 
 /// Adds the live records of one segment that the checkpoint lists (step 1 of "Reading a store").
-fn take_listed<'a>(
+fn load_listed_segment<'a>(
     segments: &'a Segments,
-    listed: &Listed,
+    listed: &ListedSegment,
     checkpoint: &Checkpoint,
     state: &mut State<'a>,
-) -> Result<(), Refusal> {
+) -> Result<(), ReadError> {
     let path = segment_path(listed.number);
     let Some(file) = segments.file(listed.number) else {
         return Err(damaged(&path, 0, "the checkpoint lists this segment, and it is missing"));
@@ -151,25 +151,25 @@ fn take_listed<'a>(
     }
     for (_, record) in live {
         let offset = record.offset;
-        state.take_listed(record, checkpoint).map_err(|what| damaged(&path, offset, what))?;
+        state.add_listed(record, checkpoint).map_err(|what| damaged(&path, offset, what))?;
     }
     Ok(())
 }
 
 /// Returns all records of a segment before its listed end, including nested ones. Each record's index is its
 /// record number.
-fn scan<'a>(segments: &'a Segments, listed: &Listed) -> Result<Vec<Record<'a>>, Refusal> {
+fn scan<'a>(segments: &'a Segments, listed: &ListedSegment) -> Result<Vec<Record<'a>>, ReadError> {
     let mut all = Vec::new();
     let mut numbering = Some(0);
-    let mut spot = Spot { segment: listed.number, offset: 0 };
+    let mut spot = JournalOffset { segment: listed.number, offset: 0 };
     while spot.offset < listed.end {
-        let Some(group) = segments.verifies(spot) else {
+        let Some(group) = segments.verified_group(spot) else {
             return Err(damaged_at(spot, "a group before the listed end does not verify"));
         };
         if group.next.offset > listed.end {
             return Err(damaged_at(spot, "a group reaches over the listed end"));
         }
-        for record in records_of(&group, &mut numbering)? {
+        for record in parse_group_records(&group, &mut numbering)? {
             all.extend(record.flattened());
         }
         spot = group.next;
@@ -180,29 +180,29 @@ fn scan<'a>(segments: &'a Segments, listed: &Listed) -> Result<Vec<Record<'a>>, 
 /// A contiguous part of the journal, bounded by start groups.
 #[derive(Debug, Clone, Copy)]
 struct Piece {
-    from: Spot,
+    from: JournalOffset,
     begins_with_start_group: bool,
     /// The offset at which the piece ends, or `None` for the last piece.
-    limit: Option<Spot>,
+    limit: Option<JournalOffset>,
 }
 
 /// Splits the journal into pieces at its start groups (step 2 of "Reading a store").
-fn pieces(segments: &Segments, position: Spot) -> Result<Vec<Piece>, Refusal> {
+fn split_into_pieces(segments: &Segments, position: JournalOffset) -> Result<Vec<Piece>, ReadError> {
     let mut pieces = Vec::new();
     let mut limit = None;
     let mut highest = u32::MAX;
-    while let Some((spot, goes_on_from)) = segments.highest_start_group(position.segment, highest) {
-        if goes_on_from < position {
+    while let Some((spot, continues_from)) = segments.highest_start_group(position.segment, highest) {
+        if continues_from < position {
             return Err(damaged_at(spot, "a start group goes on from before the checkpoint's position"));
         }
         // Interpretation: a start group cannot continue from itself or a later offset. This also ensures that
         // the search terminates.
-        if goes_on_from >= spot {
+        if continues_from >= spot {
             return Err(damaged_at(spot, "a start group goes on from a place that is not before it"));
         }
         pieces.push(Piece { from: spot, begins_with_start_group: true, limit });
-        limit = Some(goes_on_from);
-        highest = goes_on_from.segment;
+        limit = Some(continues_from);
+        highest = continues_from.segment;
     }
     pieces.push(Piece { from: position, begins_with_start_group: false, limit });
     pieces.reverse();
@@ -211,31 +211,31 @@ fn pieces(segments: &Segments, position: Spot) -> Result<Vec<Piece>, Refusal> {
 
 /// The state that is carried across groups and pieces while reading the journal (step 3 of "Reading a
 /// store").
-struct Journal<'a> {
+struct JournalCursor<'a> {
     segments: &'a Segments,
     /// The checksum of the previous group.
-    before: u32,
+    previous_checksum: u32,
     /// The expected number of the next record in this segment, if known.
-    numbering: Option<u32>,
+    next_record: Option<u32>,
 }
 
 enum Next<'a> {
     Group(Group<'a>),
     /// The piece's limit was reached at the beginning of a segment.
-    Limit(Spot),
+    Limit(JournalOffset),
     None,
 }
 
-impl<'a> Journal<'a> {
-    fn at(segments: &'a Segments, checkpoint: &Checkpoint) -> Self {
+impl<'a> JournalCursor<'a> {
+    fn from_checkpoint(segments: &'a Segments, checkpoint: &Checkpoint) -> Self {
         let position = checkpoint.position;
         let listed = checkpoint.segments.iter().find(|listed| listed.number == position.segment);
-        let numbering = listed.filter(|listed| listed.end == position.offset).map(|listed| listed.records);
-        Self { segments, before: checkpoint.before, numbering }
+        let next_record = listed.filter(|listed| listed.end == position.offset).map(|listed| listed.records);
+        Self { segments, previous_checksum: checkpoint.previous_checksum, next_record }
     }
 
     /// Applies the groups of a piece, and returns the offset at which it ends.
-    fn read(&mut self, piece: Piece, state: &mut State<'a>) -> Result<Spot, Refusal> {
+    fn read(&mut self, piece: Piece, state: &mut State<'a>) -> Result<JournalOffset, ReadError> {
         let mut spot = piece.from;
         let mut start_group = piece.begins_with_start_group;
         while piece.limit != Some(spot) {
@@ -252,22 +252,27 @@ impl<'a> Journal<'a> {
             };
             start_group = false;
             if group.header.spot.offset == 0 {
-                self.numbering = Some(0);
+                self.next_record = Some(0);
             }
-            for record in records_of(&group, &mut self.numbering)? {
-                let place = Spot { segment: group.header.spot.segment, offset: record.offset };
+            for record in parse_group_records(&group, &mut self.next_record)? {
+                let place = JournalOffset { segment: group.header.spot.segment, offset: record.offset };
                 state.apply(record).map_err(|what| damaged_at(place, what))?;
             }
-            self.before = group.header.checksum;
+            self.previous_checksum = group.header.checksum;
             spot = group.next;
         }
         Ok(spot)
     }
 
-    fn next(&self, spot: Spot, start_group: bool, limit: Option<Spot>) -> Result<Next<'a>, Refusal> {
-        let here = self.segments.verifies(spot);
+    fn next(
+        &self,
+        spot: JournalOffset,
+        start_group: bool,
+        limit: Option<JournalOffset>,
+    ) -> Result<Next<'a>, ReadError> {
+        let here = self.segments.verified_group(spot);
         if let Some(group) = here
-            && group.header.before == self.before
+            && group.header.previous_checksum == self.previous_checksum
             && group.header.is_start_group() == start_group
         {
             return Ok(Next::Group(group));
@@ -279,13 +284,13 @@ impl<'a> Journal<'a> {
             return Err(damaged_at(spot, "a start group names another group before it than the one found"));
         }
         let highest = limit.map_or(u32::MAX, |limit| limit.segment);
-        let Some(rolled) = self.segments.rolled_over(spot.segment, highest, self.before) else {
+        let Some(rolled) = self.segments.next_segment(spot.segment, highest, self.previous_checksum) else {
             return Ok(Next::None);
         };
         if limit == Some(rolled) {
             return Ok(Next::Limit(rolled));
         }
-        match self.segments.verifies(rolled) {
+        match self.segments.verified_group(rolled) {
             Some(group) => Ok(Next::Group(group)),
             None if limit.is_none() => Ok(Next::None),
             None => Err(damaged_at(rolled, "a group does not verify, and a later start group follows it")),
@@ -294,11 +299,11 @@ impl<'a> Journal<'a> {
 }
 
 /// Checks that no header claims data beyond the end of the journal (step 4 of "Reading a store").
-fn check_claims(segments: &Segments, end: Spot) -> Result<(), Refusal> {
-    match segments.counting_from(end).find(|header| header.claim > end) {
+fn check_claims(segments: &Segments, end: JournalOffset) -> Result<(), ReadError> {
+    match segments.valid_headers_from(end).find(|header| header.claim > end) {
         None => Ok(()),
         Some(header) => {
-            let (Spot { segment, offset }, claim) = (header.spot, header.claim);
+            let (JournalOffset { segment, offset }, claim) = (header.spot, header.claim);
             let what = format!(
                 "the journal ends here, but the group at {segment}:{offset} claims up to {}:{}",
                 claim.segment, claim.offset
@@ -311,9 +316,12 @@ fn check_claims(segments: &Segments, end: Spot) -> Result<(), Refusal> {
 /// Parses the records of a group, and checks the record numbers in its header, counting nested records.
 ///
 /// Interpretation: a reader does not need these numbers, but this one checks them anyway.
-fn records_of<'a>(group: &Group<'a>, numbering: &mut Option<u32>) -> Result<Vec<Record<'a>>, Refusal> {
+fn parse_group_records<'a>(
+    group: &Group<'a>,
+    numbering: &mut Option<u32>,
+) -> Result<Vec<Record<'a>>, ReadError> {
     let header = &group.header;
-    let Spot { segment, offset } = header.spot;
+    let JournalOffset { segment, offset } = header.spot;
     if header.is_mark() {
         return match group.payload {
             [] => Ok(Vec::new()),
@@ -324,8 +332,8 @@ fn records_of<'a>(group: &Group<'a>, numbering: &mut Option<u32>) -> Result<Vec<
         return Err(damaged_at(header.spot, "a group of an unknown kind"));
     }
     let first = offset.saturating_add(segments::HEADER_BYTES);
-    let records = records::all(group.payload, first)
-        .map_err(|fault| damaged_at(Spot { segment, offset: fault.offset }, fault.what))?;
+    let records = records::parse_all(group.payload, first)
+        .map_err(|fault| damaged_at(JournalOffset { segment, offset: fault.offset }, fault.what))?;
     let held: usize = records.iter().map(|record| 1 + record.nested().len()).sum();
     if u32::try_from(held) != Ok(header.records) {
         let what = format!("a group of {held} records says that it holds {}", header.records);
@@ -340,20 +348,20 @@ fn records_of<'a>(group: &Group<'a>, numbering: &mut Option<u32>) -> Result<Vec<
 
 /// Collects the final contents, reading the body files of live messages (step 5 of "Reading a store"). The
 /// body files of deleted messages may be missing.
-fn hold(source: &dyn Source, state: State<'_>) -> Result<Held, Refusal> {
-    let mut held = Held::default();
+fn collect_contents(source: &dyn Source, state: State<'_>) -> Result<Contents, ReadError> {
+    let mut held = Contents::default();
     for (id, message) in &state.messages {
-        held.messages.insert(*id, whole(source, message)?);
+        held.messages.insert(*id, load_message(source, message)?);
     }
     for (key, value) in &state.keyed {
         held.keyed.insert(key.to_vec(), value.to_vec());
     }
     for (unit, work) in &state.units {
-        let Some(promise) = &work.promise else { continue };
-        let mut prepared = Prepared { note: promise.note.to_vec(), ..Prepared::default() };
-        prepared.kills = promise.kills.iter().copied().filter(|id| state.messages.contains_key(id)).collect();
+        let Some(prepare) = &work.prepare else { continue };
+        let mut prepared = Prepared { note: prepare.note.to_vec(), ..Prepared::default() };
+        prepared.kills = prepare.kills.iter().copied().filter(|id| state.messages.contains_key(id)).collect();
         for message in &work.messages {
-            prepared.messages.insert(message.id, whole(source, message)?);
+            prepared.messages.insert(message.id, load_message(source, message)?);
         }
         for (key, value) in &work.changes {
             prepared.changes.push((key.to_vec(), value.map(<[u8]>::to_vec)));
@@ -363,9 +371,9 @@ fn hold(source: &dyn Source, state: State<'_>) -> Result<Held, Refusal> {
     Ok(held)
 }
 
-fn whole(source: &dyn Source, message: &MessageRecord<'_>) -> Result<Message, Refusal> {
+fn load_message(source: &dyn Source, message: &MessageRecord<'_>) -> Result<Message, ReadError> {
     let mut body = message.body.to_vec();
-    if let Some(InFile { number, length, checksum }) = message.in_file {
+    if let Some(BodyFileRef { number, length, checksum }) = message.in_file {
         let path = format!("bodies/{number}");
         let Some(file) = source.read(&path) else {
             return Err(damaged(&path, 0, "a message has its body here, and the file is missing"));
@@ -401,7 +409,7 @@ fn segment_path(number: u32) -> String {
     format!("journal/{number:08}.seg")
 }
 
-fn check_version(text: &[u8]) -> Result<(), Refusal> {
+fn check_version(text: &[u8]) -> Result<(), ReadError> {
     let version = || -> Option<u32> {
         let digits = std::str::from_utf8(text.strip_suffix(b"\n")?).ok()?;
         let version: u32 = digits.parse().ok()?;
@@ -409,16 +417,16 @@ fn check_version(text: &[u8]) -> Result<(), Refusal> {
     };
     match version() {
         Some(1 | 2) => Ok(()),
-        Some(other) => Err(Refusal::Version(other)),
-        None => Err(Refusal::NotAStore),
+        Some(other) => Err(ReadError::Version(other)),
+        None => Err(ReadError::NotAStore),
     }
 }
 
-fn damaged(path: &str, offset: u32, what: impl Into<String>) -> Refusal {
-    Refusal::Damaged { path: path.to_owned(), offset: u64::from(offset), what: what.into() }
+fn damaged(path: &str, offset: u32, what: impl Into<String>) -> ReadError {
+    ReadError::Damaged { path: path.to_owned(), offset: u64::from(offset), what: what.into() }
 }
 
-fn damaged_at(spot: Spot, what: impl Into<String>) -> Refusal {
+fn damaged_at(spot: JournalOffset, what: impl Into<String>) -> ReadError {
     damaged(&segment_path(spot.segment), spot.offset, what)
 }
 

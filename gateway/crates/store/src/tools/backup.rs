@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::snapshot::{Length, SegmentPart, Snapshot, read_copied};
+use super::snapshot::{CopyLength, SegmentPart, Snapshot, read_copied};
 use super::source::Source;
-use super::stat::known_format;
-use super::survey::{CHECKPOINT, FaultKind, Found, Options, Survey, survey};
+use super::stat::supported_version;
+use super::survey::{CHECKPOINT, CheckpointState, FaultKind, Options, Survey, survey};
 use crate::StoreError;
 use crate::files::real::RealFiles;
 use crate::files::{Files, failed};
@@ -43,8 +43,8 @@ pub fn backup(
     time_ms: u64,
 ) -> Result<BackupReport, StoreError> {
     let source = Source::new(directory)?;
-    let _held = source.hold()?;
-    known_format(&source, directory)?;
+    let _held = source.lock()?;
+    supported_version(&source, directory)?;
     if source.manifest().is_some() {
         return Err(StoreError::Io {
             action: "back up",
@@ -53,10 +53,10 @@ pub fn backup(
         });
     }
     let survey = survey(&source, Options::default())?;
-    let checkpoint = whole(&source, &survey)?;
+    let checkpoint = require_intact(&source, &survey)?;
     let files: Arc<dyn Files> = Arc::new(RealFiles::new(directory));
     let mut segments = Vec::new();
-    for (number, part) in survey.parts.iter().filter(|(_, part)| !part.leftover) {
+    for (number, part) in survey.segments.iter().filter(|(_, part)| !part.leftover) {
         let path = super::segment::path_of(*number);
         let file = files.open(&path).map_err(failed(files.as_ref(), "open", &path))?;
         let Some(file) = file else { continue };
@@ -64,9 +64,14 @@ pub fn backup(
         if *number >= checkpoint.position.segment {
             // Also copy the data after the valid groups, because recovery uses it to distinguish damage from
             // a torn tail.
-            segments.push(SegmentPart { number: *number, file, end: 0, length: Length::Bytes(part.used) });
+            segments.push(SegmentPart {
+                number: *number,
+                file,
+                end: 0,
+                length: CopyLength::Bytes(part.used),
+            });
         } else {
-            segments.push(SegmentPart::listed(*number, end, file));
+            segments.push(SegmentPart::sealed(*number, end, file));
         }
     }
     let mut bodies: Vec<_> = survey.contents.messages.values().filter_map(|message| message.file).collect();
@@ -76,15 +81,27 @@ pub fn backup(
     let start = survey.newest_start;
     let position = checkpoint.position;
     let copied = read_copied(&source)?;
-    let snapshot =
-        Snapshot { files, time_ms, start, position, checkpoint: bytes, segments, bodies, copied, held: None };
+    let snapshot = Snapshot {
+        files,
+        time_ms,
+        start,
+        position,
+        checkpoint: bytes,
+        segments,
+        bodies,
+        copied,
+        guard: None,
+    };
     snapshot.copy_to(to, incremental)
 }
 
 /// Returns the checkpoint, or an error if any data that recovery needs is damaged.
-fn whole<'a>(source: &Source, survey: &'a Survey) -> Result<&'a Checkpoint, StoreError> {
-    let damaged =
-        |path: &str, offset: u64, what: String| StoreError::Damaged { path: source.show(path), offset, what };
+fn require_intact<'a>(source: &Source, survey: &'a Survey) -> Result<&'a Checkpoint, StoreError> {
+    let damaged = |path: &str, offset: u64, what: String| StoreError::Damaged {
+        path: source.display_path(path),
+        offset,
+        what,
+    };
     let fault =
         survey.faults.iter().find(|fault| !matches!(fault.kind, FaultKind::Footer | FaultKind::Unread));
     if let Some(fault) = fault {
@@ -92,8 +109,8 @@ fn whole<'a>(source: &Source, survey: &'a Survey) -> Result<&'a Checkpoint, Stor
         return Err(damaged(&path, fault.offset, fault.what.clone()));
     }
     match &survey.checkpoint {
-        Found::Good(checkpoint, _) => Ok(checkpoint),
-        Found::Missing => Err(damaged(CHECKPOINT, 0, "it is missing".to_owned())),
-        Found::Broken => Err(damaged(CHECKPOINT, 0, "it does not verify".to_owned())),
+        CheckpointState::Valid(checkpoint, _) => Ok(checkpoint),
+        CheckpointState::Missing => Err(damaged(CHECKPOINT, 0, "it is missing".to_owned())),
+        CheckpointState::Broken => Err(damaged(CHECKPOINT, 0, "it does not verify".to_owned())),
     }
 }

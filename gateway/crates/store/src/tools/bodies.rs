@@ -2,13 +2,13 @@
 
 use super::source::Source;
 use crate::StoreError;
-use crate::bodies::{BodyName, DIRECTORY, path_of};
+use crate::bodies::{BodyFileRef, DIRECTORY, path_of};
 
 /// The read size for checksum verification.
-const PIECE_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 
 /// Verifies a body file. Returns a description of the problem, or `None` if the file is intact.
-pub(crate) fn fault(source: &Source, name: &BodyName) -> Result<Option<&'static str>, StoreError> {
+pub(crate) fn find_fault(source: &Source, name: &BodyFileRef) -> Result<Option<&'static str>, StoreError> {
     let Some(input) = source.open(&path_of(name.number))? else {
         return Ok(Some("a body file is missing"));
     };
@@ -18,7 +18,7 @@ pub(crate) fn fault(source: &Source, name: &BodyName) -> Result<Option<&'static 
     let mut checksum = crc32fast::Hasher::new();
     let mut offset = 0;
     while offset < input.length {
-        let bytes = input.read(offset, PIECE_BYTES)?;
+        let bytes = input.read(offset, CHUNK_BYTES)?;
         if bytes.is_empty() {
             break;
         }
@@ -29,14 +29,14 @@ pub(crate) fn fault(source: &Source, name: &BodyName) -> Result<Option<&'static 
 }
 
 /// Returns the content of a body file, or `None` if it is missing or fails verification.
-pub(crate) fn read(source: &Source, name: &BodyName) -> Result<Option<Vec<u8>>, StoreError> {
+pub(crate) fn read(source: &Source, name: &BodyFileRef) -> Result<Option<Vec<u8>>, StoreError> {
     let bytes = source.read(&path_of(name.number))?;
     Ok(bytes.filter(|bytes| bytes.len() as u64 == name.length && crc32fast::hash(bytes) == name.checksum))
 }
 
 /// The entries of the `bodies` directory.
 #[derive(Debug, Default)]
-pub(crate) struct Present {
+pub(crate) struct BodyListing {
     /// The number and length in bytes of each body file.
     pub(crate) files: Vec<(u64, u64)>,
     /// The names of entries that are not body files.
@@ -44,17 +44,17 @@ pub(crate) struct Present {
 }
 
 /// Lists the `bodies` directory.
-pub(crate) fn list(source: &Source) -> Result<Present, StoreError> {
-    let mut present = Present::default();
+pub(crate) fn list(source: &Source) -> Result<BodyListing, StoreError> {
+    let mut listing = BodyListing::default();
     for entry in source.list(DIRECTORY)? {
         // Accept only names as the store writes them, without leading zeros or a sign.
         match entry.name.parse::<u64>().ok().filter(|n| !entry.is_directory && n.to_string() == entry.name) {
             Some(number) => {
                 let input = source.open(&path_of(number))?;
-                present.files.push((number, input.map_or(0, |input| input.length)));
+                listing.files.push((number, input.map_or(0, |input| input.length)));
             }
-            None => present.others.push(entry.name),
+            None => listing.others.push(entry.name),
         }
     }
-    Ok(present)
+    Ok(listing)
 }

@@ -6,9 +6,9 @@ use std::path::Path;
 use super::bodies;
 use super::inventory::{self, Role};
 use super::restore::RESTORED;
-use super::segment::{DIRECTORY, Lost, path_of};
+use super::segment::{DIRECTORY, LostRecords, path_of};
 use super::source::Source;
-use super::survey::{CHECKPOINT, Fault, FaultKind, Found, Options, Survey, survey};
+use super::survey::{CHECKPOINT, CheckpointState, Fault, FaultKind, Options, Survey, survey};
 use super::unfinished;
 use crate::format::VERSION;
 use crate::{Id, OwnerId, StoreError};
@@ -18,7 +18,7 @@ const LISTED_MAX: usize = 100;
 
 const RESTORE_OR_SALVAGE: &str =
     "restore a backup (store restore), or recover what is readable (store salvage)";
-const REST_IS_WHOLE: &str = "it is not needed: no message is affected";
+const NO_MESSAGE_AFFECTED: &str = "it is not needed: no message is affected";
 
 /// The result of a check.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -73,12 +73,12 @@ pub struct Finding {
     /// The recommended action.
     pub to_do: String,
     /// The impact on messages.
-    pub affected: Affected,
+    pub affected: AffectedMessages,
 }
 
 /// The messages that a finding affects.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Affected {
+pub struct AffectedMessages {
     /// A description of the impact.
     pub meaning: String,
     /// The number of live records of any kind that are known to be affected.
@@ -92,7 +92,7 @@ pub struct Affected {
 /// Checks a stopped store or a backup, without modifying it.
 pub fn check(directory: &Path) -> Result<CheckReport, StoreError> {
     let source = Source::new(directory)?;
-    let _held = source.hold()?;
+    let _lock = source.lock()?;
     let mut checker = Checker {
         report: CheckReport {
             directory: directory.display().to_string(),
@@ -101,19 +101,19 @@ pub fn check(directory: &Path) -> Result<CheckReport, StoreError> {
         },
         source,
     };
-    if checker.is_store()? {
+    if checker.check_format()? {
         let survey = survey(&checker.source, Options::default())?;
-        checker.checkpoint(&survey);
-        checker.faults(&survey);
-        checker.segments(&survey)?;
-        checker.bodies(&survey)?;
+        checker.check_checkpoint(&survey);
+        checker.report_faults(&survey);
+        checker.check_segments(&survey)?;
+        checker.check_bodies(&survey)?;
         let report = &mut checker.report;
-        report.segments = survey.parts.len() as u64;
+        report.segments = survey.segments.len() as u64;
         report.messages = survey.contents.messages.len() as u64;
         report.keys = survey.contents.keyed.len() as u64;
-        report.bytes += survey.parts.values().map(|part| part.file_bytes).sum::<u64>();
+        report.bytes += survey.segments.values().map(|part| part.file_bytes).sum::<u64>();
     }
-    checker.root()?;
+    checker.check_root()?;
     checker.report.findings.sort_by_key(|finding| finding.severity);
     Ok(checker.report)
 }
@@ -125,17 +125,17 @@ struct Checker {
 }
 
 impl Checker {
-    fn find(
+    fn add_finding(
         &mut self,
         severity: Severity,
         path: &str,
         offset: Option<u64>,
         (what, to_do): (impl Into<String>, &str),
-        affected: Affected,
+        affected: AffectedMessages,
     ) {
         self.report.findings.push(Finding {
             severity,
-            path: self.source.show(path),
+            path: self.source.display_path(path),
             offset,
             what: what.into(),
             to_do: to_do.to_owned(),
@@ -144,12 +144,12 @@ impl Checker {
     }
 
     /// Checks the format version, and returns whether the directory holds a store that can be read.
-    fn is_store(&mut self) -> Result<bool, StoreError> {
+    fn check_format(&mut self) -> Result<bool, StoreError> {
         if let Some(manifest) = self.source.manifest() {
             if manifest.format > VERSION {
-                return Err(self.too_new(manifest.format));
+                return Err(self.too_new_error(manifest.format));
             }
-            self.backup_files()?;
+            self.check_backup_files()?;
             return Ok(true);
         }
         let Some(bytes) = self.source.read("format")? else {
@@ -163,49 +163,55 @@ impl Checker {
                     "repeat the interrupted operation; or, if everything else is intact, write the text 2 and a line feed into the file",
                 )
             };
-            self.find(Severity::Damage, "format", None, (what, to_do), all_or_nothing());
+            self.add_finding(Severity::Damage, "format", None, (what, to_do), startup_failure());
             return Ok(!no_store);
         };
         // An empty `format` file next to existing segments indicates damage, not an interrupted restore.
         let begun = bytes.is_empty() && self.source.list(DIRECTORY)?.is_empty();
-        if begun || unfinished::is(&bytes) {
-            let said = (
+        if begun || unfinished::is_marker(&bytes) {
+            let texts = (
                 "a restore or salvage into this directory was interrupted: it is not a usable store",
                 "remove the directory and repeat the operation",
             );
-            self.find(Severity::Damage, "format", None, said, all_or_nothing());
+            self.add_finding(Severity::Damage, "format", None, texts, startup_failure());
             return Ok(false);
         }
         let version = std::str::from_utf8(&bytes).ok().and_then(|text| text.trim().parse::<u32>().ok());
         match version {
             None => {
                 let to_do = "if everything else is intact, write the text 2 and a line feed into the file";
-                self.find(
+                self.add_finding(
                     Severity::Damage,
                     "format",
                     Some(0),
                     ("no version number", to_do),
-                    all_or_nothing(),
+                    startup_failure(),
                 );
             }
-            Some(version) if version > VERSION => return Err(self.too_new(version)),
+            Some(version) if version > VERSION => return Err(self.too_new_error(version)),
             Some(version) if version < VERSION => {
                 let what = format!(
                     "format {version}: the next start upgrades it to {VERSION}, after which older programs reject it"
                 );
-                self.find(Severity::Note, "format", None, (what, "nothing"), Affected::default());
+                self.add_finding(
+                    Severity::Note,
+                    "format",
+                    None,
+                    (what, "nothing"),
+                    AffectedMessages::default(),
+                );
             }
             Some(_) => {}
         }
         Ok(true)
     }
 
-    fn too_new(&self, found: u32) -> StoreError {
+    fn too_new_error(&self, found: u32) -> StoreError {
         StoreError::Format { directory: self.report.directory.clone(), found, known: VERSION }
     }
 
     /// Verifies each file of a backup against its length and checksum in the manifest.
-    fn backup_files(&mut self) -> Result<(), StoreError> {
+    fn check_backup_files(&mut self) -> Result<(), StoreError> {
         let files = self.source.manifest().map(|manifest| manifest.files.clone()).unwrap_or_default();
         for file in files {
             let bytes = self.source.read(&file.path)?;
@@ -221,30 +227,36 @@ impl Checker {
                 Some(_) => continue,
             };
             let to_do = "make another backup; to recover data from this one, run store salvage";
-            let affected =
-                Affected { meaning: "this backup cannot be restored".to_owned(), ..Affected::default() };
-            self.find(Severity::Damage, &file.path, None, (what, to_do), affected);
+            let affected = AffectedMessages {
+                meaning: "this backup cannot be restored".to_owned(),
+                ..AffectedMessages::default()
+            };
+            self.add_finding(Severity::Damage, &file.path, None, (what, to_do), affected);
         }
         Ok(())
     }
 
-    fn checkpoint(&mut self, survey: &Survey) {
+    fn check_checkpoint(&mut self, survey: &Survey) {
         let what = match &survey.checkpoint {
-            Found::Good(_, true) => return,
-            Found::Good(_, false) => {
-                let said = ("one of its two copies is damaged", "nothing: the next checkpoint rewrites both");
-                let none = Affected { meaning: "no message is affected".to_owned(), ..Affected::default() };
-                return self.find(Severity::Harmless, CHECKPOINT, None, said, none);
+            CheckpointState::Valid(_, true) => return,
+            CheckpointState::Valid(_, false) => {
+                let texts =
+                    ("one of its two copies is damaged", "nothing: the next checkpoint rewrites both");
+                let none = AffectedMessages {
+                    meaning: "no message is affected".to_owned(),
+                    ..AffectedMessages::default()
+                };
+                return self.add_finding(Severity::Harmless, CHECKPOINT, None, texts, none);
             }
-            Found::Missing => "it is missing",
-            Found::Broken => "it does not verify",
+            CheckpointState::Missing => "it is missing",
+            CheckpointState::Broken => "it does not verify",
         };
         let meaning = "without it the set of live messages is unknown: messages that were deleted long ago could reappear";
-        let affected = Affected { meaning: meaning.to_owned(), ..Affected::default() };
-        self.find(Severity::Damage, CHECKPOINT, Some(0), (what, RESTORE_OR_SALVAGE), affected);
+        let affected = AffectedMessages { meaning: meaning.to_owned(), ..AffectedMessages::default() };
+        self.add_finding(Severity::Damage, CHECKPOINT, Some(0), (what, RESTORE_OR_SALVAGE), affected);
     }
 
-    fn faults(&mut self, survey: &Survey) {
+    fn report_faults(&mut self, survey: &Survey) {
         for fault in &survey.faults {
             let path = path_of(fault.segment);
             let affected = affected(fault, survey);
@@ -267,24 +279,25 @@ impl Checker {
                     (Severity::Harmless, "nothing: it is removed with its segment")
                 }
             };
-            self.find(severity, &path, Some(fault.offset), (fault.what.clone(), to_do), affected);
+            self.add_finding(severity, &path, Some(fault.offset), (fault.what.clone(), to_do), affected);
         }
     }
 
     fn is_sealed(&self, survey: &Survey, segment: u32) -> bool {
-        survey.parts.get(&segment).is_some_and(|part| part.sealed)
+        survey.segments.get(&segment).is_some_and(|part| part.sealed)
     }
 
-    fn segments(&mut self, survey: &Survey) -> Result<(), StoreError> {
-        let none = || Affected { meaning: REST_IS_WHOLE.to_owned(), ..Affected::default() };
-        for (number, part) in &survey.parts {
+    fn check_segments(&mut self, survey: &Survey) -> Result<(), StoreError> {
+        let none =
+            || AffectedMessages { meaning: NO_MESSAGE_AFFECTED.to_owned(), ..AffectedMessages::default() };
+        for (number, part) in &survey.segments {
             let path = path_of(*number);
             if part.leftover {
-                let said =
+                let texts =
                     ("the checkpoint no longer needs this segment", "nothing: the next start removes it");
-                self.find(Severity::Note, &path, None, said, none());
+                self.add_finding(Severity::Note, &path, None, texts, none());
             }
-            self.permissions(&path)?;
+            self.check_permissions(&path)?;
         }
         for name in &survey.others {
             let path = format!("{DIRECTORY}/{name}");
@@ -292,66 +305,67 @@ impl Checker {
             if spare || name == "reserve" || name.starts_with("reserve-") {
                 continue;
             }
-            let said = ("this file does not belong to the store", "find out who put it there");
-            self.find(Severity::Note, &path, None, said, none());
+            let texts = ("this file does not belong to the store", "find out who put it there");
+            self.add_finding(Severity::Note, &path, None, texts, none());
         }
         Ok(())
     }
 
-    fn permissions(&mut self, path: &str) -> Result<(), StoreError> {
+    fn check_permissions(&mut self, path: &str) -> Result<(), StoreError> {
         // A backup need not be writable.
         if self.report.backup {
             return Ok(());
         }
         if self.source.open(path)?.is_some_and(|input| !input.writable) {
-            let said = ("it is read-only, so startup fails here", "chmod u+w it");
-            self.find(Severity::Damage, path, None, said, all_or_nothing());
+            let texts = ("it is read-only, so startup fails here", "chmod u+w it");
+            self.add_finding(Severity::Damage, path, None, texts, startup_failure());
         }
         Ok(())
     }
 
-    fn bodies(&mut self, survey: &Survey) -> Result<(), StoreError> {
-        let mut named = HashSet::new();
+    fn check_bodies(&mut self, survey: &Survey) -> Result<(), StoreError> {
+        let mut referenced = HashSet::new();
         for message in survey.contents.messages.values() {
             let Some(name) = &message.file else { continue };
-            named.insert(name.number);
+            referenced.insert(name.number);
             self.report.bytes += name.length;
-            if let Some(what) = bodies::fault(&self.source, name)? {
-                let affected = Affected {
+            if let Some(what) = bodies::find_fault(&self.source, name)? {
+                let affected = AffectedMessages {
                     meaning: "the message exists, but its body cannot be read".to_owned(),
                     records: 1,
                     ids: vec![message.entry.id],
                     owners: vec![message.entry.owner],
                 };
                 let path = crate::bodies::path_of(name.number);
-                self.find(Severity::Damage, &path, Some(0), (what, RESTORE_OR_SALVAGE), affected);
+                self.add_finding(Severity::Damage, &path, Some(0), (what, RESTORE_OR_SALVAGE), affected);
             }
         }
-        self.report.bodies = named.len() as u64;
+        self.report.bodies = referenced.len() as u64;
         let present = bodies::list(&self.source)?;
-        let none = || Affected { meaning: REST_IS_WHOLE.to_owned(), ..Affected::default() };
+        let none =
+            || AffectedMessages { meaning: NO_MESSAGE_AFFECTED.to_owned(), ..AffectedMessages::default() };
         for (number, _) in present.files {
             let path = crate::bodies::path_of(number);
-            if !named.contains(&number) {
-                let said = ("no message refers to this file", "nothing: startup removes it");
-                self.find(Severity::Note, &path, None, said, none());
+            if !referenced.contains(&number) {
+                let texts = ("no message refers to this file", "nothing: startup removes it");
+                self.add_finding(Severity::Note, &path, None, texts, none());
             }
         }
         for name in present.others {
             let path = format!("{}/{name}", crate::bodies::DIRECTORY);
-            let said = ("this file does not belong to the store", "find out who put it there");
-            self.find(Severity::Note, &path, None, said, none());
+            let texts = ("this file does not belong to the store", "find out who put it there");
+            self.add_finding(Severity::Note, &path, None, texts, none());
         }
         Ok(())
     }
 
     /// Checks the top-level entries of the data directory.
-    fn root(&mut self) -> Result<(), StoreError> {
+    fn check_root(&mut self) -> Result<(), StoreError> {
         if self.report.backup {
             return Ok(());
         }
         for path in ["format", CHECKPOINT, "lock"] {
-            self.permissions(path)?;
+            self.check_permissions(path)?;
         }
         for entry in self.source.list("")? {
             let (what, to_do) = match inventory::role(&entry.name) {
@@ -366,22 +380,25 @@ impl Checker {
                     "move it elsewhere, or back it up separately",
                 ),
             };
-            self.find(Severity::Note, &entry.name, None, (what, to_do), Affected::default());
+            self.add_finding(Severity::Note, &entry.name, None, (what, to_do), AffectedMessages::default());
         }
         Ok(())
     }
 }
 
-fn all_or_nothing() -> Affected {
-    Affected { meaning: "startup fails here; this alone loses no message".to_owned(), ..Affected::default() }
+fn startup_failure() -> AffectedMessages {
+    AffectedMessages {
+        meaning: "startup fails here; this alone loses no message".to_owned(),
+        ..AffectedMessages::default()
+    }
 }
 
 /// Returns the impact of a segment fault on messages.
-fn affected(fault: &Fault, survey: &Survey) -> Affected {
-    let mut affected = Affected::default();
+fn affected(fault: &Fault, survey: &Survey) -> AffectedMessages {
+    let mut affected = AffectedMessages::default();
     let (mut ids, mut owners) = (BTreeSet::new(), BTreeSet::new());
     for lost in &fault.lost {
-        let entry = lost.head.and_then(|head| head.recovered(lost.place));
+        let entry = lost.head.and_then(|head| head.to_entry(lost.place));
         // A message that was deleted after the checkpoint is not a loss.
         if entry.is_some_and(|entry| survey.contents.dead.contains(&entry.id)) {
             continue;
@@ -396,13 +413,13 @@ fn affected(fault: &Fault, survey: &Survey) -> Affected {
     affected.ids = ids.into_iter().take(LISTED_MAX).collect();
     affected.owners = owners.into_iter().take(LISTED_MAX).collect();
     if fault.kind == FaultKind::Dead {
-        affected = Affected { meaning: affected.meaning, ..Affected::default() };
+        affected = AffectedMessages { meaning: affected.meaning, ..AffectedMessages::default() };
     }
     affected
 }
 
 fn meaning(fault: &Fault, records: u64) -> String {
-    let numbers = || Lost::numbers(&fault.lost);
+    let numbers = || LostRecords::format_ranges(&fault.lost);
     match fault.kind {
         FaultKind::Missing if records == 0 => "no message is affected".to_owned(),
         FaultKind::Missing => format!("{records} live records are lost with it"),

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use bytes::Bytes;
 
-use super::lookahead::Foreseen;
-use crate::bodies::BodyName;
-use crate::format::record::{Parsed, ParsedCopy};
-use crate::layout::Spot;
-use crate::{Id, KeyedChange, Place, RecoveredMessage, UnitId};
+use super::lookahead::Lookahead;
+use crate::bodies::BodyFileRef;
+use crate::format::record::{ParsedCopy, ParsedRecord};
+use crate::layout::JournalOffset;
+use crate::{Id, KeyedChange, Location, RecoveredMessage, UnitId};
 
 /// A message that is committed, or belongs to an undecided unit.
 #[derive(Debug, Clone, Copy)]
@@ -17,27 +17,27 @@ pub(crate) struct Message {
     pub(crate) entry: RecoveredMessage,
     /// The length of the message's record in bytes.
     pub(crate) length: u32,
-    pub(crate) file: Option<BodyName>,
+    pub(crate) file: Option<BodyFileRef>,
     pub(crate) unit: Option<UnitId>,
     /// The last journal offset at which the message is known to be live. Any deletion comes after it.
-    pub(crate) lived: Spot,
+    pub(crate) live_at: JournalOffset,
 }
 
 /// The records of an undecided unit.
 #[derive(Debug, Default)]
 pub(crate) struct Unit {
     pub(crate) messages: Vec<Id>,
-    pub(crate) changes: Vec<(KeyedChange, Place)>,
+    pub(crate) changes: Vec<(KeyedChange, Location)>,
     /// If the unit is prepared: the messages that its commit will delete, the caller's note, and the location
     /// of the prepare record.
-    pub(crate) prepared: Option<(Vec<Id>, Bytes, Place)>,
+    pub(crate) prepared: Option<(Vec<Id>, Bytes, Location)>,
 }
 
 /// The messages, keys and undecided units of a store.
 #[derive(Debug, Default)]
 pub(crate) struct Contents {
     pub(crate) messages: BTreeMap<Id, Message>,
-    pub(crate) keyed: BTreeMap<Vec<u8>, (Bytes, Place)>,
+    pub(crate) keyed: BTreeMap<Vec<u8>, (Bytes, Location)>,
     pub(crate) units: BTreeMap<UnitId, Unit>,
     /// The messages that are known to be deleted.
     pub(crate) dead: HashSet<Id>,
@@ -46,70 +46,72 @@ pub(crate) struct Contents {
     backed_out: HashSet<UnitId>,
     /// Whether to apply the copies in moved records. This is necessary when no checkpoint lists the live
     /// records.
-    take_moved: bool,
+    apply_copies: bool,
     /// The earliest offset at which the batch of the next records can begin.
-    pub(crate) batch: Spot,
-    /// The offset at which each key was last set or removed. Maintained only with `take_moved`.
-    made: HashMap<Vec<u8>, Spot>,
+    pub(crate) batch_start: JournalOffset,
+    /// The offset at which each key was last set or removed. Maintained only with `apply_copies`.
+    changed_at: HashMap<Vec<u8>, JournalOffset>,
     /// The end of the latest gap in the journal. Nothing is missing between it and the current offset.
-    pub(crate) gap: Option<Spot>,
+    pub(crate) gap: Option<JournalOffset>,
     /// The messages whose unit was assumed to be committed, because its commit or back-out record may be
     /// missing.
-    pub(crate) assumed: BTreeSet<Id>,
+    pub(crate) assumed_committed: BTreeSet<Id>,
     /// The prepared units that may have been committed or backed out in a gap.
     pub(crate) perhaps_decided: BTreeSet<UnitId>,
     /// The number of open units that were backed out by a restart.
-    pub(crate) cut_off: u64,
+    pub(crate) abandoned_units: u64,
 }
 
 impl Contents {
-    pub(crate) fn new(take_moved: bool) -> Self {
-        Self { take_moved, ..Self::default() }
+    pub(crate) fn new(apply_copies: bool) -> Self {
+        Self { apply_copies, ..Self::default() }
     }
 
     /// Applies the next journal record, which is `length` bytes long.
-    pub(crate) fn apply(&mut self, parsed: &Parsed, place: Place, length: u32) {
+    pub(crate) fn apply(&mut self, parsed: &ParsedRecord, place: Location, length: u32) {
         match parsed {
-            Parsed::Message(entry, unit, file) => self.message(*entry, length, *file, *unit, spot(place)),
-            Parsed::Keyed(unit, change) => self.change(*unit, change, place),
-            Parsed::Commit { unit, kills, changes } => {
+            ParsedRecord::Message(entry, unit, file) => {
+                self.add_message(*entry, length, *file, *unit, journal_offset(place))
+            }
+            ParsedRecord::Keyed(unit, change) => self.add_change(*unit, change, place),
+            ParsedRecord::Commit { unit, deletions, changes } => {
                 if let Some(unit) = unit {
-                    self.commit(*unit, spot(place));
+                    self.commit(*unit, journal_offset(place));
                 }
-                kills.iter().for_each(|id| self.kill(*id));
+                deletions.iter().for_each(|id| self.delete(*id));
                 for (change, place) in changes {
-                    self.set(change, *place, spot(*place));
+                    self.set(change, *place, journal_offset(*place));
                 }
             }
-            Parsed::BackOut(unit) => self.back_out(*unit),
-            Parsed::Prepare { unit, kills, note } => self.prepare(*unit, kills, note, place),
-            Parsed::Moved(copies) if self.take_moved => self.moved(copies),
-            Parsed::Moved(_) => {}
+            ParsedRecord::BackOut(unit) => self.back_out(*unit),
+            ParsedRecord::Prepare { unit, deletions, note } => self.prepare(*unit, deletions, note, place),
+            ParsedRecord::Moved(copies) if self.apply_copies => self.apply_moved(copies),
+            ParsedRecord::Moved(_) => {}
         }
     }
 
-    /// Adds a record that the checkpoint lists as live. `known` returns whether a unit is undecided.
+    /// Adds a record that the checkpoint lists as live. `is_undecided` returns whether a unit is undecided.
     pub(crate) fn restore(
         &mut self,
-        parsed: &Parsed,
-        place: Place,
+        parsed: &ParsedRecord,
+        place: Location,
         length: u32,
-        known: impl Fn(&UnitId) -> bool,
+        is_undecided: impl Fn(&UnitId) -> bool,
     ) {
         match parsed {
-            Parsed::Message(entry, unit, file) => {
-                self.message(*entry, length, *file, unit.filter(known), spot(place));
+            ParsedRecord::Message(entry, unit, file) => {
+                self.add_message(*entry, length, *file, unit.filter(is_undecided), journal_offset(place));
             }
-            Parsed::Keyed(unit, change) => self.change(unit.filter(known), change, place),
-            Parsed::Prepare { .. } => self.apply(parsed, place, length),
-            Parsed::Commit { .. } | Parsed::BackOut(_) | Parsed::Moved(_) => {}
+            ParsedRecord::Keyed(unit, change) => self.add_change(unit.filter(is_undecided), change, place),
+            ParsedRecord::Prepare { .. } => self.apply(parsed, place, length),
+            ParsedRecord::Commit { .. } | ParsedRecord::BackOut(_) | ParsedRecord::Moved(_) => {}
         }
     }
 
     /// Adds the deleted messages and backed-out units that are known before the journal is replayed.
-    pub(crate) fn expect(&mut self, foreseen: &Foreseen) {
-        self.dead.extend(&foreseen.dead);
-        self.backed_out.extend(&foreseen.backed_out);
+    pub(crate) fn seed(&mut self, lookahead: &Lookahead) {
+        self.dead.extend(&lookahead.dead);
+        self.backed_out.extend(&lookahead.backed_out);
     }
 
     /// Handles a gap in the journal that ends at `at`. `unknown` is `false` if the gap's content was read
@@ -118,22 +120,22 @@ impl Contents {
     /// If a unit does not appear after the gap and its outcome is recorded nowhere else, it can only have
     /// been decided in the gap. Unless it is prepared, it is then assumed to be committed, so that no live
     /// data is omitted.
-    pub(crate) fn missing(&mut self, at: Spot, unknown: bool, foreseen: &Foreseen) {
+    pub(crate) fn handle_gap(&mut self, at: JournalOffset, unknown: bool, lookahead: &Lookahead) {
         if unknown {
             self.gap = self.gap.max(Some(at));
         }
         let open: Vec<UnitId> =
-            self.units.keys().filter(|unit| foreseen.may_end(**unit, at)).copied().collect();
+            self.units.keys().filter(|unit| lookahead.may_end_in_gap(**unit, at)).copied().collect();
         for unit in open {
             let Some(written) = self.units.get(&unit) else { continue };
-            if foreseen.committed.contains(&unit) {
+            if lookahead.committed.contains(&unit) {
                 self.commit(unit, at);
             } else if !unknown {
                 // The gap's content is known, and does not decide this unit.
             } else if written.prepared.is_some() {
                 self.perhaps_decided.insert(unit);
             } else {
-                self.assumed.extend(&written.messages);
+                self.assumed_committed.extend(&written.messages);
                 self.commit(unit, at);
             }
         }
@@ -141,88 +143,91 @@ impl Contents {
 
     /// Handles the latest gap again, because a unit that is known only from later copies may have been
     /// decided in it.
-    fn missing_so_far(&mut self, foreseen: &Foreseen) {
+    fn handle_last_gap(&mut self, lookahead: &Lookahead) {
         if let Some(gap) = self.gap {
-            self.missing(gap, true, foreseen);
+            self.handle_gap(gap, true, lookahead);
         }
     }
 
     /// Applies a restart, which backs out the units that earlier starts left open.
-    pub(crate) fn start(&mut self, start: u32, foreseen: &Foreseen) {
-        self.missing_so_far(foreseen);
+    pub(crate) fn apply_restart(&mut self, start: u32, lookahead: &Lookahead) {
+        self.handle_last_gap(lookahead);
         let open = self.open_units().into_iter().filter(|unit| unit.0.start() < start);
-        for unit in open.filter(|unit| !foreseen.is_decided(*unit)).collect::<Vec<_>>() {
+        for unit in open.filter(|unit| !lookahead.is_decided(*unit)).collect::<Vec<_>>() {
             self.back_out(unit);
-            self.cut_off += 1;
+            self.abandoned_units += 1;
         }
     }
 
     /// Finishes the replay by committing the units that are known to be committed, even if their commit
     /// record is missing.
-    pub(crate) fn end(&mut self, at: Spot, foreseen: &Foreseen) {
-        self.missing_so_far(foreseen);
-        let open = self.units.keys().filter(|unit| foreseen.committed.contains(unit));
+    pub(crate) fn finish(&mut self, at: JournalOffset, lookahead: &Lookahead) {
+        self.handle_last_gap(lookahead);
+        let open = self.units.keys().filter(|unit| lookahead.committed.contains(unit));
         for unit in open.copied().collect::<Vec<_>>() {
             self.commit(unit, at);
         }
     }
 
-    fn prepare(&mut self, unit: UnitId, kills: &[Id], note: &Bytes, place: Place) {
-        if !self.is_gone(unit) {
+    fn prepare(&mut self, unit: UnitId, kills: &[Id], note: &Bytes, place: Location) {
+        if !self.is_decided(unit) {
             self.units.entry(unit).or_default().prepared = Some((kills.to_vec(), note.clone(), place));
         }
     }
 
-    fn is_gone(&self, unit: UnitId) -> bool {
+    fn is_decided(&self, unit: UnitId) -> bool {
         self.committed.contains(&unit) || self.backed_out.contains(&unit)
     }
 
     /// Applies the copies of a moved record when there is no checkpoint. Their originals were live at the
     /// beginning of the batch.
-    fn moved(&mut self, copies: &[ParsedCopy]) {
+    fn apply_moved(&mut self, copies: &[ParsedCopy]) {
         let mut changes: BTreeMap<UnitId, Vec<&ParsedCopy>> = BTreeMap::new();
         for copy in copies {
             let place = copy.to;
             match &copy.parsed {
-                Parsed::Message(entry, unit, file) => {
+                ParsedRecord::Message(entry, unit, file) => {
                     let unit = unit.filter(|_| copy.undecided);
-                    self.message(*entry, copy.bytes as u32, *file, unit, self.batch);
+                    self.add_message(*entry, copy.bytes as u32, *file, unit, self.batch_start);
                 }
-                Parsed::Keyed(Some(unit), _) if copy.undecided => {
+                ParsedRecord::Keyed(Some(unit), _) if copy.undecided => {
                     changes.entry(*unit).or_default().push(copy);
                 }
-                Parsed::Keyed(_, change) => self.moved_key(change, copy.from, place),
-                Parsed::Prepare { unit, kills, note } => self.prepare(*unit, kills, note, place),
-                Parsed::Commit { .. } | Parsed::BackOut(_) | Parsed::Moved(_) => {}
+                ParsedRecord::Keyed(_, change) => self.apply_moved_key(change, copy.from, place),
+                ParsedRecord::Prepare { unit, deletions, note } => {
+                    self.prepare(*unit, deletions, note, place)
+                }
+                ParsedRecord::Commit { .. } | ParsedRecord::BackOut(_) | ParsedRecord::Moved(_) => {}
             }
         }
         for (unit, copies) in changes {
-            self.moved_changes(unit, &copies);
+            self.apply_moved_changes(unit, &copies);
         }
     }
 
     /// Applies the moved key changes of an undecided unit. The copies are all of its changes up to the move,
     /// in order.
-    fn moved_changes(&mut self, unit: UnitId, copies: &[&ParsedCopy]) {
-        if self.is_gone(unit) {
+    fn apply_moved_changes(&mut self, unit: UnitId, copies: &[&ParsedCopy]) {
+        if self.is_decided(unit) {
             // The unit was decided earlier in the same batch, so the copies are dead. If the originals are
             // missing, however, the copies show which values were set.
             if self.committed.contains(&unit) {
                 for copy in copies {
-                    if let Parsed::Keyed(_, change) = &copy.parsed {
-                        self.moved_key(change, copy.from, copy.to);
+                    if let ParsedRecord::Keyed(_, change) = &copy.parsed {
+                        self.apply_moved_key(change, copy.from, copy.to);
                     }
                 }
             }
             return;
         }
-        let from: HashSet<Place> = copies.iter().map(|copy| copy.from).collect();
-        let last = copies.iter().map(|copy| spot(copy.from)).max().unwrap_or_default();
+        let from: HashSet<Location> = copies.iter().map(|copy| copy.from).collect();
+        let last = copies.iter().map(|copy| journal_offset(copy.from)).max().unwrap_or_default();
         let written = self.units.entry(unit).or_default();
-        let newer = |(_, place): &(KeyedChange, Place)| !from.contains(place) && spot(*place) > last;
+        let newer =
+            |(_, place): &(KeyedChange, Location)| !from.contains(place) && journal_offset(*place) > last;
         let rest: Vec<_> = written.changes.drain(..).filter(newer).collect();
         let copies = copies.iter().filter_map(|copy| match &copy.parsed {
-            Parsed::Keyed(_, change) => Some((change.clone(), copy.to)),
+            ParsedRecord::Keyed(_, change) => Some((change.clone(), copy.to)),
             _ => None,
         });
         written.changes = copies.chain(rest).collect();
@@ -230,31 +235,35 @@ impl Contents {
 
     /// Applies a moved key value. It was live at the beginning of the batch, so any change since then takes
     /// precedence.
-    fn moved_key(&mut self, change: &KeyedChange, from: Place, to: Place) {
+    fn apply_moved_key(&mut self, change: &KeyedChange, from: Location, to: Location) {
         let same = self.keyed.get(&change.key).is_some_and(|(_, place)| *place == from);
-        let made = self.made.get(&change.key).copied();
-        if same || made.is_none_or(|made| spot(from) > made || self.gap.is_some_and(|gap| gap > made)) {
-            self.set(change, to, spot(to));
+        let changed_at = self.changed_at.get(&change.key).copied();
+        if same
+            || changed_at.is_none_or(|changed_at| {
+                journal_offset(from) > changed_at || self.gap.is_some_and(|gap| gap > changed_at)
+            })
+        {
+            self.set(change, to, journal_offset(to));
         }
     }
 
     /// Adds a message, or a moved copy of one.
-    fn message(
+    fn add_message(
         &mut self,
         entry: RecoveredMessage,
         length: u32,
-        file: Option<BodyName>,
+        file: Option<BodyFileRef>,
         unit: Option<UnitId>,
-        lived: Spot,
+        live_at: JournalOffset,
     ) {
         if self.dead.contains(&entry.id) {
             return;
         }
         if unit.is_some_and(|unit| self.backed_out.contains(&unit)) {
-            return self.kill(entry.id);
+            return self.delete(entry.id);
         }
         let unit = unit.filter(|unit| !self.committed.contains(unit));
-        let message = Message { entry, length, file, unit, lived };
+        let message = Message { entry, length, file, unit, live_at };
         let before = self.messages.insert(entry.id, message).and_then(|before| before.unit);
         if before == unit {
             return;
@@ -267,34 +276,34 @@ impl Contents {
         }
     }
 
-    fn change(&mut self, unit: Option<UnitId>, change: &KeyedChange, place: Place) {
+    fn add_change(&mut self, unit: Option<UnitId>, change: &KeyedChange, place: Location) {
         match unit {
             Some(unit) if self.backed_out.contains(&unit) => {}
             Some(unit) if !self.committed.contains(&unit) => {
                 self.units.entry(unit).or_default().changes.push((change.clone(), place));
             }
-            Some(_) | None => self.set(change, place, spot(place)),
+            Some(_) | None => self.set(change, place, journal_offset(place)),
         }
     }
 
-    fn set(&mut self, change: &KeyedChange, place: Place, made: Spot) {
+    fn set(&mut self, change: &KeyedChange, place: Location, changed_at: JournalOffset) {
         match &change.value {
             Some(value) => drop(self.keyed.insert(change.key.clone(), (value.clone(), place))),
             None => drop(self.keyed.remove(&change.key)),
         }
-        if self.take_moved {
-            self.made.insert(change.key.clone(), made);
+        if self.apply_copies {
+            self.changed_at.insert(change.key.clone(), changed_at);
         }
     }
 
-    fn kill(&mut self, id: Id) {
+    fn delete(&mut self, id: Id) {
         self.messages.remove(&id);
         self.dead.insert(id);
     }
 
     /// Commits the unit's messages and key changes at the journal offset `at`.
-    fn commit(&mut self, unit: UnitId, at: Spot) {
-        if self.take_moved {
+    fn commit(&mut self, unit: UnitId, at: JournalOffset) {
+        if self.apply_copies {
             self.committed.insert(unit);
         }
         let Some(written) = self.units.remove(&unit) else { return };
@@ -310,11 +319,11 @@ impl Contents {
 
     /// Discards the unit with its messages and key changes.
     pub(crate) fn back_out(&mut self, unit: UnitId) {
-        if self.take_moved {
+        if self.apply_copies {
             self.backed_out.insert(unit);
         }
         for id in self.units.remove(&unit).map(|written| written.messages).unwrap_or_default() {
-            self.kill(id);
+            self.delete(id);
         }
     }
 
@@ -325,7 +334,7 @@ impl Contents {
 
     /// Returns the numbers of the live records in each segment: messages, keys, pending key changes and
     /// prepare records.
-    pub(crate) fn places(&self) -> HashMap<u32, HashSet<u32>> {
+    pub(crate) fn live_records(&self) -> HashMap<u32, HashSet<u32>> {
         let mut places: HashMap<u32, HashSet<u32>> = HashMap::new();
         let messages = self.messages.values().map(|m| m.entry.place);
         let units = self.units.values().flat_map(|unit| {
@@ -340,6 +349,6 @@ impl Contents {
 }
 
 /// Returns the journal offset of a record.
-pub(crate) fn spot(place: Place) -> Spot {
-    Spot { segment: place.segment, offset: place.offset }
+pub(crate) fn journal_offset(place: Location) -> JournalOffset {
+    JournalOffset { segment: place.segment, offset: place.offset }
 }

@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use super::manifest::{self, Manifest};
-use super::restore::must_be_empty;
+use super::restore::ensure_empty;
 use super::{segment, snapshot};
 use crate::files::real::RealFiles;
 use crate::files::{Files, failed};
@@ -23,18 +23,18 @@ pub fn link_backup(from: &Path, to: &Path) -> Result<(), StoreError> {
         path: from.display().to_string(),
         error: "this command finds no backup there".to_owned(),
     })?;
-    must_be_empty(to, "keep a generation in")?;
+    ensure_empty(to, "keep a generation in")?;
     let (files, directories) = (RealFiles::new(to), ["", segment::DIRECTORY, bodies::DIRECTORY]);
     for directory in directories {
         files.make_directory(directory).map_err(failed(&files, "create", directory))?;
     }
-    for name in list.files.iter().map(|file| &file.stored) {
+    for name in list.files.iter().map(|file| &file.backup_path) {
         link_or_copy(&from.join(name), &to.join(name)).map_err(failed(&files, "create", name))?;
     }
     for directory in directories {
         files.sync_directory(directory).map_err(failed(&files, "sync", directory))?;
     }
-    snapshot::write_list(&files, &list)
+    snapshot::write_manifest(&files, &list)
 }
 
 /// Deletes a backup. The manifest is removed first, so that an interruption leaves nothing that looks

@@ -35,12 +35,12 @@ pub(super) enum Role {
     /// Recreated at startup, or not needed.
     Derived,
     /// Deliberately not copied, for the given reason.
-    LeftOut(&'static str),
+    Excluded(&'static str),
     /// The temporary file of an atomic replacement.
     Temporary,
 }
 
-const AUDIT: Role = Role::LeftOut("the audit trail stays where it was written; archive it like a log");
+const AUDIT: Role = Role::Excluded("the audit trail stays where it was written; archive it like a log");
 
 const INVENTORY: &[(&str, Role)] = &[
     (unfinished::FORMAT, Role::Store),
@@ -54,13 +54,13 @@ const INVENTORY: &[(&str, Role)] = &[
     (LOCK, Role::Derived),
     (crate::mirror::MARKER, Role::Derived),
     ("index", Role::Derived),
-    ("history", Role::LeftOut("`trace` starts with an empty history")),
+    ("history", Role::Excluded("`trace` starts with an empty history")),
     ("endpoints.json", Role::Derived),
     (ADMIN_SOCKET, Role::Derived),
     (LAST_BACKUP_FILE, Role::Derived),
     (LOST_AND_FOUND, Role::Derived),
-    (salvage::LIST, Role::Derived),
-    ("admin.token", Role::LeftOut("the first start creates a new token")),
+    (salvage::REPORT_FILE, Role::Derived),
+    ("admin.token", Role::Excluded("the first start creates a new token")),
     ("audit.jsonl", AUDIT),
     ("audit-access.jsonl", AUDIT),
 ];
@@ -86,7 +86,7 @@ pub(super) fn is_empty(directory: &Path) -> std::io::Result<bool> {
 }
 
 /// Returns the names of the files that are copied as a whole.
-fn copied() -> impl Iterator<Item = &'static str> {
+fn copied_names() -> impl Iterator<Item = &'static str> {
     INVENTORY.iter().filter(|(_, role)| *role == Role::Copied).map(|(name, _)| *name)
 }
 
@@ -101,16 +101,16 @@ pub(super) fn is_stored_name(name: &str) -> bool {
 pub(super) fn read_copied(
     source: &Source,
 ) -> impl Iterator<Item = (&'static str, Result<Vec<u8>, StoreError>)> {
-    copied().filter_map(|name| Some((name, source.read(name).transpose()?)))
+    copied_names().filter_map(|name| Some((name, source.read(name).transpose()?)))
 }
 
 /// Lists the entries of `directory` that a backup or salvage does not copy, each as `NAME: reason`. If the
 /// directory can be listed, this includes entries that the gateway did not create.
-pub fn left_out(directory: &Path) -> Vec<String> {
+pub fn excluded_files(directory: &Path) -> Vec<String> {
     let mut lines: Vec<String> = INVENTORY
         .iter()
         .filter_map(|(name, role)| match role {
-            Role::LeftOut(why) => Some(format!("{name}: {why}")),
+            Role::Excluded(why) => Some(format!("{name}: {why}")),
             _ => None,
         })
         .collect();
@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rotated_and_temporary_files_are_known_and_similar_names_are_not() {
+    fn recognizes_only_rotated_and_temporary_variants() {
         assert_eq!(role("audit-access.jsonl.7"), Some(AUDIT));
         assert_eq!(role("admin.token.new"), Some(Role::Temporary));
         for foreign in ["users.toml.1", "audit.jsonl.gz", "notes.new", "notes"] {

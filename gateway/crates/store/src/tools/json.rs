@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 /// Returns `value` as a quoted and escaped JSON string.
-pub(crate) fn text(value: &str) -> String {
+pub(crate) fn quote(value: &str) -> String {
     let mut out = String::with_capacity(value.len() + 2);
     out.push('"');
     for c in value.chars() {
@@ -19,19 +19,19 @@ pub(crate) fn text(value: &str) -> String {
 }
 
 /// Writes a named JSON array with one element per line.
-pub(crate) fn list<T>(
+pub(crate) fn write_array<T>(
     out: &mut impl Write,
     name: &str,
     elements: impl IntoIterator<Item = T>,
     show: impl Fn(&T) -> String,
 ) -> io::Result<()> {
-    write!(out, "  {}: [", text(name))?;
-    let mut between = "\n";
+    write!(out, "  {}: [", quote(name))?;
+    let mut separator = "\n";
     for element in elements {
-        write!(out, "{between}    {}", show(&element))?;
-        between = ",\n";
+        write!(out, "{separator}    {}", show(&element))?;
+        separator = ",\n";
     }
-    write!(out, "{}]", if between == "\n" { "" } else { "\n  " })
+    write!(out, "{}]", if separator == "\n" { "" } else { "\n  " })
 }
 
 #[cfg(test)]
@@ -39,11 +39,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_and_lists() {
-        assert_eq!(text("a \"b\" \\ \n ä"), r#""a \"b\" \\ \u000a ä""#);
+    fn writes_strings_and_arrays() {
+        assert_eq!(quote("a \"b\" \\ \n ä"), r#""a \"b\" \\ \u000a ä""#);
         let mut out = Vec::new();
-        list(&mut out, "n", [1, 2], i32::to_string).unwrap();
-        list(&mut out, "e", [] as [i32; 0], i32::to_string).unwrap();
+        write_array(&mut out, "n", [1, 2], i32::to_string).unwrap();
+        write_array(&mut out, "e", [] as [i32; 0], i32::to_string).unwrap();
         assert_eq!(String::from_utf8(out).unwrap(), "  \"n\": [\n    1,\n    2\n  ]  \"e\": []");
     }
 }

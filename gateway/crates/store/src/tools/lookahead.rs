@@ -5,18 +5,18 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-use super::contents::spot;
-use super::segment::{Lost, Records};
-use super::survey::records_of;
-use super::walk::{Hole, Journal, Step, Walk};
+use super::contents::journal_offset;
+use super::segment::{LostRecords, Records};
+use super::survey::read_step_records;
+use super::walk::{Hole, JournalReader, Step, Walk};
 use crate::format::group::{GroupHeader, GroupKind};
-use crate::format::record::Parsed;
-use crate::layout::Spot;
-use crate::{Id, Place, StoreError, UnitId};
+use crate::format::record::ParsedRecord;
+use crate::layout::JournalOffset;
+use crate::{Id, Location, StoreError, UnitId};
 
 /// The outcomes and gaps that the first pass found.
 #[derive(Debug, Default)]
-pub(crate) struct Foreseen {
+pub(crate) struct Lookahead {
     /// The messages whose deletion is recorded only outside the current journal.
     pub(super) dead: HashSet<Id>,
     /// The units that are known to be committed, but whose commit record is not in the journal.
@@ -26,65 +26,66 @@ pub(crate) struct Foreseen {
     /// The units whose commit or back-out record is in the journal.
     decided: HashSet<UnitId>,
     /// The last offset at which each unit is known to be undecided.
-    open_at: HashMap<UnitId, Spot>,
+    open_at: HashMap<UnitId, JournalOffset>,
     /// One entry for each step of the walk.
-    pub(super) steps: Vec<Ahead>,
+    pub(super) steps: Vec<StepInfo>,
     /// The inclusive ranges of segment numbers that are missing and may have been needed.
     pub(super) missing: Vec<(u32, u32)>,
 }
 
 /// The information that the first pass collected about one step of the walk.
 #[derive(Debug, Default)]
-pub(super) struct Ahead {
+pub(super) struct StepInfo {
     /// The earliest offset at which the batch of this step's records can begin.
-    pub(super) batch: Spot,
+    pub(super) batch_start: JournalOffset,
     /// The start number, if this step is a start group.
     pub(super) start: Option<u32>,
     /// A gap to handle after this step: the offset where it ends, and whether its content is unknown (`false`
     /// if it was read elsewhere).
-    pub(super) missing: Option<(Spot, bool)>,
+    pub(super) gap: Option<(JournalOffset, bool)>,
 }
 
-impl Foreseen {
+impl Lookahead {
     /// Scans the whole journal. `dropped` holds the numbers of removed segments whose content is fully known.
-    pub(super) fn look(
+    pub(super) fn scan(
         &mut self,
-        journal: &Journal,
+        journal: &JournalReader,
         walk: &Walk,
-        listed: bool,
+        has_checkpoint: bool,
         dropped: &BTreeSet<u32>,
     ) -> Result<(), StoreError> {
-        let mut batches = Batches::default();
+        let mut batches = BatchTracker::default();
         let oldest = journal.segments.keys().next().copied().unwrap_or(0);
-        if !listed && self.lacks(&missing_between(journal, 0, oldest), dropped) {
-            batches.is_broken = true;
+        if !has_checkpoint && self.record_missing(&missing_between(journal, 0, oldest), dropped) {
+            batches.after_gap = true;
         }
         for step in &walk.steps {
-            let mut ahead = Ahead::default();
-            let records = records_of(journal, step)?;
+            let mut info = StepInfo::default();
+            let records = read_step_records(journal, step)?;
             match step {
                 Step::Group(group) => {
-                    ahead.batch = batches.enter(&group.header);
-                    ahead.start =
+                    info.batch_start = batches.advance(&group.header);
+                    info.start =
                         matches!(group.header.kind, GroupKind::Start { .. }).then_some(group.header.start);
-                    ahead.missing = last_end(&records).map(|at| (at, true));
+                    info.gap = last_lost_outcome(&records).map(|at| (at, true));
                 }
-                Step::Hole(hole) if !listed && journal.is_over_missing(hole) => {
+                Step::Hole(hole) if !has_checkpoint && journal.spans_missing_segment(hole) => {
                     let between = missing_between(journal, hole.at.segment, hole.to.segment);
-                    let last = between.last().map(|(_, last)| Spot { segment: *last, offset: 0 });
+                    let last = between.last().map(|(_, last)| JournalOffset { segment: *last, offset: 0 });
                     let at = if hole.to.offset > 0 { Some(hole.to) } else { last };
-                    let beside = hole.to.offset > 0 && journal.segments.contains_key(&hole.to.segment);
-                    let unknown = self.lacks(&between, dropped) || beside;
-                    ahead.missing = at.map(|at| (at, unknown));
+                    let is_mid_segment =
+                        hole.to.offset > 0 && journal.segments.contains_key(&hole.to.segment);
+                    let unknown = self.record_missing(&between, dropped) || is_mid_segment;
+                    info.gap = at.map(|at| (at, unknown));
                 }
-                Step::Hole(Hole { to, records: None, .. }) => ahead.missing = Some((*to, true)),
-                Step::Hole(_) => ahead.missing = last_end(&records).map(|at| (at, true)),
+                Step::Hole(Hole { to, records: None, .. }) => info.gap = Some((*to, true)),
+                Step::Hole(_) => info.gap = last_lost_outcome(&records).map(|at| (at, true)),
             }
-            batches.is_broken |= ahead.missing.is_some_and(|(_, unknown)| unknown);
-            for good in &records.good {
-                self.read(&good.parsed, good.place, ahead.batch);
+            batches.after_gap |= info.gap.is_some_and(|(_, unknown)| unknown);
+            for good in &records.intact {
+                self.visit_record(&good.parsed, good.place, info.batch_start);
             }
-            self.steps.push(ahead);
+            self.steps.push(info);
         }
         // The replay applies the outcomes that are in the journal, in journal order.
         self.committed.retain(|unit| !self.decided.contains(unit));
@@ -92,7 +93,7 @@ impl Foreseen {
     }
 
     /// Records the ranges that contain a segment with unknown content, and returns `true` if there are any.
-    fn lacks(&mut self, missing: &[(u32, u32)], dropped: &BTreeSet<u32>) -> bool {
+    fn record_missing(&mut self, missing: &[(u32, u32)], dropped: &BTreeSet<u32>) -> bool {
         let known = |(first, last): &(u32, u32)| {
             dropped.range(first..=last).count() as u64 == u64::from(last - first) + 1
         };
@@ -103,47 +104,51 @@ impl Foreseen {
     }
 
     /// Processes a journal record whose batch begins at or after `batch`.
-    fn read(&mut self, parsed: &Parsed, place: Place, batch: Spot) {
+    fn visit_record(&mut self, parsed: &ParsedRecord, place: Location, batch: JournalOffset) {
         match parsed {
-            Parsed::Message(_, Some(unit), _)
-            | Parsed::Keyed(Some(unit), _)
-            | Parsed::Prepare { unit, .. } => {
-                self.open(*unit, spot(place));
+            ParsedRecord::Message(_, Some(unit), _)
+            | ParsedRecord::Keyed(Some(unit), _)
+            | ParsedRecord::Prepare { unit, .. } => {
+                self.mark_open(*unit, journal_offset(place));
             }
-            Parsed::Commit { unit: Some(unit), .. } | Parsed::BackOut(unit) => {
+            ParsedRecord::Commit { unit: Some(unit), .. } | ParsedRecord::BackOut(unit) => {
                 self.decided.insert(*unit);
             }
-            Parsed::Moved(copies) => {
+            ParsedRecord::Moved(copies) => {
                 for copy in copies {
                     match &copy.parsed {
                         // Compaction moves the records of a decided unit only if the unit was committed.
-                        Parsed::Message(_, Some(unit), _) | Parsed::Keyed(Some(unit), _)
+                        ParsedRecord::Message(_, Some(unit), _) | ParsedRecord::Keyed(Some(unit), _)
                             if !copy.undecided =>
                         {
                             self.committed.insert(*unit);
                         }
                         // The unit may have been decided earlier in the batch that moved this record.
-                        Parsed::Message(_, Some(unit), _)
-                        | Parsed::Keyed(Some(unit), _)
-                        | Parsed::Prepare { unit, .. } => self.open(*unit, batch),
+                        ParsedRecord::Message(_, Some(unit), _)
+                        | ParsedRecord::Keyed(Some(unit), _)
+                        | ParsedRecord::Prepare { unit, .. } => self.mark_open(*unit, batch),
                         _ => {}
                     }
                 }
             }
-            Parsed::Message(_, None, _) | Parsed::Keyed(None, _) | Parsed::Commit { unit: None, .. } => {}
+            ParsedRecord::Message(_, None, _)
+            | ParsedRecord::Keyed(None, _)
+            | ParsedRecord::Commit { unit: None, .. } => {}
         }
     }
 
     /// Collects the outcomes from a record of a removed segment. Such a segment has no live records.
-    pub(crate) fn dropped(&mut self, parsed: &Parsed) {
+    pub(crate) fn visit_dropped_record(&mut self, parsed: &ParsedRecord) {
         match parsed {
-            Parsed::Commit { unit, kills, .. } => {
+            ParsedRecord::Commit { unit, deletions, .. } => {
                 self.committed.extend(unit);
-                self.dead.extend(kills);
+                self.dead.extend(deletions);
             }
-            Parsed::BackOut(unit) => drop(self.backed_out.insert(*unit)),
-            Parsed::Moved(_) => self.read(parsed, Place::default(), Spot::default()),
-            Parsed::Message(..) | Parsed::Keyed(..) | Parsed::Prepare { .. } => {}
+            ParsedRecord::BackOut(unit) => drop(self.backed_out.insert(*unit)),
+            ParsedRecord::Moved(_) => {
+                self.visit_record(parsed, Location::default(), JournalOffset::default())
+            }
+            ParsedRecord::Message(..) | ParsedRecord::Keyed(..) | ParsedRecord::Prepare { .. } => {}
         }
     }
 
@@ -153,28 +158,28 @@ impl Foreseen {
     }
 
     /// Returns `true` if the unit may have been decided in the gap that ends at `at`.
-    pub(super) fn may_end(&self, unit: UnitId, at: Spot) -> bool {
+    pub(super) fn may_end_in_gap(&self, unit: UnitId, at: JournalOffset) -> bool {
         !self.decided.contains(&unit) && self.open_at.get(&unit).is_none_or(|open| *open < at)
     }
 
-    fn open(&mut self, unit: UnitId, at: Spot) {
+    fn mark_open(&mut self, unit: UnitId, at: JournalOffset) {
         let open = self.open_at.entry(unit).or_default();
         *open = at.max(*open);
     }
 }
 
 /// Returns the offset of the last lost record that may have deleted a message or decided a unit.
-fn last_end(records: &Records) -> Option<Spot> {
-    let ends = |lost: &&Lost| lost.head.is_none_or(|head| head.recovered(lost.place).is_none());
-    records.lost.iter().filter(ends).map(|lost| spot(lost.place)).max()
+fn last_lost_outcome(records: &Records) -> Option<JournalOffset> {
+    let ends = |lost: &&LostRecords| lost.head.is_none_or(|head| head.to_entry(lost.place).is_none());
+    records.lost.iter().filter(ends).map(|lost| journal_offset(lost.place)).max()
 }
 
 /// Returns the inclusive ranges of missing segment numbers that are above `from` and at most `to`.
-fn missing_between(journal: &Journal, from: u32, to: u32) -> Vec<(u32, u32)> {
+fn missing_between(journal: &JournalReader, from: u32, to: u32) -> Vec<(u32, u32)> {
     let mut missing = Vec::new();
     let mut next = u64::from(from) + 1;
-    let there = journal.segments.range(from..=to.max(from)).map(|(number, _)| u64::from(*number));
-    for number in there.filter(|number| *number > u64::from(from)).chain([u64::from(to) + 1]) {
+    let present = journal.segments.range(from..=to.max(from)).map(|(number, _)| u64::from(*number));
+    for number in present.filter(|number| *number > u64::from(from)).chain([u64::from(to) + 1]) {
         if next < number {
             // Both values are segment numbers, so they fit in a `u32`.
             missing.push((next as u32, (number - 1) as u32));
@@ -186,24 +191,24 @@ fn missing_between(journal: &Journal, from: u32, to: u32) -> Vec<(u32, u32)> {
 
 /// Tracks where the current batch begins. A batch has one group in each segment that it spans.
 #[derive(Debug, Default)]
-struct Batches {
-    at: Spot,
+struct BatchTracker {
+    at: JournalOffset,
     segment: u32,
     /// Whether a gap precedes the next group.
-    is_broken: bool,
+    after_gap: bool,
 }
 
-impl Batches {
-    fn enter(&mut self, header: &GroupHeader) -> Spot {
+impl BatchTracker {
+    fn advance(&mut self, header: &GroupHeader) -> JournalOffset {
         if header.kind == GroupKind::Mark {
             return self.at;
         }
-        if header.spot.offset > 0 {
-            self.at = header.spot;
-        } else if self.is_broken {
-            self.at = Spot { segment: self.segment, offset: 0 };
+        if header.position.offset > 0 {
+            self.at = header.position;
+        } else if self.after_gap {
+            self.at = JournalOffset { segment: self.segment, offset: 0 };
         }
-        (self.segment, self.is_broken) = (header.spot.segment, false);
+        (self.segment, self.after_gap) = (header.position.segment, false);
         self.at
     }
 }

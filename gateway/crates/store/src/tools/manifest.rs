@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use crate::StoreError;
-use crate::layout::Spot;
+use crate::layout::JournalOffset;
 
 /// The name of the manifest in the backup directory.
 pub(crate) const NAME: &str = "manifest";
@@ -28,17 +28,17 @@ pub(crate) struct Manifest {
     /// The store's current or most recent start number at the time of the backup.
     pub(crate) start: u32,
     /// The checkpoint's position.
-    pub(crate) position: Spot,
-    pub(crate) files: Vec<Stored>,
+    pub(crate) position: JournalOffset,
+    pub(crate) files: Vec<BackupFile>,
 }
 
 /// A file of a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Stored {
+pub(crate) struct BackupFile {
     /// The file's path in the data directory.
     pub(crate) path: String,
     /// The file's path in the backup.
-    pub(crate) stored: String,
+    pub(crate) backup_path: String,
     pub(crate) length: u64,
     pub(crate) checksum: u32,
 }
@@ -58,7 +58,7 @@ impl Manifest {
             what: what.to_owned(),
         };
         match std::fs::metadata(&path) {
-            Ok(about) if about.len() > BYTES_MAX => return Err(damaged("it is too long")),
+            Ok(metadata) if metadata.len() > BYTES_MAX => return Err(damaged("it is too long")),
             Ok(_) => {}
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             Err(error) if error.kind() == std::io::ErrorKind::NotADirectory => return Ok(None),
@@ -74,8 +74,8 @@ impl Manifest {
         // Writing to a `String` cannot fail.
         let _ = writeln!(text, "start {}", self.start);
         let _ = writeln!(text, "position {} {}", self.position.segment, self.position.offset);
-        for Stored { path, stored, length, checksum } in &self.files {
-            let _ = writeln!(text, "file {path} {stored} {length} {checksum:08x}");
+        for BackupFile { path, backup_path, length, checksum } in &self.files {
+            let _ = writeln!(text, "file {path} {backup_path} {length} {checksum:08x}");
         }
         let checksum = crc32fast::hash(text.as_bytes());
         let _ = writeln!(text, "sum {checksum:08x}");
@@ -98,17 +98,17 @@ impl Manifest {
         let time_ms = value("time_ms")?.parse().ok()?;
         let start = value("start")?.parse().ok()?;
         let (segment, offset) = value("position")?.split_once(' ')?;
-        let position = Spot { segment: segment.parse().ok()?, offset: offset.parse().ok()? };
-        let files: Option<Vec<_>> = lines.map(Stored::decode).collect();
+        let position = JournalOffset { segment: segment.parse().ok()?, offset: offset.parse().ok()? };
+        let files: Option<Vec<_>> = lines.map(BackupFile::decode).collect();
         Some(Self { format, time_ms, start, position, files: files? })
     }
 
-    pub(crate) fn find(&self, path: &str) -> Option<&Stored> {
+    pub(crate) fn find(&self, path: &str) -> Option<&BackupFile> {
         self.files.iter().find(|file| file.path == path)
     }
 }
 
-impl Stored {
+impl BackupFile {
     fn decode(line: &str) -> Option<Self> {
         let mut words = line.strip_prefix("file ")?.split(' ');
         let (path, stored) = (words.next()?, words.next()?);
@@ -118,8 +118,8 @@ impl Stored {
         let inside = |path: &str| {
             !path.is_empty() && path.split('/').all(|part| !part.is_empty() && part != "." && part != "..")
         };
-        let whole = words.next().is_none() && inside(path) && inside(stored);
-        whole.then(|| Self { path: path.to_owned(), stored: stored.to_owned(), length, checksum })
+        let is_valid = words.next().is_none() && inside(path) && inside(stored);
+        is_valid.then(|| Self { path: path.to_owned(), backup_path: stored.to_owned(), length, checksum })
     }
 }
 
@@ -128,9 +128,9 @@ mod tests {
     use super::*;
 
     fn sample() -> Manifest {
-        let file = |path: &str, stored: &str| Stored {
+        let file = |path: &str, stored: &str| BackupFile {
             path: path.to_owned(),
-            stored: stored.to_owned(),
+            backup_path: stored.to_owned(),
             length: 8192,
             checksum: 0xdead_beef,
         };
@@ -138,7 +138,7 @@ mod tests {
             format: 2,
             time_ms: 1_764_529_000_000,
             start: 4,
-            position: Spot { segment: 7, offset: 4096 },
+            position: JournalOffset { segment: 7, offset: 4096 },
             files: vec![
                 file("checkpoint", "checkpoint"),
                 file("journal/00000007.seg", "journal/00000007.seg-1"),
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn it_comes_back_and_every_flipped_bit_is_seen() {
+    fn round_trips_and_detects_corruption() {
         let text = sample().encode();
         assert_eq!(Manifest::decode(&text), Some(sample()));
         for at in 0..text.len() {
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn no_path_leads_out() {
+    fn rejects_paths_outside_directory() {
         for path in ["../x", "/etc/passwd", "a/../../b", "a//b", "."] {
             let mut manifest = sample();
             manifest.files[0].path = path.to_owned();

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::manifest;
 use super::source::{LOCK, Source};
-use super::stat::known_format;
+use super::stat::supported_version;
 use super::survey::{Options, survey};
 use crate::StoreError;
 
@@ -39,16 +39,16 @@ pub fn is_in_use(directory: &Path) -> io::Result<bool> {
 /// lock.
 pub fn check_format(directory: &Path) -> Result<(), StoreError> {
     if directory.join("format").exists() {
-        known_format(&Source::new(directory)?, directory)?;
+        supported_version(&Source::new(directory)?, directory)?;
     }
     Ok(())
 }
 
 /// Returns the value of a key in a stopped store. This reads the whole store.
-pub fn value_of(directory: &Path, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+pub fn read_key(directory: &Path, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
     let source = Source::new(directory)?;
-    let _held = source.hold()?;
-    known_format(&source, directory)?;
+    let _lock = source.lock()?;
+    supported_version(&source, directory)?;
     let survey = survey(&source, Options::default())?;
     Ok(survey.contents.keyed.get(key).map(|(value, _)| value.to_vec()))
 }

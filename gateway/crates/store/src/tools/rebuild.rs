@@ -19,21 +19,21 @@ const BATCH_BYTES: usize = 4 << 20;
 
 /// A new store that is being filled with salvaged data.
 #[derive(Debug)]
-pub(crate) struct Rebuild {
+pub(crate) struct StoreBuilder {
     journal: Box<Journal>,
-    told: Arc<Told>,
+    waiter: Arc<DurabilityWaiter>,
     batch: Batch,
     /// The total size of the body files that the current batch refers to.
     file_bytes: usize,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Told {
+pub(crate) struct DurabilityWaiter {
     state: Mutex<(Position, Option<StoreError>)>,
     changed: Condvar,
 }
 
-impl Told {
+impl DurabilityWaiter {
     fn lock(&self) -> MutexGuard<'_, (Position, Option<StoreError>)> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -50,7 +50,7 @@ impl Told {
     }
 }
 
-impl Watch for Told {
+impl Watch for DurabilityWaiter {
     fn durable(&self, position: Position) {
         self.lock().0 = position;
         self.changed.notify_all();
@@ -62,7 +62,7 @@ impl Watch for Told {
     }
 }
 
-impl Rebuild {
+impl StoreBuilder {
     /// Creates an empty store whose first start number is above `start`, so that no old id is reused and new
     /// order keys sort after the old ones.
     pub(crate) fn new(directory: &Path, start: u32) -> Result<Self, StoreError> {
@@ -76,29 +76,29 @@ impl Rebuild {
             file.sync().map_err(failed(&files, "sync", path))?;
         }
         files.sync_directory("").map_err(failed(&files, "sync", ""))?;
-        let told = Arc::new(Told::default());
-        let watch = Arc::clone(&told) as Arc<dyn Watch>;
+        let waiter = Arc::new(DurabilityWaiter::default());
+        let watch = Arc::clone(&waiter) as Arc<dyn Watch>;
         let options = OpenOptions { index: false, ..OpenOptions::new(directory, watch) };
         let (journal, _) = Journal::open(options)?;
         // Mark the store as unfinished, so that it cannot be opened as a complete one.
         unfinished::begin(&files)?;
         let mut journal = Box::new(journal);
         let batch = journal.begin();
-        Ok(Self { journal, told, batch, file_bytes: 0 })
+        Ok(Self { journal, waiter, batch, file_bytes: 0 })
     }
 
-    pub(crate) fn unit(&mut self) -> UnitId {
+    pub(crate) fn new_unit(&mut self) -> UnitId {
         self.batch.new_unit()
     }
 
-    pub(crate) fn message(&mut self, message: NewMessage) -> Result<Stored, StoreError> {
+    pub(crate) fn add_message(&mut self, message: NewMessage) -> Result<Stored, StoreError> {
         self.file_bytes += message.file.as_ref().map_or(0, |file| file.length() as usize);
         let stored = self.batch.message(message);
         self.flush_if_large()?;
         Ok(stored)
     }
 
-    pub(crate) fn keyed(&mut self, unit: Option<UnitId>, change: KeyedChange) -> Result<(), StoreError> {
+    pub(crate) fn add_keyed(&mut self, unit: Option<UnitId>, change: KeyedChange) -> Result<(), StoreError> {
         self.batch.keyed(unit, change);
         self.flush_if_large()
     }
@@ -108,7 +108,7 @@ impl Rebuild {
         self.flush_if_large()
     }
 
-    pub(crate) fn body_file(&self, bytes: &[u8]) -> Result<BodyFile, StoreError> {
+    pub(crate) fn write_body_file(&self, bytes: &[u8]) -> Result<BodyFile, StoreError> {
         self.journal.body_files().write(bytes)
     }
 
@@ -131,7 +131,7 @@ impl Rebuild {
         let empty = Batch::detached(0);
         let position = self.journal.submit(std::mem::replace(&mut self.batch, empty));
         self.file_bytes = 0;
-        self.told.wait(position)?;
+        self.waiter.wait(position)?;
         self.batch = self.journal.begin();
         Ok(())
     }

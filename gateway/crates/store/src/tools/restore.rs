@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use super::inventory::{self, USERS_FILE};
-use super::manifest::{Manifest, NAME, Stored};
+use super::manifest::{BackupFile, Manifest, NAME};
 use super::progress;
 use super::segment;
 use super::source::Source;
@@ -19,7 +19,7 @@ use crate::format::VERSION;
 /// disk-format.md).
 pub(crate) const RESTORED: &str = "restored";
 /// The size of each read and write while copying.
-const PIECE_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 
 /// The result of a restore.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -44,20 +44,20 @@ pub struct RestoreReport {
 
 /// Restores the backup in `from` into `to`, which must be missing or empty.
 pub fn restore(from: &Path, to: &Path) -> Result<RestoreReport, StoreError> {
-    verified(from, to, |source, manifest| write(source, manifest, &RealFiles::new(to)))
+    restore_with(from, to, |source, manifest| write(source, manifest, &RealFiles::new(to)))
 }
 
 /// Returns the report that [`restore`] would return, without writing anything.
 #[doc(hidden)]
 pub fn predict_restore(from: &Path, to: &Path) -> Result<RestoreReport, StoreError> {
-    verified(from, to, |_, manifest| {
-        must_be_writable(to, "restore into")?;
+    restore_with(from, to, |_, manifest| {
+        ensure_writable(to, "restore into")?;
         Ok(manifest.files.iter().map(|file| file.length).sum())
     })
 }
 
 /// Checks the backup and the target, and then calls `copy`, which returns the number of bytes.
-fn verified(
+fn restore_with(
     from: &Path,
     to: &Path,
     copy: impl FnOnce(&Source, &Manifest) -> Result<u64, StoreError>,
@@ -74,7 +74,7 @@ fn verified(
         let directory = from.display().to_string();
         return Err(StoreError::Format { directory, found: manifest.format, known: VERSION });
     }
-    must_be_empty(to, "restore into")?;
+    ensure_empty(to, "restore into")?;
     for file in &manifest.files {
         verify(&source, file, |_, _| Ok(()))?;
     }
@@ -87,17 +87,19 @@ fn verified(
         position: manifest.position.to_string(),
         files: manifest.files.len() as u64,
         bytes,
-        meaning: MEANING.iter().map(|text| (*text).to_owned()).collect(),
-        to_do: no_users.into_iter().chain(TO_DO).map(|text| (*text).to_owned()).collect(),
+        meaning: CONSEQUENCES.iter().map(|text| (*text).to_owned()).collect(),
+        to_do: no_users.into_iter().chain(NEXT_STEPS).map(|text| (*text).to_owned()).collect(),
     })
 }
 
 /// Returns an error unless the directory is missing or empty.
-pub(crate) fn must_be_empty(to: &Path, action: &'static str) -> Result<(), StoreError> {
+pub(crate) fn ensure_empty(to: &Path, action: &'static str) -> Result<(), StoreError> {
     let refuse = |error: String| Err(StoreError::Io { action, path: to.display().to_string(), error });
     match inventory::is_empty(to) {
         Ok(true) => Ok(()),
-        Ok(false) if std::fs::read(to.join(unfinished::FORMAT)).is_ok_and(|text| unfinished::is(&text)) => {
+        Ok(false)
+            if std::fs::read(to.join(unfinished::FORMAT)).is_ok_and(|text| unfinished::is_marker(&text)) =>
+        {
             refuse(
                 "an earlier operation there was interrupted; remove the directory or its contents".to_owned(),
             )
@@ -108,7 +110,7 @@ pub(crate) fn must_be_empty(to: &Path, action: &'static str) -> Result<(), Store
 }
 
 /// Returns an error if the directory could not be created or written to.
-pub(super) fn must_be_writable(to: &Path, action: &'static str) -> Result<(), StoreError> {
+pub(super) fn ensure_writable(to: &Path, action: &'static str) -> Result<(), StoreError> {
     let existing = to.ancestors().find(|part| part.exists()).unwrap_or(Path::new("."));
     rustix::fs::access(existing, rustix::fs::Access::WRITE_OK).map_err(|error| StoreError::Io {
         action,
@@ -117,14 +119,17 @@ pub(super) fn must_be_writable(to: &Path, action: &'static str) -> Result<(), St
     })
 }
 
-/// Reads a file of the backup in chunks, passing each to `take`, and verifies the checksum at the end.
+/// Reads a file of the backup in chunks, passing each to `on_chunk`, and verifies the checksum at the end.
 fn verify(
     source: &Source,
-    file: &Stored,
-    mut take: impl FnMut(&[u8], u64) -> Result<(), StoreError>,
+    file: &BackupFile,
+    mut on_chunk: impl FnMut(&[u8], u64) -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
-    let damaged =
-        |what: &str| StoreError::Damaged { path: source.show(&file.path), offset: 0, what: what.to_owned() };
+    let damaged = |what: &str| StoreError::Damaged {
+        path: source.display_path(&file.path),
+        offset: 0,
+        what: what.to_owned(),
+    };
     let input = source.open(&file.path)?;
     let input = input.ok_or_else(|| damaged("it is listed in the backup's manifest, but is missing"))?;
     if input.length != file.length {
@@ -133,12 +138,12 @@ fn verify(
     let mut checksum = crc32fast::Hasher::new();
     let mut offset = 0;
     while offset < file.length {
-        let bytes = input.read(offset, PIECE_BYTES)?;
+        let bytes = input.read(offset, CHUNK_BYTES)?;
         if bytes.is_empty() {
             return Err(damaged("it became shorter while it was read"));
         }
         checksum.update(&bytes);
-        take(&bytes, offset)?;
+        on_chunk(&bytes, offset)?;
         offset += bytes.len() as u64;
     }
     if checksum.finalize() != file.checksum {
@@ -169,7 +174,7 @@ pub(super) fn write(source: &Source, manifest: &Manifest, to: &dyn Files) -> Res
         to.sync_directory(directory).map_err(failed(to, "sync", directory))?;
     }
     mark_restored(to)?;
-    unfinished::end(to, manifest.format)?;
+    unfinished::finish(to, manifest.format)?;
     Ok(bytes)
 }
 
@@ -180,7 +185,7 @@ pub(crate) fn mark_restored(to: &dyn Files) -> Result<(), StoreError> {
     to.sync_directory("").map_err(failed(to, "sync", ""))
 }
 
-const MEANING: &[&str] = &[
+const CONSEQUENCES: &[&str] = &[
     "This is the store as it was when the backup was made. At its first start it takes a new identity, so that message \
      ids are not used twice.",
     "Everything stored after the backup is lost, even if it was acknowledged: messages for devices, messages on local \
@@ -198,7 +203,7 @@ const MEANING: &[&str] = &[
 const NO_USERS: &str = "The backup has no users.toml: either no users were defined, or an earlier version made it. If \
                         there were users, copy users.toml from the old data directory before the first start.";
 
-const TO_DO: &[&str] = &[
+const NEXT_STEPS: &[&str] = &[
     "Keep the old data directory: it has the audit trail, and store salvage may save what was put after the backup.",
     "Never start the old directory again once this one was started: two stores would hold the same messages.",
     "Start the service on the new directory, and read mqe-gateway status.",

@@ -15,20 +15,20 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use super::contents::Message;
-use super::rebuild::Rebuild;
-use super::restore::{mark_restored, must_be_empty, must_be_writable};
-use super::segment::{Lost, Segment, path_of};
+use super::rebuild::StoreBuilder;
+use super::restore::{ensure_empty, ensure_writable, mark_restored};
+use super::segment::{LostRecords, Segment, path_of};
 use super::source::Source;
-use super::survey::{FaultKind, Found, Options, Survey, survey};
+use super::survey::{CheckpointState, FaultKind, Options, Survey, survey};
 use super::unfinished;
 use super::{inventory, json};
 use crate::files::real::RealFiles;
 use crate::files::{Files, failed};
 use crate::format::{VERSION, record};
-use crate::{Id, KeyedChange, Kill, NewMessage, OwnerId, Prepare, StoreError, UnitId, bodies};
+use crate::{Deletion, Id, KeyedChange, NewMessage, OwnerId, Prepare, StoreError, UnitId, bodies};
 
 /// The name of the report file in the new data directory.
-pub(crate) const LIST: &str = "salvage.json";
+pub(crate) const REPORT_FILE: &str = "salvage.json";
 
 /// The result of a salvage.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub struct SalvageReport {
     /// The directory of the new store.
     pub to: String,
     /// The saved messages, including those of prepared units.
-    pub saved: Vec<Saved>,
+    pub saved: Vec<SavedMessage>,
     /// The number of keys saved.
     pub keys: u64,
     /// The number of prepared units saved.
@@ -48,14 +48,14 @@ pub struct SalvageReport {
     /// The locations at which data was lost.
     pub lost: Vec<LostPart>,
     /// The saved messages whose state is uncertain.
-    pub doubtful: Vec<Doubt>,
+    pub doubtful: Vec<DoubtfulMessage>,
     /// Notes for the operator to read before using the new store.
     pub notes: Vec<String>,
 }
 
 /// A message that was saved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Saved {
+pub struct SavedMessage {
     /// The message's id in the old store.
     pub id: Id,
     /// The message's id in the new store.
@@ -83,7 +83,7 @@ pub struct LostPart {
 
 /// A saved message that may already have been deleted, or whose unit has an uncertain outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Doubt {
+pub struct DoubtfulMessage {
     /// The message's id in the old store.
     pub id: Id,
     /// The message's owner.
@@ -92,7 +92,7 @@ pub struct Doubt {
     pub why: &'static str,
 }
 
-const MAY_BE_ENDED: &str = "possibly duplicated: the record that deleted it may be lost; it may have been delivered, consumed or expired";
+const MAY_BE_DELETED: &str = "possibly duplicated: the record that deleted it may be lost; it may have been delivered, consumed or expired";
 const MAY_BE_UNDECIDED: &str = "possibly never committed: the record that ended its unit of work is lost, and was assumed to be a commit";
 const MAY_BE_DECIDED: &str =
     "possibly already resolved: the record that ended its prepared unit of work may be lost";
@@ -100,13 +100,13 @@ const MAY_BE_DECIDED: &str =
 /// Copies the readable data of the store in `from` into a new store in `to`, which must be missing or empty.
 pub fn salvage(from: &Path, to: &Path) -> Result<SalvageReport, StoreError> {
     let source = Source::new(from)?;
-    let _held = source.hold()?;
+    let _lock = source.lock()?;
     let (directory, survey, mut report) = examine(&source, from, to)?;
     if directory.parent() == Some(to) {
         unfinished::begin(&RealFiles::new(to))?;
     }
     let start = survey.contents.messages.keys().map(|id| id.start()).max().unwrap_or(0);
-    let store = Rebuild::new(&directory, survey.newest_start.max(start))?;
+    let store = StoreBuilder::new(&directory, survey.newest_start.max(start))?;
     fill(&source, &survey, store, &mut report)?;
     report.doubtful = doubtful(&survey, &report.saved);
     copy_files(&source, Some(&RealFiles::new(&directory)), &mut report)?;
@@ -119,14 +119,14 @@ pub fn salvage(from: &Path, to: &Path) -> Result<SalvageReport, StoreError> {
 #[doc(hidden)]
 pub fn predict_salvage(from: &Path, to: &Path) -> Result<SalvageReport, StoreError> {
     let source = Source::new(from)?;
-    let _held = source.hold()?;
+    let _lock = source.lock()?;
     let (_, survey, mut report) = examine(&source, from, to)?;
-    must_be_writable(to, "salvage into")?;
+    ensure_writable(to, "salvage into")?;
     let mut reader = Reader { source: &source, open: BTreeMap::new() };
     for (id, message) in &survey.contents.messages {
         match reader.read(message)? {
-            Ok(_) => report.saved.push(Saved { id: *id, new_id: *id, owner: message.entry.owner }),
-            Err(what) => report.lost.push(of_message(&source, message, what)),
+            Ok(_) => report.saved.push(SavedMessage { id: *id, new_id: *id, owner: message.entry.owner }),
+            Err(what) => report.lost.push(lost_message(&source, message, what)),
         }
     }
     report.doubtful = doubtful(&survey, &report.saved);
@@ -137,8 +137,8 @@ pub fn predict_salvage(from: &Path, to: &Path) -> Result<SalvageReport, StoreErr
 
 /// Checks the target and reads the store. Returns the staging directory, the survey and a partial report.
 fn examine(source: &Source, from: &Path, to: &Path) -> Result<(PathBuf, Survey, SalvageReport), StoreError> {
-    must_be_empty(to, "salvage into")?;
-    let directory = building(to)?;
+    ensure_empty(to, "salvage into")?;
+    let directory = staging_directory(to)?;
     let survey = survey(source, Options { lenient: true, salvage: true })?;
     let contents = &survey.contents;
     let mut report = SalvageReport {
@@ -146,16 +146,16 @@ fn examine(source: &Source, from: &Path, to: &Path) -> Result<(PathBuf, Survey, 
         to: to.display().to_string(),
         keys: contents.keyed.len() as u64,
         prepared: contents.units.values().filter(|unit| unit.prepared.is_some()).count() as u64,
-        undecided: contents.cut_off + survey.cut_off.len() as u64,
+        undecided: contents.abandoned_units + survey.open_units.len() as u64,
         ..SalvageReport::default()
     };
-    lost_parts(source, &survey, &mut report);
+    add_lost_parts(source, &survey, &mut report);
     Ok((directory, survey, report))
 }
 
 /// Returns the staging directory for the new store, so that a partial store is never mistaken for a complete
 /// one.
-fn building(to: &Path) -> Result<PathBuf, StoreError> {
+fn staging_directory(to: &Path) -> Result<PathBuf, StoreError> {
     // An existing directory may be a mount point, which a rename cannot replace.
     if to.exists() {
         return Ok(to.join("unfinished"));
@@ -187,7 +187,7 @@ fn copy_files(source: &Source, to: Option<&dyn Files>, report: &mut SalvageRepor
                 report.notes.push(format!("{name} was copied unchanged."));
             }
             Err(error) => report.lost.push(LostPart {
-                path: source.show(name),
+                path: source.display_path(name),
                 offset: 0,
                 what: error.to_string(),
                 records: "the whole file".to_owned(),
@@ -199,23 +199,24 @@ fn copy_files(source: &Source, to: Option<&dyn Files>, report: &mut SalvageRepor
     Ok(())
 }
 
-fn doubtful(survey: &Survey, saved: &[Saved]) -> Vec<Doubt> {
+fn doubtful(survey: &Survey, saved: &[SavedMessage]) -> Vec<DoubtfulMessage> {
     let contents = &survey.contents;
-    let why = |saved: &Saved| {
+    let why = |saved: &SavedMessage| {
         let message = contents.messages.get(&saved.id)?;
-        if contents.assumed.contains(&saved.id) {
+        if contents.assumed_committed.contains(&saved.id) {
             Some(MAY_BE_UNDECIDED)
         } else if message.unit.is_some_and(|unit| contents.perhaps_decided.contains(&unit)) {
             Some(MAY_BE_DECIDED)
         } else {
-            contents.gap.filter(|gap| *gap > message.lived).map(|_| MAY_BE_ENDED)
+            contents.gap.filter(|gap| *gap > message.live_at).map(|_| MAY_BE_DELETED)
         }
     };
-    let doubt = |saved: &Saved| Some(Doubt { id: saved.id, owner: saved.owner, why: why(saved)? });
+    let doubt =
+        |saved: &SavedMessage| Some(DoubtfulMessage { id: saved.id, owner: saved.owner, why: why(saved)? });
     saved.iter().filter_map(doubt).collect()
 }
 
-fn lost_parts(source: &Source, survey: &Survey, report: &mut SalvageReport) {
+fn add_lost_parts(source: &Source, survey: &Survey, report: &mut SalvageReport) {
     for fault in &survey.faults {
         let journal = fault.kind == FaultKind::Journal && (fault.unknown || !fault.lost.is_empty());
         let live = matches!(fault.kind, FaultKind::Live | FaultKind::Missing) && !fault.lost.is_empty();
@@ -224,14 +225,18 @@ fn lost_parts(source: &Source, survey: &Survey, report: &mut SalvageReport) {
         }
         // A message that was recovered anyway has another copy, in a start group or a moved record.
         let gone = |id: &Id| !survey.contents.messages.contains_key(id) && !survey.contents.dead.contains(id);
-        let entries = fault.lost.iter().filter_map(|lost| lost.head?.recovered(lost.place));
+        let entries = fault.lost.iter().filter_map(|lost| lost.head?.to_entry(lost.place));
         let entries: Vec<_> = entries.filter(|entry| gone(&entry.id)).collect();
         let owners: BTreeSet<OwnerId> = entries.iter().map(|entry| entry.owner).collect();
         report.lost.push(LostPart {
-            path: source.show(&path_of(fault.segment)),
+            path: source.display_path(&path_of(fault.segment)),
             offset: fault.offset,
             what: fault.what.clone(),
-            records: if fault.unknown { "not known".to_owned() } else { Lost::numbers(&fault.lost) },
+            records: if fault.unknown {
+                "not known".to_owned()
+            } else {
+                LostRecords::format_ranges(&fault.lost)
+            },
             ids: entries.iter().map(|entry| entry.id).collect(),
             owners: owners.into_iter().collect(),
         });
@@ -263,7 +268,7 @@ impl Reader<'_> {
             return Ok(Err("the segment is missing"));
         };
         let bytes = segment.input.read(u64::from(place.offset), message.length as usize)?;
-        let head = record::split(&bytes).and_then(|record| record::head(record)?.recovered(place));
+        let head = record::first_verified(&bytes).and_then(|record| record::head(record)?.to_entry(place));
         let Some(head) = head.filter(|head| head.id == message.entry.id) else {
             return Ok(Err("the record no longer verifies"));
         };
@@ -286,17 +291,17 @@ impl Reader<'_> {
 fn fill(
     source: &Source,
     survey: &Survey,
-    mut store: Rebuild,
+    mut store: StoreBuilder,
     report: &mut SalvageReport,
 ) -> Result<(), StoreError> {
     let contents = &survey.contents;
     for (key, (value, _)) in &contents.keyed {
-        store.keyed(None, KeyedChange { key: key.clone(), value: Some(value.clone()) })?;
+        store.add_keyed(None, KeyedChange { key: key.clone(), value: Some(value.clone()) })?;
     }
-    let mut kills: HashMap<Id, Option<Kill>> = HashMap::new();
+    let mut kills: HashMap<Id, Option<Deletion>> = HashMap::new();
     let mut units: BTreeMap<UnitId, UnitId> = BTreeMap::new();
     for (unit, written) in &contents.units {
-        units.insert(*unit, store.unit());
+        units.insert(*unit, store.new_unit());
         kills.extend(written.prepared.iter().flat_map(|p| &p.0).map(|id| (*id, None)));
     }
     let mut reader = Reader { source, open: BTreeMap::new() };
@@ -305,18 +310,18 @@ fn fill(
         let Content { envelope, inline, file } = match reader.read(message)? {
             Ok(content) => content,
             Err(what) => {
-                report.lost.push(of_message(source, message, what));
+                report.lost.push(lost_message(source, message, what));
                 continue;
             }
         };
         let (body, file) = match file {
             None => (inline, None),
             Some(end) => {
-                let file = store.body_file(&end)?;
+                let file = store.write_body_file(&end)?;
                 (Bytes::from([inline.as_ref(), &end].concat()), Some(file))
             }
         };
-        let stored = store.message(NewMessage {
+        let stored = store.add_message(NewMessage {
             unit: message.unit.and_then(|unit| units.get(&unit).copied()),
             owner: entry.owner,
             order: Some(entry.order),
@@ -328,15 +333,15 @@ fn fill(
             body,
             file,
         })?;
-        report.saved.push(Saved { id: *id, new_id: stored.id, owner: entry.owner });
+        report.saved.push(SavedMessage { id: *id, new_id: stored.id, owner: entry.owner });
         if let Some(kill) = kills.get_mut(id) {
-            *kill = Some(Kill { id: stored.id, place: stored.place });
+            *kill = Some(Deletion { id: stored.id, place: stored.place });
         }
     }
     for (old, written) in &contents.units {
         let Some(unit) = units.get(old).copied() else { continue };
         for (change, _) in &written.changes {
-            store.keyed(Some(unit), change.clone())?;
+            store.add_keyed(Some(unit), change.clone())?;
         }
         let Some((ids, note, _)) = &written.prepared else { continue };
         let kills = ids.iter().filter_map(|id| kills.get(id).copied().flatten()).collect();
@@ -345,14 +350,14 @@ fn fill(
     store.finish()
 }
 
-fn of_message(source: &Source, message: &Message, what: &str) -> LostPart {
+fn lost_message(source: &Source, message: &Message, what: &str) -> LostPart {
     let entry = &message.entry;
     let (path, offset) = match &message.file {
         Some(name) => (bodies::path_of(name.number), 0),
         None => (path_of(entry.place.segment), u64::from(entry.place.offset)),
     };
     LostPart {
-        path: source.show(&path),
+        path: source.display_path(&path),
         offset,
         what: what.to_owned(),
         records: entry.place.record.to_string(),
@@ -363,7 +368,7 @@ fn of_message(source: &Source, message: &Message, what: &str) -> LostPart {
 
 fn notes(source: &Source, survey: &Survey, report: &mut SalvageReport) {
     let notes = &mut report.notes;
-    if !matches!(survey.checkpoint, Found::Good(..)) {
+    if !matches!(survey.checkpoint, CheckpointState::Valid(..)) {
         notes.push(
             "The checkpoint cannot be read, so the live records were determined from the journal alone. Messages and \
              keys whose deletion was recorded in segments that no longer exist may have reappeared."
@@ -415,19 +420,19 @@ fn finish(directory: &Path, to: &Path, report: &SalvageReport) -> Result<(), Sto
         let path = path.display().to_string();
         move |error: std::io::Error| StoreError::Io { action, path, error: error.to_string() }
     };
-    let path = directory.join(LIST);
+    let path = directory.join(REPORT_FILE);
     let write = || {
         let file = std::fs::File::create(&path)?;
         let mut out = BufWriter::new(file);
-        write_list(&mut out, report)?;
+        write_report(&mut out, report)?;
         out.into_inner().map_err(std::io::IntoInnerError::into_error)?.sync_all()
     };
     write().map_err(failed("write", &path))?;
     let files = RealFiles::new(directory);
     mark_restored(&files)?;
-    unfinished::end(&files, VERSION)?;
+    unfinished::finish(&files, VERSION)?;
     if directory.parent() == Some(to) {
-        return move_up(directory, to).map_err(failed("move the files of", directory));
+        return move_into_parent(directory, to).map_err(failed("move the files of", directory));
     }
     std::fs::rename(directory, to).map_err(failed("rename", directory))?;
     let parent = to.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
@@ -437,7 +442,7 @@ fn finish(directory: &Path, to: &Path, report: &SalvageReport) -> Result<(), Sto
 
 /// Moves a finished store into its parent directory. The `format` file is moved last, because it replaces the
 /// marker of an unfinished store.
-fn move_up(directory: &Path, parent: &Path) -> std::io::Result<()> {
+fn move_into_parent(directory: &Path, parent: &Path) -> std::io::Result<()> {
     let entries: Vec<_> = std::fs::read_dir(directory)?.collect::<Result<_, _>>()?;
     for entry in entries.iter().filter(|entry| entry.file_name() != unfinished::FORMAT) {
         std::fs::rename(entry.path(), parent.join(entry.file_name()))?;
@@ -448,33 +453,33 @@ fn move_up(directory: &Path, parent: &Path) -> std::io::Result<()> {
     std::fs::File::open(parent)?.sync_all()
 }
 
-fn write_list(out: &mut impl Write, report: &SalvageReport) -> std::io::Result<()> {
-    let ids = |ids: &[Id]| ids.iter().map(|id| json::text(&id.to_string())).collect::<Vec<_>>().join(", ");
+fn write_report(out: &mut impl Write, report: &SalvageReport) -> std::io::Result<()> {
+    let ids = |ids: &[Id]| ids.iter().map(|id| json::quote(&id.to_string())).collect::<Vec<_>>().join(", ");
     let owners = |owners: &[OwnerId]| owners.iter().map(|owner| owner.0.to_string()).collect::<Vec<_>>();
-    writeln!(out, "{{\n  \"from\": {},\n  \"to\": {},", json::text(&report.from), json::text(&report.to))?;
+    writeln!(out, "{{\n  \"from\": {},\n  \"to\": {},", json::quote(&report.from), json::quote(&report.to))?;
     let SalvageReport { keys, prepared, undecided, .. } = report;
     writeln!(out, "  \"keys\": {keys},\n  \"prepared\": {prepared},\n  \"undecided\": {undecided},")?;
-    json::list(out, "notes", &report.notes, |note| json::text(note))?;
+    json::write_array(out, "notes", &report.notes, |note| json::quote(note))?;
     writeln!(out, ",")?;
-    json::list(out, "lost", &report.lost, |lost| {
+    json::write_array(out, "lost", &report.lost, |lost| {
         format!(
             "{{\"path\": {}, \"offset\": {}, \"what\": {}, \"records\": {}, \"ids\": [{}], \"owners\": [{}]}}",
-            json::text(&lost.path),
+            json::quote(&lost.path),
             lost.offset,
-            json::text(&lost.what),
-            json::text(&lost.records),
+            json::quote(&lost.what),
+            json::quote(&lost.records),
             ids(&lost.ids),
             owners(&lost.owners).join(", ")
         )
     })?;
     writeln!(out, ",")?;
-    json::list(out, "doubtful", &report.doubtful, |doubt| {
-        let (id, why) = (json::text(&doubt.id.to_string()), json::text(doubt.why));
+    json::write_array(out, "doubtful", &report.doubtful, |doubt| {
+        let (id, why) = (json::quote(&doubt.id.to_string()), json::quote(doubt.why));
         format!("{{\"id\": {id}, \"owner\": {}, \"why\": {why}}}", doubt.owner.0)
     })?;
     writeln!(out, ",")?;
-    json::list(out, "saved", &report.saved, |saved| {
-        let (id, new) = (json::text(&saved.id.to_string()), json::text(&saved.new_id.to_string()));
+    json::write_array(out, "saved", &report.saved, |saved| {
+        let (id, new) = (json::quote(&saved.id.to_string()), json::quote(&saved.new_id.to_string()));
         format!("{{\"id\": {id}, \"new_id\": {new}, \"owner\": {}}}", saved.owner.0)
     })?;
     writeln!(out, "\n}}")

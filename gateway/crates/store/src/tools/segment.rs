@@ -7,13 +7,13 @@
 //! - the end of the damaged record according to its length field
 //! - an offset from which the rest of the group has exactly the number of records that the header requires
 
-use super::source::{Input, Source};
+use super::source::{InputFile, Source};
 use crate::files::File;
 use crate::format::footer::{self, Trailer};
 use crate::format::group::{GroupHeader, HEADER};
-use crate::format::record::{self, Head, Parsed};
+use crate::format::record::{self, Head, ParsedRecord};
 use crate::format::{BLOCK, Cursor};
-use crate::{Place, StoreError};
+use crate::{Location, StoreError};
 
 /// The read size when scanning for group headers.
 const SCAN_BYTES: usize = 1 << 20;
@@ -24,7 +24,7 @@ pub(crate) fn path_of(number: u32) -> String {
 }
 
 /// Parses the segment number from a file name.
-pub(crate) fn number_of(name: &str) -> Option<u32> {
+pub(crate) fn parse_segment_number(name: &str) -> Option<u32> {
     let digits =
         name.strip_suffix(".seg").filter(|n| n.len() >= 8 && n.bytes().all(|b| b.is_ascii_digit()))?;
     digits.parse().ok()
@@ -34,14 +34,14 @@ pub(crate) fn number_of(name: &str) -> Option<u32> {
 pub(crate) const DIRECTORY: &str = "journal";
 
 /// The lines of a footer: the offset and head of each record.
-pub(crate) type Lines = Vec<(u32, Head)>;
+pub(crate) type FooterLines = Vec<(u32, Head)>;
 
 /// A segment's open file.
 #[derive(Debug)]
 pub(crate) struct Segment {
     /// The segment number that each group header in the file must contain.
     pub(crate) number: u32,
-    pub(crate) input: Input,
+    pub(crate) input: InputFile,
 }
 
 /// The result of reading a segment's footer.
@@ -52,13 +52,13 @@ pub(crate) enum Footer {
     /// The file appears to end with a footer of this segment, but the footer is invalid.
     Broken,
     /// A valid footer.
-    Good(Trailer, Lines),
+    Valid(Trailer, FooterLines),
 }
 
 impl Footer {
-    pub(crate) fn lines(&self) -> Option<&Lines> {
+    pub(crate) fn lines(&self) -> Option<&FooterLines> {
         match self {
-            Self::Good(_, lines) => Some(lines),
+            Self::Valid(_, lines) => Some(lines),
             Self::None | Self::Broken => None,
         }
     }
@@ -77,12 +77,12 @@ impl Segment {
     }
 
     fn is_at(&self, header: &GroupHeader, offset: u64) -> bool {
-        header.spot.segment == self.number && u64::from(header.spot.offset) == offset
+        header.position.segment == self.number && u64::from(header.position.offset) == offset
     }
 
     /// Visits this segment's group headers at the block boundaries in `from..to`, until `visit` returns
     /// `false`.
-    pub(crate) fn headers(
+    pub(crate) fn for_each_header(
         &self,
         from: u64,
         to: u64,
@@ -105,35 +105,35 @@ impl Segment {
     /// Returns a group's payload and whether its checksum matches, or `None` if it extends past the end of
     /// the file.
     pub(crate) fn payload(&self, header: &GroupHeader) -> Result<Option<(Vec<u8>, bool)>, StoreError> {
-        let begin = u64::from(header.spot.offset) + HEADER;
+        let begin = u64::from(header.position.offset) + HEADER;
         if begin + u64::from(header.payload_length) > self.input.length {
             return Ok(None);
         }
         let payload = self.input.read(begin, header.payload_length as usize)?;
-        let sound = crc32fast::hash(&payload) == header.payload_checksum;
-        Ok(Some((payload, sound)))
+        let is_intact = crc32fast::hash(&payload) == header.payload_checksum;
+        Ok(Some((payload, is_intact)))
     }
 
     /// Returns `true` if the padding between a group's payload and the next block boundary is all zeros.
     pub(crate) fn is_padding_zero(&self, header: &GroupHeader) -> Result<bool, StoreError> {
-        let begin = u64::from(header.spot.offset) + HEADER + u64::from(header.payload_length);
-        let room = u64::from(header.end().offset).saturating_sub(begin).min(BLOCK);
-        Ok(self.input.read(begin, room as usize)?.iter().all(|byte| *byte == 0))
+        let begin = u64::from(header.position.offset) + HEADER + u64::from(header.payload_length);
+        let padding = u64::from(header.end().offset).saturating_sub(begin).min(BLOCK);
+        Ok(self.input.read(begin, padding as usize)?.iter().all(|byte| *byte == 0))
     }
 
     pub(crate) fn footer(&self) -> Result<Footer, StoreError> {
-        footer_of(self.number, self.input.length, &|offset, length| self.input.read(offset, length))
+        read_footer(self.number, self.input.length, &|offset, length| self.input.read(offset, length))
     }
 }
 
 /// Reads the footer of a segment file that is already open.
-pub(crate) fn footer_of_file(
+pub(crate) fn read_file_footer(
     number: u32,
     file: &dyn File,
     failed: &dyn Fn(std::io::Error) -> StoreError,
 ) -> Result<Footer, StoreError> {
     let length = file.length().map_err(failed)?;
-    footer_of(number, length, &|offset, length| {
+    read_footer(number, length, &|offset, length| {
         let mut bytes = vec![0; length];
         let read = file.read_at(&mut bytes, offset).map_err(failed)?;
         bytes.truncate(read);
@@ -141,7 +141,7 @@ pub(crate) fn footer_of_file(
     })
 }
 
-fn footer_of(
+fn read_footer(
     number: u32,
     length: u64,
     read: &dyn Fn(u64, usize) -> Result<Vec<u8>, StoreError>,
@@ -150,8 +150,8 @@ fn footer_of(
     let bytes = read(at, footer::TRAILER as usize)?;
     let Some(trailer) = Trailer::read(&bytes) else {
         // Preallocated space and unused blocks end at a block boundary, whereas a footer almost never does.
-        let like = !length.is_multiple_of(BLOCK) && bytes.iter().any(|byte| *byte != 0);
-        return Ok(if like { Footer::Broken } else { Footer::None });
+        let looks_like_footer = !length.is_multiple_of(BLOCK) && bytes.iter().any(|byte| *byte != 0);
+        return Ok(if looks_like_footer { Footer::Broken } else { Footer::None });
     };
     if trailer.segment != number {
         return Ok(Footer::None);
@@ -160,37 +160,37 @@ fn footer_of(
         return Ok(Footer::Broken);
     }
     let lines = read(u64::from(trailer.end), trailer.lines_length as usize)?;
-    Ok(trailer.lines(lines).map_or(Footer::Broken, |lines| Footer::Good(trailer, lines.iter().collect())))
+    Ok(trailer.lines(lines).map_or(Footer::Broken, |lines| Footer::Valid(trailer, lines.iter().collect())))
 }
 
 /// The intact and the lost records of a group's payload.
 #[derive(Debug, Default)]
 pub(crate) struct Records {
-    pub(crate) good: Vec<Good>,
-    pub(crate) lost: Vec<Lost>,
+    pub(crate) intact: Vec<IntactRecord>,
+    pub(crate) lost: Vec<LostRecords>,
 }
 
 /// A record that passed verification.
 #[derive(Debug)]
-pub(crate) struct Good {
-    pub(crate) place: Place,
+pub(crate) struct IntactRecord {
+    pub(crate) place: Location,
     pub(crate) length: u32,
-    pub(crate) parsed: Parsed,
+    pub(crate) parsed: ParsedRecord,
 }
 
 /// One or more consecutive records that failed verification.
 #[derive(Debug, Clone)]
-pub(crate) struct Lost {
-    pub(crate) place: Place,
+pub(crate) struct LostRecords {
+    pub(crate) place: Location,
     /// The number of lost records, including nested ones.
     pub(crate) count: u32,
     /// The record's head according to the footer, if available.
     pub(crate) head: Option<Head>,
 }
 
-impl Lost {
+impl LostRecords {
     /// Formats the record numbers for display, merging adjacent ones into ranges.
-    pub(crate) fn numbers(lost: &[Self]) -> String {
+    pub(crate) fn format_ranges(lost: &[Self]) -> String {
         let mut ranges: Vec<(u32, u32)> = Vec::new();
         for Self { place, count, .. } in lost {
             let end = place.record.saturating_add((*count).max(1));
@@ -211,7 +211,7 @@ impl Lost {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Payload<'a> {
     /// The location of the first record.
-    pub(crate) first: Place,
+    pub(crate) first: Location,
     /// The expected number of records.
     pub(crate) count: u32,
     pub(crate) bytes: &'a [u8],
@@ -221,66 +221,66 @@ pub(crate) struct Payload<'a> {
 
 impl Payload<'_> {
     /// Parses the records, using the footer's lines to locate them if available.
-    pub(crate) fn records(&self, lines: Option<&Lines>) -> Records {
+    pub(crate) fn records(&self, lines: Option<&FooterLines>) -> Records {
         let range = self.first.record as usize..self.first.record as usize + self.count as usize;
         match lines.and_then(|lines| lines.get(range)) {
-            Some(lines) => self.by_lines(lines),
-            None => self.by_themselves(),
+            Some(lines) => self.parse_with_footer(lines),
+            None => self.parse_sequentially(),
         }
     }
 
-    fn place(&self, at: usize, record: u32) -> Place {
-        Place { offset: self.first.offset.saturating_add(at as u32), record, ..self.first }
+    fn location(&self, at: usize, record: u32) -> Location {
+        Location { offset: self.first.offset.saturating_add(at as u32), record, ..self.first }
     }
 
     /// Parses the record at offset `at` of the payload, and returns its length with it.
-    fn record(&self, at: usize, number: u32) -> Option<(usize, Parsed)> {
-        let record = record::split(self.bytes.get(at..)?)?;
-        Some((record.len(), record::parse(record, self.place(at, number))?))
+    fn record(&self, at: usize, number: u32) -> Option<(usize, ParsedRecord)> {
+        let record = record::first_verified(self.bytes.get(at..)?)?;
+        Some((record.len(), record::parse(record, self.location(at, number))?))
     }
 
-    fn by_lines(&self, lines: &[(u32, Head)]) -> Records {
+    fn parse_with_footer(&self, lines: &[(u32, Head)]) -> Records {
         let mut records = Records::default();
-        let mut whole_until = 0;
+        let mut intact_until = 0;
         for ((offset, head), number) in lines.iter().zip(self.first.record..) {
-            if number < whole_until {
+            if number < intact_until {
                 continue;
             }
             let at = offset.checked_sub(self.first.offset).map(|at| at as usize);
             let found = at.and_then(|at| self.record(at, number));
             let found = found.filter(|(length, _)| *length == head.length as usize);
-            let place = Place { segment: self.first.segment, offset: *offset, record: number };
+            let place = Location { segment: self.first.segment, offset: *offset, record: number };
             match found {
                 Some((length, parsed)) => {
-                    whole_until = number + record::records_of(&parsed);
-                    records.good.push(Good { place, length: length as u32, parsed });
+                    intact_until = number + record::record_count(&parsed);
+                    records.intact.push(IntactRecord { place, length: length as u32, parsed });
                 }
                 None => {
-                    records.lost.push(Lost { place, count: 1, head: Some(*head) });
+                    records.lost.push(LostRecords { place, count: 1, head: Some(*head) });
                 }
             }
         }
         records
     }
 
-    fn by_themselves(&self) -> Records {
+    fn parse_sequentially(&self) -> Records {
         let mut records = Records::default();
         let (mut at, mut number) = (0, self.first.record);
         let end = self.first.record.saturating_add(self.count);
         while number < end {
             if let Some((length, parsed)) = self.record(at, number) {
-                let place = self.place(at, number);
-                number = number.saturating_add(record::records_of(&parsed));
-                records.good.push(Good { place, length: length as u32, parsed });
+                let place = self.location(at, number);
+                number = number.saturating_add(record::record_count(&parsed));
+                records.intact.push(IntactRecord { place, length: length as u32, parsed });
                 at += length;
                 continue;
             }
-            let place = self.place(at, number);
-            let Some((next, count)) = self.behind(at, end - number) else {
-                records.lost.push(Lost { place, count: end - number, head: None });
+            let place = self.location(at, number);
+            let Some((next, count)) = self.skip_damaged(at, end - number) else {
+                records.lost.push(LostRecords { place, count: end - number, head: None });
                 break;
             };
-            records.lost.push(Lost { place, count, head: None });
+            records.lost.push(LostRecords { place, count, head: None });
             (at, number) = (next, number + count);
         }
         records
@@ -290,15 +290,16 @@ impl Payload<'_> {
     /// records skipped.
     ///
     /// `left` is the number of records still expected, including the damaged one.
-    fn behind(&self, at: usize, left: u32) -> Option<(usize, u32)> {
+    fn skip_damaged(&self, at: usize, left: u32) -> Option<(usize, u32)> {
         if !self.exact {
             return None;
         }
         let damaged = self.bytes.get(at..)?;
         let length = damaged.get(..4).and_then(|b| b.try_into().ok()).map(u32::from_le_bytes)? as usize;
-        let ends = |next: usize| self.chain(next).filter(|count| *count < left).map(|c| (next, left - c));
-        let by_itself = at.checked_add(length).filter(|next| length > 0 && *next <= self.bytes.len());
-        by_itself.and_then(ends).or_else(|| {
+        let ends =
+            |next: usize| self.count_remaining(next).filter(|count| *count < left).map(|c| (next, left - c));
+        let declared_end = at.checked_add(length).filter(|next| length > 0 && *next <= self.bytes.len());
+        declared_end.and_then(ends).or_else(|| {
             // Assume that a single record without nested records is damaged, including its length field.
             let candidates = at + record::SHORT_HEAD as usize..self.bytes.len();
             candidates
@@ -309,12 +310,12 @@ impl Payload<'_> {
 
     /// Returns the number of records from `at` onwards, if they all verify and end exactly at the end of the
     /// payload.
-    fn chain(&self, mut at: usize) -> Option<u32> {
+    fn count_remaining(&self, mut at: usize) -> Option<u32> {
         let mut count = 0_u32;
         while at < self.bytes.len() {
             let (length, parsed) = self.record(at, 0)?;
             at += length;
-            count = count.checked_add(record::records_of(&parsed))?;
+            count = count.checked_add(record::record_count(&parsed))?;
         }
         Some(count)
     }
@@ -334,9 +335,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn neighbours_are_one_range() {
-        let lost = |record, count| Lost { place: Place { record, ..Place::default() }, count, head: None };
-        let check = |lost: &[Lost], expected: &str| assert_eq!(Lost::numbers(lost), expected);
+    fn adjacent_records_merge_into_ranges() {
+        let lost = |record, count| LostRecords {
+            place: Location { record, ..Location::default() },
+            count,
+            head: None,
+        };
+        let check =
+            |lost: &[LostRecords], expected: &str| assert_eq!(LostRecords::format_ranges(lost), expected);
         check(&[], "");
         check(&[lost(3, 1)], "3");
         check(&[lost(3, 1), lost(4, 2), lost(9, 1)], "3 to 5, 9");
@@ -344,8 +350,8 @@ mod tests {
     }
 
     #[test]
-    fn names_of_segments() {
-        let check = |name: &str, expected| assert_eq!(number_of(name), expected, "{name}");
+    fn parses_segment_file_names() {
+        let check = |name: &str, expected| assert_eq!(parse_segment_number(name), expected, "{name}");
         check("00000007.seg", Some(7));
         check("123456789.seg", Some(123_456_789));
         check("7.seg", None);

@@ -11,24 +11,24 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::backup::BackupReport;
-use super::manifest::{self, Manifest, Stored};
-use super::segment::{self, Footer, footer_of_file};
+use super::manifest::{self, BackupFile, Manifest};
+use super::segment::{self, Footer, read_file_footer};
 use super::source::Source;
 use super::{inventory, progress};
-use crate::bodies::{self, BodyName};
+use crate::bodies::{self, BodyFileRef};
 use crate::files::real::RealFiles;
 use crate::files::{File, Files, failed};
 use crate::format::VERSION;
 use crate::format::group::{GroupHeader, HEADER};
-use crate::layout::Spot;
+use crate::layout::JournalOffset;
 use crate::{SnapshotTicket, StoreError};
 
 /// The size of each copied chunk. While the store is running each chunk is also synced, so the store's own
 /// syncs wait for at most this many bytes.
-const PIECE_BYTES: usize = 512 << 10;
+const CHUNK_BYTES: usize = 512 << 10;
 /// The maximum pause after a chunk. While the store is running, the copy pauses for as long as the chunk's
 /// sync took.
-const REST_MAX: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// The files of a store at one point in time.
 ///
@@ -43,15 +43,15 @@ pub struct Snapshot {
     /// The store's current or most recent start number.
     pub(crate) start: u32,
     /// The checkpoint's position.
-    pub(crate) position: Spot,
+    pub(crate) position: JournalOffset,
     pub(crate) checkpoint: Vec<u8>,
     pub(crate) segments: Vec<SegmentPart>,
     /// The body files that live messages refer to.
-    pub(crate) bodies: Vec<BodyName>,
+    pub(crate) bodies: Vec<BodyFileRef>,
     /// The name and content of each of the gateway's other state files that a backup includes.
     pub(crate) copied: Vec<(&'static str, Vec<u8>)>,
     /// A guard that prevents a running store from removing or recycling any of the files.
-    pub(crate) held: Option<Box<dyn Debug + Send>>,
+    pub(crate) guard: Option<Box<dyn Debug + Send>>,
 }
 
 /// The part of a segment that a backup needs.
@@ -62,15 +62,15 @@ pub(crate) struct SegmentPart {
     /// The offset up to which all groups must verify.
     pub(crate) end: u64,
     /// How much of the file to copy.
-    pub(crate) length: Length,
+    pub(crate) length: CopyLength,
 }
 
 /// How much of a segment is copied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Length {
+pub(crate) enum CopyLength {
     /// Copy up to the end of the needed groups. Used for the segment that contains the checkpoint's position.
     ToEnd,
-    /// Copy the whole file if it has a valid footer. Otherwise equivalent to [`Length::ToEnd`].
+    /// Copy the whole file if it has a valid footer. Otherwise equivalent to [`CopyLength::ToEnd`].
     Sealed,
     /// Copy exactly this many bytes, regardless of their content.
     Bytes(u64),
@@ -78,13 +78,13 @@ pub(crate) enum Length {
 
 impl SegmentPart {
     /// Creates the part for the segment that contains the checkpoint's position.
-    pub(crate) fn cut(number: u32, end: u64, file: Arc<dyn File>) -> Self {
-        Self { number, file, end, length: Length::ToEnd }
+    pub(crate) fn current(number: u32, end: u64, file: Arc<dyn File>) -> Self {
+        Self { number, file, end, length: CopyLength::ToEnd }
     }
 
     /// Creates the part for a segment before the checkpoint's position.
-    pub(crate) fn listed(number: u32, end: u64, file: Arc<dyn File>) -> Self {
-        Self { number, file, end, length: Length::Sealed }
+    pub(crate) fn sealed(number: u32, end: u64, file: Arc<dyn File>) -> Self {
+        Self { number, file, end, length: CopyLength::Sealed }
     }
 }
 
@@ -93,20 +93,20 @@ impl Snapshot {
     ///
     /// `directory` is the store's data directory, and `time_ms` is the current time in milliseconds
     /// since 1970.
-    pub fn of(ticket: SnapshotTicket, directory: &Path, time_ms: u64) -> Result<Self, StoreError> {
+    pub fn from_ticket(ticket: SnapshotTicket, directory: &Path, time_ms: u64) -> Result<Self, StoreError> {
         let parts = ticket.parts()?;
         let checkpoint = &parts.checkpoint;
         let ends: BTreeMap<u32, u32> = checkpoint.segments.iter().map(|s| (s.number, s.end)).collect();
         let of_segment = |number: u32, file: &Arc<dyn File>| {
             let end = u64::from(*ends.get(&number)?);
-            let cut = number == checkpoint.position.segment;
-            let make = if cut { SegmentPart::cut } else { SegmentPart::listed };
+            let is_current = number == checkpoint.position.segment;
+            let make = if is_current { SegmentPart::current } else { SegmentPart::sealed };
             Some(make(number, end, Arc::clone(file)))
         };
         let segments =
             parts.segments.iter().filter_map(|s| of_segment(s.number, &s.file)).collect::<Vec<_>>();
         if segments.len() != ends.len() {
-            return Err(refused(
+            return Err(backup_error(
                 directory.display().to_string(),
                 "internal error: a segment of the checkpoint is not open",
             ));
@@ -123,7 +123,7 @@ impl Snapshot {
             segments,
             bodies,
             copied: read_copied(&Source::new(directory)?)?,
-            held: Some(Box::new(parts)),
+            guard: Some(Box::new(parts)),
         })
     }
 
@@ -135,15 +135,15 @@ impl Snapshot {
         let inside = |data: &Path, to: &Path| {
             let data = std::fs::canonicalize(data).ok();
             // The last components of the target path may not exist yet.
-            let there = to.ancestors().find_map(|part| std::fs::canonicalize(part).ok());
-            let there = there.or_else(|| std::env::current_dir().ok());
-            data.zip(there).is_some_and(|(data, there)| there.starts_with(data))
+            let existing = to.ancestors().find_map(|part| std::fs::canonicalize(part).ok());
+            let existing = existing.or_else(|| std::env::current_dir().ok());
+            data.zip(existing).is_some_and(|(data, existing)| existing.starts_with(data))
         };
-        let refuse = |what: &str| refused(to.display().to_string(), what);
-        if inside(Path::new(&self.files.show("")), to) {
+        let refuse = |what: &str| backup_error(to.display().to_string(), what);
+        if inside(Path::new(&self.files.display_path("")), to) {
             return Err(refuse("it is inside the data directory"));
         }
-        let earlier = earlier(to, incremental)?;
+        let earlier = earlier_backup(to, incremental)?;
         let mut report = self.copy_into(&RealFiles::new(to), earlier.as_ref())?;
         report.to = to.display().to_string();
         Ok(report)
@@ -153,24 +153,25 @@ impl Snapshot {
     pub(crate) fn copy_into(
         &self,
         to: &dyn Files,
-        earlier: Option<&Manifest>,
+        earlier_backup: Option<&Manifest>,
     ) -> Result<BackupReport, StoreError> {
         for directory in ["", segment::DIRECTORY, bodies::DIRECTORY] {
             to.make_directory(directory).map_err(failed(to, "create", directory))?;
         }
-        let is_paced = self.held.is_some();
-        let mut copy = Copy { to, earlier, is_paced, list: Vec::new(), report: BackupReport::default() };
+        let is_paced = self.guard.is_some();
+        let mut copy =
+            BackupWriter { to, earlier_backup, is_paced, list: Vec::new(), report: BackupReport::default() };
         for part in &self.segments {
-            self.segment(part, &mut copy)?;
+            self.copy_segment(part, &mut copy)?;
         }
         for name in &self.bodies {
-            self.body(name, &mut copy)?;
+            self.copy_body(name, &mut copy)?;
         }
         let copied = self.copied.iter().map(|(path, bytes)| (*path, bytes));
         for (path, bytes) in copied.chain([(super::survey::CHECKPOINT, &self.checkpoint)]) {
-            let mut file = copy.begin(path)?;
+            let mut file = copy.begin_file(path)?;
             file.write(bytes)?;
-            copy.end(path, file)?;
+            copy.finish_file(path, file)?;
         }
         for directory in [bodies::DIRECTORY, segment::DIRECTORY, ""] {
             to.sync_directory(directory).map_err(failed(to, "sync", directory))?;
@@ -182,65 +183,68 @@ impl Snapshot {
             position: self.position,
             files: copy.list,
         };
-        write_list(to, &list)?;
+        write_manifest(to, &list)?;
         let mut report = copy.report;
-        report.removed = remove_others(to, &list);
+        report.removed = remove_unlisted(to, &list);
         report.time_ms = self.time_ms;
         report.start = self.start;
         report.position = self.position.to_string();
         Ok(report)
     }
 
-    fn segment(&self, part: &SegmentPart, copy: &mut Copy<'_>) -> Result<(), StoreError> {
+    fn copy_segment(&self, part: &SegmentPart, copy: &mut BackupWriter<'_>) -> Result<(), StoreError> {
         let path = segment::path_of(part.number);
-        let shown = self.files.show(&path);
+        let shown = self.files.display_path(&path);
         let io = |error: std::io::Error| StoreError::Io {
             action: "read",
             path: shown.clone(),
             error: error.to_string(),
         };
         let length = match part.length {
-            Length::ToEnd => part.end,
-            Length::Bytes(bytes) => bytes,
-            Length::Sealed => match footer_of_file(part.number, part.file.as_ref(), &io)? {
-                Footer::Good(trailer, _) if u64::from(trailer.end) >= part.end => {
+            CopyLength::ToEnd => part.end,
+            CopyLength::Bytes(bytes) => bytes,
+            CopyLength::Sealed => match read_file_footer(part.number, part.file.as_ref(), &io)? {
+                Footer::Valid(trailer, _) if u64::from(trailer.end) >= part.end => {
                     let length = part.file.length().map_err(io)?;
-                    if copy.keep_sealed(part.number, length, &trailer)? {
+                    if copy.try_reuse_sealed(part.number, length, &trailer)? {
                         return Ok(());
                     }
                     length
                 }
-                Footer::Good(..) | Footer::None | Footer::Broken => part.end,
+                Footer::Valid(..) | Footer::None | Footer::Broken => part.end,
             },
         };
-        let mut file = copy.begin(&path)?;
+        let mut file = copy.begin_file(&path)?;
         let mut reader = Reader { part, shown: &shown, at: 0 };
         while reader.at < part.end {
-            reader.group(&mut file)?;
+            reader.copy_group(&mut file)?;
         }
         while reader.at < length {
-            let wanted = (length - reader.at).min(PIECE_BYTES as u64) as usize;
-            let bytes = reader.bytes(wanted)?;
+            let wanted = (length - reader.at).min(CHUNK_BYTES as u64) as usize;
+            let bytes = reader.read_bytes(wanted)?;
             if bytes.len() < wanted {
                 return Err(reader.damaged("the file is shorter than expected"));
             }
             file.write(&bytes)?;
         }
-        copy.end(&path, file)
+        copy.finish_file(&path, file)
     }
 
-    fn body(&self, name: &BodyName, copy: &mut Copy<'_>) -> Result<(), StoreError> {
+    fn copy_body(&self, name: &BodyFileRef, copy: &mut BackupWriter<'_>) -> Result<(), StoreError> {
         let path = bodies::path_of(name.number);
-        if copy.keep(&path, name.length, Some(name.checksum))? {
+        if copy.try_reuse(&path, name.length, Some(name.checksum))? {
             return Ok(());
         }
         let files = self.files.as_ref();
-        let damaged =
-            |what: &str| StoreError::Damaged { path: files.show(&path), offset: 0, what: what.to_owned() };
+        let damaged = |what: &str| StoreError::Damaged {
+            path: files.display_path(&path),
+            offset: 0,
+            what: what.to_owned(),
+        };
         let source = files.open(&path).map_err(failed(files, "open", &path))?;
         let source = source.ok_or_else(|| damaged("a body file is missing"))?;
-        let mut file = copy.begin(&path)?;
-        let mut buffer = vec![0; PIECE_BYTES];
+        let mut file = copy.begin_file(&path)?;
+        let mut buffer = vec![0; CHUNK_BYTES];
         while file.length < name.length {
             let wanted = buffer.len().min(usize::try_from(name.length - file.length).unwrap_or(usize::MAX));
             let read = source.read_at(&mut buffer[..wanted], file.length);
@@ -254,7 +258,7 @@ impl Snapshot {
         if file.checksum.clone().finalize() != name.checksum {
             return Err(damaged("a body file does not match its checksum"));
         }
-        copy.end(&path, file)
+        copy.finish_file(&path, file)
     }
 }
 
@@ -263,13 +267,13 @@ pub(super) fn read_copied(source: &Source) -> Result<Vec<(&'static str, Vec<u8>)
     inventory::read_copied(source).map(|(name, bytes)| Ok((name, bytes?))).collect()
 }
 
-fn refused(path: String, what: &str) -> StoreError {
+fn backup_error(path: String, what: &str) -> StoreError {
     StoreError::Io { action: "make a backup in", path, error: what.to_owned() }
 }
 
 /// Returns the manifest of the earlier backup in `to`, if any. Fails if the target cannot be used.
-fn earlier(to: &Path, incremental: bool) -> Result<Option<Manifest>, StoreError> {
-    let refuse = |what: &str| refused(to.display().to_string(), what);
+fn earlier_backup(to: &Path, incremental: bool) -> Result<Option<Manifest>, StoreError> {
+    let refuse = |what: &str| backup_error(to.display().to_string(), what);
     let earlier = Manifest::load(to)?;
     let empty = inventory::is_empty(to).map_err(|error| refuse(&error.to_string()))?;
     match (earlier, incremental) {
@@ -285,7 +289,7 @@ fn earlier(to: &Path, incremental: bool) -> Result<Option<Manifest>, StoreError>
     }
 }
 
-pub(super) fn write_list(to: &dyn Files, list: &Manifest) -> Result<(), StoreError> {
+pub(super) fn write_manifest(to: &dyn Files, list: &Manifest) -> Result<(), StoreError> {
     let new = manifest::NEW;
     if to.open(new).map_err(failed(to, "open", new))?.is_some() {
         to.remove(new).map_err(failed(to, "remove", new))?;
@@ -299,8 +303,8 @@ pub(super) fn write_list(to: &dyn Files, list: &Manifest) -> Result<(), StoreErr
 
 /// Removes the files that the manifest does not list. Errors are ignored, because leftovers are harmless and
 /// the next backup removes them.
-fn remove_others(to: &dyn Files, list: &Manifest) -> u64 {
-    let named: HashSet<&str> = list.files.iter().map(|file| file.stored.as_str()).collect();
+fn remove_unlisted(to: &dyn Files, list: &Manifest) -> u64 {
+    let named: HashSet<&str> = list.files.iter().map(|file| file.backup_path.as_str()).collect();
     let mut removed = 0;
     for directory in [segment::DIRECTORY, bodies::DIRECTORY, ""] {
         for name in to.list(directory).unwrap_or_default() {
@@ -330,7 +334,7 @@ impl Reader<'_> {
     }
 
     /// Reads the next `length` bytes, or fewer at the end of the file.
-    fn bytes(&mut self, length: usize) -> Result<Vec<u8>, StoreError> {
+    fn read_bytes(&mut self, length: usize) -> Result<Vec<u8>, StoreError> {
         let mut bytes = vec![0; length];
         let read = self.part.file.read_at(&mut bytes, self.at).map_err(|error| StoreError::Io {
             action: "read",
@@ -344,13 +348,13 @@ impl Reader<'_> {
     }
 
     /// Verifies and copies the next group.
-    fn group(&mut self, to: &mut Target) -> Result<(), StoreError> {
+    fn copy_group(&mut self, to: &mut TargetFile) -> Result<(), StoreError> {
         let begin = self.at;
-        let head = self.bytes(HEADER as usize)?;
+        let head = self.read_bytes(HEADER as usize)?;
         self.at = begin;
         let header = GroupHeader::decode(&head).map(|decoded| decoded.0);
         let here = header.filter(|header| {
-            header.spot.segment == self.part.number && u64::from(header.spot.offset) == begin
+            header.position.segment == self.part.number && u64::from(header.position.offset) == begin
         });
         let header = here.ok_or_else(|| self.damaged("the header of a group does not verify"))?;
         let end = u64::from(header.end().offset);
@@ -360,7 +364,7 @@ impl Reader<'_> {
         if payload_end > length {
             return Err(self.damaged("a group extends past the end of the file"));
         }
-        let mut bytes = self.bytes((end.min(length) - begin) as usize)?;
+        let mut bytes = self.read_bytes((end.min(length) - begin) as usize)?;
         self.at = begin;
         let payload = bytes.get(HEADER as usize..(payload_end - begin) as usize);
         if payload.is_none_or(|payload| crc32fast::hash(payload) != header.payload_checksum) {
@@ -375,17 +379,17 @@ impl Reader<'_> {
 }
 
 /// A backup that is being written.
-struct Copy<'a> {
+struct BackupWriter<'a> {
     to: &'a dyn Files,
-    earlier: Option<&'a Manifest>,
+    earlier_backup: Option<&'a Manifest>,
     /// Whether to throttle the copy because the store is running.
     is_paced: bool,
-    list: Vec<Stored>,
+    list: Vec<BackupFile>,
     report: BackupReport,
 }
 
 /// A backup file that is being written.
-struct Target {
+struct TargetFile {
     stored: String,
     shown: String,
     file: Arc<dyn File>,
@@ -396,18 +400,18 @@ struct Target {
     pending: usize,
 }
 
-impl Target {
+impl TargetFile {
     fn write(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
         let mut rest = bytes;
         while !rest.is_empty() {
-            let (piece, more) = rest.split_at(rest.len().min(PIECE_BYTES - self.pending));
+            let (piece, more) = rest.split_at(rest.len().min(CHUNK_BYTES - self.pending));
             self.file.write_at(piece, self.length).map_err(|error| self.failed("write", &error))?;
             progress::add_written(piece.len());
             self.length += piece.len() as u64;
             self.checksum.update(piece);
             self.pending += piece.len();
-            if self.pending == PIECE_BYTES {
-                self.end_piece()?;
+            if self.pending == CHUNK_BYTES {
+                self.finish_chunk()?;
             }
             rest = more;
         }
@@ -416,12 +420,12 @@ impl Target {
 
     /// Syncs and pauses if the copy is throttled. The store shares the disk, and must never wait for tens of
     /// megabytes of backup data.
-    fn end_piece(&mut self) -> Result<(), StoreError> {
+    fn finish_chunk(&mut self) -> Result<(), StoreError> {
         self.pending = 0;
         if self.is_paced {
             let began = Instant::now();
             self.file.sync().map_err(|error| self.failed("sync", &error))?;
-            std::thread::sleep(began.elapsed().min(REST_MAX));
+            std::thread::sleep(began.elapsed().min(PAUSE_MAX));
         }
         Ok(())
     }
@@ -431,17 +435,20 @@ impl Target {
     }
 }
 
-impl Copy<'_> {
+impl BackupWriter<'_> {
     /// Reuses a file of the earlier backup if it exists and its length and checksum match. The content is not
     /// read, because it was verified when written and a restore verifies it again.
-    fn keep(&mut self, path: &str, length: u64, checksum: Option<u32>) -> Result<bool, StoreError> {
-        let Some(earlier) = self.earlier.and_then(|earlier| earlier.find(path)) else { return Ok(false) };
+    fn try_reuse(&mut self, path: &str, length: u64, checksum: Option<u32>) -> Result<bool, StoreError> {
+        let Some(earlier) = self.earlier_backup.and_then(|earlier| earlier.find(path)) else {
+            return Ok(false);
+        };
         if earlier.length != length || checksum.is_some_and(|checksum| checksum != earlier.checksum) {
             return Ok(false);
         }
-        let file = self.to.open(&earlier.stored).map_err(failed(self.to, "open", &earlier.stored))?;
+        let file =
+            self.to.open(&earlier.backup_path).map_err(failed(self.to, "open", &earlier.backup_path))?;
         let Some(file) = file else { return Ok(false) };
-        if file.length().map_err(failed(self.to, "read", &earlier.stored))? != length {
+        if file.length().map_err(failed(self.to, "read", &earlier.backup_path))? != length {
             return Ok(false);
         }
         self.report.files_kept += 1;
@@ -451,33 +458,37 @@ impl Copy<'_> {
     }
 
     /// Reuses a sealed segment of the earlier backup if its footer matches `trailer`.
-    fn keep_sealed(
+    fn try_reuse_sealed(
         &mut self,
         number: u32,
         length: u64,
         trailer: &crate::format::footer::Trailer,
     ) -> Result<bool, StoreError> {
         let path = segment::path_of(number);
-        let Some(earlier) = self.earlier.and_then(|earlier| earlier.find(&path)) else { return Ok(false) };
-        let stored = &earlier.stored;
+        let Some(earlier) = self.earlier_backup.and_then(|earlier| earlier.find(&path)) else {
+            return Ok(false);
+        };
+        let stored = &earlier.backup_path;
         let file = self.to.open(stored).map_err(failed(self.to, "open", stored))?;
         let Some(file) = file else { return Ok(false) };
-        let shown = self.to.show(stored);
+        let shown = self.to.display_path(stored);
         let io = |error: std::io::Error| StoreError::Io {
             action: "read",
             path: shown.clone(),
             error: error.to_string(),
         };
-        match footer_of_file(number, file.as_ref(), &io)? {
-            Footer::Good(there, _) if there == *trailer => self.keep(&path, length, None),
-            Footer::Good(..) | Footer::None | Footer::Broken => Ok(false),
+        match read_file_footer(number, file.as_ref(), &io)? {
+            Footer::Valid(existing, _) if existing == *trailer => self.try_reuse(&path, length, None),
+            Footer::Valid(..) | Footer::None | Footer::Broken => Ok(false),
         }
     }
 
     /// Creates a file under a name that the earlier backup does not use.
-    fn begin(&self, path: &str) -> Result<Target, StoreError> {
+    fn begin_file(&self, path: &str) -> Result<TargetFile, StoreError> {
         let to = self.to;
-        let used = |name: &str| self.earlier.is_some_and(|e| e.files.iter().any(|file| file.stored == name));
+        let used = |name: &str| {
+            self.earlier_backup.is_some_and(|e| e.files.iter().any(|file| file.backup_path == name))
+        };
         let mut stored = path.to_owned();
         let mut number = 1;
         while used(&stored) {
@@ -489,8 +500,8 @@ impl Copy<'_> {
             to.remove(&stored).map_err(failed(to, "remove", &stored))?;
         }
         let file = to.create(&stored, 0).map_err(failed(to, "create", &stored))?;
-        Ok(Target {
-            shown: to.show(&stored),
+        Ok(TargetFile {
+            shown: to.display_path(&stored),
             stored,
             file,
             length: 0,
@@ -500,12 +511,17 @@ impl Copy<'_> {
         })
     }
 
-    fn end(&mut self, path: &str, target: Target) -> Result<(), StoreError> {
-        let Target { stored, file, length, checksum, .. } = target;
-        file.sync().map_err(failed(self.to, "sync", &stored))?;
+    fn finish_file(&mut self, path: &str, target: TargetFile) -> Result<(), StoreError> {
+        let TargetFile { stored: backup_path, file, length, checksum, .. } = target;
+        file.sync().map_err(failed(self.to, "sync", &backup_path))?;
         self.report.files_copied += 1;
         self.report.bytes_copied += length;
-        self.list.push(Stored { path: path.to_owned(), stored, length, checksum: checksum.finalize() });
+        self.list.push(BackupFile {
+            path: path.to_owned(),
+            backup_path,
+            length,
+            checksum: checksum.finalize(),
+        });
         Ok(())
     }
 }

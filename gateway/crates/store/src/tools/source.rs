@@ -13,7 +13,7 @@ use crate::StoreError;
 /// The file that the process using the directory keeps locked.
 pub(crate) const LOCK: &str = "lock";
 /// The maximum size of a file that is read whole. This fits the checkpoint of a store with 2^33 records.
-const WHOLE_BYTES_MAX: u64 = 2 << 30;
+const READ_BYTES_MAX: u64 = 2 << 30;
 
 /// The files of a store, addressed by the paths in disk-format.md.
 #[derive(Debug)]
@@ -25,9 +25,9 @@ pub(crate) struct Source {
 
 /// A lock that keeps other processes from using the directory while a tool reads it.
 #[derive(Debug)]
-pub(crate) struct Held(Option<fs::File>);
+pub(crate) struct DirectoryLock(Option<fs::File>);
 
-impl Drop for Held {
+impl Drop for DirectoryLock {
     /// Unlocks explicitly, like the journal's lock, because a child process that is being spawned may hold a
     /// copy of the descriptor.
     fn drop(&mut self) {
@@ -47,7 +47,7 @@ impl Source {
     pub(crate) fn new(root: &Path) -> Result<Self, StoreError> {
         let mut source = Self { root: root.to_owned(), backup: None };
         if let Some(manifest) = Manifest::load(root)? {
-            let paths = manifest.files.iter().map(|f| (f.path.clone(), f.stored.clone())).collect();
+            let paths = manifest.files.iter().map(|f| (f.path.clone(), f.backup_path.clone())).collect();
             source.backup = Some((manifest, paths));
         }
         Ok(source)
@@ -62,7 +62,7 @@ impl Source {
     ///
     /// NFS grants an exclusive lock only on a file that is open for writing. If the file cannot be opened for
     /// writing, as on a read-only mount, a shared lock is taken instead, which also keeps the service out.
-    pub(crate) fn hold(&self) -> Result<Held, StoreError> {
+    pub(crate) fn lock(&self) -> Result<DirectoryLock, StoreError> {
         let path = self.root.join(LOCK);
         let locked = match fs::OpenOptions::new().write(true).open(&path) {
             Ok(file) => Ok((file.try_lock(), file)),
@@ -70,19 +70,19 @@ impl Source {
         };
         match locked {
             Ok((locked, file)) => match locked {
-                Ok(()) => Ok(Held(Some(file))),
+                Ok(()) => Ok(DirectoryLock(Some(file))),
                 Err(TryLockError::WouldBlock) => {
                     Err(StoreError::InUse { directory: self.root.display().to_string() })
                 }
-                Err(TryLockError::Error(error)) => Err(self.failed("lock", LOCK, &error)),
+                Err(TryLockError::Error(error)) => Err(self.io_error("lock", LOCK, &error)),
             },
             // Any process that used the directory would have created the lock file.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Held(None)),
-            Err(error) => Err(self.failed("lock", LOCK, &error)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(DirectoryLock(None)),
+            Err(error) => Err(self.io_error("lock", LOCK, &error)),
         }
     }
 
-    fn real(&self, path: &str) -> Option<PathBuf> {
+    fn resolve(&self, path: &str) -> Option<PathBuf> {
         match &self.backup {
             Some((_, paths)) => paths.get(path).map(|stored| self.root.join(stored)),
             None if path.is_empty() => Some(self.root.clone()),
@@ -91,28 +91,33 @@ impl Source {
     }
 
     /// Returns the file's full path for display.
-    pub(crate) fn show(&self, path: &str) -> String {
-        self.real(path).unwrap_or_else(|| self.root.join(path)).display().to_string()
+    pub(crate) fn display_path(&self, path: &str) -> String {
+        self.resolve(path).unwrap_or_else(|| self.root.join(path)).display().to_string()
     }
 
     /// Opens a file for reading. Returns `None` if it does not exist.
-    pub(crate) fn open(&self, path: &str) -> Result<Option<Input>, StoreError> {
-        let Some(real) = self.real(path) else { return Ok(None) };
-        let opened = fs::File::open(&real).and_then(|file| Ok((file.metadata()?, file)));
+    pub(crate) fn open(&self, path: &str) -> Result<Option<InputFile>, StoreError> {
+        let Some(resolved) = self.resolve(path) else { return Ok(None) };
+        let opened = fs::File::open(&resolved).and_then(|file| Ok((file.metadata()?, file)));
         match opened {
-            Ok((about, file)) => {
-                let writable = about.permissions().mode() & 0o222 != 0;
-                Ok(Some(Input { file, shown: real.display().to_string(), length: about.len(), writable }))
+            Ok((metadata, file)) => {
+                let writable = metadata.permissions().mode() & 0o222 != 0;
+                Ok(Some(InputFile {
+                    file,
+                    display_path: resolved.display().to_string(),
+                    length: metadata.len(),
+                    writable,
+                }))
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(self.failed("open", path, &error)),
+            Err(error) => Err(self.io_error("open", path, &error)),
         }
     }
 
     /// Reads a whole file. Returns `None` if it does not exist.
     pub(crate) fn read(&self, path: &str) -> Result<Option<Vec<u8>>, StoreError> {
         let Some(input) = self.open(path)? else { return Ok(None) };
-        if input.length > WHOLE_BYTES_MAX {
+        if input.length > READ_BYTES_MAX {
             return Err(input.damaged(0, "it is too long"));
         }
         Ok(Some(input.read(0, input.length as usize)?))
@@ -126,14 +131,14 @@ impl Source {
             let names = paths.keys().filter_map(within);
             return Ok(names.map(|name| Entry { name, is_directory: false }).collect());
         }
-        let real = if path.is_empty() { self.root.clone() } else { self.root.join(path) };
-        let entries = match fs::read_dir(real) {
+        let resolved = if path.is_empty() { self.root.clone() } else { self.root.join(path) };
+        let entries = match fs::read_dir(resolved) {
             Ok(entries) => entries,
             Err(error) if error.kind() == io::ErrorKind::NotFound && !path.is_empty() => return Ok(found),
-            Err(error) => return Err(self.failed("list", path, &error)),
+            Err(error) => return Err(self.io_error("list", path, &error)),
         };
         for entry in entries {
-            let entry = entry.map_err(|error| self.failed("list", path, &error))?;
+            let entry = entry.map_err(|error| self.io_error("list", path, &error))?;
             let is_directory = entry.file_type().is_ok_and(|kind| kind.is_dir());
             found.push(Entry { name: entry.file_name().to_string_lossy().into_owned(), is_directory });
         }
@@ -141,22 +146,22 @@ impl Source {
         Ok(found)
     }
 
-    fn failed(&self, action: &'static str, path: &str, error: &io::Error) -> StoreError {
-        StoreError::Io { action, path: self.show(path), error: error.to_string() }
+    fn io_error(&self, action: &'static str, path: &str, error: &io::Error) -> StoreError {
+        StoreError::Io { action, path: self.display_path(path), error: error.to_string() }
     }
 }
 
 /// A file that is open for reading.
 #[derive(Debug)]
-pub(crate) struct Input {
+pub(crate) struct InputFile {
     file: fs::File,
-    pub(crate) shown: String,
+    pub(crate) display_path: String,
     pub(crate) length: u64,
     /// Whether any write permission bit is set.
     pub(crate) writable: bool,
 }
 
-impl Input {
+impl InputFile {
     /// Reads up to `length` bytes at `offset`; fewer only at the end of the file.
     pub(crate) fn read(&self, offset: u64, length: usize) -> Result<Vec<u8>, StoreError> {
         let mut bytes = vec![0; length.min(usize::try_from(self.length.saturating_sub(offset)).unwrap_or(0))];
@@ -167,7 +172,7 @@ impl Input {
                 Ok(count) => done += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
-                    let path = self.shown.clone();
+                    let path = self.display_path.clone();
                     return Err(StoreError::Io { action: "read", path, error: error.to_string() });
                 }
             }
@@ -178,7 +183,7 @@ impl Input {
     }
 
     pub(crate) fn damaged(&self, offset: u64, what: impl Into<String>) -> StoreError {
-        StoreError::Damaged { path: self.shown.clone(), offset, what: what.into() }
+        StoreError::Damaged { path: self.display_path.clone(), offset, what: what.into() }
     }
 }
 
@@ -187,21 +192,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_exclusive_lock_is_taken_on_a_file_that_is_open_for_writing() {
+    fn exclusive_lock_uses_writable_descriptor() {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join(LOCK), "").unwrap();
         let source = Source::new(folder.path()).unwrap();
-        let held = source.hold().unwrap();
+        let held = source.lock().unwrap();
         held.0.as_ref().unwrap().set_len(0).unwrap();
-        assert!(matches!(source.hold(), Err(StoreError::InUse { .. })));
+        assert!(matches!(source.lock(), Err(StoreError::InUse { .. })));
     }
 
     #[test]
-    fn a_lock_that_cannot_be_written_is_taken_shared() {
+    fn unwritable_lock_file_is_locked_shared() {
         let folder = tempfile::tempdir().unwrap();
         // Not even root can open a directory for writing.
         fs::create_dir(folder.path().join(LOCK)).unwrap();
-        let _held = Source::new(folder.path()).unwrap().hold().unwrap();
+        let _held = Source::new(folder.path()).unwrap().lock().unwrap();
         let other = fs::File::open(folder.path().join(LOCK)).unwrap();
         assert!(other.try_lock().is_err() && other.try_lock_shared().is_ok());
     }

@@ -7,35 +7,35 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::lookahead::Foreseen;
-use super::segment::{DIRECTORY, Footer, Payload, Segment, number_of};
+use super::lookahead::Lookahead;
+use super::segment::{DIRECTORY, Footer, Payload, Segment, parse_segment_number};
 use super::source::Source;
-use super::walk::Journal;
+use super::walk::JournalReader;
 use crate::format::BLOCK;
 use crate::format::group::{GroupHeader, HEADER};
-use crate::layout::Spot;
-use crate::{Place, StoreError};
+use crate::layout::JournalOffset;
+use crate::{Location, StoreError};
 
 /// The verified stale groups of one file.
-struct Old {
+struct StaleGroups {
     segment: Segment,
     groups: Vec<GroupHeader>,
 }
 
-/// Adds the outcomes in all stale groups to `foreseen`. Returns the numbers of the removed segments that were
+/// Adds the outcomes in all stale groups to `lookahead`. Returns the numbers of the removed segments that were
 /// found complete.
 pub(crate) fn read(
     source: &Source,
-    journal: &Journal,
-    foreseen: &mut Foreseen,
+    journal: &JournalReader,
+    lookahead: &mut Lookahead,
 ) -> Result<BTreeSet<u32>, StoreError> {
-    let mut claims: BTreeMap<(u32, u64), Spot> = BTreeMap::new();
+    let mut claims: BTreeMap<(u32, u64), JournalOffset> = BTreeMap::new();
     let mut claim = |header: &GroupHeader| {
         let highest = claims.entry((header.start, header.nonce)).or_default();
         *highest = header.claim.max(*highest);
     };
     for segment in journal.segments.values() {
-        segment.headers(0, u64::MAX, |header, _| {
+        segment.for_each_header(0, u64::MAX, |header, _| {
             claim(header);
             true
         })?;
@@ -44,18 +44,18 @@ pub(crate) fn read(
     for entry in source.list(DIRECTORY)?.iter().filter(|entry| !entry.is_directory) {
         let path = format!("{DIRECTORY}/{}", entry.name);
         let Some(input) = source.open(&path)? else { continue };
-        let old = groups(journal, Segment { number: 0, input }, number_of(&entry.name))?;
+        let old = groups(journal, Segment { number: 0, input }, parse_segment_number(&entry.name))?;
         old.groups.iter().for_each(&mut claim);
         found.push(old);
     }
-    let mut whole = BTreeSet::new();
-    for Old { mut segment, groups } in found {
+    let mut complete = BTreeSet::new();
+    for StaleGroups { mut segment, groups } in found {
         let claimed = |header: &&GroupHeader| {
             claims.get(&(header.start, header.nonce)).is_some_and(|claim| header.end() <= *claim)
         };
         let mut at: BTreeMap<u32, u32> = BTreeMap::new();
         for header in groups.iter().filter(claimed) {
-            let Spot { segment: number, offset } = header.spot;
+            let JournalOffset { segment: number, offset } = header.position;
             segment.number = number;
             // Track how far the groups are contiguous from offset 0.
             let end = at.entry(number).or_default();
@@ -63,22 +63,26 @@ pub(crate) fn read(
                 *end = header.end().offset;
             }
             let Some((bytes, true)) = segment.payload(header)? else { continue };
-            let first = Place { segment: number, offset: 0, record: header.first_record };
+            let first = Location { segment: number, offset: 0, record: header.first_record };
             let payload = Payload { first, count: header.records, bytes: &bytes, exact: true };
-            payload.records(None).good.iter().for_each(|good| foreseen.dropped(&good.parsed));
+            payload.records(None).intact.iter().for_each(|good| lookahead.visit_dropped_record(&good.parsed));
         }
         for (number, end) in at {
             segment.number = number;
-            if matches!(segment.footer()?, Footer::Good(trailer, _) if trailer.end == end) {
-                whole.insert(number);
+            if matches!(segment.footer()?, Footer::Valid(trailer, _) if trailer.end == end) {
+                complete.insert(number);
             }
         }
     }
-    Ok(whole)
+    Ok(complete)
 }
 
 /// Returns the verified groups in a file that do not belong to segment `own`.
-fn groups(journal: &Journal, mut segment: Segment, own: Option<u32>) -> Result<Old, StoreError> {
+fn groups(
+    journal: &JournalReader,
+    mut segment: Segment,
+    own: Option<u32>,
+) -> Result<StaleGroups, StoreError> {
     let decode = |segment: &Segment, offset: u64| -> Result<Option<GroupHeader>, StoreError> {
         let bytes = segment.input.read(offset, HEADER as usize)?;
         Ok(GroupHeader::decode(&bytes).map(|decoded| decoded.0))
@@ -91,15 +95,15 @@ fn groups(journal: &Journal, mut segment: Segment, own: Option<u32>) -> Result<O
         let at = offset;
         offset += BLOCK;
         let Some(header) = decode(&segment, at)? else { continue };
-        let known = journal.counts(&header) || first == Some((header.start, header.nonce));
-        if Some(header.spot.segment) == own || u64::from(header.spot.offset) != at || !known {
+        let known = journal.has_known_start(&header) || first == Some((header.start, header.nonce));
+        if Some(header.position.segment) == own || u64::from(header.position.offset) != at || !known {
             continue;
         }
-        segment.number = header.spot.segment;
-        if segment.payload(&header)?.is_some_and(|(_, sound)| sound) {
+        segment.number = header.position.segment;
+        if segment.payload(&header)?.is_some_and(|(_, is_intact)| is_intact) {
             groups.push(header);
             offset = u64::from(header.end().offset).max(offset);
         }
     }
-    Ok(Old { segment, groups })
+    Ok(StaleGroups { segment, groups })
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use super::bodies;
 use super::segment::DIRECTORY;
 use super::source::Source;
-use super::survey::{Found, Options, survey};
+use super::survey::{CheckpointState, Options, survey};
 use crate::format::VERSION;
 use crate::{SegmentStat, StoreError};
 
@@ -50,8 +50,8 @@ pub struct StoppedStat {
 /// Collects the statistics of a stopped store or a backup.
 pub fn stat(directory: &Path) -> Result<StoppedStat, StoreError> {
     let source = Source::new(directory)?;
-    let _held = source.hold()?;
-    known_format(&source, directory)?;
+    let _lock = source.lock()?;
+    supported_version(&source, directory)?;
     let survey = survey(&source, Options::default())?;
     let files = bodies::list(&source)?.files;
     let body_bytes = files.iter().map(|(_, bytes)| bytes).sum();
@@ -59,20 +59,20 @@ pub fn stat(directory: &Path) -> Result<StoppedStat, StoreError> {
     for name in &survey.others {
         other_bytes += source.open(&format!("{DIRECTORY}/{name}"))?.map_or(0, |input| input.length);
     }
-    let places = survey.contents.places();
-    let segments = survey.parts.iter().map(|(number, part)| SegmentStat {
+    let places = survey.contents.live_records();
+    let segments = survey.segments.iter().map(|(number, part)| SegmentStat {
         number: *number,
         bytes: u64::from(part.end),
         records: part.records,
         live: places.get(number).map_or(0, |records| records.len() as u32),
     });
     let checkpoint = match &survey.checkpoint {
-        Found::Good(checkpoint, _) => checkpoint.position.to_string(),
-        Found::Missing => "missing".to_owned(),
-        Found::Broken => "damaged".to_owned(),
+        CheckpointState::Valid(checkpoint, _) => checkpoint.position.to_string(),
+        CheckpointState::Missing => "missing".to_owned(),
+        CheckpointState::Broken => "damaged".to_owned(),
     };
     let messages = survey.contents.messages.values();
-    let segment_bytes: u64 = survey.parts.values().map(|part| part.file_bytes).sum();
+    let segment_bytes: u64 = survey.segments.values().map(|part| part.file_bytes).sum();
     Ok(StoppedStat {
         directory: directory.display().to_string(),
         backup_ms: source.manifest().map(|manifest| manifest.time_ms),
@@ -82,7 +82,7 @@ pub fn stat(directory: &Path) -> Result<StoppedStat, StoreError> {
         messages: survey.contents.messages.len() as u64,
         keys: survey.contents.keyed.len() as u64,
         prepared: survey.contents.units.values().filter(|unit| unit.prepared.is_some()).count() as u64,
-        cut_off: survey.cut_off.len() as u64,
+        cut_off: survey.open_units.len() as u64,
         body_files: files.len() as u64,
         body_bytes,
         live_bytes: messages.map(|message| u64::from(message.length)).sum(),
@@ -99,7 +99,7 @@ pub fn index_stat(directory: &Path) -> Option<crate::IndexStat> {
 }
 
 /// Returns the format version. Fails if the format is too new, or the directory is not a store.
-pub(crate) fn known_format(source: &Source, directory: &Path) -> Result<u32, StoreError> {
+pub(crate) fn supported_version(source: &Source, directory: &Path) -> Result<u32, StoreError> {
     let found = match source.manifest() {
         Some(manifest) => Some(manifest.format),
         None => {
@@ -122,7 +122,7 @@ pub(crate) fn known_format(source: &Source, directory: &Path) -> Result<u32, Sto
             })
         }
         None => Err(StoreError::Damaged {
-            path: source.show("format"),
+            path: source.display_path("format"),
             offset: 0,
             what: "there is no version number, so this is not a store, or it is damaged".to_owned(),
         }),

@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use super::rebuild::Told;
+use super::rebuild::DurabilityWaiter;
 use crate::{
-    Batch, Commit, Id, Journal, KeyedChange, Kill, NewMessage, OpenOptions, OwnerId, Prepare, Recovered,
+    Batch, Commit, Deletion, Id, Journal, KeyedChange, NewMessage, OpenOptions, OwnerId, Prepare, Recovered,
     RecoveredMessage, Store, StoreError, Stored, UnitId, Watch,
 };
 
@@ -25,7 +25,7 @@ const SEGMENT_BYTES: u64 = 64 << 10;
 /// A store in a temporary directory.
 struct Rig {
     folder: tempfile::TempDir,
-    told: Arc<Told>,
+    waiter: Arc<DurabilityWaiter>,
     journal: Option<Box<Journal>>,
     clock_ms: u64,
     live: Vec<Stored>,
@@ -40,7 +40,7 @@ impl Rig {
         let folder = tempfile::tempdir().unwrap();
         let mut rig = Self {
             folder,
-            told: Arc::default(),
+            waiter: Arc::default(),
             journal: None,
             clock_ms: 0,
             live: Vec::new(),
@@ -61,8 +61,8 @@ impl Rig {
     }
 
     fn open(&mut self) {
-        let (journal, told, _) = open(&self.data()).unwrap();
-        (self.journal, self.told) = (Some(journal), told);
+        let (journal, waiter, _) = open(&self.data()).unwrap();
+        (self.journal, self.waiter) = (Some(journal), waiter);
     }
 
     /// Runs one turn of the core, and waits until its batch is durable.
@@ -88,7 +88,7 @@ impl Rig {
         }
         self.turns += 1;
         let position = journal.submit(batch);
-        self.told.wait(position).unwrap();
+        self.waiter.wait(position).unwrap();
         result
     }
 
@@ -103,7 +103,7 @@ impl Rig {
     }
 
     /// Writes messages, keys, and committed, prepared and open units across more than two segments.
-    fn work(&mut self) {
+    fn run_workload(&mut self) {
         for round in 0..6 {
             self.put(8);
             let n = self.count;
@@ -117,7 +117,7 @@ impl Rig {
             let killed: Vec<Stored> = self.live.drain(..3).collect();
             self.turn(|batch| {
                 let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-                killed.iter().for_each(|stored| commit.kill(stored.id, stored.place));
+                killed.iter().for_each(|stored| commit.delete(stored.id, stored.place));
                 commit.set("commit", format!("round {round}"));
                 commit.remove(format!("unit {}", round - 1).into_bytes());
                 batch.commit(commit);
@@ -130,7 +130,7 @@ impl Rig {
             let unit = batch.new_unit();
             batch.message(message(n, Some(unit)));
             batch.keyed(Some(unit), set("prepared", "when committed"));
-            let kills = vec![Kill { id: victim.id, place: victim.place }];
+            let kills = vec![Deletion { id: victim.id, place: victim.place }];
             batch.prepare(Prepare { unit, kills, note: Bytes::from_static(b"xid") });
             let open = batch.new_unit();
             batch.message(message(n + 1, Some(open)));
@@ -147,7 +147,7 @@ impl Rig {
             let killed: Vec<Stored> = self.live.drain(from..from + 9).collect();
             self.turn(|batch| {
                 let mut commit = Commit::default();
-                killed.iter().for_each(|stored| commit.kill(stored.id, stored.place));
+                killed.iter().for_each(|stored| commit.delete(stored.id, stored.place));
                 commit.set("round", round.to_string());
                 batch.commit(commit);
             });
@@ -163,7 +163,7 @@ impl Rig {
     }
 
     /// Puts a message whose body ends in a body file.
-    fn put_long(&mut self) {
+    fn put_with_body_file(&mut self) {
         let file = self.journal.as_ref().unwrap().body_files().write(&[7; 5000]).unwrap();
         let n = self.count;
         self.count += 1;
@@ -208,7 +208,7 @@ impl Rig {
             .unwrap()
     }
 
-    fn end(&mut self, killed: bool) {
+    fn stop(&mut self, killed: bool) {
         if killed {
             self.kill();
         } else {
@@ -222,15 +222,15 @@ impl Rig {
     }
 }
 
-fn open(directory: &Path) -> Result<(Box<Journal>, Arc<Told>, Recovered), StoreError> {
-    let told = Arc::<Told>::default();
+fn open(directory: &Path) -> Result<(Box<Journal>, Arc<DurabilityWaiter>, Recovered), StoreError> {
+    let waiter = Arc::<DurabilityWaiter>::default();
     let options = OpenOptions {
         index: false,
         segment_bytes: SEGMENT_BYTES,
-        ..OpenOptions::new(directory, Arc::clone(&told) as Arc<dyn Watch>)
+        ..OpenOptions::new(directory, Arc::clone(&waiter) as Arc<dyn Watch>)
     };
     let (journal, recovered) = Journal::open(options)?;
-    Ok((Box::new(journal), told, recovered))
+    Ok((Box::new(journal), waiter, recovered))
 }
 
 fn message(n: u64, unit: Option<UnitId>) -> NewMessage {
@@ -254,7 +254,7 @@ fn set(key: &str, value: &str) -> KeyedChange {
 
 /// The contents of a store, with a checksum of every body.
 #[derive(Debug, PartialEq, Eq)]
-struct Holds {
+struct StoreContents {
     keyed: Vec<(Vec<u8>, Bytes)>,
     /// The messages by order key, which a salvage preserves.
     messages: BTreeMap<u64, String>,
@@ -266,7 +266,7 @@ struct Holds {
 type Prepared = (Bytes, BTreeMap<u64, String>, Vec<KeyedChange>, usize);
 
 /// Returns the contents of a store, by opening a copy of its directory.
-fn holds(directory: &Path) -> Result<Holds, StoreError> {
+fn load_contents(directory: &Path) -> Result<StoreContents, StoreError> {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     copy(directory, &data);
@@ -274,7 +274,7 @@ fn holds(directory: &Path) -> Result<Holds, StoreError> {
     read(&journal, &recovered)
 }
 
-fn read(journal: &Journal, recovered: &Recovered) -> Result<Holds, StoreError> {
+fn read(journal: &Journal, recovered: &Recovered) -> Result<StoreContents, StoreError> {
     let read = |messages: &[RecoveredMessage]| {
         messages
             .iter()
@@ -290,7 +290,7 @@ fn read(journal: &Journal, recovered: &Recovered) -> Result<Holds, StoreError> {
     for unit in &recovered.prepared {
         prepared.push((unit.note.clone(), read(&unit.messages)?, unit.changes.clone(), unit.kills.len()));
     }
-    Ok(Holds {
+    Ok(StoreContents {
         keyed: recovered.keyed.clone(),
         messages: read(&recovered.messages)?,
         prepared,

@@ -8,25 +8,25 @@ use crate::files::{Files, failed};
 pub(crate) const FORMAT: &str = "format";
 const FORMAT_NEW: &str = "format.new";
 /// The marker text. It is not a number, so it cannot be parsed as a version.
-const TEXT: &str = "not finished: a restore or salvage was cut off here\n";
+const MARKER: &str = "not finished: a restore or salvage was cut off here\n";
 
 /// Returns `true` if the content of a `format` file is the marker, or a partially written marker.
-pub(crate) fn is(format: &[u8]) -> bool {
-    !format.is_empty() && TEXT.as_bytes().starts_with(format)
+pub(crate) fn is_marker(format: &[u8]) -> bool {
+    !format.is_empty() && MARKER.as_bytes().starts_with(format)
 }
 
 /// Marks the directory as unfinished, so that startup rejects it.
 pub(crate) fn begin(files: &dyn Files) -> Result<(), StoreError> {
     if files.open(FORMAT).map_err(failed(files, "open", FORMAT))?.is_some() {
-        return replace(files, TEXT);
+        return replace(files, MARKER);
     }
     // Startup also rejects an empty `format` file, so a new one need not be written atomically.
-    write(files, FORMAT, TEXT)?;
+    write(files, FORMAT, MARKER)?;
     files.sync_directory("").map_err(failed(files, "sync", ""))
 }
 
 /// Replaces the marker with the format version. All other files must already be durable.
-pub(crate) fn end(files: &dyn Files, version: u32) -> Result<(), StoreError> {
+pub(crate) fn finish(files: &dyn Files, version: u32) -> Result<(), StoreError> {
     replace(files, &format!("{version}\n"))
 }
 

@@ -8,11 +8,11 @@ use super::segment::Segment;
 use crate::StoreError;
 use crate::format::checkpoint::Checkpoint;
 use crate::format::group::{GroupHeader, GroupKind};
-use crate::layout::Spot;
+use crate::layout::JournalOffset;
 
 /// The segments of a journal, and the known starts.
 #[derive(Debug)]
-pub(crate) struct Journal {
+pub(crate) struct JournalReader {
     pub(crate) segments: BTreeMap<u32, Segment>,
     starts: HashSet<(u32, u64)>,
 }
@@ -21,15 +21,15 @@ pub(crate) struct Journal {
 pub(crate) struct Group {
     pub(crate) header: GroupHeader,
     /// Whether the payload's checksum matches.
-    pub(crate) sound: bool,
+    pub(crate) is_intact: bool,
 }
 
 /// A damaged range of the journal.
 #[derive(Debug, Clone)]
 pub(crate) struct Hole {
-    pub(crate) at: Spot,
+    pub(crate) at: JournalOffset,
     /// The offset at which the journal continues.
-    pub(crate) to: Spot,
+    pub(crate) to: JournalOffset,
     /// A description of the damage, with the evidence that data is missing.
     pub(crate) what: String,
     /// The number of the first missing record and of the first record after the hole, if both are known.
@@ -43,8 +43,8 @@ pub(crate) struct Walk {
     /// hole.
     pub(crate) steps: Vec<Step>,
     /// The offset up to which the journal is known to have been synced.
-    pub(crate) claim: Spot,
-    pub(crate) end: Spot,
+    pub(crate) claim: JournalOffset,
+    pub(crate) end: JournalOffset,
 }
 
 /// One element of a walk.
@@ -54,7 +54,7 @@ pub(crate) enum Step {
     Hole(Hole),
 }
 
-impl Journal {
+impl JournalReader {
     /// Collects the known starts from the checkpoint and the first header of each segment, as disk-format.md
     /// specifies.
     ///
@@ -75,7 +75,7 @@ impl Journal {
         }
         for segment in headless.into_iter().filter(|_| lenient) {
             let numbers: HashSet<u32> = starts.iter().map(|s| s.0).collect();
-            segment.headers(0, u64::MAX, |header, _| {
+            segment.for_each_header(0, u64::MAX, |header, _| {
                 let new = !numbers.contains(&header.start);
                 if new {
                     starts.insert((header.start, header.nonce));
@@ -94,29 +94,29 @@ impl Journal {
     }
 
     /// Returns `true` if the hole extends into a later segment and a segment in that range is missing.
-    pub(crate) fn is_over_missing(&self, hole: &Hole) -> bool {
+    pub(crate) fn spans_missing_segment(&self, hole: &Hole) -> bool {
         let (from, to) = (hole.at.segment, hole.to.segment);
         // Count the existing segments instead of iterating over the range, because the numbers come from
         // untrusted data.
         from < to && (self.segments.range(from + 1..=to).count() as u64) < u64::from(to - from)
     }
 
-    pub(crate) fn counts(&self, header: &GroupHeader) -> bool {
+    pub(crate) fn has_known_start(&self, header: &GroupHeader) -> bool {
         self.starts.contains(&(header.start, header.nonce))
     }
 
-    fn sound(&self, header: &GroupHeader) -> Result<bool, StoreError> {
-        let Some(segment) = self.segments.get(&header.spot.segment) else { return Ok(false) };
-        Ok(segment.payload(header)?.is_some_and(|(_, sound)| sound))
+    fn is_intact(&self, header: &GroupHeader) -> Result<bool, StoreError> {
+        let Some(segment) = self.segments.get(&header.position.segment) else { return Ok(false) };
+        Ok(segment.payload(header)?.is_some_and(|(_, is_intact)| is_intact))
     }
 
     /// Returns all valid headers at or after `from`, with their checksums.
-    fn headers(&self, from: Spot) -> Result<Vec<(GroupHeader, u32)>, StoreError> {
+    fn headers(&self, from: JournalOffset) -> Result<Vec<(GroupHeader, u32)>, StoreError> {
         let mut found = Vec::new();
         for (number, segment) in self.segments.range(from.segment..) {
             let begin = if *number == from.segment { u64::from(from.offset) } else { 0 };
-            segment.headers(begin, u64::MAX, |header, checksum| {
-                if self.counts(header) {
+            segment.for_each_header(begin, u64::MAX, |header, checksum| {
+                if self.has_known_start(header) {
                     found.push((*header, checksum));
                 }
                 true
@@ -128,7 +128,7 @@ impl Journal {
     /// Walks the journal from `position`. `previous` is the checksum of the preceding group.
     ///
     /// Without a checkpoint, `previous` is `None` and `position` is the beginning of the oldest segment.
-    pub(crate) fn walk(&self, position: Spot, previous: Option<u32>) -> Result<Walk, StoreError> {
+    pub(crate) fn walk(&self, position: JournalOffset, previous: Option<u32>) -> Result<Walk, StoreError> {
         let headers = self.headers(position)?;
         let claim = headers.iter().map(|(header, _)| header.claim).chain([position]).max();
         let claim = claim.unwrap_or(position);
@@ -136,22 +136,22 @@ impl Journal {
         // Split the journal at its start groups. Each piece ends at the offset from which the next one
         // continues.
         let mut pieces = Vec::new();
-        let mut limit: Option<Spot> = None;
+        let mut limit: Option<JournalOffset> = None;
         for (header, _) in headers.iter().rev() {
             let GroupKind::Start { from } = header.kind else { continue };
-            let beyond = limit.is_some_and(|limit| header.spot.segment > limit.segment);
-            if header.spot.segment <= position.segment || header.spot.offset != 0 || beyond {
+            let beyond = limit.is_some_and(|limit| header.position.segment > limit.segment);
+            if header.position.segment <= position.segment || header.position.offset != 0 || beyond {
                 continue;
             }
             // A start group that a later header claims was synced, so use it even if it fails verification.
-            if !self.sound(header)? && claim <= header.spot {
+            if !self.is_intact(header)? && claim <= header.position {
                 continue;
             }
-            pieces.push((header.spot, limit));
+            pieces.push((header.position, limit));
             if from < position && previous.is_some() {
                 let what =
                     format!("its start group continues from {from}, before the checkpoint's {position}");
-                let hole = Hole { at: header.spot, to: header.spot, what, records: None };
+                let hole = Hole { at: header.position, to: header.position, what, records: None };
                 walk.steps.push(Step::Hole(hole));
             }
             limit = Some(from.max(position));
@@ -159,32 +159,36 @@ impl Journal {
         pieces.push((position, limit));
         let mut last = previous;
         for (begin, limit) in pieces.into_iter().rev() {
-            self.piece(&headers, (begin, limit), previous.is_none(), &mut last, &mut walk)?;
+            self.walk_piece(&headers, (begin, limit), previous.is_none(), &mut last, &mut walk)?;
         }
         Ok(walk)
     }
 
     /// Returns `true` if the next group is intact, begins a segment, and follows a missing segment.
-    fn goes_on_behind_missing(&self, end: Spot, next: Option<GroupHeader>) -> Result<bool, StoreError> {
-        let next = next.filter(|header| header.spot.offset == 0 && header.spot.segment > end.segment);
+    fn continues_after_missing(
+        &self,
+        end: JournalOffset,
+        next: Option<GroupHeader>,
+    ) -> Result<bool, StoreError> {
+        let next = next.filter(|header| header.position.offset == 0 && header.position.segment > end.segment);
         let Some(header) = next else { return Ok(false) };
-        let between = end.segment + 1..header.spot.segment;
+        let between = end.segment + 1..header.position.segment;
         let numbers = between.len();
-        Ok(self.segments.range(between).count() < numbers && self.sound(&header)?)
+        Ok(self.segments.range(between).count() < numbers && self.is_intact(&header)?)
     }
 
-    fn piece(
+    fn walk_piece(
         &self,
         headers: &[(GroupHeader, u32)],
-        (begin, limit): (Spot, Option<Spot>),
+        (begin, limit): (JournalOffset, Option<JournalOffset>),
         previous_unknown: bool,
         last: &mut Option<u32>,
         walk: &mut Walk,
     ) -> Result<(), StoreError> {
-        let within = |spot: Spot| spot >= begin && limit.is_none_or(|limit| spot < limit);
-        let mut rest = headers.iter().filter(|(header, _)| within(header.spot)).peekable();
+        let within = |spot: JournalOffset| spot >= begin && limit.is_none_or(|limit| spot < limit);
+        let mut rest = headers.iter().filter(|(header, _)| within(header.position)).peekable();
         let (mut end, mut records) = (begin, (begin.offset == 0).then_some(0));
-        let must = |end: Spot| match limit {
+        let evidence = |end: JournalOffset| match limit {
             Some(limit) => Some(format!("the journal continues from {limit}")),
             None if walk.claim > end => {
                 Some(format!("a later group claims that the journal was synced up to {}", walk.claim))
@@ -194,48 +198,49 @@ impl Journal {
         let mut steps = Vec::new();
         while limit != Some(end) {
             // Skip headers inside an accepted group, because they are only payload bytes.
-            while rest.next_if(|(header, _)| header.spot < end).is_some() {}
+            while rest.next_if(|(header, _)| header.position < end).is_some() {}
             let next = rest.peek().copied().copied();
             let linked = next.filter(|(header, _)| {
                 last.is_none_or(|last| header.previous == last)
-                    && (header.spot == begin || !header.is_start())
-                    && limit.is_none_or(|limit| header.end() <= limit || limit.segment > header.spot.segment)
+                    && (header.position == begin || !header.is_start())
+                    && limit
+                        .is_none_or(|limit| header.end() <= limit || limit.segment > header.position.segment)
             });
-            if let Some((header, checksum)) = linked.filter(|(header, _)| header.spot == end) {
+            if let Some((header, checksum)) = linked.filter(|(header, _)| header.position == end) {
                 rest.next();
-                let sound = self.sound(&header)?;
-                if !sound && must(end).is_none() {
+                let is_intact = self.is_intact(&header)?;
+                if !is_intact && evidence(end).is_none() {
                     break;
                 }
-                steps.push(Step::Group(Group { header, sound }));
+                steps.push(Step::Group(Group { header, is_intact }));
                 *last = Some(checksum);
                 end = header.end();
                 records = header.first_record.checked_add(header.records);
                 continue;
             }
             let rolled = linked.filter(|(header, _)| {
-                last.is_some() && header.spot.offset == 0 && header.spot.segment > end.segment
+                last.is_some() && header.position.offset == 0 && header.position.segment > end.segment
             });
             if let Some((header, _)) = rolled
-                && (limit.is_some() || walk.claim > header.spot || self.sound(&header)?)
+                && (limit.is_some() || walk.claim > header.position || self.is_intact(&header)?)
             {
-                (end, records) = (header.spot, Some(0));
+                (end, records) = (header.position, Some(0));
                 continue;
             }
-            let why = match must(end) {
+            let why = match evidence(end) {
                 Some(why) => why,
                 // No claim is needed here, because a segment is removed only after a later one is durable.
-                None if previous_unknown && self.goes_on_behind_missing(end, next.map(|n| n.0))? => {
+                None if previous_unknown && self.continues_after_missing(end, next.map(|n| n.0))? => {
                     "the journal continues after a missing segment".to_owned()
                 }
                 None => break,
             };
             let to = match (next, limit) {
-                (Some((header, _)), _) => header.spot,
+                (Some((header, _)), _) => header.position,
                 (None, Some(limit)) => limit,
                 (None, None) => walk.claim,
             };
-            let same = next.filter(|(header, _)| header.spot.segment == end.segment);
+            let same = next.filter(|(header, _)| header.position.segment == end.segment);
             let records_missing = records.zip(same).map(|(first, (header, _))| (first, header.first_record));
             let what = format!("the group does not verify, and {why}");
             steps.push(Step::Hole(Hole { at: end, to, what, records: records_missing }));

@@ -29,11 +29,11 @@ pub(super) struct ListArgs {
     #[arg(long)]
     offline: bool,
     /// Show only devices with a message at least this old, such as 90s, 12h or 7d
-    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    #[arg(long, value_name = "TIME", value_parser = parse_seconds)]
     older_than: Option<u64>,
     /// Show only devices not seen for this long, counted from their enrolment if they have never connected;
     /// excludes moving and moved devices
-    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    #[arg(long, value_name = "TIME", value_parser = parse_seconds)]
     unseen_for: Option<u64>,
     /// Show only devices that have never connected
     #[arg(long, conflicts_with = "unseen_for")]
@@ -54,7 +54,7 @@ pub(super) struct ListArgs {
 pub(super) fn run(args: &ListArgs) -> anyhow::Result<()> {
     let heading = &["DEVICE", "CONNECTED", "WAITING", "IN DOUBT", "BYTES", "OLDEST", "LAST SEEN", "STATE"];
     let list = List { service: &args.service, json: args.json, limit: args.limit, heading, row };
-    list.print("/devices", |after, wanted| DeviceQuery {
+    list.print("/devices", |after, remaining| DeviceQuery {
         name: args.name.clone(),
         class: args.class.clone(),
         connected: (args.connected || args.offline).then_some(args.connected),
@@ -62,7 +62,7 @@ pub(super) fn run(args: &ListArgs) -> anyhow::Result<()> {
         older_than_s: args.older_than,
         unseen_for_s: args.unseen_for.or(args.never_seen.then_some(NEVER_SEEN)),
         sort: args.sort,
-        limit: Some(wanted),
+        limit: Some(remaining),
         after,
     })
 }
@@ -90,18 +90,18 @@ pub(super) fn last_seen(device: &DeviceReport, when: impl Fn(u64) -> String) -> 
 }
 
 pub(super) fn state(device: &DeviceReport) -> String {
-    let place = device.moving.as_ref().map_or("home", |moving| moving.state.as_str());
-    let marks = [
-        (place != "home", place),
+    let move_state = device.moving.as_ref().map_or("home", |moving| moving.state.as_str());
+    let flags = [
+        (move_state != "home", move_state),
         (device.state != "enabled", device.state.as_str()),
         (device.paused, "paused"),
         (device.credential == "revoked", "revoked"),
     ];
-    let marks: Vec<_> = marks.into_iter().filter_map(|(is, word)| is.then_some(word)).collect();
-    if marks.is_empty() { device.state.clone() } else { marks.join(",") }
+    let flags: Vec<_> = flags.into_iter().filter_map(|(is, word)| is.then_some(word)).collect();
+    if flags.is_empty() { device.state.clone() } else { flags.join(",") }
 }
 
-fn seconds(text: &str) -> Result<u64, &'static str> {
+fn parse_seconds(text: &str) -> Result<u64, &'static str> {
     let duration =
         text.parse::<Span>().and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
     duration
@@ -115,10 +115,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_age_that_is_printed_can_be_given() {
+    fn printed_age_parses_back() {
         for (text, s) in [("59s", 59), ("1m1s", 61), ("2h0m", 7_200), ("7d3h", 615_600)] {
-            assert_eq!((age(0, s * 1_000).as_str(), seconds(text)), (text, Ok(s)));
+            assert_eq!((age(0, s * 1_000).as_str(), parse_seconds(text)), (text, Ok(s)));
         }
-        assert!(seconds("7").is_err() && seconds("-1h").is_err());
+        assert!(parse_seconds("7").is_err() && parse_seconds("-1h").is_err());
     }
 }

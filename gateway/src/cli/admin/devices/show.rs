@@ -1,22 +1,25 @@
 //! `devices show`: shows a device and explains why it is not receiving messages.
 
-use super::Named;
+use super::SingleDeviceArgs;
 use super::list::{last_seen, state};
-use crate::cli::http::path_part;
+use crate::cli::http::percent_encode;
 use crate::cli::response::{ReportArgs, parse};
 use crate::cli::table::{bytes, pairs, time_and_age};
 use crate::report::{DeviceDiagnosis, DeviceIdentity};
 
-pub(super) fn run(Named { device, output }: &Named) -> anyhow::Result<()> {
+pub(super) fn run(SingleDeviceArgs { device, output }: &SingleDeviceArgs) -> anyhow::Result<()> {
     let output = ReportArgs { service: output.service.clone(), json: output.json };
-    let path = format!("/devices/{}", path_part(device));
+    let path = format!("/devices/{}", percent_encode(device));
     // Ignore errors, because an older service lacks this route and the main request reports any other
     // failure.
     let identity = output.service.get_json(&format!("{path}/identity")).and_then(|json| parse(&json)).ok();
-    output.print(&path, |diagnosis| layout(diagnosis, identity))
+    output.print(&path, |diagnosis| format_device(diagnosis, identity))
 }
 
-fn layout(DeviceDiagnosis { device, why }: DeviceDiagnosis, identity: Option<DeviceIdentity>) -> String {
+fn format_device(
+    DeviceDiagnosis { device, why }: DeviceDiagnosis,
+    identity: Option<DeviceIdentity>,
+) -> String {
     let when = |at_ms| time_and_age(at_ms, crate::clock::now().wall_ms);
     let mut lines = vec![("device", device.name.clone())];
     if let Some(DeviceIdentity { id, mq_address, protocol, .. }) = identity {
@@ -35,7 +38,9 @@ fn layout(DeviceDiagnosis { device, why }: DeviceDiagnosis, identity: Option<Dev
         ("bytes", bytes(device.bytes)),
     ]);
     lines.extend(device.oldest_ms.map(|at_ms| ("oldest", when(at_ms))));
-    lines.extend(device.moving.iter().map(|moving| ("move", crate::cli::admin::moving::sentence(moving))));
+    lines.extend(
+        device.moving.iter().map(|moving| ("move", crate::cli::admin::moving::describe_move(moving))),
+    );
     let counted = device.counters.iter().filter(|(_, count)| **count > 0);
     lines.extend(counted.map(|(kind, count)| (kind.as_str(), count.to_string())));
     let mut text = pairs(&lines);

@@ -13,9 +13,9 @@ use crate::cli::http::ServiceArgs;
 use crate::report::{HealthReport, Operation};
 
 /// The maximum time from starting the service until it prints `ready`.
-const READY_WITHIN: Duration = Duration::from_secs(30);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum time from SIGTERM until the service exits.
-const END_WITHIN: Duration = Duration::from_secs(20);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
 const LISTENERS: [&str; 5] = ["mq", "devices", "mqtt", "http", "admin"];
 
@@ -60,13 +60,13 @@ impl Service {
 
     /// Sends a GET request to the admin API and parses the response.
     pub(super) async fn get<T: serde::de::DeserializeOwned>(&self, route: String) -> anyhow::Result<T> {
-        let service = ServiceArgs::at(self.admin.clone(), &data(&self.directory));
+        let service = ServiceArgs::with_address(self.admin.clone(), &data(&self.directory));
         Ok(serde_json::from_str(&tokio::task::spawn_blocking(move || service.get_json(&route)).await??)?)
     }
 
     pub(super) async fn operate(&self, operation: Operation) -> anyhow::Result<()> {
-        let service = ServiceArgs::at(self.admin.clone(), &self.data());
-        tokio::task::spawn_blocking(move || service.operated(&operation)).await?.map(drop)
+        let service = ServiceArgs::with_address(self.admin.clone(), &self.data());
+        tokio::task::spawn_blocking(move || service.post_operation(&operation)).await?.map(drop)
     }
 
     pub(super) async fn wait_for_dead_letters(&self, count: u64) -> anyhow::Result<()> {
@@ -76,7 +76,7 @@ impl Service {
             }
             Ok(())
         };
-        tokio::time::timeout(READY_WITHIN, wait).await.context("the dead letters did not arrive")?
+        tokio::time::timeout(STARTUP_TIMEOUT, wait).await.context("the dead letters did not arrive")?
     }
 
     pub(super) fn data(&self) -> PathBuf {
@@ -89,10 +89,10 @@ impl Service {
         if let Some(pid) = self.child.id().and_then(|id| rustix::process::Pid::from_raw(id.cast_signed())) {
             rustix::process::kill_process(pid, rustix::process::Signal::TERM)?;
         }
-        let ended = tokio::time::timeout(END_WITHIN, self.child.wait())
+        let exit_status = tokio::time::timeout(SHUTDOWN_TIMEOUT, self.child.wait())
             .await
             .context("the service did not stop in time")??;
-        anyhow::ensure!(ended.success(), "the service exited with {ended}; see its log");
+        anyhow::ensure!(exit_status.success(), "the service exited with {exit_status}; see its log");
         Ok(())
     }
 
@@ -115,7 +115,7 @@ impl Service {
         let out = child.stdout.take().context("cannot read the service's standard output")?;
         let mut line = String::new();
         let mut out = BufReader::new(out);
-        tokio::time::timeout(READY_WITHIN, out.read_line(&mut line))
+        tokio::time::timeout(STARTUP_TIMEOUT, out.read_line(&mut line))
             .await
             .context("the service did not become ready in time")??;
         let address = |name: &str| {

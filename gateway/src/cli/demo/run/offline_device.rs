@@ -9,7 +9,7 @@ use mq_client::Connection;
 use mq_wire::{Mqmd, Mqod, Mqpmo, Persistence};
 
 use super::child::Service;
-use super::{GATEWAY, MOMENT_WITHIN};
+use super::{GATEWAY, WAIT_TIMEOUT};
 use crate::clock;
 use crate::report::{IndexReport, StatusReport};
 
@@ -37,7 +37,7 @@ pub(super) async fn fill(service: &Service) -> anyhow::Result<u64> {
             clock::until(Some(clock::now().instant + Duration::from_millis(100))).await;
         }
     };
-    tokio::time::timeout(MOMENT_WITHIN, flushed).await.context("the write buffer was not flushed")?
+    tokio::time::timeout(WAIT_TIMEOUT, flushed).await.context("the write buffer was not flushed")?
 }
 
 /// Receives and verifies the device's messages. Returns the number of entries that the gateway read from sled
@@ -47,11 +47,11 @@ pub(super) async fn drain(service: &Service) -> anyhow::Result<u64> {
     let mut device = Device::open(DeviceOptions::new(service.devices.clone(), NAME.parse()?)).await?;
     for number in 0..MESSAGES {
         let received =
-            device.next(MOMENT_WITHIN).await?.with_context(|| format!("{NAME} lacks message {number}"))?;
+            device.next(WAIT_TIMEOUT).await?.with_context(|| format!("{NAME} lacks message {number}"))?;
         anyhow::ensure!(received.message.payload[..] == [number], "{NAME} got its messages out of order");
         device.used(&[received.uid]).await?;
     }
-    device.close(MOMENT_WITHIN).await?;
+    device.close(WAIT_TIMEOUT).await?;
     Ok(index(service).await?.entries_read - before)
 }
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context;
-use device_sim::device::{Device, DeviceOptions, Place};
+use device_sim::device::{Device, DeviceOptions, StateLocation};
 use mq_client::Connection;
 use mq_wire::{FormatName, GetOptions, Mqgmo, Mqmd, Mqod, Mqpmo, OpenOptions, Persistence};
 use tokio::signal::unix::{SignalKind, signal};
@@ -30,7 +30,7 @@ pattern = "PUMP*"
 const REPLY_QUEUE: &str = "DEV.QUEUE.1";
 const PUT_INTERVAL: Duration = Duration::from_millis(25);
 /// The time without a message after which a device disconnects.
-const IDLE: Duration = Duration::from_secs(3);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs until SIGINT or SIGTERM.
 pub(crate) async fn serve(devices: u32) -> anyhow::Result<()> {
@@ -40,14 +40,14 @@ pub(crate) async fn serve(devices: u32) -> anyhow::Result<()> {
     let service = Service::start(directory.path()).await?;
     let token = Operators::change(&service.data(), |operators| operators.add("demo", Role::Admin))?;
     let mut application = Connection::connect(&service.connect_options()?).await?;
-    plant_faults(&service, &mut application).await?;
+    inject_faults(&service, &mut application).await?;
 
     let mut tasks = JoinSet::new();
     tasks.spawn(put_orders(application, devices));
-    tasks.spawn(take_replies(Connection::connect(&service.connect_options()?).await?));
+    tasks.spawn(consume_replies(Connection::connect(&service.connect_options()?).await?));
     for number in 0..devices {
         let state = directory.path().join("devices").join(name(number));
-        tasks.spawn(visit_repeatedly(service.devices.clone(), number, state));
+        tasks.spawn(connect_periodically(service.devices.clone(), number, state));
     }
     println!(
         "{devices} simulated devices connect from time to time, take their orders and reply.\n\
@@ -75,7 +75,7 @@ fn name(number: u32) -> String {
 
 /// Creates problems to find in the console: a paused device, dead letters whose cause has been fixed, and
 /// messages for an unknown device.
-async fn plant_faults(service: &Service, application: &mut Connection) -> anyhow::Result<()> {
+async fn inject_faults(service: &Service, application: &mut Connection) -> anyhow::Result<()> {
     let (paused, refusing) = (name(6), name(2));
     service.operate(Operation::AddDevice { device: paused.clone() }).await?;
     service.operate(Operation::PauseDevice { device: paused.clone() }).await?;
@@ -117,38 +117,40 @@ async fn put_orders(mut application: Connection, devices: u32) -> anyhow::Result
     Ok(())
 }
 
-async fn take_replies(mut application: Connection) -> anyhow::Result<()> {
+async fn consume_replies(mut application: Connection) -> anyhow::Result<()> {
     let od = Mqod { object_name: REPLY_QUEUE.parse()?, ..Mqod::default() };
     let handle = application.open(od, OpenOptions::INPUT_SHARED).await?.handle;
     loop {
         let gmo = Mqgmo { options: GetOptions::WAIT, wait_interval: 10_000, ..Mqgmo::default() };
         match application.get_whole(handle, Mqmd::default(), gmo).await {
             Err(error) if error.is_broken() => return Err(error.into()),
-            Err(_) => sleep(IDLE).await,
+            Err(_) => sleep(IDLE_TIMEOUT).await,
             Ok(_) => {}
         }
     }
 }
 
 /// Connects one device periodically. Each device has its own offline period, between 10 and 70 seconds.
-async fn visit_repeatedly(gateway: String, number: u32, state: PathBuf) -> anyhow::Result<()> {
+async fn connect_periodically(gateway: String, number: u32, state: PathBuf) -> anyhow::Result<()> {
     let offline = Duration::from_secs((10 + number * 37 % 61).into());
     sleep(offline * (number % 10) / 10).await;
     loop {
         let defaults = DeviceOptions::new(gateway.clone(), name(number).parse()?);
         // An operator may have locked the device out, in which case it tries again later.
-        let _ = visit(DeviceOptions { place: Place::Directory(state.clone()), ..defaults }).await;
+        let _ =
+            run_device_session(DeviceOptions { place: StateLocation::Directory(state.clone()), ..defaults })
+                .await;
         sleep(offline).await;
     }
 }
 
-async fn visit(options: DeviceOptions) -> anyhow::Result<()> {
+async fn run_device_session(options: DeviceOptions) -> anyhow::Result<()> {
     let mut device = Device::open(options).await?;
-    while let Some(order) = device.next(IDLE).await? {
+    while let Some(order) = device.next(IDLE_TIMEOUT).await? {
         // Only some orders get a reply, so that the lines of the chart differ.
         let reply = order.reply("done").filter(|_| order.uid.id.as_u64().is_multiple_of(3));
         device.answer(&[order.uid], reply.into_iter().collect()).await?;
     }
-    device.close(IDLE).await?;
+    device.close(IDLE_TIMEOUT).await?;
     Ok(())
 }

@@ -32,7 +32,7 @@ pub(in crate::cli) struct CommandServer {
     runtime: Runtime,
     connection: Connection,
     commands: i32,
-    answers: i32,
+    replies: i32,
     reply_to: QName,
     wait: Duration,
 }
@@ -48,22 +48,24 @@ impl CommandServer {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let opened = runtime.block_on(async {
             let mut connection = destination.connect_once().await?;
-            let queue = |name: &str| Mqod { object_name: ObjectName(Chars::cut(name)), ..Mqod::default() };
+            let queue =
+                |name: &str| Mqod { object_name: ObjectName(Chars::truncated(name)), ..Mqod::default() };
             let commands = Mqod { object_q_mgr_name: q_mgr, ..queue(COMMAND_QUEUE) };
             let commands = connection
                 .open(commands, OpenOptions::OUTPUT | OpenOptions::FAIL_IF_QUIESCING)
                 .await
                 .with_context(|| format!("cannot open {COMMAND_QUEUE}: channel {}", destination.channel()))?;
-            let model = Mqod { dynamic_q_name: ObjectName(Chars::cut(REPLY_QUEUES)), ..queue(MODEL_QUEUE) };
-            let answers = connection
+            let model =
+                Mqod { dynamic_q_name: ObjectName(Chars::truncated(REPLY_QUEUES)), ..queue(MODEL_QUEUE) };
+            let replies = connection
                 .open(model, OpenOptions::INPUT_EXCLUSIVE | OpenOptions::FAIL_IF_QUIESCING)
                 .await
                 .with_context(|| format!("cannot create a reply queue from {MODEL_QUEUE}"))?;
-            anyhow::Ok((connection, commands.handle, answers))
+            anyhow::Ok((connection, commands.handle, replies))
         });
-        let (connection, commands, answers) = opened?;
-        let reply_to = QName(answers.od.object_name.0);
-        Ok(Self { runtime, connection, commands, answers: answers.handle, reply_to, wait })
+        let (connection, commands, replies) = opened?;
+        let reply_to = QName(replies.od.object_name.0);
+        Ok(Self { runtime, connection, commands, replies: replies.handle, reply_to, wait })
     }
 
     /// Runs a command and writes its responses to `out`. Returns `true` if it failed or timed out. Blocks.
@@ -73,33 +75,33 @@ impl CommandServer {
             Parameter::text(ParameterId::CACF_ESCAPE_TEXT, command),
         ];
         let mut failed = false;
-        let answered =
-            self.ask(&Message { header: Header::command(CommandId::ESCAPE), parameters }, |answer| {
-                failed |= answer.header.comp_code == CompCode::FAILED;
-                match answer.value(ParameterId::CACF_ESCAPE_TEXT) {
+        let completed =
+            self.request(&Message { header: Header::command(CommandId::ESCAPE), parameters }, |response| {
+                failed |= response.header.comp_code == CompCode::FAILED;
+                match response.value(ParameterId::CACF_ESCAPE_TEXT) {
                     Some(ParameterValue::Text { text, .. }) if !text.is_empty() => {
                         writeln!(out, "{}", user_input::escape_lines(text.trim_end_matches('\n')))?;
                     }
-                    None if failed && answer.header.reason != Reason::CCF_COMMAND_FAILED => {
-                        bail!("the command server rejects MQSC text commands: {}", answer.header.reason);
+                    None if failed && response.header.reason != Reason::CCF_COMMAND_FAILED => {
+                        bail!("the command server rejects MQSC text commands: {}", response.header.reason);
                     }
                     _ => {}
                 }
                 Ok(())
             })?;
-        if !answered {
+        if !completed {
             writeln!(out, "{}: {}", Amq::NO_ANSWER.with_letter(), Amq::NO_ANSWER.text())?;
         }
-        Ok(failed || !answered)
+        Ok(failed || !completed)
     }
 
     /// Returns MQSC commands that recreate the matching objects. Blocks.
     pub(super) fn definitions(&mut self, kinds: Kinds, pattern: Pattern) -> anyhow::Result<String> {
         let mut text = String::new();
         for (kind, inquiry) in kinds.iter().filter_map(|kind| Some((kind, pcf::inquiry(kind, pattern)?))) {
-            let answered = self.ask(&inquiry, |answer| {
-                match answer.header.reason {
-                    Reason::NONE => text.extend(pcf::definition_in(kind, answer)),
+            let completed = self.request(&inquiry, |response| {
+                match response.header.reason {
+                    Reason::NONE => text.extend(pcf::definition_from_response(kind, response)),
                     reason if NONE_FOUND.contains(&reason.0) || reason == Reason::CCF_COMMAND_FAILED => {}
                     Reason::NOT_AUTHORIZED => {
                         bail!("this user is not authorised to display every {kind} (2035)")
@@ -109,19 +111,19 @@ impl CommandServer {
                 }
                 Ok(())
             })?;
-            anyhow::ensure!(answered, "timed out waiting for the command server; check that it is running");
+            anyhow::ensure!(completed, "timed out waiting for the command server; check that it is running");
         }
         Ok(text)
     }
 
     /// Sends a command and passes each response to the callback. Returns `false` if a timeout occurred before
     /// the last response.
-    fn ask(
+    fn request(
         &mut self,
         message: &Message,
-        mut hear: impl FnMut(&Message) -> anyhow::Result<()>,
+        mut on_response: impl FnMut(&Message) -> anyhow::Result<()>,
     ) -> anyhow::Result<bool> {
-        let Self { runtime, connection, commands, answers, reply_to, wait } = self;
+        let Self { runtime, connection, commands, replies, reply_to, wait } = self;
         runtime.block_on(async {
             let md = Mqmd {
                 msg_type: MsgType::REQUEST,
@@ -137,18 +139,19 @@ impl CommandServer {
             };
             let options = PutOptions::NO_SYNCPOINT | PutOptions::FAIL_IF_QUIESCING;
             let pmo = Mqpmo { options, ..Mqpmo::default() };
-            let asked = connection.put(*commands, md, pmo, message.encode(CODING)).await?;
-            let correl_id = CorrelId::from(asked.md.msg_id);
+            let sent = connection.put(*commands, md, pmo, message.encode(CODING)).await?;
+            let correl_id = CorrelId::from(sent.md.msg_id);
             loop {
-                let wanted = Mqmd { correl_id, ccsid: CODING.ccsid, ..Mqmd::default() };
-                let Some(got) = connection.get_whole(*answers, wanted, next_answer(*wait)).await? else {
+                let reply_md = Mqmd { correl_id, ccsid: CODING.ccsid, ..Mqmd::default() };
+                let Some(got) = connection.get_whole(*replies, reply_md, reply_get_options(*wait)).await?
+                else {
                     return Ok(false);
                 };
                 let coding = Coding::of(got.md.encoding, got.md.ccsid);
-                let answer =
+                let response =
                     Message::decode(coding, &got.data).context("the response is not a PCF message")?;
-                hear(&answer)?;
-                if answer.header.control == Control::Last {
+                on_response(&response)?;
+                if response.header.control == Control::Last {
                     return Ok(true);
                 }
             }
@@ -157,15 +160,15 @@ impl CommandServer {
 
     /// Deletes the reply queue and disconnects. Blocks.
     pub(super) fn close(self) -> anyhow::Result<()> {
-        let Self { runtime, mut connection, answers, .. } = self;
+        let Self { runtime, mut connection, replies, .. } = self;
         runtime.block_on(async {
-            connection.close(answers, CloseOptions::DELETE_PURGE).await?;
+            connection.close(replies, CloseOptions::DELETE_PURGE).await?;
             Ok(connection.disconnect().await?)
         })
     }
 }
 
-fn next_answer(wait: Duration) -> Mqgmo {
+fn reply_get_options(wait: Duration) -> Mqgmo {
     Mqgmo {
         version: 2,
         options: GetOptions::NO_SYNCPOINT

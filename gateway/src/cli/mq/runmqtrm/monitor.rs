@@ -5,25 +5,25 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mq_client::{ClientError, Connection, Got};
+use mq_client::{ClientError, Connection, GetResult};
 use mq_wire::{GetOptions, Mqgmo, Mqmd, Mqod, Mqpmo, Mqtm, OpenOptions, PutOptions, QName, Reason};
 use tokio::process::Child;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
-use super::program::{Manner, NotStarted, start, trigger_message};
+use super::program::{LaunchError, LaunchOptions, start, trigger_message};
 use crate::cli::mq::connect::Destination;
 use crate::clock;
-use crate::core::{DeadLetter, dead_letter_by};
+use crate::core::{DeadLetter, dead_letter_message_as};
 use crate::dead_letters::dead_letter_queue;
 
 /// The MQWI_UNLIMITED wait interval.
-const WITHOUT_END: i32 = -1;
+const WAIT_UNLIMITED: i32 = -1;
 /// The number of bytes retrieved from a message that exceeds the channel's limit. Such a message cannot be a
 /// trigger message.
-const BEGINNING_BYTES: u32 = 4096;
+const TRUNCATED_GET_BYTES: u32 = 4096;
 /// The delay before retrying a program that could not start because of a temporary resource shortage.
-const AGAIN_AFTER: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The shell's exit status for "command not found" (POSIX.1-2017, Shell Command Language, 2.8.2).
 const NOT_FOUND: i32 = 127;
 
@@ -32,11 +32,11 @@ pub(super) struct Monitor {
     connection: Connection,
     queue: QName,
     handle: i32,
-    manner: Manner,
+    launch: LaunchOptions,
     /// The semaphore that limits the number of concurrently running programs.
-    places: Arc<Semaphore>,
+    slots: Arc<Semaphore>,
     /// The dead-letter queue, if its own triggered program could not be started.
-    unserved: Option<QName>,
+    unserved_dlq: Option<QName>,
 }
 
 impl Monitor {
@@ -44,8 +44,8 @@ impl Monitor {
     pub(super) async fn connect(
         destination: &Destination,
         queue: QName,
-        manner: Manner,
-        places: Arc<Semaphore>,
+        launch: LaunchOptions,
+        slots: Arc<Semaphore>,
     ) -> Result<Self, ClientError> {
         let mut connection = destination.connect().await?;
         let od = Mqod { object_name: queue.into(), ..Mqod::default() };
@@ -53,70 +53,78 @@ impl Monitor {
             OpenOptions::INPUT_SHARED | OpenOptions::SAVE_ALL_CONTEXT | OpenOptions::FAIL_IF_QUIESCING;
         let handle = connection.open(od, options).await?.handle;
         tracing::info!(%queue, queue_manager = %connection.qmgr_name(), "waiting for trigger messages");
-        Ok(Self { connection, queue, handle, manner, places, unserved: None })
+        Ok(Self { connection, queue, handle, launch, slots, unserved_dlq: None })
     }
 
     /// Starts programs until `stop` is cancelled. An error ends the use of this connection.
     pub(super) async fn serve(&mut self, stop: &CancellationToken) -> Result<(), ClientError> {
         loop {
-            let place = stop.run_until_cancelled(Arc::clone(&self.places).acquire_owned()).await;
-            let Some(Ok(place)) = place else { return Ok(()) };
+            let permit = stop.run_until_cancelled(Arc::clone(&self.slots).acquire_owned()).await;
+            let Some(Ok(permit)) = permit else { return Ok(()) };
             // A cancelled GET ends when its socket is closed, which backs out any message that it retrieved.
             let Some(got) = stop.run_until_cancelled(self.next()).await else { return Ok(()) };
             if let Some(got) = got? {
-                self.act(&got, place).await?;
+                self.handle_trigger(&got, permit).await?;
             }
         }
     }
 
     /// Gets the next message under syncpoint.
-    async fn next(&mut self) -> Result<Option<Got>, ClientError> {
+    async fn next(&mut self) -> Result<Option<GetResult>, ClientError> {
         let options = GetOptions::WAIT | GetOptions::SYNCPOINT | GetOptions::FAIL_IF_QUIESCING;
-        let gmo = Mqgmo { options, wait_interval: WITHOUT_END, ..Mqgmo::default() };
+        let gmo = Mqgmo { options, wait_interval: WAIT_UNLIMITED, ..Mqgmo::default() };
         match self.connection.get_whole(self.handle, Mqmd::default(), gmo.clone()).await {
             Err(ClientError::TooLongForChannel { .. }) => {
                 let gmo = Mqgmo { options: options | GetOptions::ACCEPT_TRUNCATED_MSG, ..gmo };
-                self.connection.get(self.handle, Mqmd::default(), gmo, BEGINNING_BYTES).await
+                self.connection.get(self.handle, Mqmd::default(), gmo, TRUNCATED_GET_BYTES).await
             }
             got => got,
         }
     }
 
-    async fn act(&mut self, got: &Got, place: OwnedSemaphorePermit) -> Result<(), ClientError> {
+    async fn handle_trigger(
+        &mut self,
+        got: &GetResult,
+        permit: OwnedSemaphorePermit,
+    ) -> Result<(), ClientError> {
         let q_mgr = self.connection.qmgr_name();
         let message = trigger_message(got);
-        let started = message.and_then(|message| Ok((start(&message, q_mgr, &self.manner)?, message)));
+        let started = message.and_then(|message| Ok((start(&message, q_mgr, &self.launch)?, message)));
         match started {
             Ok((child, message)) => {
-                if self.unserved == Some(message.q_name) {
-                    self.unserved = None;
+                if self.unserved_dlq == Some(message.q_name) {
+                    self.unserved_dlq = None;
                 }
-                tokio::spawn(watch(child, message, place));
+                tokio::spawn(wait_for_exit(child, message, permit));
             }
             Err(why) if why.is_temporary() => {
                 tracing::warn!(%why, "temporary failure to start the program; retrying");
                 self.connection.back().await?;
-                tokio::time::sleep(AGAIN_AFTER).await;
+                tokio::time::sleep(RETRY_DELAY).await;
                 return Ok(());
             }
-            Err(why) => self.not_started(got, &why).await?,
+            Err(why) => self.dead_letter_or_discard(got, &why).await?,
         }
         self.connection.commit().await
     }
 
     /// Moves the trigger message to the dead-letter queue. If that is not possible, discards it and logs a
     /// warning.
-    async fn not_started(&mut self, got: &Got, why: &NotStarted) -> Result<(), ClientError> {
+    async fn dead_letter_or_discard(
+        &mut self,
+        got: &GetResult,
+        why: &LaunchError,
+    ) -> Result<(), ClientError> {
         let triggered = trigger_message(got).map(|message| message.q_name).unwrap_or_default();
         let discarded = match dead_letter_queue(&mut self.connection).await? {
             None => "the queue manager has no dead-letter queue".to_owned(),
             // Avoid a loop in which each dead letter triggers the next one.
-            Some(queue) if self.unserved == Some(queue) && triggered == queue => {
+            Some(queue) if self.unserved_dlq == Some(queue) && triggered == queue => {
                 format!("{queue} already holds such a dead letter, and each new one would trigger it again")
             }
             Some(queue) => match self.put_dead_letter(got, why, queue).await? {
                 Ok(()) => {
-                    self.unserved = if triggered == queue { Some(queue) } else { self.unserved };
+                    self.unserved_dlq = if triggered == queue { Some(queue) } else { self.unserved_dlq };
                     tracing::warn!(%triggered, %why, "program not started; trigger message moved to {queue}");
                     return Ok(());
                 }
@@ -131,8 +139,8 @@ impl Monitor {
     /// authorized to pass context. The inner error is the reason why the queue refused the message.
     async fn put_dead_letter(
         &mut self,
-        got: &Got,
-        why: &NotStarted,
+        got: &GetResult,
+        why: &LaunchError,
         queue: QName,
     ) -> Result<Result<(), ClientError>, ClientError> {
         let dead = DeadLetter {
@@ -143,7 +151,7 @@ impl Monitor {
             body: got.data.clone(),
             file: None,
         };
-        let (md, body) = dead_letter_by("runmqtrm", &dead, clock::now().wall_ms);
+        let (md, body) = dead_letter_message_as("runmqtrm", &dead, clock::now().wall_ms);
         let od = Mqod { object_name: queue.into(), ..Mqod::default() };
         let options = PutOptions::SYNCPOINT | PutOptions::FAIL_IF_QUIESCING;
         let passing = Mqpmo {
@@ -168,12 +176,12 @@ impl Monitor {
 }
 
 /// Waits for a program to exit and logs its status. Holds the program's concurrency permit until then.
-async fn watch(mut child: Child, message: Mqtm, place: OwnedSemaphorePermit) {
+async fn wait_for_exit(mut child: Child, message: Mqtm, permit: OwnedSemaphorePermit) {
     let (queue, process, pid) = (message.q_name, message.process_name, child.id().unwrap_or_default());
     tracing::info!(%queue, %process, pid, "program started");
-    let ended = child.wait().await;
-    drop(place);
-    match ended {
+    let exit = child.wait().await;
+    drop(permit);
+    match exit {
         Ok(status) if status.success() => tracing::info!(%queue, %process, pid, "program exited"),
         Ok(status) if status.code() == Some(NOT_FOUND) => {
             tracing::warn!(%queue, %process, pid, %status, "program exited with the shell's status for command not found");

@@ -14,13 +14,13 @@ use mqe::{DeviceMessage, DeviceName};
 use qmgr::{ReportKind, ReportMessage, report_message};
 use store::{Commit, Id};
 
-use super::super::reports::EXPIRED;
+use super::super::reports::FALLBACK_EXPIRY;
 use crate::core::command::DeadLetter;
 use crate::core::event_loop::{Core, Turn};
 
 /// The local outcome for an outbox entry that could not be put.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum EndedHere {
+pub(crate) enum LocalOutcome {
     /// The refusal was reported to the waiting device.
     Refused,
     Discarded,
@@ -33,28 +33,28 @@ pub(crate) enum EndedHere {
 impl Core {
     /// Resolves an entry that can never be put because of `reason`. An error is the reason why the entry must
     /// stay in the outbox.
-    pub(super) fn undelivered(
+    pub(super) fn resolve_undelivered_entry(
         &mut self,
         source: &str,
         id: Id,
         reason: Reason,
         entry: OutboxEntry,
         turn: &mut Turn,
-    ) -> Result<EndedHere, Reason> {
+    ) -> Result<LocalOutcome, Reason> {
         if !self.outbox.has(id) {
-            return Ok(EndedHere::Gone);
+            return Ok(LocalOutcome::Gone);
         }
         if self.area.is_awaited(id) {
             self.refuse_entry(source, id, reason, turn);
-            return Ok(EndedHere::Refused);
+            return Ok(LocalOutcome::Refused);
         }
         let unit = turn.batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        match self.keep_here(source, reason, entry, &mut commit, turn) {
-            Ok(ended) => {
+        match self.dispose_locally(source, reason, entry, &mut commit, turn) {
+            Ok(outcome) => {
                 self.outbox.remove(source, id, &mut commit);
-                self.make_real(commit, turn);
-                Ok(ended)
+                self.commit_unit(commit, turn);
+                Ok(outcome)
             }
             Err(reason) => {
                 self.drop_unit(unit, turn);
@@ -71,55 +71,55 @@ impl Core {
         turn.batch.commit(commit);
     }
 
-    fn keep_here(
+    fn dispose_locally(
         &mut self,
         source: &str,
         reason: Reason,
         entry: OutboxEntry,
         commit: &mut Commit,
         turn: &mut Turn,
-    ) -> Result<EndedHere, Reason> {
+    ) -> Result<LocalOutcome, Reason> {
         let OutboxEntry { kind, q_mgr, message, device } = entry;
         // Use the values that a dead-letter header at the remote queue manager would have had.
         let (reason, queue, q_mgr) = match kind {
             EntryKind::DeadLetter(reason) => (reason, message.via_queue, message.via_qmgr),
-            _ if q_mgr.is_blank() => (reason, message.queue, self.targets.name_of(source)),
+            _ if q_mgr.is_blank() => (reason, message.queue, self.targets.queue_manager_name(source)),
             _ => (reason, message.queue, q_mgr),
         };
-        let left = message.to_mq(turn.now.wall_ms);
-        let md = left.unwrap_or_else(|| Mqmd { expiry: EXPIRED, ..message.descriptor.clone() });
-        let (md, body) = message.joined(md);
-        let ended = if md.report.contains(ReportOptions::DISCARD_MSG) {
-            EndedHere::Discarded
+        let unexpired = message.to_mq(turn.now.wall_ms);
+        let md = unexpired.unwrap_or_else(|| Mqmd { expiry: FALLBACK_EXPIRY, ..message.descriptor.clone() });
+        let (md, body) = message.to_mq_with_descriptor(md);
+        let outcome = if md.report.contains(ReportOptions::DISCARD_MSG) {
+            LocalOutcome::Discarded
         } else {
             let file = message.file.clone();
             let dead = DeadLetter { reason, queue, q_mgr, md: md.clone(), body: body.clone(), file };
-            match self.letter(dead, commit, turn) {
-                Ok(()) => EndedHere::DeadLettered,
+            match self.put_dead_letter_only(dead, commit, turn) {
+                Ok(()) => LocalOutcome::DeadLettered,
                 Err(refused) => {
                     let why = format!("{queue} at {q_mgr}: {reason}; the dead-letter queue: {refused}");
-                    self.park_here(message.with_via(queue, q_mgr), &why, commit, turn)?
+                    self.park_under_own_name(message.with_via(queue, q_mgr), &why, commit, turn)?
                 }
             }
         };
         // Put the report last, because there is nothing to report if the entry has to stay.
         self.report_exception(source, device, (&md, &body), Feedback(reason.0), commit, turn)?;
-        Ok(ended)
+        Ok(outcome)
     }
 
     /// Parks a message under the gateway's own name, like a source's message that matches no device.
-    fn park_here(
+    fn park_under_own_name(
         &mut self,
         message: DeviceMessage,
         why: &str,
         commit: &Commit,
         turn: &mut Turn,
-    ) -> Result<EndedHere, Reason> {
+    ) -> Result<LocalOutcome, Reason> {
         let unit = commit.unit.ok_or(Reason::UOW_NOT_AVAILABLE)?;
         let own = self.wiring.names.first().copied().unwrap_or_default();
         let own = DeviceName::try_from(own).map_err(|_| Reason::UNKNOWN_REMOTE_Q_MGR)?;
         self.park(&own, &message, why, unit, turn)
-            .map(|_| EndedHere::Parked)
+            .map(|_| LocalOutcome::Parked)
             .map_err(|refusal| refusal.reason)
     }
 
@@ -136,7 +136,7 @@ impl Core {
     ) -> Result<(), Reason> {
         let (now, this) = (turn.qmgr_now(), self.queue_manager.name());
         let reply_to = md.reply_to_q_mgr;
-        let is_embedded = reply_to == this && self.source_of(&this).is_none();
+        let is_embedded = reply_to == this && self.source_for(&this).is_none();
         if reply_to.is_blank() || is_embedded || self.wiring.names.contains(&reply_to) {
             let (manager, batch) = (&mut self.queue_manager, &mut turn.batch);
             if md.report.contains(ReportOptions::DISCARD_MSG) {
@@ -150,13 +150,13 @@ impl Core {
         let ReportMessage { queue, q_mgr, md, body } = report;
         let message = DeviceMessage::from_mq(queue, this, &md, body, turn.now.wall_ms);
         let entry = OutboxEntry { kind: EntryKind::Report, device, q_mgr, message };
-        self.enter(source, device.as_ref(), &entry, unit, turn).map(drop)
+        self.add_outbox_entry(source, device.as_ref(), &entry, unit, turn).map(drop)
     }
 }
 
 impl super::Targets {
     /// Returns the name of a source's queue manager.
-    fn name_of(&self, source: &str) -> QMgrName {
+    fn queue_manager_name(&self, source: &str) -> QMgrName {
         self.0.get(source).copied().unwrap_or_default()
     }
 }

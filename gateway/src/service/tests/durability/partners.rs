@@ -5,24 +5,24 @@ use mq_wire::ReportOptions;
 
 use super::*;
 use crate::report::SourceAct;
-use crate::service::tests::remote::{depth, queue_manager, source, until_running};
+use crate::service::tests::remote::{add_source, depth, queue_manager, until_running};
 
 fn source_operation(act: SourceAct, new_queue_manager: bool) -> Operation {
     Operation::Source { name: Some("hq".to_owned()), act, new_queue_manager, outbox: None }
 }
 
 /// Counts the source tasks that are of one of these kinds and in this state.
-async fn count_in_state(gateway: &Running, kinds: &[&str], state: &str) -> usize {
+async fn count_in_state(gateway: &TestService, kinds: &[&str], state: &str) -> usize {
     let sources = gateway.status().await.sources;
     sources.iter().filter(|source| kinds.contains(&&*source.kind) && source.state == state).count()
 }
 
 #[tokio::test]
-async fn a_source_runs_only_from_a_durable_state() {
+async fn source_runs_only_from_durable_state() {
     const BOTH: &[&str] = &["remote", "outbox"];
     let hq = queue_manager().await;
-    let gateway = Running::start_with(|config, folder| {
-        source(&hq)(config, folder);
+    let gateway = TestService::start_with(|config, folder| {
+        add_source(&hq)(config, folder);
         config.sources[0].start = false;
     })
     .await;
@@ -57,14 +57,14 @@ async fn a_source_runs_only_from_a_durable_state() {
     after_sync(&gateway, "a reset", admin.try_operate(source_operation(SourceAct::Stop, true)))
         .await
         .unwrap();
-    gateway.end().await;
-    hq.end().await;
+    gateway.shut_down().await;
+    hq.shut_down().await;
 }
 
 #[tokio::test]
-async fn an_outbox_puts_only_durable_entries() {
+async fn outbox_puts_only_durable_entries() {
     let hq = queue_manager().await;
-    let gateway = Running::start_with(source(&hq)).await;
+    let gateway = TestService::start_with(add_source(&hq)).await;
     until_running(&gateway).await;
     let device = open_device(&gateway).await;
     let state = |on_disk: Recovered| on_disk.keyed.into_iter().find(|(key, _)| key.starts_with(b"oT"));
@@ -76,14 +76,14 @@ async fn an_outbox_puts_only_durable_entries() {
     });
     assert_ne!(state(on_disk.await), before, "the batch was put before it was recorded");
     drop(device);
-    gateway.end().await;
-    hq.end().await;
+    gateway.shut_down().await;
+    hq.shut_down().await;
 }
 
 #[tokio::test]
-async fn an_outbox_that_was_paused_during_a_recovery_repeats_no_batch() {
+async fn outbox_paused_during_recovery_repeats_no_batch() {
     let hq = queue_manager().await;
-    let gateway = Running::start_with(source(&hq)).await;
+    let gateway = TestService::start_with(add_source(&hq)).await;
     until_running(&gateway).await;
     let (admin, device) = (&gateway.service.backend, open_device(&gateway).await);
     on_disk_after(&gateway, async {
@@ -105,32 +105,32 @@ async fn an_outbox_that_was_paused_during_a_recovery_repeats_no_batch() {
     until(async || waiting().await == 0).await;
     assert_eq!(depth(&hq, "DEV.QUEUE.1").await, 1);
     drop(device);
-    gateway.end().await;
-    hq.end().await;
+    gateway.shut_down().await;
+    hq.shut_down().await;
 }
 
 #[tokio::test]
-async fn a_dropped_report_is_counted_before_its_commit() {
+async fn dropped_report_is_counted_before_commit() {
     let hq = queue_manager().await;
     mqsc(&hq, "ALTER QLOCAL(DEV.DEAD.LETTER.QUEUE) MAXMSGL(0)").await;
-    let gateway = Running::start_with(source(&hq)).await;
+    let gateway = TestService::start_with(add_source(&hq)).await;
     until_running(&gateway).await;
     let mut connection = Connection::connect(&hq.mq()).await.unwrap();
     let on_disk = on_disk_after(&gateway, async {
-        let (od, md, pmo) = put_for("ORDERS%DEV1", "GATE1", PutOptions::NO_SYNCPOINT);
+        let (od, md, pmo) = put_args("ORDERS%DEV1", "GATE1", PutOptions::NO_SYNCPOINT);
         let md = Mqmd { report: ReportOptions::COA, reply_to_q: QName::new("UNKNOWN").unwrap(), ..md };
         connection.put1(od, md, pmo, Bytes::new()).await.unwrap();
         poll(async || gateway.status().await.area.messages > 0).await;
     });
     assert!(on_disk.await.keyed.iter().any(|(key, _)| key == b"gR"));
     drop(connection);
-    gateway.end().await;
-    hq.end().await;
+    gateway.shut_down().await;
+    hq.shut_down().await;
 }
 
 #[tokio::test]
-async fn a_sender_channel_confirms_and_resolves_durably() {
-    let (sender, hq) = (Running::start().await, queue_manager().await);
+async fn sender_channel_confirms_and_resolves_durably() {
+    let (sender, hq) = (TestService::start().await, queue_manager().await);
     let (_, port) = hq.service.backend.listeners.mq.rsplit_once(':').unwrap();
     mqsc(&hq, "DEFINE CHANNEL(LINK) CHLTYPE(RCVR)").await;
     mqsc(&sender, "DEFINE QLOCAL(HQ) USAGE(XMITQ)").await;
@@ -155,15 +155,15 @@ async fn a_sender_channel_confirms_and_resolves_durably() {
     let resolve =
         Operation::ResolveChannel { channel: "LINK".to_owned(), commit: None, force: false, dry_run: false };
     after_sync(&sender, "a resolution", sender.service.backend.try_operate(resolve)).await.unwrap();
-    sender.end().await;
-    hq.end().await;
+    sender.shut_down().await;
+    hq.shut_down().await;
 }
 
 #[tokio::test]
-async fn a_move_waits_for_both_disks() {
+async fn device_move_waits_for_both_disks() {
     let addresses = [reserve_address(), reserve_address()];
     let start = async |own: usize| {
-        Running::start_with(|config, folder| {
+        TestService::start_with(|config, folder| {
             let (secret, other) = (folder.join("secret"), 1 - own);
             std::fs::write(&secret, "s".repeat(32)).unwrap();
             let peer = format!(
@@ -210,6 +210,6 @@ async fn a_move_waits_for_both_disks() {
     })
     .await;
     new.disk.hold(false);
-    old.end().await;
-    new.end().await;
+    old.shut_down().await;
+    new.shut_down().await;
 }

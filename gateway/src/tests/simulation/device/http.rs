@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Arrival, Device, Link, REJECTED, queue_of};
+use super::{Arrival, Device, Link, REJECTED, destination_queue};
 use crate::tests::simulation::application::PROPERTY;
 use crate::tests::simulation::host::HTTP_PORT;
 use crate::tests::simulation::workload::Reaction;
@@ -42,7 +42,7 @@ pub(super) async fn receive(device: &Device) -> io::Result<()> {
         let mut action = ("DELETE", String::new());
         if device.http.borrow().last_stored_uid.as_ref() != Some(uid) {
             let property = response.headers.get("mq-properties").and_then(|all| all.strip_prefix(PROPERTY));
-            let (number, reaction) = device.read(&Arrival {
+            let (number, reaction) = device.handle_arrival(&Arrival {
                 data: &response.body,
                 property: Some(property.map(|value| value.trim_start_matches('=').to_owned())),
                 has_expiry: Some(response.headers.contains_key("mq-expiry")),
@@ -53,7 +53,7 @@ pub(super) async fn receive(device: &Device) -> io::Result<()> {
                 Reaction::Release(_) => action = ("POST", "/release".to_owned()),
                 _ => {
                     device.http.borrow_mut().last_stored_uid = Some(uid.clone());
-                    device.stored(number);
+                    device.record_stored(number);
                 }
             }
         }
@@ -81,10 +81,10 @@ pub(super) async fn put(device: &Device) -> io::Result<()> {
     }
     let incarnation = device.http.borrow().incarnation.clone().unwrap();
     let headers = format!("Mq-Incarnation: {incarnation}\r\nMq-Sequence: {sequence}\r\n");
-    let path = format!("queues/{}", queue_of(message));
+    let path = format!("queues/{}", destination_queue(message));
     let response =
         request(device, link, ("POST", &path), &headers, &message.data()).await?.expect(&[201, 422])?;
-    device.put_decided(message.number, response.status == 201);
+    device.record_put_outcome(message.number, response.status == 201);
     Ok(())
 }
 

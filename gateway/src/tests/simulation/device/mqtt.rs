@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::{Arrival, Device, Link, now, queue_of};
+use super::{Arrival, Device, Link, destination_queue, now};
 use crate::clock;
 use crate::tests::simulation::application::PROPERTY;
 use crate::tests::simulation::history::Event;
@@ -122,7 +122,7 @@ impl<'a> Connection<'a> {
         self.send(CONNECT, &body);
     }
 
-    fn accepted(&mut self, is_present: bool) {
+    fn handle_connack(&mut self, is_present: bool) {
         self.is_accepted = true;
         let mut state = self.device.mqtt.borrow_mut();
         if !is_present {
@@ -163,7 +163,7 @@ impl<'a> Connection<'a> {
 
     fn publish(&mut self, message: &Message, is_repeat: bool) {
         let (qos, id) = (self.client.qos, message.number as u16 + 1);
-        let mut body = string(&format!("devices/{}/out/{}", self.device.name(), queue_of(message)));
+        let mut body = string(&format!("devices/{}/out/{}", self.device.name(), destination_queue(message)));
         if qos == 0 {
             self.device.run.record(message.number, Event::SentOnce);
         } else {
@@ -179,7 +179,7 @@ impl<'a> Connection<'a> {
     fn handle(&mut self, first: u8, mut body: Bytes) -> io::Result<()> {
         let state = &self.device.mqtt;
         match first {
-            CONNACK if body[1] == 0 => self.accepted(body[0] == 1),
+            CONNACK if body[1] == 0 => self.handle_connack(body[0] == 1),
             SUBACK if body.last() == Some(&self.client.qos) => state.borrow_mut().is_subscribed = true,
             PUBACK | PUBREC => {
                 let (id, is_accepted) = (body.get_u16(), body.first().is_none_or(|code| *code < 0x80));
@@ -187,7 +187,7 @@ impl<'a> Connection<'a> {
                     state.borrow_mut().in_flight.remove(&id).is_some(),
                     "packet id {id} is not in flight"
                 );
-                self.device.put_decided(usize::from(id - 1), is_accepted);
+                self.device.record_put_outcome(usize::from(id - 1), is_accepted);
                 if first == PUBREC && is_accepted {
                     state.borrow_mut().in_flight.insert(id, true);
                     self.acknowledge(PUBREL, id, 0);
@@ -216,12 +216,12 @@ impl<'a> Connection<'a> {
         }
         let mut code = 0;
         if !self.device.mqtt.borrow().received.contains(&id) {
-            match self.device.read(&Arrival { data: &body, ..arrival })? {
+            match self.device.handle_arrival(&Arrival { data: &body, ..arrival })? {
                 (_, Reaction::Reject) => code = PAYLOAD_FORMAT_INVALID,
                 (_, Reaction::Release(_)) => code = QUOTA_EXCEEDED,
                 (number, _) => {
                     self.device.mqtt.borrow_mut().received.extend((qos == 2).then_some(id));
-                    self.device.stored(number);
+                    self.device.record_stored(number);
                 }
             }
         }

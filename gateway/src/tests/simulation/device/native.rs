@@ -9,21 +9,21 @@ use mqe::fields::Value;
 use mqe::frame::PutOutcome;
 use mqe::{DeviceMessage, DeviceName, Sequence};
 
-use super::{Arrival, CONNECT_TIMEOUT, Device, Link, REJECTED, now, queue_of};
+use super::{Arrival, CONNECT_TIMEOUT, Device, Link, REJECTED, destination_queue, now};
 use crate::clock;
 use crate::tests::simulation::application::PROPERTY;
-use crate::tests::simulation::context::{chance, moment, pick, roll};
+use crate::tests::simulation::context::{chance, pick, random_below, random_duration};
 use crate::tests::simulation::host::NATIVE_PORT;
 use crate::tests::simulation::workload::{Message, Reaction};
 
 const WRITE_MS_MAX: u64 = 3;
 
-pub(super) async fn live(device: &Device) {
+pub(super) async fn run_forever(device: &Device) {
     let mut machine = start(device);
     loop {
         // A connection that is cancelled or crashes may leave the state machine ahead of the disk.
         let mut is_consistent = false;
-        device.stay_online(connect(device, &mut machine, &mut is_consistent)).await;
+        device.run_connection_then_pause(connect(device, &mut machine, &mut is_consistent)).await;
         if is_consistent {
             machine.disconnected();
         } else {
@@ -34,8 +34,8 @@ pub(super) async fn live(device: &Device) {
 
 fn start(device: &Device) -> Machine {
     let settings = DeviceSettings {
-        window_messages: 1 + roll(8) as u32,
-        confirm_batch: 1 + roll(4) as usize,
+        window_messages: 1 + random_below(8) as u32,
+        confirm_batch: 1 + random_below(4) as usize,
         wait_ms: 3_000,
         handshake_timeout: CONNECT_TIMEOUT,
         part_bytes: pick(&[0, 16 << 10, 64 << 10]),
@@ -50,7 +50,7 @@ async fn connect(device: &Device, machine: &mut Machine, is_consistent: &mut boo
     machine.connected(now());
     loop {
         *is_consistent = false;
-        let is_open = act(device, machine).await?;
+        let is_open = perform_actions(device, machine).await?;
         *is_consistent = true;
         if !is_open {
             return Ok(());
@@ -58,13 +58,13 @@ async fn connect(device: &Device, machine: &mut Machine, is_consistent: &mut boo
         while let Some(bytes) = machine.poll_output() {
             link.write(&bytes).await?;
         }
-        let put = put_with(device, machine.state().next_sequence);
+        let put = put_for_sequence(device, machine.state().next_sequence);
         tokio::select! {
             biased;
             read = link.read() => machine.handle_bytes(now(), &read.map(|()| link.input.split())?),
             () = clock::until(machine.poll_timeout()) => machine.handle_timeout(now()),
             Some(put) = async { device.run.until_due(put?).await; put } => {
-                let mut message = DeviceMessage::new(queue_of(put).parse().unwrap(), put.data());
+                let mut message = DeviceMessage::new(destination_queue(put).parse().unwrap(), put.data());
                 message.descriptor.persistence = Persistence::PERSISTENT;
                 machine.put(now(), message.queue, QMgrName::BLANK, &message);
             }
@@ -72,12 +72,12 @@ async fn connect(device: &Device, machine: &mut Machine, is_consistent: &mut boo
     }
 }
 
-fn put_with(device: &Device, sequence: Sequence) -> Option<&Message> {
+fn put_for_sequence(device: &Device, sequence: Sequence) -> Option<&Message> {
     device.puts(false).nth(sequence.0 as usize - 1)
 }
 
 /// Performs the state machine's actions. Returns whether the connection is still open.
-async fn act(device: &Device, machine: &mut Machine) -> io::Result<bool> {
+async fn perform_actions(device: &Device, machine: &mut Machine) -> io::Result<bool> {
     while let Some(action) = machine.poll_action() {
         match action {
             Action::Persist { token, records } => {
@@ -86,7 +86,7 @@ async fn act(device: &Device, machine: &mut Machine) -> io::Result<bool> {
             }
             Action::Deliver { head, envelope, payload } => {
                 let message = DeviceMessage::from_envelope(&envelope, payload.clone()).unwrap();
-                let (number, reaction) = device.read(&Arrival {
+                let (number, reaction) = device.handle_arrival(&Arrival {
                     data: &payload,
                     property: Some(message.properties.get(PROPERTY).map(|value| match value {
                         Value::Int(number) => number.to_string(),
@@ -101,13 +101,16 @@ async fn act(device: &Device, machine: &mut Machine) -> io::Result<bool> {
                     Reaction::Release(_) => machine.defer(now(), head.uid, Duration::from_secs(1)),
                     _ => {
                         write(device, &[DeviceRecord::Noted { uid: head.uid, envelope, payload }]).await;
-                        device.stored(number);
+                        device.record_stored(number);
                         machine.stored(now(), head.uid);
                     }
                 }
             }
             Action::PutDecided { sequence, outcome } => {
-                device.put_decided(put_with(device, sequence).unwrap().number, outcome == PutOutcome::Taken);
+                device.record_put_outcome(
+                    put_for_sequence(device, sequence).unwrap().number,
+                    outcome == PutOutcome::Taken,
+                );
             }
             Action::Empty => {}
             Action::Ended { why, .. } => {
@@ -121,6 +124,6 @@ async fn act(device: &Device, machine: &mut Machine) -> io::Result<bool> {
 
 /// Writes to the device's disk. If the device crashes before the write completes, nothing is written.
 async fn write(device: &Device, records: &[DeviceRecord]) {
-    tokio::time::sleep(moment(WRITE_MS_MAX)).await;
+    tokio::time::sleep(random_duration(WRITE_MS_MAX)).await;
     records.iter().for_each(|record| device.native.borrow_mut().apply(record));
 }

@@ -24,7 +24,7 @@ impl Model<'_> {
             was_put_again |= entry.event == Event::PutAgain;
             let Some(message) = entry.message.map(|number| &self.scenario.messages[number]) else { continue };
             let stream = match (&entry.event, message.route) {
-                (Event::Read { device }, _) if self.may_be_passed_in_transit(*device) => continue,
+                (Event::Read { device }, _) if self.may_be_overtaken_in_transit(*device) => continue,
                 (Event::Read { device }, _) => Stream::ToDevice(*device),
                 (Event::Got, Route::FromDevice { device, over_http, .. }) => {
                     // In MQTT, resending a put whose refusal was lost creates a new put.
@@ -53,7 +53,7 @@ impl Model<'_> {
 
     /// Returns `true` if the gateway can complete a message, and continue over another protocol, while the
     /// device is still downloading it.
-    fn may_be_passed_in_transit(&self, device: usize) -> bool {
+    fn may_be_overtaken_in_transit(&self, device: usize) -> bool {
         self.scenario.devices[device].has_two_receivers()
             && (self.guarantee(device) == Guarantee::AtMostOnce || self.scenario.has(Feature::InDoubtLimit))
     }

@@ -16,7 +16,7 @@ use crate::tests::simulation::workload::{ExitAction, Message, Reaction};
 bitflags::bitflags! {
     /// The counters that can account for an outcome that no application saw.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-    struct Counted: u8 {
+    struct CounterSet: u8 {
         const REPORTS_DROPPED = 1;
         const PURGED = 2;
         const DISPLACED = 4;
@@ -40,13 +40,13 @@ struct Copies {
 
 impl Model<'_> {
     pub(super) fn check_outcomes(&mut self, counters: Counters) {
-        let mut unseen: Vec<(usize, Counted)> = Vec::new();
+        let mut unseen: Vec<(usize, CounterSet)> = Vec::new();
         let (mut delivered_min, mut delivered_max) = (0, 0);
         for message in self.scenario.messages.iter().filter(|message| !message.recipients().is_empty()) {
             let copies = self.check_copies(message);
             let dropped = self.check_reports(message, &copies);
-            unseen.extend(std::iter::repeat_n((message.number, Counted::REPORTS_DROPPED), dropped));
-            let unexplained = self.unexplained(message, &copies);
+            unseen.extend(std::iter::repeat_n((message.number, CounterSet::REPORTS_DROPPED), dropped));
+            let unexplained = self.count_unexplained(message, &copies);
             if let Some(counted) = self.counters_for(message).filter(|_| unexplained > 0) {
                 self.require(
                     message,
@@ -70,11 +70,15 @@ impl Model<'_> {
 
     /// Checks that the counters cover the unobserved outcomes. By Hall's theorem, they do if each subset of
     /// counters covers all outcomes that only that subset can account for.
-    fn check_counters(&mut self, unseen: &[(usize, Counted)], counters: Counters) {
+    fn check_counters(&mut self, unseen: &[(usize, CounterSet)], counters: Counters) {
         let values = [counters.reports_dropped, counters.purged, counters.displaced];
-        for set in (1..=Counted::all().bits()).map(Counted::from_bits_retain) {
-            let total: u64 =
-                Counted::all().iter().zip(values).filter(|(one, _)| set.contains(*one)).map(|(_, n)| n).sum();
+        for set in (1..=CounterSet::all().bits()).map(CounterSet::from_bits_retain) {
+            let total: u64 = CounterSet::all()
+                .iter()
+                .zip(values)
+                .filter(|(one, _)| set.contains(*one))
+                .map(|(_, n)| n)
+                .sum();
             let covered = unseen.iter().filter(|(_, counted)| !counted.is_empty() && set.contains(*counted));
             let messages: Vec<usize> = covered.map(|(number, _)| *number).collect();
             if messages.len() as u64 > total {
@@ -161,11 +165,11 @@ impl Model<'_> {
             );
             dropped += least.saturating_sub(count);
         }
-        if self.reports_may_vanish(message) { 0 } else { dropped }
+        if self.reports_may_be_lost(message) { 0 } else { dropped }
     }
 
     /// Returns the number of missing copies that no report accounts for.
-    fn unexplained(&self, message: &Message, copies: &Copies) -> usize {
+    fn count_unexplained(&self, message: &Message, copies: &Copies) -> usize {
         let exceptions =
             self.count(message, &Event::Report(ReportKind::Exception)).saturating_sub(copies.dead_letters);
         // An exception report alone is an outcome only if no dead letter is expected, or if the dead letter
@@ -182,8 +186,8 @@ impl Model<'_> {
 
     /// Returns the counters that can account for a missing copy, or `None` if its sender allowed it to be
     /// deleted without a report.
-    fn counters_for(&self, message: &Message) -> Option<Counted> {
-        let requests = |option| message.report.contains(option) && !self.reports_may_vanish(message);
+    fn counters_for(&self, message: &Message) -> Option<CounterSet> {
+        let requests = |option| message.report.contains(option) && !self.reports_may_be_lost(message);
         let (may_expire, may_be_discarded) = (self.may_expire(message), self.may_be_discarded(message));
         if self.may_be_lost_in_restart(message)
             || may_expire && !requests(ReportOptions::EXPIRATION)
@@ -195,11 +199,11 @@ impl Model<'_> {
         let report_is_dispensable =
             message.report.contains(ReportOptions::PASS_DISCARD_AND_EXPIRY | ReportOptions::DISCARD_MSG);
         let may_be_displaced = self.scenario.has(WhenFullDropOldest);
-        let mut counted = Counted::empty();
-        counted.set(Counted::REPORTS_DROPPED, may_expire || may_be_discarded && report_is_dispensable);
-        counted.set(Counted::PURGED, self.may_be_purged(message));
+        let mut counted = CounterSet::empty();
+        counted.set(CounterSet::REPORTS_DROPPED, may_expire || may_be_discarded && report_is_dispensable);
+        counted.set(CounterSet::PURGED, self.may_be_purged(message));
         counted.set(
-            Counted::DISPLACED,
+            CounterSet::DISPLACED,
             may_be_displaced && (!requests(ReportOptions::EXCEPTION) || report_is_dispensable),
         );
         Some(counted)
@@ -280,7 +284,7 @@ impl Model<'_> {
     }
 
     /// Returns `true` if a report may be lost because it inherits its message's expiry or non-persistence.
-    fn reports_may_vanish(&self, message: &Message) -> bool {
+    fn reports_may_be_lost(&self, message: &Message) -> bool {
         self.may_be_lost_in_restart(message)
             || self.may_expire(message) && message.report.contains(ReportOptions::PASS_DISCARD_AND_EXPIRY)
     }

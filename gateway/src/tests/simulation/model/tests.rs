@@ -6,7 +6,7 @@ use mq_wire::{Reason, ReportOptions};
 
 use super::*;
 use crate::tests::simulation::history::ReportKind;
-use crate::tests::simulation::scenario::{AlsoHttp, Device, Protocol};
+use crate::tests::simulation::scenario::{Device, Protocol, SecondaryHttp};
 use crate::tests::simulation::workload::Reaction;
 
 const STORED: Event = Event::Stored { device: 0 };
@@ -16,7 +16,7 @@ fn to_device() -> Message {
     Message { route: Route::ToDevice(0), ..Message::default() }
 }
 
-fn letter(reason: Reason) -> Event {
+fn dead_letter(reason: Reason) -> Event {
     Event::DeadLetter { device: Some(0), reason }
 }
 
@@ -29,7 +29,7 @@ fn violations(
     let mut scenario = Scenario::default();
     scenario.features.extend(features);
     scenario.devices =
-        vec![Device { protocol: Protocol::Native, also_http: AlsoHttp::No, link_rate: None }; 3];
+        vec![Device { protocol: Protocol::Native, also_http: SecondaryHttp::No, link_rate: None }; 3];
     scenario.messages =
         messages.iter().zip(0..).map(|(message, number)| Message { number, ..message.clone() }).collect();
     let entry = |(number, event): &(usize, Event)| Entry {
@@ -47,7 +47,7 @@ fn violations(
 
 /// Checks the history of one message. An empty `expected` means that there is no violation.
 #[track_caller]
-fn assert_finds(
+fn assert_violation(
     message: &Message,
     features: &[Feature],
     events: &[Event],
@@ -63,58 +63,70 @@ fn assert_finds(
 }
 
 #[test]
-fn a_message_needs_exactly_one_outcome() {
+fn message_needs_exactly_one_outcome() {
     let check = |features: &[Feature], events: &[Event], expected| {
-        assert_finds(&to_device(), features, events, Counters::default(), expected);
+        assert_violation(&to_device(), features, events, Counters::default(), expected);
     };
     let limit = &[Feature::DeviceLimit];
     check(&[], &[STORED], "");
-    check(limit, &[letter(Reason::Q_FULL)], "");
+    check(limit, &[dead_letter(Reason::Q_FULL)], "");
     check(&[], &[], "lost");
     check(&[], &[STORED, STORED], "2 times");
     check(&[], &[STORED, Event::Read { device: 1 }], "wrong device");
-    check(&[], &[letter(Reason::Q_FULL)], "without a cause");
-    check(&[], &[letter(Reason::BACKOUT_THRESHOLD_REACHED)], "without a cause");
-    check(limit, &[STORED, letter(Reason::Q_FULL)], "both delivered and dead-lettered");
-    check(limit, &[letter(Reason::Q_FULL), letter(Reason::Q_FULL)], "several dead letters");
+    check(&[], &[dead_letter(Reason::Q_FULL)], "without a cause");
+    check(&[], &[dead_letter(Reason::BACKOUT_THRESHOLD_REACHED)], "without a cause");
+    check(limit, &[STORED, dead_letter(Reason::Q_FULL)], "both delivered and dead-lettered");
+    check(limit, &[dead_letter(Reason::Q_FULL), dead_letter(Reason::Q_FULL)], "several dead letters");
     check(&[], &[Event::Accepted, STORED], "before it was durable");
     let poison = Message { reaction: Reaction::Crash, ..to_device() };
-    assert_finds(&poison, &[], &[letter(Reason::BACKOUT_THRESHOLD_REACHED)], Counters::default(), "");
+    assert_violation(
+        &poison,
+        &[],
+        &[dead_letter(Reason::BACKOUT_THRESHOLD_REACHED)],
+        Counters::default(),
+        "",
+    );
 }
 
 #[test]
-fn each_member_of_a_class_needs_an_outcome() {
+fn each_class_member_needs_an_outcome() {
     let [first, second, third] = [0, 1, 2].map(|device| Event::Stored { device });
     let (message, none) = (Message::default(), Counters::default());
-    assert_finds(&message, &[], &[first.clone(), second.clone(), third], none, "");
-    assert_finds(&message, &[], &[first, second], none, "lost");
+    assert_violation(&message, &[], &[first.clone(), second.clone(), third], none, "");
+    assert_violation(&message, &[], &[first, second], none, "lost");
 }
 
 #[test]
-fn a_silent_outcome_needs_its_counter() {
+fn unobserved_outcome_must_be_counted() {
     let drop_oldest = &[Feature::DeviceLimit, Feature::WhenFullDropOldest];
-    assert_finds(&to_device(), drop_oldest, &[], Counters { displaced: 1, ..Counters::default() }, "");
-    assert_finds(&to_device(), drop_oldest, &[], Counters { purged: 1, ..Counters::default() }, "DISPLACED");
+    assert_violation(&to_device(), drop_oldest, &[], Counters { displaced: 1, ..Counters::default() }, "");
+    assert_violation(
+        &to_device(),
+        drop_oldest,
+        &[],
+        Counters { purged: 1, ..Counters::default() },
+        "DISPLACED",
+    );
 }
 
 #[test]
-fn a_report_arrives_once_or_is_counted() {
+fn report_arrives_once_or_is_counted() {
     let (message, report) =
         (Message { report: ReportOptions::COD, ..to_device() }, Event::Report(ReportKind::Delivery));
     let (none, dropped) = (Counters::default(), Counters { reports_dropped: 1, ..Counters::default() });
-    assert_finds(&message, &[], &[STORED, report.clone()], none, "");
-    assert_finds(&message, &[], &[STORED], dropped, "");
-    assert_finds(&message, &[], &[STORED], none, "REPORTS_DROPPED");
-    assert_finds(&message, &[], &[STORED, report.clone(), report.clone()], none, "2 Delivery reports");
-    assert_finds(&to_device(), &[], &[STORED, report], none, "1 Delivery reports");
+    assert_violation(&message, &[], &[STORED, report.clone()], none, "");
+    assert_violation(&message, &[], &[STORED], dropped, "");
+    assert_violation(&message, &[], &[STORED], none, "REPORTS_DROPPED");
+    assert_violation(&message, &[], &[STORED, report.clone(), report.clone()], none, "2 Delivery reports");
+    assert_violation(&to_device(), &[], &[STORED, report], none, "1 Delivery reports");
 
     let returned = Message { report: ReportOptions::EXCEPTION | ReportOptions::DISCARD_MSG, ..to_device() };
-    assert_finds(&returned, &[Feature::DeviceLimit], &[Event::Report(ReportKind::Exception)], none, "");
-    assert_finds(&returned, &[Feature::DeviceLimit], &[], dropped, "lost");
+    assert_violation(&returned, &[Feature::DeviceLimit], &[Event::Report(ReportKind::Exception)], none, "");
+    assert_violation(&returned, &[Feature::DeviceLimit], &[], dropped, "lost");
 }
 
 #[test]
-fn only_a_higher_priority_overtakes() {
+fn only_higher_priority_may_overtake() {
     let swapped = [(1, READ), (1, STORED), (0, READ), (0, STORED)];
     let check = |later| violations(&[to_device(), later], &[], &swapped, Counters::default());
     assert_eq!(check(to_device()), "ToDevice(0): message 1 overtook message 0");
@@ -122,12 +134,18 @@ fn only_a_higher_priority_overtakes() {
 }
 
 #[test]
-fn a_put_of_a_device_agrees_with_its_response() {
+fn device_put_outcome_matches_response() {
     let route = Route::FromDevice { device: 0, over_http: false, to_unknown_queue: false };
     let written = Event::Written { host: "gateway", id: store::Id::from_u64(1) };
     let check = |events: &[Event], expected| {
         let events = [std::slice::from_ref(&written), events].concat();
-        assert_finds(&Message { route, ..Message::default() }, &[], &events, Counters::default(), expected);
+        assert_violation(
+            &Message { route, ..Message::default() },
+            &[],
+            &events,
+            Counters::default(),
+            expected,
+        );
     };
     check(&[Event::Accepted, Event::Got], "");
     check(&[Event::StoppedByExit, Event::Refused], "");

@@ -7,12 +7,12 @@ use mq_wire::{
     SpiReserve, SpiVerb, StatBody, decode_text,
 };
 
-use super::{Asked, Form, FormBody, Silent, encode, options, refused};
+use super::{AsyncPut, DecodedCall, ReplyFormat, ReplyFormatKind, encode, failure_reply, options};
 use crate::characters;
 use crate::error::PeerError;
 use crate::event::CallDetails;
-use crate::link::Arrived;
-use crate::negotiate::Agreed;
+use crate::link::Frame;
+use crate::negotiate::Negotiated;
 use crate::request::{Connect, Request};
 use crate::server::Shared;
 
@@ -21,31 +21,31 @@ use crate::server::Shared;
 const ATTRIBUTES_MAX: u32 = 32_768;
 
 /// A parsed call.
-struct Read {
+struct ParsedCall {
     request: Request,
-    body: FormBody,
-    silent: Option<Silent>,
+    body: ReplyFormatKind,
+    async_put: Option<AsyncPut>,
     /// The reason for rejecting the call without passing it to the caller, if any.
     refusal: Option<Reason>,
     details: CallDetails,
 }
 
-impl Read {
-    fn of(request: Request, body: FormBody) -> Self {
-        Self { request, body, silent: None, refusal: None, details: CallDetails::default() }
+impl ParsedCall {
+    fn new(request: Request, body: ReplyFormatKind) -> Self {
+        Self { request, body, async_put: None, refusal: None, details: CallDetails::default() }
     }
 
-    fn refused(self, refusal: Option<Reason>) -> Self {
+    fn with_refusal(self, refusal: Option<Reason>) -> Self {
         Self { refusal, ..self }
     }
 
-    fn silent(self, silent: Option<Silent>) -> Self {
-        Self { silent, ..self }
+    fn async_put(self, async_put: Option<AsyncPut>) -> Self {
+        Self { async_put, ..self }
     }
 
     /// Adds the selection string of an open. `from_od` returns the call's bytes from an offset relative to
     /// the MQOD.
-    fn selecting(mut self, from_od: impl FnOnce(usize) -> Option<Bytes>) -> Self {
+    fn with_selector(mut self, from_od: impl FnOnce(usize) -> Option<Bytes>) -> Self {
         let Request::Open { od, .. } = &self.request else { return self };
         let string = od.selection_string;
         if od.version < 4 || string.length == 0 {
@@ -64,68 +64,70 @@ impl Read {
 }
 
 /// Decodes a call.
-pub(crate) fn ask(
-    arrived: &Arrived,
+pub(crate) fn decode_call(
+    frame: &Frame,
     api: ApiHeader,
     call: Call,
-    agreed: &Agreed,
+    negotiated: &Negotiated,
     shared: &Shared,
-) -> Result<Asked, PeerError> {
+) -> Result<DecodedCall, PeerError> {
     let out = shared.outbound.coding();
-    let segment_type = arrived.header.segment_type;
+    let segment_type = frame.header.segment_type;
     let handle = api.object_handle;
-    let not_served = || refused(segment_type, handle, Reason::FUNCTION_NOT_SUPPORTED, out);
-    let read = match call {
-        Call::Connect(body) => connect(body),
+    let unsupported = || failure_reply(segment_type, handle, Reason::FUNCTION_NOT_SUPPORTED, out);
+    let parsed = match call {
+        Call::Connect(body) => parse_connect(body),
         Call::Open(body) if shared.jms => {
-            open(body).selecting(|offset| rest(&arrived.body, ApiHeader::LENGTH + offset))
+            parse_open(body).with_selector(|offset| slice_from(&frame.body, ApiHeader::LENGTH + offset))
         }
-        Call::Open(body) => open(body),
-        Call::Close(body) => Read::of(Request::Close { handle, options: body.options }, FormBody::Close),
-        Call::Put(body) => put(arrived, handle, *body, agreed),
-        Call::Put1(body) => put1(arrived, *body, agreed),
-        Call::Get(body) => get(handle, *body, agreed),
-        Call::Inquire(body) => inquire(handle, body),
-        Call::Attributes(body) => set(arrived, handle, body),
-        Call::Stat(body) => stat(body),
-        Call::Spi(body) => match spi(arrived, handle, *body, agreed, shared.jms) {
-            Spi::Owner(read) => *read,
-            Spi::Machine(body) => {
-                let form = Form {
+        Call::Open(body) => parse_open(body),
+        Call::Close(body) => {
+            ParsedCall::new(Request::Close { handle, options: body.options }, ReplyFormatKind::Close)
+        }
+        Call::Put(body) => parse_put(frame, handle, *body, negotiated),
+        Call::Put1(body) => parse_put1(frame, *body, negotiated),
+        Call::Get(body) => parse_get(handle, *body, negotiated),
+        Call::Inquire(body) => parse_inquire(handle, body),
+        Call::Attributes(body) => parse_set(frame, handle, body),
+        Call::Stat(body) => parse_stat(body),
+        Call::Spi(body) => match parse_spi(frame, handle, *body, negotiated, shared.jms) {
+            SpiAction::Dispatch(parsed) => *parsed,
+            SpiAction::Query(body) => {
+                let format = ReplyFormat {
                     segment_type,
                     handle,
                     name: "SPI QUERY",
                     body,
-                    silent: None,
+                    async_put: None,
                     details: CallDetails::default(),
                 };
-                return Ok(Asked::Answered(form.capabilities(out)));
+                return Ok(DecodedCall::Handled(format.encode_capabilities(out)));
             }
-            Spi::Notify(header, notify) => {
-                return Ok(Asked::Interrupt(notify.connection_id, encode::notified(header, out)));
+            SpiAction::Notify(header, notify) => {
+                return Ok(DecodedCall::Interrupt(notify.connection_id, encode::notify_reply(header, out)));
             }
-            Spi::NotServed => return Ok(Asked::Answered(not_served())),
+            SpiAction::Unsupported => return Ok(DecodedCall::Handled(unsupported())),
         },
         Call::Empty => match segment_type {
-            SegmentType::MQCMIT => Read::of(Request::Commit, FormBody::Plain),
-            SegmentType::MQBACK => Read::of(Request::Back, FormBody::Plain),
-            SegmentType::MQDISC => Read::of(Request::Disconnect, FormBody::Disconnect),
+            SegmentType::MQCMIT => ParsedCall::new(Request::Commit, ReplyFormatKind::Plain),
+            SegmentType::MQBACK => ParsedCall::new(Request::Back, ReplyFormatKind::Plain),
+            SegmentType::MQDISC => ParsedCall::new(Request::Disconnect, ReplyFormatKind::Disconnect),
             _ => return Err(PeerError::Unknown(segment_type)),
         },
         // MQSUB and MQSUBRQ get an unsupported-function reply. An unknown type has no defined reply, so it is
         // an error.
-        Call::Opaque(_) if segment_type.name().is_some() => return Ok(Asked::Answered(not_served())),
+        Call::Opaque(_) if segment_type.name().is_some() => return Ok(DecodedCall::Handled(unsupported())),
         _ => return Err(PeerError::Unknown(segment_type)),
     };
-    let Read { request, body, silent, refusal, details } = read;
-    let form = Form { segment_type, handle, name: request.name(), body, silent, details };
+    let ParsedCall { request, body, async_put, refusal, details } = parsed;
+    let format = ReplyFormat { segment_type, handle, name: request.name(), body, async_put, details };
     Ok(match refusal {
-        Some(reason) => Asked::Refused(form, reason),
-        None => Asked::Owner(request, form),
+        Some(reason) => DecodedCall::Refused(format, reason),
+        None => DecodedCall::Dispatch(request, format),
     })
 }
 
-fn connect(body: Box<ConnectBody>) -> Read {
+fn parse_connect(body: Box<ConnectBody>) -> ParsedCall {
     let refusal = body.options.as_ref().and_then(|part| options::connect_refusal(part.connect_options));
     let connect = Connect {
         qmgr_name: body.q_mgr_name,
@@ -134,44 +136,48 @@ fn connect(body: Box<ConnectBody>) -> Read {
         accounting_token: body.accounting_token,
         ..Connect::default()
     };
-    Read::of(Request::Connect(Box::new(connect)), FormBody::Connect(body)).refused(refusal)
+    ParsedCall::new(Request::Connect(Box::new(connect)), ReplyFormatKind::Connect(body)).with_refusal(refusal)
 }
 
-fn open(body: Box<OpenBody>) -> Read {
-    let refusal = no_list(&body.od);
+fn parse_open(body: Box<OpenBody>) -> ParsedCall {
+    let refusal = check_od_records(&body.od);
     let request = Request::Open { od: Box::new(body.od.clone()), options: body.options };
-    Read::of(request, FormBody::Open(body)).refused(refusal)
+    ParsedCall::new(request, ReplyFormatKind::Open(body)).with_refusal(refusal)
 }
 
-fn put(arrived: &Arrived, handle: i32, body: PutBody, agreed: &Agreed) -> Read {
-    let silent = Silent::of(agreed, body.pmo.options);
-    let refusal = no_records(&body.pmo).or_else(|| too_long(body.data.len(), agreed));
-    let form =
-        FormBody::Put { md: body.md.version, pmo: body.pmo.version, data_length: body.data.len() as u32 };
-    let data = arrived.keep(body.data);
+fn parse_put(frame: &Frame, handle: i32, body: PutBody, negotiated: &Negotiated) -> ParsedCall {
+    let async_put = AsyncPut::from_options(negotiated, body.pmo.options);
+    let refusal = check_pmo_records(&body.pmo).or_else(|| check_message_length(body.data.len(), negotiated));
+    let format = ReplyFormatKind::Put {
+        md: body.md.version,
+        pmo: body.pmo.version,
+        data_length: body.data.len() as u32,
+    };
+    let data = frame.detach(body.data);
     let request = Request::Put { handle, md: body.md, pmo: body.pmo, data };
-    Read::of(request, form).silent(silent).refused(refusal)
+    ParsedCall::new(request, format).async_put(async_put).with_refusal(refusal)
 }
 
-fn put1(arrived: &Arrived, body: Put1Body, agreed: &Agreed) -> Read {
+fn parse_put1(frame: &Frame, body: Put1Body, negotiated: &Negotiated) -> ParsedCall {
     let put = body.put;
-    let silent = Silent::of(agreed, put.pmo.options);
-    let refusal =
-        no_list(&body.od).or_else(|| no_records(&put.pmo)).or_else(|| too_long(put.data.len(), agreed));
-    let form = FormBody::Put1 {
+    let async_put = AsyncPut::from_options(negotiated, put.pmo.options);
+    let refusal = check_od_records(&body.od)
+        .or_else(|| check_pmo_records(&put.pmo))
+        .or_else(|| check_message_length(put.data.len(), negotiated));
+    let format = ReplyFormatKind::Put1 {
         od: Box::new(body.od.clone()),
         md: put.md.version,
         pmo: put.pmo.version,
         data_length: put.data.len() as u32,
     };
-    let data = arrived.keep(put.data);
+    let data = frame.detach(put.data);
     let request = Request::Put1 { od: Box::new(body.od), md: put.md, pmo: put.pmo, data };
-    Read::of(request, form).silent(silent).refused(refusal)
+    ParsedCall::new(request, format).async_put(async_put).with_refusal(refusal)
 }
 
-fn get(handle: i32, body: GetBody, agreed: &Agreed) -> Read {
+fn parse_get(handle: i32, body: GetBody, negotiated: &Negotiated) -> ParsedCall {
     let unlocks = body.gmo.options.contains(GetOptions::UNLOCK);
-    let form = FormBody::Get {
+    let format = ReplyFormatKind::Get {
         md: body.md.version,
         gmo: body.gmo.version,
         buffer_length: body.buffer_length,
@@ -179,11 +185,12 @@ fn get(handle: i32, body: GetBody, agreed: &Agreed) -> Read {
     };
     let refusal = i32::try_from(body.buffer_length).is_err().then_some(Reason::BUFFER_LENGTH_ERROR);
     // No reply can exceed the channel limit, so longer messages are truncated.
-    let buffer_length = body.buffer_length.min(agreed.max_msg_length);
-    Read::of(Request::Get { handle, md: body.md, gmo: body.gmo, buffer_length }, form).refused(refusal)
+    let buffer_length = body.buffer_length.min(negotiated.max_msg_length);
+    ParsedCall::new(Request::Get { handle, md: body.md, gmo: body.gmo, buffer_length }, format)
+        .with_refusal(refusal)
 }
 
-fn inquire(handle: i32, body: InquireBody) -> Read {
+fn parse_inquire(handle: i32, body: InquireBody) -> ParsedCall {
     let refusal = if body.int_attr_count > ATTRIBUTES_MAX {
         Some(Reason::INT_ATTR_COUNT_ERROR)
     } else if body.char_attr_length > ATTRIBUTES_MAX {
@@ -197,83 +204,87 @@ fn inquire(handle: i32, body: InquireBody) -> Read {
         int_count: body.int_attr_count,
         char_length: body.char_attr_length,
     };
-    Read::of(request, FormBody::Inquire(body)).refused(refusal)
+    ParsedCall::new(request, ReplyFormatKind::Inquire(body)).with_refusal(refusal)
 }
 
-fn set(arrived: &Arrived, handle: i32, body: AttributesBody) -> Read {
+fn parse_set(frame: &Frame, handle: i32, body: AttributesBody) -> ParsedCall {
     let AttributesBody { selectors, int_attrs, char_attrs } = body;
-    let chars = characters::decode(&char_attrs, &selectors, arrived.header.coding().ccsid);
-    Read::of(Request::Set { handle, selectors, ints: int_attrs, chars }, FormBody::Plain)
+    let chars = characters::decode(&char_attrs, &selectors, frame.header.coding().ccsid);
+    ParsedCall::new(Request::Set { handle, selectors, ints: int_attrs, chars }, ReplyFormatKind::Plain)
 }
 
-fn stat(body: Box<StatBody>) -> Read {
+fn parse_stat(body: Box<StatBody>) -> ParsedCall {
     // Only MQSTAT_TYPE_ASYNC_ERROR is served by a queue manager, and the client handles the reconnection
     // types itself. Any other type fails with MQRC_STAT_TYPE_ERROR.
     let refusal = (body.stat_type != 0).then_some(Reason(2430));
-    Read::of(Request::Stat { kind: body.stat_type }, FormBody::Stat(body)).refused(refusal)
+    ParsedCall::new(Request::Stat { kind: body.stat_type }, ReplyFormatKind::Stat(body)).with_refusal(refusal)
 }
 
 /// How an SPI verb is handled.
-enum Spi {
-    Owner(Box<Read>),
+enum SpiAction {
+    Dispatch(Box<ParsedCall>),
     /// SPI QUERY, which the connection handles itself.
-    Machine(FormBody),
+    Query(ReplyFormatKind),
     Notify(SpiHeader, SpiNotify),
-    NotServed,
+    Unsupported,
 }
 
-fn spi(arrived: &Arrived, handle: i32, body: SpiBody, agreed: &Agreed, jms: bool) -> Spi {
-    let coding = arrived.header.coding();
+fn parse_spi(frame: &Frame, handle: i32, body: SpiBody, negotiated: &Negotiated, jms: bool) -> SpiAction {
+    let coding = frame.header.coding();
     match body.call {
         SpiCall::Open(open) => {
-            let refusal = no_list(&open.od);
-            let request =
-                Request::Open { od: Box::new(open.od.clone()), options: options::of_spi_open(&open.lpoo) };
+            let refusal = check_od_records(&open.od);
+            let request = Request::Open {
+                od: Box::new(open.od.clone()),
+                options: options::spi_open_options(&open.lpoo),
+            };
             let (strings, od_length) = (open.tail.clone(), Mqod::length(open.od.version));
-            let read = Read::of(request, FormBody::SpiOpen(body.header, open)).refused(refusal);
-            let from_od = |offset: usize| rest(&strings, offset.checked_sub(od_length)?);
-            Spi::Owner(Box::new(if jms { read.selecting(from_od) } else { read }))
+            let parsed =
+                ParsedCall::new(request, ReplyFormatKind::SpiOpen(body.header, open)).with_refusal(refusal);
+            let from_od = |offset: usize| slice_from(&strings, offset.checked_sub(od_length)?);
+            SpiAction::Dispatch(Box::new(if jms { parsed.with_selector(from_od) } else { parsed }))
         }
         SpiCall::Opaque(bytes) if jms && body.header.verb == SpiVerb::NOTIFY => {
             let notify = SpiNotify::decode(&mut Reader::new(&bytes, coding));
-            notify.map_or(Spi::NotServed, |notify| Spi::Notify(body.header, notify))
+            notify.map_or(SpiAction::Unsupported, |notify| SpiAction::Notify(body.header, notify))
         }
         SpiCall::Opaque(bytes) if jms && body.header.verb == SpiVerb::PUT => {
             // The SPI's own options, such as deferred messages, are not implemented.
             let Ok(SpiPut { md, pmo, options: 0, delay_ms, data }) = SpiPut::decode(&bytes, coding) else {
-                return Spi::NotServed;
+                return SpiAction::Unsupported;
             };
-            let form = FormBody::SpiPut { header: body.header, md: md.version, pmo: pmo.version };
-            let mut read = put(arrived, handle, PutBody { md, pmo, records: Bytes::new(), data }, agreed);
+            let format = ReplyFormatKind::SpiPut { header: body.header, md: md.version, pmo: pmo.version };
+            let mut parsed =
+                parse_put(frame, handle, PutBody { md, pmo, records: Bytes::new(), data }, negotiated);
             // The client waits for the reply even with MQPMO_ASYNC_RESPONSE.
-            (read.body, read.silent, read.details.delay_ms) = (form, None, delay_ms);
-            Spi::Owner(Box::new(read))
+            (parsed.body, parsed.async_put, parsed.details.delay_ms) = (format, None, delay_ms);
+            SpiAction::Dispatch(Box::new(parsed))
         }
-        SpiCall::Query(query) => Spi::Machine(FormBody::SpiQuery(body.header, query)),
-        SpiCall::Reserve(SpiReserve::Request { id_length: 24, wanted }) => {
-            let form = FormBody::SpiReserve { header: body.header, wanted };
-            Spi::Owner(Box::new(Read::of(Request::Reserve, form)))
+        SpiCall::Query(query) => SpiAction::Query(ReplyFormatKind::SpiQuery(body.header, query)),
+        SpiCall::Reserve(SpiReserve::Request { id_length: 24, wanted: requested }) => {
+            let format = ReplyFormatKind::SpiReserve { header: body.header, requested };
+            SpiAction::Dispatch(Box::new(ParsedCall::new(Request::Reserve, format)))
         }
-        _ => Spi::NotServed,
+        _ => SpiAction::Unsupported,
     }
 }
 
-fn rest(bytes: &Bytes, offset: usize) -> Option<Bytes> {
+fn slice_from(bytes: &Bytes, offset: usize) -> Option<Bytes> {
     (offset <= bytes.len()).then(|| bytes.slice(offset..))
 }
 
 /// Rejects an object descriptor with records, because distribution lists are not supported. Version 1 has no
 /// records.
-fn no_list(od: &Mqod) -> Option<Reason> {
-    refusal_of_records(od.version, od.recs_present, Reason::OD_ERROR)
+fn check_od_records(od: &Mqod) -> Option<Reason> {
+    check_records(od.version, od.recs_present, Reason::OD_ERROR)
 }
 
 /// Rejects put options with records, because distribution lists are not supported.
-fn no_records(pmo: &Mqpmo) -> Option<Reason> {
-    refusal_of_records(pmo.version, pmo.recs_present, Reason::PMO_ERROR)
+fn check_pmo_records(pmo: &Mqpmo) -> Option<Reason> {
+    check_records(pmo.version, pmo.recs_present, Reason::PMO_ERROR)
 }
 
-fn refusal_of_records(version: i32, records: i32, reason: Reason) -> Option<Reason> {
+fn check_records(version: i32, records: i32, reason: Reason) -> Option<Reason> {
     match records {
         _ if version < 2 => None,
         0 => None,
@@ -283,6 +294,6 @@ fn refusal_of_records(version: i32, records: i32, reason: Reason) -> Option<Reas
 }
 
 /// Rejects a message that exceeds the channel limit, in case the client did not check it.
-fn too_long(length: usize, agreed: &Agreed) -> Option<Reason> {
-    (length > agreed.max_msg_length as usize).then_some(Reason::MSG_TOO_BIG_FOR_CHANNEL)
+fn check_message_length(length: usize, negotiated: &Negotiated) -> Option<Reason> {
+    (length > negotiated.max_msg_length as usize).then_some(Reason::MSG_TOO_BIG_FOR_CHANNEL)
 }

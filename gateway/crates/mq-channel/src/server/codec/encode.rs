@@ -7,132 +7,136 @@ use mq_wire::{
     SpiCapability, SpiHeader, SpiNotify, SpiOpen, SpiPut, SpiQuery, SpiReserve, SpiVerb, StatBody, Writer,
 };
 
-use super::{Form, FormBody};
+use super::{ReplyFormat, ReplyFormatKind};
 use crate::characters;
-use crate::error::OwnerError;
+use crate::error::UsageError;
 use crate::link::Message;
 use crate::reply::{AsyncPuts, OpenDefaults, Reply};
 
-impl Form {
+impl ReplyFormat {
     /// Encodes the caller's reply in this format.
-    pub(crate) fn answer(self, reply: Reply, out: Coding) -> Result<Message, OwnerError> {
-        let wrong = OwnerError::WrongReply(self.name);
+    pub(crate) fn encode_reply(self, reply: Reply, out: Coding) -> Result<Message, UsageError> {
+        let mismatch = UsageError::WrongReply(self.name);
         let (cc, reason) = reply.outcome();
         let mut handle = self.handle;
         let mut payload = Bytes::new();
         let call = match (self.body, reply) {
-            (FormBody::SpiReserve { header, wanted }, Reply::Reserved { base, .. }) => {
-                reserved(header, wanted, base)
+            (ReplyFormatKind::SpiReserve { header, requested }, Reply::Reserved { base, .. }) => {
+                reserve_reply(header, requested, base)
             }
-            (FormBody::Connect(body), Reply::Connect { qmgr_name, connection_id, .. }) => {
+            (ReplyFormatKind::Connect(body), Reply::Connect { qmgr_name, connection_id, .. }) => {
                 Call::Connect(Box::new(body.reply(qmgr_name, connection_id)))
             }
-            (FormBody::Open(body), Reply::Open { handle: opened, od, defaults, .. }) => {
+            (ReplyFormatKind::Open(body), Reply::Open { handle: opened, od, defaults, .. }) => {
                 handle = opened;
                 open_reply(*body, *od, defaults)
             }
-            (FormBody::SpiOpen(header, open), Reply::Open { handle: opened, od, defaults, .. }) => {
+            (ReplyFormatKind::SpiOpen(header, open), Reply::Open { handle: opened, od, defaults, .. }) => {
                 handle = opened;
                 spi_open_reply(header, *open, *od, defaults)
             }
-            (FormBody::SpiPut { header, md: md_version, pmo: pmo_version }, Reply::Put { md, pmo, .. }) => {
+            (
+                ReplyFormatKind::SpiPut { header, md: md_version, pmo: pmo_version },
+                Reply::Put { md, pmo, .. },
+            ) => {
                 let PutReplyBody { md, pmo, .. } = put_reply(md, md_version, pmo, pmo_version, 0);
                 spi_reply(header, out, |writer| SpiPut::encode_reply(&md, &pmo, writer))
             }
-            (FormBody::Put { md: md_version, pmo: pmo_version, data_length }, Reply::Put { md, pmo, .. }) => {
-                Call::PutReply(Box::new(put_reply(md, md_version, pmo, pmo_version, data_length)))
-            }
             (
-                FormBody::Put1 { od: asked, md: md_version, pmo: pmo_version, data_length },
+                ReplyFormatKind::Put { md: md_version, pmo: pmo_version, data_length },
+                Reply::Put { md, pmo, .. },
+            ) => Call::PutReply(Box::new(put_reply(md, md_version, pmo, pmo_version, data_length))),
+            (
+                ReplyFormatKind::Put1 { od: original, md: md_version, pmo: pmo_version, data_length },
                 Reply::Put1 { od, md, pmo, .. },
             ) => Call::Put1Reply(Box::new(Put1ReplyBody {
-                od: od_like(*od, &asked),
+                od: reply_od(*od, &original),
                 od_records: Bytes::new(),
                 put: put_reply(md, md_version, pmo, pmo_version, data_length),
             })),
             (
-                FormBody::Get { md: md_version, gmo: gmo_version, buffer_length, .. },
+                ReplyFormatKind::Get { md: md_version, gmo: gmo_version, buffer_length, .. },
                 Reply::Get { md, gmo, total_length, data, .. },
             ) => {
                 if data.len() > buffer_length as usize {
-                    return Err(OwnerError::TooMuchData { length: data.len(), buffer_length });
+                    return Err(UsageError::TooMuchData { length: data.len(), buffer_length });
                 }
                 payload = data;
                 Call::GetReply(Box::new(GetReplyBody {
                     md: Mqmd { version: md_version, ..md },
-                    gmo: gmo_out(gmo, gmo_version, out),
+                    gmo: reply_gmo(gmo, gmo_version, out),
                     data_length: total_length,
                     data: Bytes::new(),
                 }))
             }
             (
-                FormBody::Get { unlocks: Some(asked), .. },
+                ReplyFormatKind::Get { unlocks: Some(original), .. },
                 Reply::Plain { cc: CompCode::OK | CompCode::WARNING, .. },
             ) => {
-                let (md, gmo) = *asked;
+                let (md, gmo) = *original;
                 Call::GetReply(Box::new(GetReplyBody { md, gmo, data_length: 0, data: Bytes::new() }))
             }
-            (FormBody::Inquire(asked), Reply::Inquire { ints, chars, .. }) => {
-                inquire_reply(asked, ints, chars, out)
+            (ReplyFormatKind::Inquire(original), Reply::Inquire { ints, chars, .. }) => {
+                inquire_reply(original, ints, chars, out)
             }
-            (FormBody::Stat(body), Reply::Stat { puts, .. }) => stat_reply(*body, &puts),
-            (FormBody::Close, Reply::Plain { cc, .. }) => {
+            (ReplyFormatKind::Stat(body), Reply::Stat { puts, .. }) => stat_reply(*body, &puts),
+            (ReplyFormatKind::Close, Reply::Plain { cc, .. }) => {
                 if cc != CompCode::FAILED {
                     handle = -1;
                 }
                 Call::Empty
             }
-            (FormBody::Plain | FormBody::Disconnect, Reply::Plain { .. }) => Call::Empty,
+            (ReplyFormatKind::Plain | ReplyFormatKind::Disconnect, Reply::Plain { .. }) => Call::Empty,
             (body, Reply::Plain { cc: CompCode::FAILED, reason }) => {
-                return Ok(Self { body, ..self }.failed(reason, out));
+                return Ok(Self { body, ..self }.encode_failure(reason, out));
             }
-            _ => return Err(wrong),
+            _ => return Err(mismatch),
         };
-        let body = encode(&call, out);
-        Ok(message_with(self.segment_type, cc, reason, handle, &body, payload, out))
+        let body = encode_body(&call, out);
+        Ok(reply_message(self.segment_type, cc, reason, handle, &body, payload, out))
     }
 
     /// Encodes a failure as an API header alone. A failed MQOPEN includes its whole body, because the client
     /// otherwise reports reason 2195.
-    pub(crate) fn failed(self, reason: Reason, out: Coding) -> Message {
+    pub(crate) fn encode_failure(self, reason: Reason, out: Coding) -> Message {
         let call = match self.body {
-            FormBody::Open(body) => {
+            ReplyFormatKind::Open(body) => {
                 let od = body.od.clone();
                 open_reply(*body, od, OpenDefaults::default())
             }
-            FormBody::SpiOpen(header, open) => {
+            ReplyFormatKind::SpiOpen(header, open) => {
                 let od = open.od.clone();
                 spi_open_reply(header, *open, od, OpenDefaults::default())
             }
             _ => Call::Empty,
         };
-        message(self.segment_type, reason, self.handle, &encode(&call, out), out)
+        failure_with_body(self.segment_type, reason, self.handle, &encode_body(&call, out), out)
     }
 
     /// Encodes the reply to SPI QUERY.
-    pub(super) fn capabilities(self, out: Coding) -> Message {
+    pub(super) fn encode_capabilities(self, out: Coding) -> Message {
         let body = match self.body {
-            FormBody::SpiQuery(header, query) => encode(&spi_query(header, &query), out),
+            ReplyFormatKind::SpiQuery(header, query) => encode_body(&spi_query_reply(header, &query), out),
             _ => Bytes::new(),
         };
-        message_with(self.segment_type, CompCode::OK, Reason::NONE, self.handle, &body, Bytes::new(), out)
+        reply_message(self.segment_type, CompCode::OK, Reason::NONE, self.handle, &body, Bytes::new(), out)
     }
 
     /// Encodes the reply to MQSTAT from the recorded outcomes of asynchronous puts.
-    pub(crate) fn counted(self, puts: &AsyncPuts, out: Coding) -> Message {
+    pub(crate) fn encode_stat(self, puts: &AsyncPuts, out: Coding) -> Message {
         let call = match self.body {
-            FormBody::Stat(body) => stat_reply(*body, puts),
+            ReplyFormatKind::Stat(body) => stat_reply(*body, puts),
             _ => Call::Empty,
         };
-        let body = encode(&call, out);
-        message_with(self.segment_type, CompCode::OK, Reason::NONE, self.handle, &body, Bytes::new(), out)
+        let body = encode_body(&call, out);
+        reply_message(self.segment_type, CompCode::OK, Reason::NONE, self.handle, &body, Bytes::new(), out)
     }
 }
 
 /// Encodes the reply to SPI NOTIFY.
-pub(super) fn notified(header: SpiHeader, out: Coding) -> Message {
-    let body = encode(&spi_reply(header, out, SpiNotify::encode_reply), out);
-    message_with(SegmentType::SPI, CompCode::OK, Reason::NONE, 0, &body, Bytes::new(), out)
+pub(super) fn notify_reply(header: SpiHeader, out: Coding) -> Message {
+    let body = encode_body(&spi_reply(header, out, SpiNotify::encode_reply), out);
+    reply_message(SegmentType::SPI, CompCode::OK, Reason::NONE, 0, &body, Bytes::new(), out)
 }
 
 fn spi_reply(header: SpiHeader, out: Coding, write: impl FnOnce(&mut Writer<'_>)) -> Call {
@@ -142,22 +146,22 @@ fn spi_reply(header: SpiHeader, out: Coding, write: impl FnOnce(&mut Writer<'_>)
 }
 
 /// Encodes a failure that consists of an API header only.
-pub(crate) fn refused(segment_type: SegmentType, handle: i32, reason: Reason, out: Coding) -> Message {
-    message(segment_type, reason, handle, &[], out)
+pub(crate) fn failure_reply(segment_type: SegmentType, handle: i32, reason: Reason, out: Coding) -> Message {
+    failure_with_body(segment_type, reason, handle, &[], out)
 }
 
 /// Encodes a failure with the given body.
-pub(super) fn message(
+pub(super) fn failure_with_body(
     segment_type: SegmentType,
     reason: Reason,
     object_handle: i32,
     body: &[u8],
     out: Coding,
 ) -> Message {
-    message_with(segment_type, CompCode::FAILED, reason, object_handle, body, Bytes::new(), out)
+    reply_message(segment_type, CompCode::FAILED, reason, object_handle, body, Bytes::new(), out)
 }
 
-fn message_with(
+fn reply_message(
     segment_type: SegmentType,
     comp_code: CompCode,
     reason: Reason,
@@ -173,7 +177,7 @@ fn message_with(
     Message::new(segment_type, api, body, data, 0, out)
 }
 
-fn encode(call: &Call, out: Coding) -> Bytes {
+fn encode_body(call: &Call, out: Coding) -> Bytes {
     let mut body = BytesMut::new();
     call.encode(&mut Writer::new(&mut body, out));
     body.freeze()
@@ -181,37 +185,37 @@ fn encode(call: &Call, out: Coding) -> Bytes {
 
 /// Clears the length of a request's string for use in the reply. Replies carry no strings, and a client would
 /// read past the end if the length were set.
-fn without_text(string: mq_wire::Mqcharv) -> mq_wire::Mqcharv {
+fn without_string_data(string: mq_wire::Mqcharv) -> mq_wire::Mqcharv {
     mq_wire::Mqcharv { offset: if string.length == 0 { string.offset } else { 0 }, length: 0, ..string }
 }
 
 /// Converts the caller's object descriptor to the version that the request used.
-fn od_like(od: Mqod, asked: &Mqod) -> Mqod {
+fn reply_od(od: Mqod, original: &Mqod) -> Mqod {
     Mqod {
-        version: asked.version,
-        object_string: without_text(asked.object_string),
-        selection_string: without_text(asked.selection_string),
-        res_object_string: without_text(asked.res_object_string),
+        version: original.version,
+        object_string: without_string_data(original.object_string),
+        selection_string: without_string_data(original.selection_string),
+        res_object_string: without_string_data(original.res_object_string),
         ..od
     }
 }
 
 fn open_reply(body: OpenBody, od: Mqod, defaults: OpenDefaults) -> Call {
     // Keep the FOPA's length but do not echo its values, because they have a different meaning in a reply.
-    let fopa = body.fopa.map(|asked| Fopa {
+    let fopa = body.fopa.map(|original| Fopa {
         def_persistence: defaults.persistence.0,
         def_put_response: defaults.put_response,
         def_read_ahead: defaults.read_ahead,
         property_control: defaults.property_control,
-        struc_length: asked.length as u32,
-        policy_offset: asked.length as u32,
+        struc_length: original.length as u32,
+        policy_offset: original.length as u32,
         policy_length: 0,
         protection_error_queue: Default::default(),
         tail: Bytes::new(),
-        ..asked
+        ..original
     });
     Call::Open(Box::new(OpenBody {
-        od: od_like(od, &body.od),
+        od: reply_od(od, &body.od),
         records: Bytes::new(),
         options: body.options,
         fopa,
@@ -219,7 +223,7 @@ fn open_reply(body: OpenBody, od: Mqod, defaults: OpenDefaults) -> Call {
     }))
 }
 
-fn spi_open_reply(header: SpiHeader, asked: SpiOpen, od: Mqod, defaults: OpenDefaults) -> Call {
+fn spi_open_reply(header: SpiHeader, original: SpiOpen, od: Mqod, defaults: OpenDefaults) -> Call {
     let lpoo = mq_wire::Lpoo {
         def_persistence: defaults.persistence.0,
         def_put_response: defaults.put_response,
@@ -229,15 +233,15 @@ fn spi_open_reply(header: SpiHeader, asked: SpiOpen, od: Mqod, defaults: OpenDef
         policy_offset: 0,
         policy_length: 0,
         protection_error_queue: Default::default(),
-        ..asked.lpoo
+        ..original.lpoo
     };
-    let open = SpiOpen { reply: true, lpoo, od: od_like(od, &asked.od), tail: Bytes::new(), ..asked };
+    let open = SpiOpen { reply: true, lpoo, od: reply_od(od, &original.od), tail: Bytes::new(), ..original };
     Call::Spi(Box::new(SpiBody { header, call: SpiCall::Open(Box::new(open)) }))
 }
 
 /// Builds the capability table of a 9.1.2 queue manager, with which IBM's clients were tested. Omitting
 /// entries has no effect, because clients use those verbs anyway. Positions 9 and 10 are empty.
-fn spi_query(header: SpiHeader, asked: &SpiQuery) -> Call {
+fn spi_query_reply(header: SpiHeader, original: &SpiQuery) -> Call {
     const VERSIONS: [(u32, u32, u32, u32); 10] = [
         (1, 2, 2, 2),
         (2, 1, 3, 1),
@@ -261,8 +265,8 @@ fn spi_query(header: SpiHeader, asked: &SpiQuery) -> Call {
         };
     }
     let query = SpiQuery {
-        in_out_version: asked.in_out_version,
-        version: asked.version,
+        in_out_version: original.in_out_version,
+        version: original.version,
         capabilities: Some(capabilities),
     };
     Call::Spi(Box::new(SpiBody { header, call: SpiCall::Query(query) }))
@@ -279,7 +283,7 @@ fn put_reply(md: Mqmd, md_version: i32, pmo: Mqpmo, pmo_version: i32, data_lengt
 
 /// Converts the get options to the version that the request used. The group and segment status fields are
 /// single characters, so they are converted to the output code page.
-fn gmo_out(mut gmo: Mqgmo, version: i32, out: Coding) -> Mqgmo {
+fn reply_gmo(mut gmo: Mqgmo, version: i32, out: Coding) -> Mqgmo {
     gmo.version = version;
     for state in [&mut gmo.group_status, &mut gmo.segment_status, &mut gmo.segmentation] {
         *state = characters::encode_byte(*state, out.ccsid);
@@ -289,11 +293,11 @@ fn gmo_out(mut gmo: Mqgmo, version: i32, out: Coding) -> Mqgmo {
 
 /// Builds an MQINQ reply with exactly as many integers and characters as the request specifies, even if its
 /// selectors need fewer.
-fn inquire_reply(asked: InquireBody, mut ints: Vec<i32>, mut chars: Vec<u8>, out: Coding) -> Call {
-    ints.resize(asked.int_attr_count as usize, 0);
-    chars.resize(asked.char_attr_length as usize, b' ');
-    let char_attrs = characters::encode(&chars, &asked.selectors, out.ccsid).into();
-    Call::Attributes(AttributesBody { selectors: asked.selectors, int_attrs: ints, char_attrs })
+fn inquire_reply(original: InquireBody, mut ints: Vec<i32>, mut chars: Vec<u8>, out: Coding) -> Call {
+    ints.resize(original.int_attr_count as usize, 0);
+    chars.resize(original.char_attr_length as usize, b' ');
+    let char_attrs = characters::encode(&chars, &original.selectors, out.ccsid).into();
+    Call::Attributes(AttributesBody { selectors: original.selectors, int_attrs: ints, char_attrs })
 }
 
 /// The maximum number of ids that a client may derive from one base. The client uses the last two of the 24
@@ -303,8 +307,8 @@ const RESERVED_IDS: u32 = 0x7FFF;
 /// The 1-based position of the counter's low byte, which is the second to last byte of the id.
 const RESERVED_COUNTER: u32 = 23;
 
-fn reserved(header: SpiHeader, wanted: u32, base: MsgId) -> Call {
-    let granted = wanted.clamp(1, RESERVED_IDS);
+fn reserve_reply(header: SpiHeader, requested: u32, base: MsgId) -> Call {
+    let granted = requested.clamp(1, RESERVED_IDS);
     let reserve = SpiReserve::Reply { granted, counter_offset: RESERVED_COUNTER, base };
     Call::Spi(Box::new(SpiBody { header, call: SpiCall::Reserve(reserve) }))
 }
@@ -322,8 +326,8 @@ fn stat_reply(body: StatBody, puts: &AsyncPuts) -> Call {
             object_q_mgr_name: puts.object.q_mgr_name,
             resolved_object_name: puts.object.resolved_name,
             resolved_q_mgr_name: puts.object.resolved_q_mgr_name,
-            object_string: without_text(body.sts.object_string),
-            sub_name: without_text(body.sts.sub_name),
+            object_string: without_string_data(body.sts.object_string),
+            sub_name: without_string_data(body.sts.sub_name),
             ..body.sts
         },
         ..body

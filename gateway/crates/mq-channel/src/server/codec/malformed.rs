@@ -2,14 +2,14 @@
 
 use mq_wire::{ApiHeader, Coding, DecodeError, Mqgmo, Mqmd, Mqod, Mqpmo, Mqsts, Reader, Reason, SegmentType};
 
-use super::{Asked, Form, FormBody, Silent, refused};
+use super::{AsyncPut, DecodedCall, ReplyFormat, ReplyFormatKind, failure_reply};
 use crate::event::CallDetails;
-use crate::link::{Arrived, Message};
-use crate::negotiate::Agreed;
+use crate::link::{Frame, Message};
+use crate::negotiate::Negotiated;
 
 /// Maps a decode error to a reason code, based on the structure and field. Returns `None` if no reason code
 /// applies, in which case the channel fails.
-pub(crate) fn reason_of(error: &DecodeError) -> Option<Reason> {
+pub(crate) fn reason_for_decode_error(error: &DecodeError) -> Option<Reason> {
     Some(match (error.structure, error.field) {
         ("API", _) => return None,
         (_, "SelectorCount" | "Selectors") => Reason::SELECTOR_COUNT_ERROR,
@@ -35,16 +35,21 @@ pub(crate) fn reason_of(error: &DecodeError) -> Option<Reason> {
 
 /// Encodes the reply to a malformed MQOPEN. It echoes the request's body, because a failed MQOPEN must have
 /// one.
-pub(crate) fn refused_open(arrived: &Arrived, reason: Reason, out: Coding) -> Message {
-    let body = arrived.body.get(ApiHeader::LENGTH..).unwrap_or_default();
-    super::encode::message(SegmentType::MQOPEN, reason, 0, body, out)
+pub(crate) fn malformed_open_reply(frame: &Frame, reason: Reason, out: Coding) -> Message {
+    let body = frame.body.get(ApiHeader::LENGTH..).unwrap_or_default();
+    super::encode::failure_with_body(SegmentType::MQOPEN, reason, 0, body, out)
 }
 
 /// Rejects a call of which only the beginning was kept. Returns `None` unless it is a put, because no other
 /// valid call can be that long.
-pub(crate) fn cut(arrived: &Arrived, reason: Reason, agreed: &Agreed, out: Coding) -> Option<Asked> {
-    let segment_type = arrived.header.segment_type;
-    let reader = &mut Reader::new(&arrived.body, arrived.header.coding());
+pub(crate) fn reject_truncated(
+    frame: &Frame,
+    reason: Reason,
+    negotiated: &Negotiated,
+    out: Coding,
+) -> Option<DecodedCall> {
+    let segment_type = frame.header.segment_type;
+    let reader = &mut Reader::new(&frame.body, frame.header.coding());
     let handle = ApiHeader::decode(reader).ok()?.object_handle;
     let name = match segment_type {
         SegmentType::MQPUT => "MQPUT",
@@ -56,16 +61,16 @@ pub(crate) fn cut(arrived: &Arrived, reason: Reason, agreed: &Agreed, out: Codin
         _ => None,
     };
     let (od, Ok(md), Ok(pmo)) = (od.transpose(), Mqmd::decode(reader), Mqpmo::decode(reader)) else {
-        return Some(Asked::Answered(refused(segment_type, handle, reason, out)));
+        return Some(DecodedCall::Handled(failure_reply(segment_type, handle, reason, out)));
     };
     let (md, pmo, options) = (md.version, pmo.version, pmo.options);
     let body = match od {
-        Ok(Some(od)) => FormBody::Put1 { od: Box::new(od), md, pmo, data_length: 0 },
-        _ => FormBody::Put { md, pmo, data_length: 0 },
+        Ok(Some(od)) => ReplyFormatKind::Put1 { od: Box::new(od), md, pmo, data_length: 0 },
+        _ => ReplyFormatKind::Put { md, pmo, data_length: 0 },
     };
-    let silent = Silent::of(agreed, options);
-    Some(Asked::Refused(
-        Form { segment_type, handle, name, body, silent, details: CallDetails::default() },
+    let async_put = AsyncPut::from_options(negotiated, options);
+    Some(DecodedCall::Refused(
+        ReplyFormat { segment_type, handle, name, body, async_put, details: CallDetails::default() },
         reason,
     ))
 }

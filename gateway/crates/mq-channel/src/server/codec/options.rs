@@ -3,13 +3,13 @@
 use mq_wire::{ConnectOptions, Lpoo, OpenOptions, Reason};
 
 /// The connection tag options, which serialize applications on z/OS only.
-const TAGS: ConnectOptions = ConnectOptions::SERIALIZE_CONN_TAG_Q_MGR
+const CONN_TAG_OPTIONS: ConnectOptions = ConnectOptions::SERIALIZE_CONN_TAG_Q_MGR
     .union(ConnectOptions::SERIALIZE_CONN_TAG_QSG)
     .union(ConnectOptions::RESTRICT_CONN_TAG_Q_MGR)
     .union(ConnectOptions::RESTRICT_CONN_TAG_QSG);
 /// Valid options that `ConnectOptions` has no names for: MQCNO_CD_FOR_OUTPUT_ONLY and MQCNO_USE_CD_SELECTION,
 /// which the client handles, and the two MQCNO_ACTIVITY_TRACE options.
-const VALID_WITHOUT_NAME: u32 = 0x8_0000 | 0x10_0000 | 0x800_0000 | 0x1000_0000;
+const UNNAMED_VALID_OPTIONS: u32 = 0x8_0000 | 0x10_0000 | 0x800_0000 | 0x1000_0000;
 /// The bits of [`Lpoo::lpi_options`] that request saving the identity, origin and user context.
 const SAVE_CONTEXT: u32 = 0x1 | 0x2 | 0x4;
 
@@ -18,13 +18,13 @@ pub(super) fn connect_refusal(options: ConnectOptions) -> Option<Reason> {
     let contradictory = options
         .contains(ConnectOptions::ACCOUNTING_MQI_ENABLED | ConnectOptions::ACCOUNTING_MQI_DISABLED)
         || options.contains(ConnectOptions::ACCOUNTING_Q_ENABLED | ConnectOptions::ACCOUNTING_Q_DISABLED);
-    let undefined = options.unknown() & !VALID_WITHOUT_NAME != 0;
-    (undefined || contradictory || options.intersects(TAGS)).then_some(Reason::OPTIONS_ERROR)
+    let undefined = options.unknown() & !UNNAMED_VALID_OPTIONS != 0;
+    (undefined || contradictory || options.intersects(CONN_TAG_OPTIONS)).then_some(Reason::OPTIONS_ERROR)
 }
 
 /// Returns the MQOPEN options that are equivalent to an SPI OPEN. JMS consumers use the SPI's own options to
 /// save the context, which they pass on when they move a message to its backout queue.
-pub(super) fn of_spi_open(lpoo: &Lpoo) -> OpenOptions {
+pub(super) fn spi_open_options(lpoo: &Lpoo) -> OpenOptions {
     let input = OpenOptions::INPUT_AS_Q_DEF | OpenOptions::INPUT_SHARED | OpenOptions::INPUT_EXCLUSIVE;
     let mut options = lpoo.open_options;
     if lpoo.lpi_options & SAVE_CONTEXT != 0 && options.intersects(input) {
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connect_options_that_cannot_be_honoured_are_refused() {
+    fn rejects_unsupported_connect_options() {
         let refusal = |bits| connect_refusal(ConnectOptions::from_bits_retain(bits));
         for bits in [0, 0x40, 0x1000, 0x8_0000, 0x20_0000, 0x100_0000, 0x800_0000] {
             assert_eq!(refusal(bits), None, "{bits:#x}");

@@ -4,44 +4,48 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use mq_channel::message::{
-    Call, Called, Caller, ChannelEnd, LastBatch, ReceivingEnd, ReceivingEvent, SendingEnd, SendingEvent,
+    Caller, ChannelEnd, ChannelResponder, HandshakeOutcome, LastBatch, ReceivingEnd, ReceivingEvent,
+    SendingEnd, SendingEvent,
 };
 use mq_wire::{Ccsid, Luwid};
 
-use super::pair::{PATIENCE, terms};
-use super::partner::{INITIAL_DATA, parts, segments, transcript};
+use super::pair::{HANDSHAKE_TIMEOUT, terms};
+use super::partner::{INITIAL_DATA, segment_parts, segments, transcript};
 
 /// Clears a segment's CCSID, which is 437 in the transcript and 819 in this implementation.
-fn plain(segment: &[u8]) -> Vec<u8> {
+fn without_ccsid(segment: &[u8]) -> Vec<u8> {
     let mut segment = segment.to_vec();
     segment[24..26].fill(0);
     segment
 }
 
 #[test]
-fn a_receiver_hears_a_sender_and_answers_as_in_the_transcript() {
+fn receiver_matches_golden_transcript() {
     let now = Instant::now();
-    let mut called = Called::new(now, PATIENCE);
+    let mut responder = ChannelResponder::new(now, HANDSHAKE_TIMEOUT);
     let mut proposal = transcript(1);
-    called.handle_bytes(now, &proposal).unwrap();
-    let call = called.call().unwrap();
+    responder.handle_bytes(now, &proposal).unwrap();
+    let call = responder.call().unwrap();
     assert_eq!((call.channel.to_string(), call.requests), ("QM1.TO.QM2".to_owned(), false));
     assert_eq!((call.partner.qmgr_name.to_string(), call.partner.ccsid), ("QM1".to_owned(), Ccsid(437)));
-    called.accept(now, terms("QM2")).unwrap();
+    responder.accept(now, terms("QM2")).unwrap();
     // Distribution lists, trace route and properties are not supported, so the response requests a second
     // proposal.
-    let answer = called.poll_output().unwrap();
-    let (kind, cf1, id) = parts(&answer);
+    let response = responder.poll_output().unwrap();
+    let (kind, cf1, id) = segment_parts(&response);
     assert_eq!((kind, cf1, id.len()), (INITIAL_DATA, 0x02, 240));
     // CapFlags2 and its refused flags are at offset 44, and CapFlags3 and its refused flags at 132.
     assert_eq!((id[44], id[45], id[132], id[133]), (0x06, 0x81, 0, 0x05));
-    assert!(!called.is_agreed());
+    assert!(!responder.is_agreed());
     proposal[28 + 44] = 0x06;
     proposal[28 + 132] = 0;
-    called.handle_bytes(now, &proposal).unwrap();
-    let answer = called.poll_output().unwrap();
-    assert_eq!((parts(&answer).1, parts(&answer).2[45], parts(&answer).2[133]), (0, 0, 0));
-    let mut end = ReceivingEnd::new(called.opened().unwrap(), LastBatch::default(), None).unwrap();
+    responder.handle_bytes(now, &proposal).unwrap();
+    let response = responder.poll_output().unwrap();
+    assert_eq!(
+        (segment_parts(&response).1, segment_parts(&response).2[45], segment_parts(&response).2[133]),
+        (0, 0, 0)
+    );
+    let mut end = ReceivingEnd::new(responder.opened().unwrap(), LastBatch::default(), None).unwrap();
     assert_eq!((end.terms().batch_messages, end.terms().heartbeat_s, end.terms().fast), (50, 300, true));
 
     end.handle_bytes(now, &transcript(3)).unwrap();
@@ -57,10 +61,10 @@ fn a_receiver_hears_a_sender_and_answers_as_in_the_transcript() {
     assert_eq!(end.poll_event(), Some(ReceivingEvent::Confirm(batch)));
     assert_eq!(end.poll_output(), None, "nothing is confirmed before it is on disk");
     end.committed(now, false).unwrap();
-    assert_eq!(plain(&end.poll_output().unwrap()), plain(&transcript(5)));
+    assert_eq!(without_ccsid(&end.poll_output().unwrap()), without_ccsid(&transcript(5)));
 
     end.handle_bytes(now, &transcript(6)).unwrap();
-    assert_eq!(plain(&end.poll_output().unwrap()), plain(&transcript(7)));
+    assert_eq!(without_ccsid(&end.poll_output().unwrap()), without_ccsid(&transcript(7)));
     end.handle_bytes(now, &transcript(8)).unwrap();
     assert_eq!(end.poll_event(), Some(ReceivingEvent::Ended(ChannelEnd::Said)));
     end.handle_end_of_stream().unwrap();
@@ -68,9 +72,9 @@ fn a_receiver_hears_a_sender_and_answers_as_in_the_transcript() {
 }
 
 #[test]
-fn a_sender_speaks_as_in_the_transcript() {
+fn sender_matches_golden_transcript() {
     let now = Instant::now();
-    let mut caller = Caller::new(terms("QM1"), true, now, PATIENCE);
+    let mut caller = Caller::new(terms("QM1"), true, now, HANDSHAKE_TIMEOUT);
     let proposal = caller.poll_output().unwrap();
     let captured = transcript(1);
     assert_eq!(proposal.len(), captured.len());
@@ -80,7 +84,7 @@ fn a_sender_speaks_as_in_the_transcript() {
         assert_eq!(proposal[from..to], captured[from..to], "bytes {from} to {to}");
     }
     caller.handle_bytes(now, &transcript(2)).unwrap();
-    let Call::Opened(opened) = caller.outcome() else { panic!("not open") };
+    let HandshakeOutcome::Opened(opened) = caller.outcome() else { panic!("not open") };
     let mut end = SendingEnd::new(opened).unwrap();
     assert_eq!(end.terms().partner.qmgr_name.to_string(), "QM2");
 
@@ -90,10 +94,10 @@ fn a_sender_speaks_as_in_the_transcript() {
         end.send(now, luwid, sequence as u32, data);
     }
     // The second message is held back, because it may be the last of the batch.
-    assert_eq!(plain(&end.poll_output().unwrap()), plain(&transcript(3)));
+    assert_eq!(without_ccsid(&end.poll_output().unwrap()), without_ccsid(&transcript(3)));
     assert!(!end.is_in_doubt());
     end.confirm(now, None);
-    assert_eq!(plain(&end.poll_output().unwrap()), plain(&transcript(4)));
+    assert_eq!(without_ccsid(&end.poll_output().unwrap()), without_ccsid(&transcript(4)));
     assert!(end.is_in_doubt());
     end.handle_bytes(now, &transcript(5)).unwrap();
     assert_eq!(end.poll_event(), Some(SendingEvent::Committed { dead_letters: false }));
@@ -102,15 +106,15 @@ fn a_sender_speaks_as_in_the_transcript() {
     let quiet = end.poll_timeout().unwrap();
     assert_eq!(quiet - now, std::time::Duration::from_secs(300));
     end.handle_timeout(quiet).unwrap();
-    assert_eq!(plain(&end.poll_output().unwrap()), plain(&transcript(6)));
+    assert_eq!(without_ccsid(&end.poll_output().unwrap()), without_ccsid(&transcript(6)));
     end.handle_bytes(quiet, &transcript(7)).unwrap();
     end.close(quiet);
-    assert_eq!(plain(&end.poll_output().unwrap()), plain(&transcript(8)));
+    assert_eq!(without_ccsid(&end.poll_output().unwrap()), without_ccsid(&transcript(8)));
     end.handle_end_of_stream().unwrap();
 }
 
 #[test]
-fn what_our_ends_send_is_cut_at_the_agreed_length() {
+fn message_is_split_at_negotiated_size() {
     let now = Instant::now();
     let (one, _) = super::pair::open(now, terms("QM1"), terms("QM2"), true);
     let mut end = SendingEnd::new(one).unwrap();

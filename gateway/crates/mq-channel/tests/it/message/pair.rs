@@ -4,21 +4,21 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use mq_channel::message::{
-    Call, Called, Caller, LastBatch, MessageTerms, Opened, ReceivingEnd, ReceivingEvent, SendingEnd,
-    SendingEvent,
+    Caller, ChannelResponder, HandshakeOutcome, LastBatch, MessageTerms, OpenChannel, ReceivingEnd,
+    ReceivingEvent, SendingEnd, SendingEvent,
 };
 use mq_wire::{Ccsid, ChannelName, Chars, Luwid, QMgrName};
 
-use super::partner::wrapped;
+use super::partner::with_xqh;
 
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn terms(q_mgr: &str) -> MessageTerms {
     MessageTerms {
         channel: ChannelName::new("QM1.TO.QM2").unwrap(),
         qmgr_name: QMgrName::new(q_mgr).unwrap(),
-        qmgr_id: Chars::cut("QM_2024-01-01_00.00.00"),
-        product_id: Chars::cut("MQMM09040100"),
+        qmgr_id: Chars::truncated("QM_2024-01-01_00.00.00"),
+        product_id: Chars::truncated("MQMM09040100"),
         ccsid: Ccsid::LATIN_1,
         batch_messages: 50,
         max_msg_length: 4_194_304,
@@ -35,8 +35,11 @@ pub(super) fn open(
     caller: MessageTerms,
     called: MessageTerms,
     caller_sends: bool,
-) -> (Opened, Opened) {
-    let (mut one, mut other) = (Caller::new(caller, caller_sends, now, PATIENCE), Called::new(now, PATIENCE));
+) -> (OpenChannel, OpenChannel) {
+    let (mut one, mut other) = (
+        Caller::new(caller, caller_sends, now, HANDSHAKE_TIMEOUT),
+        ChannelResponder::new(now, HANDSHAKE_TIMEOUT),
+    );
     for _ in 0..4 {
         while let Some(bytes) = one.poll_output() {
             other.handle_bytes(now, &bytes).unwrap();
@@ -49,9 +52,9 @@ pub(super) fn open(
             one.handle_bytes(now, &bytes).unwrap();
         }
         match one.outcome() {
-            Call::Goes(goes) => one = goes,
-            Call::Opened(opened) => return (opened, other.opened().unwrap()),
-            Call::CallsBack => panic!("nobody calls back"),
+            HandshakeOutcome::Goes(in_progress) => one = in_progress,
+            HandshakeOutcome::Opened(opened) => return (opened, other.opened().unwrap()),
+            HandshakeOutcome::CallsBack => panic!("nobody calls back"),
         }
     }
     panic!("they do not agree");
@@ -66,10 +69,10 @@ pub(super) struct Pair {
 
 impl Pair {
     pub(super) fn new(last: LastBatch) -> Self {
-        Self::with(terms("QM1"), terms("QM2"), last)
+        Self::with_terms(terms("QM1"), terms("QM2"), last)
     }
 
-    pub(super) fn with(sender: MessageTerms, receiver: MessageTerms, last: LastBatch) -> Self {
+    pub(super) fn with_terms(sender: MessageTerms, receiver: MessageTerms, last: LastBatch) -> Self {
         let now = Instant::now();
         let (one, other) = open(now, sender, receiver, true);
         let sending = SendingEnd::new(one).unwrap();
@@ -77,7 +80,7 @@ impl Pair {
     }
 
     /// Transfers bytes in both directions until neither end has output.
-    pub(super) fn talk(&mut self) {
+    pub(super) fn drive(&mut self) {
         loop {
             let mut quiet = true;
             while let Some(bytes) = self.sending.poll_output() {
@@ -95,7 +98,7 @@ impl Pair {
     }
 
     pub(super) fn send(&mut self, luwid: u8, sequence: u32, data: &[u8]) {
-        self.sending.send(self.now, Luwid([luwid; 8]), sequence, Bytes::from(wrapped(data, true)));
+        self.sending.send(self.now, Luwid([luwid; 8]), sequence, Bytes::from(with_xqh(data, true)));
     }
 
     /// Returns the data of the received messages, and the receiving end's other events.
@@ -110,7 +113,7 @@ impl Pair {
         (messages, others)
     }
 
-    pub(super) fn sent(&mut self) -> Vec<SendingEvent> {
+    pub(super) fn sender_events(&mut self) -> Vec<SendingEvent> {
         std::iter::from_fn(|| self.sending.poll_event()).collect()
     }
 }

@@ -49,7 +49,7 @@ pub(super) fn msh(sequence: u32, data_length: u32, number: u32, length: u32, par
 }
 
 /// Returns `data` prefixed with the MQXQH of the transcript's first message, with the given persistence.
-pub(super) fn wrapped(data: &[u8], persistent: bool) -> Vec<u8> {
+pub(super) fn with_xqh(data: &[u8], persistent: bool) -> Vec<u8> {
     // In the segment, the 428-byte transmission header starts at offset 48, and its persistence field is at
     // offset 196.
     let mut message = transcript(3)[48..476].to_vec();
@@ -70,6 +70,6 @@ pub(super) fn segments(mut bytes: &[u8]) -> Vec<Vec<u8>> {
 }
 
 /// Returns the type, ControlFlags1 and body of a segment.
-pub(super) fn parts(segment: &[u8]) -> (u8, u8, &[u8]) {
+pub(super) fn segment_parts(segment: &[u8]) -> (u8, u8, &[u8]) {
     (segment[9], segment[10], &segment[28..])
 }

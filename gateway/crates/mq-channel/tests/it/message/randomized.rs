@@ -8,17 +8,17 @@ use mq_channel::message::{LastBatch, ReceivingEnd, ReceivingEvent, SendingEnd, S
 use mq_wire::Luwid;
 
 use super::pair::{open, terms};
-use super::partner::wrapped;
+use super::partner::with_xqh;
 
 /// A small deterministic random number generator (xorshift).
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn new(seed: u64) -> Self {
         Self(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15))
     }
 
-    fn below(&mut self, bound: usize) -> usize {
+    fn next_below(&mut self, bound: usize) -> usize {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
         self.0 ^= self.0 << 17;
@@ -32,7 +32,7 @@ struct Sender {
     queue: Vec<u32>,
     last: LastBatch,
     /// The batch that may be in doubt, and its message count.
-    doubt: Option<(LastBatch, usize)>,
+    in_doubt: Option<(LastBatch, usize)>,
     batches: u64,
 }
 
@@ -46,18 +46,18 @@ struct Receiver {
 const WRAP: u32 = 100;
 
 /// Runs one connection until it breaks or the queue is empty. Returns `true` if the queue was drained.
-fn connection(dice: &mut Dice, sender: &mut Sender, receiver: &mut Receiver, cuts: bool) -> bool {
+fn run_connection(rng: &mut Rng, sender: &mut Sender, receiver: &mut Receiver, disconnects: bool) -> bool {
     let now = Instant::now();
     let small = |name| super::MessageTerms { wrap: WRAP, ..terms(name) };
     let (one, other) = open(now, small("QM1"), small("QM2"), true);
     let mut sending = SendingEnd::new(one).unwrap();
     let mut receiving = ReceivingEnd::new(other, receiver.last, None).unwrap();
-    if let Some((batch, _)) = sender.doubt {
+    if let Some((batch, _)) = sender.in_doubt {
         sending.resolve(now, batch);
     }
     let mut batch: Vec<u32> = Vec::new();
     // The number of steps until the link breaks. It can also break in the middle of a write.
-    let mut left = if cuts { dice.below(40) } else { usize::MAX };
+    let mut left = if disconnects { rng.next_below(40) } else { usize::MAX };
     loop {
         if left == 0 {
             return false;
@@ -66,11 +66,11 @@ fn connection(dice: &mut Dice, sender: &mut Sender, receiver: &mut Receiver, cut
         while let Some(event) = sending.poll_event() {
             match event {
                 SendingEvent::Resolved { committed: true } | SendingEvent::Committed { .. } => {
-                    let (last, count) = sender.doubt.take().unwrap();
+                    let (last, count) = sender.in_doubt.take().unwrap();
                     sender.last = last;
                     sender.queue.drain(..count);
                 }
-                SendingEvent::Resolved { committed: false } => sender.doubt = None,
+                SendingEvent::Resolved { committed: false } => sender.in_doubt = None,
                 other => panic!("{other:?}"),
             }
         }
@@ -81,12 +81,12 @@ fn connection(dice: &mut Dice, sender: &mut Sender, receiver: &mut Receiver, cut
                 }
                 ReceivingEvent::Confirm(last) => {
                     // The commit is atomic, but the link may break before or after it.
-                    if cuts && dice.below(8) == 0 {
+                    if disconnects && rng.next_below(8) == 0 {
                         return false;
                     }
                     receiver.last = last;
                     receiver.stored.append(&mut batch);
-                    if cuts && dice.below(8) == 0 {
+                    if disconnects && rng.next_below(8) == 0 {
                         return false;
                     }
                     receiving.committed(now, false).unwrap();
@@ -94,11 +94,11 @@ fn connection(dice: &mut Dice, sender: &mut Sender, receiver: &mut Receiver, cut
                 other => panic!("{other:?}"),
             }
         }
-        if sending.is_idle() && sender.doubt.is_none() {
+        if sending.is_idle() && sender.in_doubt.is_none() {
             if sender.queue.is_empty() {
                 return true;
             }
-            let count = 1 + dice.below(sender.queue.len().min(5));
+            let count = 1 + rng.next_below(sender.queue.len().min(5));
             sender.batches += 1;
             let luwid = Luwid(sender.batches.to_le_bytes());
             let mut sequence = sender.last.sequence;
@@ -106,27 +106,27 @@ fn connection(dice: &mut Dice, sender: &mut Sender, receiver: &mut Receiver, cut
                 sequence = next_sequence(sequence, WRAP);
                 let mut data = number.to_le_bytes().to_vec();
                 // Make some messages longer than a segment.
-                data.resize(4 + usize::from(dice.below(8) == 0) * 40_000, 0);
-                sending.send(now, luwid, sequence, Bytes::from(wrapped(&data, true)));
+                data.resize(4 + usize::from(rng.next_below(8) == 0) * 40_000, 0);
+                sending.send(now, luwid, sequence, Bytes::from(with_xqh(&data, true)));
             }
             // Record the batch as in doubt before sending the confirmation request.
-            sender.doubt = Some((LastBatch { luwid, sequence }, count));
+            sender.in_doubt = Some((LastBatch { luwid, sequence }, count));
             sending.confirm(now, None);
         }
         // Exchange the pending output in both directions.
         while let Some(bytes) = sending.poll_output() {
-            let cut = cuts && dice.below(10) == 0;
-            let length = if cut { dice.below(bytes.len()) } else { bytes.len() };
+            let disconnect = disconnects && rng.next_below(10) == 0;
+            let length = if disconnect { rng.next_below(bytes.len()) } else { bytes.len() };
             receiving.handle_bytes(now, &bytes[..length]).unwrap();
-            if cut {
+            if disconnect {
                 return false;
             }
         }
         while let Some(bytes) = receiving.poll_output() {
-            let cut = cuts && dice.below(10) == 0;
-            let length = if cut { dice.below(bytes.len()) } else { bytes.len() };
+            let disconnect = disconnects && rng.next_below(10) == 0;
+            let length = if disconnect { rng.next_below(bytes.len()) } else { bytes.len() };
             sending.handle_bytes(now, &bytes[..length]).unwrap();
-            if cut {
+            if disconnect {
                 return false;
             }
         }
@@ -134,46 +134,46 @@ fn connection(dice: &mut Dice, sender: &mut Sender, receiver: &mut Receiver, cut
 }
 
 #[test]
-fn nothing_is_lost_or_doubled_wherever_it_is_cut() {
-    let mut cuts = 0;
+fn disconnects_cause_no_loss_or_duplicates() {
+    let mut disconnects = 0;
     for seed in 1..=100 {
-        let mut dice = Dice::new(seed);
+        let mut rng = Rng::new(seed);
         let all: Vec<u32> = (0..250).collect();
         let (mut sender, mut receiver) =
             (Sender { queue: all.clone(), ..Sender::default() }, Receiver::default());
         for _ in 0..60 {
-            cuts += u32::from(!connection(&mut dice, &mut sender, &mut receiver, true));
+            disconnects += u32::from(!run_connection(&mut rng, &mut sender, &mut receiver, true));
         }
-        assert!(connection(&mut dice, &mut sender, &mut receiver, false));
+        assert!(run_connection(&mut rng, &mut sender, &mut receiver, false));
         assert_eq!(receiver.stored, all, "seed {seed}");
         assert!(sender.queue.is_empty());
     }
-    assert!(cuts > 3_000, "{cuts} cuts");
+    assert!(disconnects > 3_000, "{disconnects} cuts");
 }
 
 #[test]
-fn no_bytes_break_an_end() {
+fn corrupted_segments_never_cause_panic() {
     let now = Instant::now();
     let start: Vec<Vec<u8>> = (1..=8).map(super::partner::transcript).collect();
     for seed in 1..=1_000 {
-        let mut dice = Dice::new(seed);
+        let mut rng = Rng::new(seed);
         let (one, other) = open(now, terms("QM1"), terms("QM2"), true);
         let mut sending = SendingEnd::new(one).unwrap();
         let mut receiving = ReceivingEnd::new(other, LastBatch::default(), None).unwrap();
         sending.send(now, Luwid([1; 8]), 1, Bytes::from_static(b"x"));
         sending.confirm(now, None);
-        for _ in 0..dice.below(12) {
-            let mut segment = start[dice.below(start.len())].clone();
-            for _ in 0..dice.below(4) {
+        for _ in 0..rng.next_below(12) {
+            let mut segment = start[rng.next_below(start.len())].clone();
+            for _ in 0..rng.next_below(4) {
                 // Usually corrupt the header, which has the most effect on the protocol.
-                let whole = dice.below(3) == 0;
-                let at = dice.below(if whole { segment.len() } else { segment.len().min(60) });
-                segment[at] = dice.below(256) as u8;
+                let whole = rng.next_below(3) == 0;
+                let at = rng.next_below(if whole { segment.len() } else { segment.len().min(60) });
+                segment[at] = rng.next_below(256) as u8;
             }
-            segment.truncate(segment.len() - if dice.below(5) == 0 { dice.below(20) } else { 0 });
+            segment.truncate(segment.len() - if rng.next_below(5) == 0 { rng.next_below(20) } else { 0 });
             let _ = sending.handle_bytes(now, &segment);
             let _ = receiving.handle_bytes(now, &segment);
-            if dice.below(4) == 0 {
+            if rng.next_below(4) == 0 {
                 let _ = receiving.committed(now, false);
             }
         }

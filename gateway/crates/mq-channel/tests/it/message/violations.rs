@@ -3,14 +3,15 @@
 use std::time::Instant;
 
 use mq_channel::message::{
-    Called, FirstSegment, LastBatch, MessageError, ReceivingEnd, ReceivingEvent, SendingEnd, SendingEvent,
+    ChannelResponder, FirstSegment, LastBatch, MessageError, ReceivingEnd, ReceivingEvent, SendingEnd,
+    SendingEvent,
 };
 use mq_wire::{Luwid, StatusCode};
 
-use super::pair::{PATIENCE, open, terms};
+use super::pair::{HANDSHAKE_TIMEOUT, open, terms};
 use super::partner::{
-    HEARTBEAT, INITIAL_DATA, MESSAGE, PING, RESET, RESYNC, STATUS, msh, parts, segment, status, transcript,
-    wrapped,
+    HEARTBEAT, INITIAL_DATA, MESSAGE, PING, RESET, RESYNC, STATUS, msh, segment, segment_parts, status,
+    transcript, with_xqh,
 };
 
 const LUWID: [u8; 8] = [3; 8];
@@ -27,31 +28,31 @@ fn sender() -> SendingEnd {
 }
 
 /// Returns the code and value of an error STATUS that ends the channel.
-fn told(bytes: &[u8]) -> (u32, Option<u32>) {
-    let (kind, cf1, body) = parts(bytes);
+fn parse_error_status(bytes: &[u8]) -> (u32, Option<u32>) {
+    let (kind, cf1, body) = segment_parts(bytes);
     assert_eq!((kind, cf1), (STATUS, 0x0A));
     let field = |at: usize| body.get(at..at + 4).map(|field| u32::from_le_bytes(field.try_into().unwrap()));
     (field(4).unwrap(), field(8))
 }
 
 fn message(sequence: u32, cf1: u8) -> Vec<u8> {
-    let data = wrapped(b"x", true);
+    let data = with_xqh(b"x", true);
     let length = data.len() as u32;
     segment(MESSAGE, cf1, LUWID, &msh(sequence, length, 0, length, &data))
 }
 
 #[test]
-fn a_wrong_sequence_number_ends_the_channel_and_both_ends_know_the_right_one() {
+fn sequence_error_reports_expected_number() {
     let now = Instant::now();
     let mut end = receiver(100);
     let error = end.handle_bytes(now, &message(151, 0x31)).unwrap_err();
     assert_eq!(error, MessageError::Sequence { found: 151, expected: 101 });
     assert_eq!(end.poll_event(), None);
     let status = end.poll_output().unwrap();
-    assert_eq!(told(&status), (StatusCode::MSG_SEQUENCE_ERROR.0, Some(101)));
+    assert_eq!(parse_error_status(&status), (StatusCode::MSG_SEQUENCE_ERROR.0, Some(101)));
 
     let mut end = sender();
-    end.send(now, Luwid(LUWID), 151, wrapped(b"x", true).into());
+    end.send(now, Luwid(LUWID), 151, with_xqh(b"x", true).into());
     end.confirm(now, None);
     let error = end.handle_bytes(now, &status).unwrap_err();
     assert_eq!(error, MessageError::Refused { code: StatusCode::MSG_SEQUENCE_ERROR, value: Some(101) });
@@ -59,14 +60,14 @@ fn a_wrong_sequence_number_ends_the_channel_and_both_ends_know_the_right_one() {
 }
 
 #[test]
-fn messages_that_cannot_be_are_refused_with_their_own_code() {
-    let data = wrapped(b"x", true);
+fn invalid_messages_get_specific_status_codes() {
+    let data = with_xqh(b"x", true);
     let length = data.len() as u32;
     let check = |segments: &[Vec<u8>], code: StatusCode| {
         let (mut end, now) = (receiver(0), Instant::now());
         let failed = segments.iter().find_map(|segment| end.handle_bytes(now, segment).err());
         assert!(failed.is_some(), "{code}");
-        assert_eq!(told(&end.poll_output().unwrap()).0, code.0);
+        assert_eq!(parse_error_status(&end.poll_output().unwrap()).0, code.0);
         assert_eq!(end.poll_event(), None);
     };
     let part = |cf1: u8, body: Vec<u8>| segment(MESSAGE, cf1, LUWID, &body);
@@ -88,8 +89,8 @@ fn messages_that_cannot_be_are_refused_with_their_own_code() {
 }
 
 #[test]
-fn later_segments_may_have_no_header_or_count_otherwise() {
-    let data = wrapped(&[5; 1_000], true);
+fn accepts_all_continuation_segment_formats() {
+    let data = with_xqh(&[5; 1_000], true);
     let length = data.len() as u32;
     let part = |cf1: u8, body: Vec<u8>| segment(MESSAGE, cf1, LUWID, &body);
     for second in [
@@ -107,23 +108,23 @@ fn later_segments_may_have_no_header_or_count_otherwise() {
 }
 
 #[test]
-fn every_form_of_a_question_about_a_batch_is_answered_in_its_form() {
+fn resync_response_matches_request_format() {
     for body in
         [vec![8, 0, 0, 0, 7, 0, 0, 0], Vec::new(), [&[16, 0, 0, 0][..], &[9; 8], &[7, 0, 0, 0]].concat()]
     {
         let (mut end, now) = (receiver(7), Instant::now());
         end.handle_bytes(now, &segment(RESYNC, 1, [9; 8], &body)).unwrap();
-        let answer = end.poll_output().unwrap();
-        assert_eq!((parts(&answer), &answer[12..20]), ((RESYNC, 0, &body[..]), &[9; 8][..]));
+        let response = end.poll_output().unwrap();
+        assert_eq!((segment_parts(&response), &response[12..20]), ((RESYNC, 0, &body[..]), &[9; 8][..]));
     }
 }
 
 #[test]
-fn every_answer_to_the_question_about_a_batch_is_understood() {
-    let check = |answer: Vec<u8>, committed: bool| {
+fn accepts_all_resync_response_formats() {
+    let check = |response: Vec<u8>, committed: bool| {
         let (mut end, now) = (sender(), Instant::now());
         end.resolve(now, LastBatch { luwid: Luwid(LUWID), sequence: 7 });
-        end.handle_bytes(now, &answer).unwrap();
+        end.handle_bytes(now, &response).unwrap();
         assert_eq!(end.poll_event(), Some(SendingEvent::Resolved { committed }));
     };
     let numbered = [8, 0, 0, 0, 7, 0, 0, 0];
@@ -137,17 +138,17 @@ fn every_answer_to_the_question_about_a_batch_is_understood() {
 }
 
 #[test]
-fn an_error_that_says_nothing_of_the_batch_leaves_it_in_doubt() {
-    for (code, doubt) in [
+fn unrelated_error_leaves_batch_in_doubt() {
+    for (code, in_doubt) in [
         (StatusCode::QM_TERMINATING, true),
         (StatusCode::USER_CLOSED, true),
         (StatusCode::SEGMENT_NUMBER, false),
     ] {
         let (mut end, now) = (sender(), Instant::now());
-        end.send(now, Luwid(LUWID), 1, wrapped(b"x", true).into());
+        end.send(now, Luwid(LUWID), 1, with_xqh(b"x", true).into());
         end.confirm(now, None);
         let _ = end.handle_bytes(now, &status(code.0, None));
-        assert_eq!(end.is_in_doubt(), doubt, "{code}");
+        assert_eq!(end.is_in_doubt(), in_doubt, "{code}");
     }
     // Such an error does not resolve a RESYNC either.
     let (mut end, now) = (sender(), Instant::now());
@@ -157,79 +158,79 @@ fn an_error_that_says_nothing_of_the_batch_leaves_it_in_doubt() {
 }
 
 #[test]
-fn segments_in_the_wrong_state_end_the_channel() {
+fn unexpected_segment_ends_channel() {
     let kinds = [INITIAL_DATA, RESYNC, RESET, MESSAGE, STATUS, PING, HEARTBEAT, 6, 8, 0x0C, 0x81, 0x92, 0xFF];
     for kind in kinds {
         let bytes = segment(kind, 0x30, [0; 8], &[]);
         let now = Instant::now();
         let mut end = sender();
-        let fine = matches!(kind, STATUS | HEARTBEAT | RESET);
-        assert_eq!(end.handle_bytes(now, &bytes).is_ok(), fine, "a sender, {kind:#x}");
+        let is_allowed = matches!(kind, STATUS | HEARTBEAT | RESET);
+        assert_eq!(end.handle_bytes(now, &bytes).is_ok(), is_allowed, "a sender, {kind:#x}");
         let mut end = receiver(0);
-        let fine = matches!(kind, STATUS | HEARTBEAT | PING | RESYNC);
-        assert_eq!(end.handle_bytes(now, &bytes).is_ok(), fine, "a receiver, {kind:#x}");
-        let mut called = Called::new(now, PATIENCE);
-        assert!(called.handle_bytes(now, &bytes).is_err(), "who is called, {kind:#x}");
+        let is_allowed = matches!(kind, STATUS | HEARTBEAT | PING | RESYNC);
+        assert_eq!(end.handle_bytes(now, &bytes).is_ok(), is_allowed, "a receiver, {kind:#x}");
+        let mut responder = ChannelResponder::new(now, HANDSHAKE_TIMEOUT);
+        assert!(responder.handle_bytes(now, &bytes).is_err(), "who is called, {kind:#x}");
     }
 }
 
 #[test]
-fn the_first_segment_says_who_calls() {
+fn first_segment_identifies_connection_type() {
     let sender = transcript(1);
     for length in 0..34 {
-        assert_eq!(FirstSegment::of(&sender[..length]), FirstSegment::Unclear, "{length}");
+        assert_eq!(FirstSegment::detect(&sender[..length]), FirstSegment::Unclear, "{length}");
     }
-    assert_eq!(FirstSegment::of(&sender), FirstSegment::MessageChannel);
+    assert_eq!(FirstSegment::detect(&sender), FirstSegment::MessageChannel);
     let mut client = sender;
     client[33] = 0x26;
-    assert_eq!(FirstSegment::of(&client), FirstSegment::Other);
-    assert_eq!(FirstSegment::of(b"GET / HTTP/1.1"), FirstSegment::Other);
-    assert_eq!(FirstSegment::of(&segment(HEARTBEAT, 1, [0; 8], &[])), FirstSegment::Other);
+    assert_eq!(FirstSegment::detect(&client), FirstSegment::Other);
+    assert_eq!(FirstSegment::detect(b"GET / HTTP/1.1"), FirstSegment::Other);
+    assert_eq!(FirstSegment::detect(&segment(HEARTBEAT, 1, [0; 8], &[])), FirstSegment::Other);
 }
 
 #[test]
-fn a_partner_that_does_not_agree_in_time_is_given_up() {
+fn incomplete_handshake_times_out() {
     let now = Instant::now();
-    let mut called = Called::new(now, PATIENCE);
-    called.handle_bytes(now, &transcript(1)[..100]).unwrap();
-    let at = called.poll_timeout().unwrap();
-    assert_eq!(at, now + PATIENCE);
-    assert!(matches!(called.handle_timeout(at), Err(MessageError::Silent(_))));
-    assert_eq!(told(&called.poll_output().unwrap()).0, StatusCode::TIMEOUT_EXPIRED.0);
+    let mut responder = ChannelResponder::new(now, HANDSHAKE_TIMEOUT);
+    responder.handle_bytes(now, &transcript(1)[..100]).unwrap();
+    let at = responder.poll_timeout().unwrap();
+    assert_eq!(at, now + HANDSHAKE_TIMEOUT);
+    assert!(matches!(responder.handle_timeout(at), Err(MessageError::Silent(_))));
+    assert_eq!(parse_error_status(&responder.poll_output().unwrap()).0, StatusCode::TIMEOUT_EXPIRED.0);
 }
 
-fn confirming(now: Instant) -> SendingEnd {
+fn sender_awaiting_confirmation(now: Instant) -> SendingEnd {
     let mut end = sender();
-    end.send(now, Luwid(LUWID), 1, wrapped(b"x", true).into());
+    end.send(now, Luwid(LUWID), 1, with_xqh(b"x", true).into());
     end.confirm(now, None);
     end
 }
 
 /// The caller stops at the error and does not poll for events.
 #[test]
-fn a_consent_in_one_read_with_an_error_leaves_the_batch_in_doubt() {
+fn error_after_unpolled_confirmation_stays_in_doubt() {
     let now = Instant::now();
-    for behind in
+    for trailing in
         [status(StatusCode::USER_CLOSED.0, None), status(StatusCode::CAN_NOT_STORE.0, None), vec![7; 40]]
     {
-        let mut end = confirming(now);
-        end.handle_bytes(now, &[segment(STATUS, 0x40, LUWID, &[]), behind].concat()).unwrap_err();
+        let mut end = sender_awaiting_confirmation(now);
+        end.handle_bytes(now, &[segment(STATUS, 0x40, LUWID, &[]), trailing].concat()).unwrap_err();
         assert!(end.is_in_doubt());
     }
 }
 
 #[test]
-fn an_orderly_end_is_no_consent() {
+fn normal_close_does_not_confirm_batch() {
     let (now, mut resolving) = (Instant::now(), sender());
     resolving.resolve(now, LastBatch { luwid: Luwid(LUWID), sequence: 1 });
-    for mut end in [confirming(now), resolving] {
+    for mut end in [sender_awaiting_confirmation(now), resolving] {
         end.handle_bytes(now, &segment(STATUS, 0x08, [0; 8], &[])).unwrap_err();
         assert_eq!((end.is_in_doubt(), end.poll_event()), (true, None));
     }
 }
 
 #[test]
-fn a_reply_that_does_not_name_the_batch_leaves_it_in_doubt() {
+fn mismatched_reply_leaves_batch_in_doubt() {
     let now = Instant::now();
     let resolving = || {
         let mut end = sender();
@@ -243,7 +244,10 @@ fn a_reply_that_does_not_name_the_batch_leaves_it_in_doubt() {
         (resolving(), status(StatusCode::MSG_SEQUENCE_ERROR.0, None)),
     ];
     for (flags, luwid) in [(0, [0; 8]), (0x40, [0; 8]), (0x40, [4; 8])] {
-        cases.extend([resolving(), confirming(now)].map(|end| (end, segment(STATUS, flags, luwid, &[]))));
+        cases.extend(
+            [resolving(), sender_awaiting_confirmation(now)]
+                .map(|end| (end, segment(STATUS, flags, luwid, &[]))),
+        );
     }
     for (mut end, reply) in cases {
         end.handle_bytes(now, &reply).unwrap_err();
@@ -252,10 +256,10 @@ fn a_reply_that_does_not_name_the_batch_leaves_it_in_doubt() {
 }
 
 #[test]
-fn the_reply_to_a_reset_does_not_commit_the_next_batch() {
+fn reset_reply_does_not_commit_batch() {
     let (mut end, now) = (sender(), Instant::now());
     end.reset(now, 1);
-    end.send(now, Luwid(LUWID), 1, wrapped(b"x", true).into());
+    end.send(now, Luwid(LUWID), 1, with_xqh(b"x", true).into());
     end.confirm(now, None);
     end.handle_bytes(now, &segment(STATUS, 0x40, [0; 8], &[])).unwrap();
     assert_eq!(end.poll_event(), None);
@@ -264,15 +268,15 @@ fn the_reply_to_a_reset_does_not_commit_the_next_batch() {
 }
 
 #[test]
-fn every_request_for_confirmation_is_answered() {
+fn every_confirmation_request_gets_response() {
     let (mut end, now) = (receiver(0), Instant::now());
     for request in
         [segment(RESET, 0x01, [0; 8], &[8, 0, 0, 0, 5, 0, 0, 0]), segment(STATUS, 0x01, LUWID, &[])]
     {
         end.handle_bytes(now, &request).unwrap();
-        let answer = end.poll_output().unwrap();
+        let response = end.poll_output().unwrap();
         assert_eq!(
-            (parts(&answer), &answer[12..20]),
+            (segment_parts(&response), &response[12..20]),
             ((STATUS, 0x40, &[][..]), &[9; 8][..]),
             "names no new batch"
         );
@@ -286,8 +290,8 @@ fn every_request_for_confirmation_is_answered() {
 }
 
 #[test]
-fn fast_messages_may_or_may_not_use_up_sequence_numbers() {
-    let data = wrapped(b"x", false);
+fn fast_messages_may_consume_sequence_numbers() {
+    let data = with_xqh(b"x", false);
     let fast = |sequence| segment(MESSAGE, 0x30, LUWID, &msh(sequence, 429, 0, 429, &data));
     for (next, accepted) in [(2, true), (4, true), (3, false), (5, false)] {
         let (mut end, now) = (receiver(0), Instant::now());
@@ -297,7 +301,7 @@ fn fast_messages_may_or_may_not_use_up_sequence_numbers() {
 }
 
 #[test]
-fn a_close_with_a_reason_but_no_error_is_an_orderly_end() {
+fn close_with_reason_is_normal_close() {
     let (close, now) = (segment(STATUS, 0x08, [0; 8], &[8, 0, 0, 0, 8, 0, 0, 0]), Instant::now());
     let (mut receiving, mut sending) = (receiver(0), sender());
     receiving.handle_bytes(now, &close).unwrap();
@@ -307,7 +311,7 @@ fn a_close_with_a_reason_but_no_error_is_an_orderly_end() {
 }
 
 #[test]
-fn a_batch_that_never_ends_is_refused() {
+fn rejects_oversized_batch() {
     let (mut end, now) = (receiver(0), Instant::now());
     let refused = (1..100).find(|sequence| end.handle_bytes(now, &message(*sequence, 0x30)).is_err());
     assert_eq!(refused, Some(51));

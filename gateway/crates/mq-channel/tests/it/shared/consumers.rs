@@ -12,13 +12,13 @@ const LISTENER: u32 = 0x1;
 
 /// A segment that the server sent to a consumer.
 #[derive(Debug, PartialEq)]
-enum Seen {
+enum ConsumerOutput {
     /// An ASYNC_MESSAGE, with its handle and reason code.
     Message(u32, u32),
     /// A NOTIFICATION, with its code.
     Notification(u32),
 }
-const CHECK_MSG: Seen = Seen::Notification(11);
+const CHECK_MSG: ConsumerOutput = ConsumerOutput::Notification(11);
 
 impl Socket {
     /// Creates a JMS socket with conversations 1 and 3. Conversation 1 has handles 1 and 2 open.
@@ -29,15 +29,15 @@ impl Socket {
         socket.connect(3);
         for handle in [1, 2] {
             socket.call(1, SegmentType::MQOPEN, Call::Open(Box::default()));
-            let (_, call, _) = socket.asked();
+            let (_, call, _) = socket.expect_call();
             let (od, defaults) = (Box::default(), OpenDefaults::default());
             socket.reply(call, Reply::Open { cc: CompCode::OK, reason: Reason::NONE, handle, od, defaults });
-            socket.answer(1);
+            socket.expect_reply(1);
         }
         socket
     }
 
-    fn words(&mut self, conversation: u32, segment_type: SegmentType, confirm: bool, words: &[u32]) {
+    fn send_u32s(&mut self, conversation: u32, segment_type: SegmentType, confirm: bool, words: &[u32]) {
         let mut header = SegmentHeader::new(SegmentKind::Tshm, segment_type);
         header.conversation_id = conversation;
         header.control_flags_1.set(mq_wire::ControlFlags1::CONFIRM_REQUEST, confirm);
@@ -57,11 +57,11 @@ impl Socket {
         confirm: bool,
     ) {
         let words = [1, handle, 0, 1, 4096, options, 1000, 0, flags, seen];
-        self.words(conversation, SegmentType::REQUEST_MSGS, confirm, &words);
+        self.send_u32s(conversation, SegmentType::REQUEST_MSGS, confirm, &words);
     }
 
     fn set_state(&mut self, state: u32, confirm: bool) {
-        self.words(1, SegmentType::NOTIFICATION, confirm, &[1, u32::MAX, 3, state]);
+        self.send_u32s(1, SegmentType::NOTIFICATION, confirm, &[1, u32::MAX, 3, state]);
     }
 
     /// Returns the gets that the server has issued, and discards all other events.
@@ -84,13 +84,13 @@ impl Socket {
         );
     }
 
-    fn seen(&mut self) -> Vec<Seen> {
+    fn consumer_output(&mut self) -> Vec<ConsumerOutput> {
         let read = |bytes: Bytes| {
             let word = |index: usize| u32::from_le_bytes(bytes[36 + 4 * index..][..4].try_into().unwrap());
             assert_eq!(bytes.len() % 4, 0);
             match SegmentType(bytes[17]) {
-                SegmentType::ASYNC_MESSAGE => Seen::Message(word(1), word(6)),
-                _ => Seen::Notification(word(2)),
+                SegmentType::ASYNC_MESSAGE => ConsumerOutput::Message(word(1), word(6)),
+                _ => ConsumerOutput::Notification(word(2)),
             }
         };
         std::iter::from_fn(|| self.server.poll_output()).map(read).collect()
@@ -98,7 +98,7 @@ impl Socket {
 }
 
 #[test]
-fn a_message_that_crosses_a_repeated_request_is_the_only_one() {
+fn repeated_request_delivers_only_one_message() {
     for is_sent_before in [true, false] {
         let mut socket = Socket::for_jms();
         socket.request(1, 1, (WAIT, GET), 0, false);
@@ -110,12 +110,15 @@ fn a_message_that_crosses_a_repeated_request_is_the_only_one() {
         if !is_sent_before {
             socket.deliver(call);
         }
-        assert_eq!((socket.seen(), socket.gets()), (vec![Seen::Message(1, 0), CHECK_MSG], vec![]));
+        assert_eq!(
+            (socket.consumer_output(), socket.gets()),
+            (vec![ConsumerOutput::Message(1, 0), CHECK_MSG], vec![])
+        );
     }
 }
 
 #[test]
-fn a_listener_that_does_not_ask_again_holds_one_message_and_blocks_its_siblings() {
+fn busy_listener_blocks_other_listeners() {
     let mut socket = Socket::for_jms();
     socket.set_state(2, false);
     for handle in [1, 2] {
@@ -124,7 +127,7 @@ fn a_listener_that_does_not_ask_again_holds_one_message_and_blocks_its_siblings(
     let round = socket.gets();
     socket.reply(round[1].0, Reply::failed(Reason::XWAIT_CANCELED));
     socket.deliver(round[0].0);
-    assert_eq!((socket.seen(), socket.gets()), (vec![Seen::Message(1, 0)], vec![]));
+    assert_eq!((socket.consumer_output(), socket.gets()), (vec![ConsumerOutput::Message(1, 0)], vec![]));
     socket.request(1, 1, (SYNCPOINT, LISTENER), 1, false);
     let next: Vec<_> =
         socket.gets().into_iter().map(|(_, handle, details)| (handle, details.listener_round)).collect();
@@ -132,7 +135,7 @@ fn a_listener_that_does_not_ask_again_holds_one_message_and_blocks_its_siblings(
 }
 
 #[test]
-fn a_stop_is_confirmed_after_the_message_that_was_on_its_way() {
+fn stop_is_confirmed_after_in_flight_message() {
     let mut socket = Socket::for_jms();
     socket.set_state(2, false);
     socket.request(1, 1, (SYNCPOINT, LISTENER), 0, false);
@@ -141,13 +144,13 @@ fn a_stop_is_confirmed_after_the_message_that_was_on_its_way() {
     assert!(
         matches!(socket.server.poll_server_event(), Some(ServerEvent::CancelGet { call: found }) if found == call)
     );
-    assert_eq!(socket.seen(), []);
+    assert_eq!(socket.consumer_output(), []);
     socket.deliver(call);
-    assert_eq!(socket.seen(), [Seen::Message(1, 0), Seen::Notification(4)]);
+    assert_eq!(socket.consumer_output(), [ConsumerOutput::Message(1, 0), ConsumerOutput::Notification(4)]);
 }
 
 #[test]
-fn an_unanswered_request_is_served_after_a_stop_and_a_start() {
+fn pending_request_survives_stop_and_start() {
     let mut socket = Socket::for_jms();
     socket.set_state(2, false);
     socket.request(1, 1, (SYNCPOINT, LISTENER), 0, false);
@@ -155,35 +158,38 @@ fn an_unanswered_request_is_served_after_a_stop_and_a_start() {
     socket.set_state(0, true);
     assert!(matches!(socket.server.poll_server_event(), Some(ServerEvent::CancelGet { .. })));
     socket.reply(call, Reply::failed(Reason::XWAIT_CANCELED));
-    assert_eq!((socket.seen(), socket.gets()), (vec![Seen::Notification(4)], vec![]));
+    assert_eq!((socket.consumer_output(), socket.gets()), (vec![ConsumerOutput::Notification(4)], vec![]));
     socket.set_state(2, false);
     let call = socket.gets()[0].0;
     socket.deliver(call);
-    assert_eq!(socket.seen(), [Seen::Message(1, 0)]);
+    assert_eq!(socket.consumer_output(), [ConsumerOutput::Message(1, 0)]);
 }
 
 #[test]
-fn the_handle_of_another_conversation_is_refused() {
+fn rejects_handle_of_another_conversation() {
     let mut socket = Socket::for_jms();
     socket.request(3, 1, (WAIT, GET), 0, true);
-    assert_eq!((socket.seen(), socket.gets()), (vec![Seen::Message(1, 2019), CHECK_MSG], vec![]));
+    assert_eq!(
+        (socket.consumer_output(), socket.gets()),
+        (vec![ConsumerOutput::Message(1, 2019), CHECK_MSG], vec![])
+    );
 }
 
 #[test]
-fn a_violation_ends_only_its_conversation() {
+fn violation_ends_only_its_conversation() {
     for segment_type in [SegmentType::REQUEST_MSGS, SegmentType::NOTIFICATION, SegmentType::PING] {
         let mut socket = Socket::for_jms();
-        socket.words(1, segment_type, false, &[1]);
+        socket.send_u32s(1, segment_type, false, &[1]);
         let event = socket.server.poll_server_event();
         assert!(matches!(event, Some(ServerEvent::ConversationFailed { conversation: 1, .. })), "{event:?}");
         socket.request(1, 1, (WAIT, GET), 0, true);
-        assert_eq!(socket.seen(), [Seen::Message(1, 2009), CHECK_MSG]);
+        assert_eq!(socket.consumer_output(), [ConsumerOutput::Message(1, 2009), CHECK_MSG]);
         socket.commit(3);
     }
 }
 
 #[test]
-fn a_selector_reaches_the_owner_whole_or_is_refused() {
+fn selector_is_passed_intact_or_rejected() {
     let mut socket = Socket::for_jms();
     let mut open = |offset, text: &[u8]| {
         let selection_string =
@@ -196,10 +202,10 @@ fn a_selector_reaches_the_owner_whole_or_is_refused() {
             Call::Open(Box::new(OpenBody { od, records, ..OpenBody::default() })),
         );
         let Some(ServerEvent::Call { call, details, .. }) = socket.server.poll_server_event() else {
-            return Err(socket.answer(3).2);
+            return Err(socket.expect_reply(3).2);
         };
         socket.reply(call, Reply::failed(Reason::SELECTOR_SYNTAX_ERROR));
-        socket.answer(3);
+        socket.expect_reply(3);
         Ok(details.selector.unwrap())
     };
     assert_eq!(open(400, b"n >= 100"), Ok("n >= 100".to_owned()));
@@ -208,15 +214,15 @@ fn a_selector_reaches_the_owner_whole_or_is_refused() {
 }
 
 #[test]
-fn a_listener_outlasts_get_disabled() {
+fn listener_retries_after_get_inhibited() {
     let mut socket = Socket::for_jms();
     socket.set_state(2, false);
     socket.request(1, 1, (SYNCPOINT, LISTENER), 0, false);
     let call = socket.gets()[0].0;
     socket.reply(call, Reply::failed(Reason::GET_INHIBITED));
-    assert_eq!((socket.seen(), socket.gets()), (vec![], vec![]));
+    assert_eq!((socket.consumer_output(), socket.gets()), (vec![], vec![]));
     socket.server.handle_timeout(socket.server.poll_timeout().unwrap()).unwrap();
     let call = socket.gets()[0].0;
     socket.deliver(call);
-    assert_eq!(socket.seen(), [Seen::Message(1, 0)]);
+    assert_eq!(socket.consumer_output(), [ConsumerOutput::Message(1, 0)]);
 }

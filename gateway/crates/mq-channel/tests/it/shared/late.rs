@@ -5,9 +5,9 @@ use mq_wire::CloseBody;
 use super::*;
 
 #[test]
-fn a_conversation_that_is_not_connected_in_time_is_given_up_alone() {
+fn connect_timeout_abandons_only_late_conversation() {
     let mut socket = Socket::connected(ChannelTerms { heartbeat_s: 0, ..ChannelTerms::default() });
-    let waits = socket.waiting_get(1);
+    let pending_get = socket.waiting_get(1);
     socket.start(3);
     let at = socket.time + server_config().handshake_timeout;
     assert_eq!(socket.server.poll_timeout(), Some(at));
@@ -16,49 +16,49 @@ fn a_conversation_that_is_not_connected_in_time_is_given_up_alone() {
     assert_eq!(socket.server.poll_timeout(), None);
     // The client's late credentials are acknowledged as usual, and its MQCONN then fails.
     let caut = ConnAuth::new(Bytes::from_static(b"app"), Bytes::from_static(b"secret"), 14);
-    socket.control(3, SegmentType::CONAUTH_INFO, &Body::ConnAuth(caut)).unwrap();
-    assert_eq!(socket.sent().1, Body::Status(None));
+    socket.send_segment(3, SegmentType::CONAUTH_INFO, &Body::ConnAuth(caut)).unwrap();
+    assert_eq!(socket.next_segment().1, Body::Status(None));
     socket.call(3, SegmentType::MQCONN, Call::Connect(Box::default()));
-    let (segment, cc, reason, _) = socket.answer(3);
+    let (segment, cc, reason, _) = socket.expect_reply(3);
     assert_eq!(
         (segment, cc, reason),
         (SegmentType::MQCONN_REPLY, CompCode::FAILED, Reason::CONNECTION_BROKEN)
     );
-    socket.action(3, SocketActionType::END).unwrap();
+    socket.send_action(3, SocketActionType::END).unwrap();
     // The other conversation continues, and a new one can start.
-    socket.reply(waits, Reply::failed(Reason::NO_MSG_AVAILABLE));
-    assert_eq!(socket.answer(1).2, Reason::NO_MSG_AVAILABLE);
+    socket.reply(pending_get, Reply::failed(Reason::NO_MSG_AVAILABLE));
+    assert_eq!(socket.expect_reply(1).2, Reason::NO_MSG_AVAILABLE);
     socket.server.poll_event();
     socket.start(3);
     socket.connect(3);
 }
 
 #[test]
-fn the_only_conversation_that_is_not_connected_in_time_ends_the_socket() {
-    let mut socket = Socket::identifying(ChannelTerms { heartbeat_s: 0, ..ChannelTerms::default() });
+fn connect_timeout_closes_otherwise_unused_socket() {
+    let mut socket = Socket::negotiated(ChannelTerms { heartbeat_s: 0, ..ChannelTerms::default() });
     let at = socket.server.poll_timeout().unwrap();
     assert_eq!(socket.server.handle_timeout(at), Err(ConnectionError::Silent("before MQCONN")));
     // The socket also closes if all of its conversations are late.
-    let mut socket = Socket::identifying(ChannelTerms { heartbeat_s: 0, ..ChannelTerms::default() });
+    let mut socket = Socket::negotiated(ChannelTerms { heartbeat_s: 0, ..ChannelTerms::default() });
     socket.start(3);
     let at = socket.server.poll_timeout().unwrap();
     assert_eq!(socket.server.handle_timeout(at), Err(ConnectionError::Silent("before MQCONN")));
 }
 
 #[test]
-fn half_a_call_is_not_kept_by_what_others_do() {
+fn stalled_call_times_out_despite_other_traffic() {
     let mut socket = Socket::connected(ChannelTerms { heartbeat_s: 0, ..ChannelTerms::default() });
     socket.start(3);
     socket.connect(3);
     let header =
         SegmentHeader { conversation_id: 3, ..SegmentHeader::new(SegmentKind::Tshm, SegmentType::MQPUT) };
-    let begun =
+    let first_segment =
         segment_with(header, 0x10, &Body::Call(ApiHeader::default(), async_put(PutOptions::empty(), 100)));
-    socket.send(&begun).unwrap();
+    socket.send(&first_segment).unwrap();
     let at = socket.time + server_config().stall_timeout;
     assert_eq!(socket.server.poll_timeout(), Some(at));
     for _ in 0..3 {
-        socket.pass(30);
+        socket.advance_time(30);
         socket.commit(1);
     }
     assert_eq!(socket.server.poll_timeout(), Some(at), "the other one is busy");
@@ -67,28 +67,28 @@ fn half_a_call_is_not_kept_by_what_others_do() {
 }
 
 #[test]
-fn a_handle_closed_with_a_warning_names_no_object_any_more() {
+fn close_with_warning_releases_handle() {
     let name_of_a_failed_put = |close: Reply| {
         let mut socket = Socket::connected(ChannelTerms::default());
         let od = Mqod { object_name: "DEV.QUEUE.1".parse().unwrap(), ..Mqod::default() };
         let open = OpenBody { od: od.clone(), options: OpenOptions::OUTPUT, ..OpenBody::default() };
-        let ask = |socket: &mut Socket, segment, call, reply| {
+        let call_and_reply = |socket: &mut Socket, segment, call, reply| {
             let header =
                 SegmentHeader { conversation_id: 1, ..SegmentHeader::new(SegmentKind::Tshm, segment) };
             let body = Body::Call(ApiHeader { object_handle: 2, ..ApiHeader::default() }, call);
             socket.send(&segment_with(header, 0x30, &body)).unwrap();
-            let (_, call, _) = socket.asked();
+            let (_, call, _) = socket.expect_call();
             socket.reply(call, reply);
         };
         let (cc, reason, defaults) = (CompCode::OK, Reason::NONE, OpenDefaults::default());
         let opened = Reply::Open { cc, reason, handle: 2, od: Box::new(od), defaults };
-        ask(&mut socket, SegmentType::MQOPEN, Call::Open(Box::new(open)), opened);
-        ask(&mut socket, SegmentType::MQCLOSE, Call::Close(CloseBody::default()), close);
+        call_and_reply(&mut socket, SegmentType::MQOPEN, Call::Open(Box::new(open)), opened);
+        call_and_reply(&mut socket, SegmentType::MQCLOSE, Call::Close(CloseBody::default()), close);
         let put = async_put(PutOptions::NO_SYNCPOINT, 3);
-        ask(&mut socket, SegmentType::MQPUT, put, Reply::failed(Reason::HOBJ_ERROR));
+        call_and_reply(&mut socket, SegmentType::MQPUT, put, Reply::failed(Reason::HOBJ_ERROR));
         while socket.server.poll_output().is_some() {}
-        ask(&mut socket, SegmentType::MQSTAT, stat(0), Reply::DONE);
-        let Call::Stat(body) = socket.answer(1).3 else { panic!() };
+        call_and_reply(&mut socket, SegmentType::MQSTAT, stat(0), Reply::DONE);
+        let Call::Stat(body) = socket.expect_reply(1).3 else { panic!() };
         body.sts.object_name.to_string()
     };
     let warning = Reply::Plain { cc: CompCode::WARNING, reason: Reason(2241) };

@@ -1,6 +1,6 @@
 //! SPI NOTIFY, which a client sends to cancel a waiting MQGET on one of its connections.
 
-use super::Parts;
+use super::VerbHeaders;
 use crate::{DecodeError, Reader, Writer};
 
 /// The request, decoded from [`SpiCall::Opaque`](super::SpiCall::Opaque).
@@ -14,7 +14,7 @@ const LETTER: u8 = b'N';
 
 impl SpiNotify {
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Parts::decode(reader, LETTER)?;
+        VerbHeaders::decode(reader, LETTER)?;
         reader.take("SPNI", "Options", 4)?;
         reader.take("SPNI", "Reason", 4)?;
         Ok(Self { connection_id: reader.field("SPNI", "ConnectionId")? })
@@ -22,6 +22,6 @@ impl SpiNotify {
 
     /// Appends the reply.
     pub fn encode_reply(writer: &mut Writer<'_>) {
-        Parts { in_out_version: 1, version: 1, reply: true, more: 0 }.encode(writer, LETTER);
+        VerbHeaders { in_out_version: 1, version: 1, reply: true, payload_length: 0 }.encode(writer, LETTER);
     }
 }

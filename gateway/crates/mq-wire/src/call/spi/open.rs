@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::Parts;
+use super::VerbHeaders;
 use crate::call::take_slice;
 use crate::{Chars, DecodeError, DecodeErrorKind, Mqod, OpenOptions, Reader, Writer};
 
@@ -60,19 +60,20 @@ const LETTER: u8 = b'O';
 
 impl SpiOpen {
     pub fn decode(reader: &mut Reader<'_>, body: &Bytes) -> Result<Self, DecodeError> {
-        let Parts { in_out_version, version, reply, more } = Parts::decode(reader, LETTER)?;
+        let VerbHeaders { in_out_version, version, reply, payload_length } =
+            VerbHeaders::decode(reader, LETTER)?;
         let start = reader.position();
         // LPOO has no length field, so infer its length from the bytes after the short form.
-        let mut behind_short = reader.clone();
-        let short = behind_short.take(Lpoo::TITLE, "open_options", Lpoo::LEAST).is_err()
-            || behind_short.at_struc_id(Mqod::ID)
-            || behind_short.rest().len() < Lpoo::WHOLE - Lpoo::LEAST;
+        let mut after_short = reader.clone();
+        let short = after_short.take(Lpoo::TITLE, "open_options", Lpoo::LEAST).is_err()
+            || after_short.at_struc_id(Mqod::ID)
+            || after_short.rest().len() < Lpoo::WHOLE - Lpoo::LEAST;
         let lpoo = Lpoo::decode(reader, if short { Lpoo::LEAST } else { Lpoo::WHOLE })?;
         let od = Mqod::decode(reader)?;
         let taken = reader.position() - start;
-        let length = more.checked_sub(taken).ok_or_else(|| {
+        let length = payload_length.checked_sub(taken).ok_or_else(|| {
             let kind = DecodeErrorKind::Range {
-                found: more as i64,
+                found: payload_length as i64,
                 min: taken as i64,
                 max: (taken + reader.rest().len()) as i64,
             };
@@ -85,12 +86,12 @@ impl SpiOpen {
     pub fn encode(&self, writer: &mut Writer<'_>) {
         let mut inner =
             BytesMut::with_capacity(Lpoo::WHOLE + Mqod::length(self.od.version) + self.tail.len());
-        let inner_writer = &mut writer.beside(&mut inner);
+        let inner_writer = &mut writer.with_buffer(&mut inner);
         self.lpoo.encode(inner_writer);
         self.od.encode(inner_writer);
         inner_writer.raw(&self.tail);
         let (in_out_version, version, reply) = (self.in_out_version, self.version, self.reply);
-        Parts { in_out_version, version, reply, more: inner.len() }.encode(writer, LETTER);
+        VerbHeaders { in_out_version, version, reply, payload_length: inner.len() }.encode(writer, LETTER);
         writer.raw(&inner);
     }
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::PART_LENGTH;
+use super::PREFIX_LENGTH;
 use crate::call::take_slice;
 use crate::{Coding, DecodeError, Mqmd, Mqpmo, Reader, Writer};
 
@@ -45,11 +45,11 @@ impl SpiPut {
     pub fn encode_reply(md: &Mqmd, pmo: &Mqpmo, writer: &mut Writer<'_>) {
         writer.struc_id(*b"SPPU");
         writer.field(&1_u32);
-        writer.field(&((PART_LENGTH + Mqmd::length(md.version) + Mqpmo::length(pmo.version)) as u32));
+        writer.field(&((PREFIX_LENGTH + Mqmd::length(md.version) + Mqpmo::length(pmo.version)) as u32));
         md.encode(writer);
         pmo.encode(writer);
         writer.struc_id(*b"SPPO");
         writer.field(&1_u32);
-        writer.field(&(PART_LENGTH as u32));
+        writer.field(&(PREFIX_LENGTH as u32));
     }
 }

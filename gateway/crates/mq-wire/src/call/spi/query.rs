@@ -1,6 +1,6 @@
 //! SPI QUERY, which lists the verbs that the queue manager supports.
 
-use super::Parts;
+use super::VerbHeaders;
 use crate::{DecodeError, DecodeErrorKind, Reader, SpiVerb, Writer};
 
 /// An SPI QUERY request or reply.
@@ -36,14 +36,14 @@ impl SpiQuery {
     pub const REQUEST: Self = Self { in_out_version: 1, version: 1, capabilities: None };
 
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let parts = Parts::decode(reader, LETTER)?;
+        let headers = VerbHeaders::decode(reader, LETTER)?;
         let mut query =
-            Self { in_out_version: parts.in_out_version, version: parts.version, capabilities: None };
-        if parts.reply {
+            Self { in_out_version: headers.in_out_version, version: headers.version, capabilities: None };
+        if headers.reply {
             let at_count = reader.clone();
             let count: u32 = reader.field("SPQO", "Count")?;
-            if parts.more as u64 != 4 + ENTRY_LENGTH as u64 * u64::from(count) {
-                let max = parts.more.saturating_sub(4) / ENTRY_LENGTH;
+            if headers.payload_length as u64 != 4 + ENTRY_LENGTH as u64 * u64::from(count) {
+                let max = headers.payload_length.saturating_sub(4) / ENTRY_LENGTH;
                 let kind = DecodeErrorKind::Range { found: count.into(), min: 0, max: max as i64 };
                 return Err(at_count.error("SPQO", "Count", kind));
             }
@@ -56,9 +56,9 @@ impl SpiQuery {
 
     pub fn encode(&self, writer: &mut Writer<'_>) {
         let entries = self.capabilities.as_deref();
-        let more = entries.map_or(0, |entries| 4 + ENTRY_LENGTH * entries.len());
+        let payload_length = entries.map_or(0, |entries| 4 + ENTRY_LENGTH * entries.len());
         let (in_out_version, version, reply) = (self.in_out_version, self.version, entries.is_some());
-        Parts { in_out_version, version, reply, more }.encode(writer, LETTER);
+        VerbHeaders { in_out_version, version, reply, payload_length }.encode(writer, LETTER);
         if let Some(entries) = entries {
             writer.field(&(entries.len() as u32));
             for entry in entries {

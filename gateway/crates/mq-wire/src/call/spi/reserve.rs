@@ -1,6 +1,6 @@
 //! SPI RESERVE, which lets a client reserve message identifiers in advance.
 
-use super::Parts;
+use super::VerbHeaders;
 use crate::{DecodeError, MsgId, Reader, Writer};
 
 /// An SPI RESERVE request or reply.
@@ -28,7 +28,7 @@ const LETTER: u8 = b'R';
 
 impl SpiReserve {
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        if Parts::decode(reader, LETTER)?.reply {
+        if VerbHeaders::decode(reader, LETTER)?.reply {
             return Ok(Self::Reply {
                 granted: reader.field("SPRO", "Granted")?,
                 counter_offset: reader.field("SPRO", "CounterOffset")?,
@@ -42,11 +42,11 @@ impl SpiReserve {
     }
 
     pub fn encode(&self, writer: &mut Writer<'_>) {
-        let (reply, more) = match self {
+        let (reply, payload_length) = match self {
             Self::Request { .. } => (false, 8),
             Self::Reply { .. } => (true, 32),
         };
-        Parts { in_out_version: 1, version: 1, reply, more }.encode(writer, LETTER);
+        VerbHeaders { in_out_version: 1, version: 1, reply, payload_length }.encode(writer, LETTER);
         match self {
             Self::Request { id_length, wanted } => {
                 writer.field(id_length);

@@ -4,28 +4,28 @@ use super::*;
 use crate::Mqtm;
 
 #[test]
-fn a_trigger_message() {
+fn converts_trigger_message() {
     let tm = Mqtm {
         q_name: QName::new("Q1").unwrap(),
-        trigger_data: crate::Chars::cut("data"),
+        trigger_data: crate::Chars::truncated("data"),
         appl_type: crate::ApplType::UNIX,
-        appl_id: crate::Chars::cut("/bin/true"),
+        appl_id: crate::Chars::truncated("/bin/true"),
         ..Mqtm::default()
     };
-    let found = converted(FormatName::TRIGGER, &written(coding(BIG, E), |writer| tm.encode(writer)));
+    let found = converted(FormatName::TRIGGER, &encoded(coding(BIG, EBCDIC), |writer| tm.encode(writer)));
     assert_eq!(
         (&found.data[..], found.warning),
-        (&written(Coding::NATIVE, |writer| tm.encode(writer))[..], Reason::NONE)
+        (&encoded(Coding::NATIVE, |writer| tm.encode(writer))[..], Reason::NONE)
     );
 }
 
 #[test]
-fn strings_for_ims() {
+fn converts_ims_strings() {
     let data = [b"\0\x06\0\0".to_vec(), ebcdic("ab"), b"\0\x05\x01\x02".to_vec(), ebcdic("ü")].concat();
     let found = converted(FormatName::IMS_VAR_STRING, &data);
     assert_eq!((&found.data[..], found.warning), (&b"\x06\0\0\0ab\x05\0\x01\x02\xFC"[..], Reason::NONE));
-    let of = described(FormatName::IMS_VAR_STRING, BIG, E);
-    let found = convert_message(of, &Bytes::from(data.clone()), &wanted(BIG, Ccsid::UTF_8));
+    let source = described(FormatName::IMS_VAR_STRING, BIG, EBCDIC);
+    let found = convert_message(source, &Bytes::from(data.clone()), &options(BIG, Ccsid::UTF_8));
     assert_eq!(found.data[6..], *"\0\x06\x01\x02ü".as_bytes());
     for length in [1, 5, 7, 9, 10] {
         let found = converted(FormatName::IMS_VAR_STRING, &data[..length]);
@@ -35,15 +35,15 @@ fn strings_for_ims() {
 
 /// Builds a PCF command with these parameters, in both test codings.
 fn command(count: i32, parameters: &[Part<'_>]) -> (Vec<u8>, Vec<u8>) {
-    let (mut big, mut little) = both(&[I(1), I(36), I(3), I(13), I(1), I(1), I(0), I(0), I(count)]);
-    let (more_big, more_little) = both(parameters);
+    let (mut big, mut little) = encode_both(&[I(1), I(36), I(3), I(13), I(1), I(1), I(0), I(0), I(count)]);
+    let (more_big, more_little) = encode_both(parameters);
     big.extend(more_big);
     little.extend(more_little);
     (big, little)
 }
 
 #[test]
-fn every_kind_of_parameter() {
+fn converts_every_parameter_type() {
     let parts = [
         I(3),
         I(16),
@@ -116,10 +116,10 @@ fn every_kind_of_parameter() {
     // Append the 64-bit parameters.
     for (out, order) in [(&mut big, BIG), (&mut little, LITTLE)] {
         let number = |value: i64| if order == BIG { value.to_be_bytes() } else { value.to_le_bytes() };
-        let (head_big, head_little) = both(&[I(23), I(24), I(755), I(0)]);
+        let (head_big, head_little) = encode_both(&[I(23), I(24), I(755), I(0)]);
         out.extend(if order == BIG { head_big } else { head_little });
         out.extend(number(1 << 40));
-        let (head_big, head_little) = both(&[I(25), I(32), I(756), I(2)]);
+        let (head_big, head_little) = encode_both(&[I(25), I(32), I(756), I(2)]);
         out.extend(if order == BIG { head_big } else { head_little });
         out.extend([number(-1), number(1)].concat());
     }
@@ -136,7 +136,7 @@ fn every_kind_of_parameter() {
 }
 
 #[test]
-fn strings_of_commands_grow_and_name_their_set() {
+fn pcf_strings_grow_and_update_ccsid() {
     let (big, _) = command(
         2,
         &[
@@ -156,20 +156,20 @@ fn strings_of_commands_grow_and_name_their_set() {
             T("üüab"),
         ],
     );
-    let of = described(FormatName::ADMIN, BIG, E);
-    let found = convert_message(of, &Bytes::from(big.clone()), &wanted(BIG, Ccsid::UTF_8));
+    let source = described(FormatName::ADMIN, BIG, EBCDIC);
+    let found = convert_message(source, &Bytes::from(big.clone()), &options(BIG, Ccsid::UTF_8));
     let mut expected = big[..36].to_vec();
-    let (string, _) = both(&[I(4), I(24), I(2016), I(1208), I(4), B("aä ".as_bytes())]);
-    let (list, _) = both(&[I(6), I(32), I(3011), I(0), I(2), I(4), B("üüab  ".as_bytes())]);
+    let (string, _) = encode_both(&[I(4), I(24), I(2016), I(1208), I(4), B("aä ".as_bytes())]);
+    let (list, _) = encode_both(&[I(6), I(32), I(3011), I(0), I(2), I(4), B("üüab  ".as_bytes())]);
     expected.extend([string, list].concat());
     assert_eq!((&found.data[..], found.warning), (&expected[..], Reason::NONE));
     // With MQCCSI_EMBEDDED, every string must specify its own character set.
-    let of = described(FormatName::ADMIN, BIG, Ccsid::EMBEDDED);
+    let source = described(FormatName::ADMIN, BIG, Ccsid::EMBEDDED);
     let data = Bytes::from(big);
-    let found = convert_message(of, &data, &wanted(BIG, Ccsid::UTF_8));
-    assert_eq!(found, Converted { described: of, data, warning: Reason::SOURCE_CCSID_ERROR });
+    let found = convert_message(source, &data, &options(BIG, Ccsid::UTF_8));
+    assert_eq!(found, ConvertedMessage { described: source, data, warning: Reason::SOURCE_CCSID_ERROR });
     let (big, _) = command(1, &[I(4), I(24), I(2016), I(500), I(3), T("aä "), B(&[0])]);
-    let found = convert_message(of, &Bytes::from(big), &wanted(BIG, Ccsid::UTF_8));
+    let found = convert_message(source, &Bytes::from(big), &options(BIG, Ccsid::UTF_8));
     assert_eq!((&found.data[36..], found.warning), (&expected[36..60], Reason::NONE));
     assert_eq!(found.described.ccsid, Ccsid::UTF_8);
 }

@@ -5,7 +5,7 @@ use crate::Mqmde;
 
 /// Builds a header from the common 28 bytes followed by `rest`. It declares the data as MQSTR in its own
 /// character set.
-fn common(id: &'static str, version: i32, rest: Vec<Part<'static>>) -> Vec<Part<'static>> {
+fn header_parts(id: &'static str, version: i32, rest: Vec<Part<'static>>) -> Vec<Part<'static>> {
     let length: usize = rest
         .iter()
         .map(|part| match part {
@@ -24,13 +24,13 @@ fn common(id: &'static str, version: i32, rest: Vec<Part<'static>>) -> Vec<Part<
 /// must become 546.
 #[track_caller]
 fn check(format: FormatName, parts: &[Part<'_>]) {
-    let (mut big, mut little) = both(parts);
+    let (mut big, mut little) = encode_both(parts);
     big.extend(ebcdic("Grüße"));
     little.extend(b"Gr\xFC\xDFe");
     little[12..16].copy_from_slice(&0x222_i32.to_le_bytes());
     let found = converted(format, &big);
     assert_eq!(found.warning, Reason::NONE, "{format}");
-    assert_eq!(found.described, described(format, LITTLE, L));
+    assert_eq!(found.described, described(format, LITTLE, LATIN_1));
     assert_eq!(found.data, little, "{format}");
     // A truncated header is returned unchanged, with a warning.
     let header = big.len() - 5;
@@ -38,59 +38,59 @@ fn check(format: FormatName, parts: &[Part<'_>]) {
         let found = converted(format, &big[..length]);
         assert_ne!(found.warning, Reason::NONE, "{format} cut at {length}");
         assert_eq!(found.data, big[..length]);
-        assert_eq!(found.described, described(format, BIG, E));
+        assert_eq!(found.described, described(format, BIG, EBCDIC));
     }
 }
 
 #[test]
-fn a_dead_letter_and_its_data() {
-    let header = dlh(BIG, E, FormatName::STRING);
-    let mut data = written(coding(BIG, E), |writer| header.encode(writer));
+fn converts_dead_letter_header_and_data() {
+    let header = dlh(BIG, EBCDIC, FormatName::STRING);
+    let mut data = encoded(coding(BIG, EBCDIC), |writer| header.encode(writer));
     data.extend(ebcdic("ab"));
     let found = converted(FormatName::DEAD_LETTER_HEADER, &data);
-    let expected = dlh(LITTLE, L, FormatName::STRING);
-    let mut whole = written(Coding::NATIVE, |writer| expected.encode(writer));
+    let expected = dlh(LITTLE, LATIN_1, FormatName::STRING);
+    let mut whole = encoded(Coding::NATIVE, |writer| expected.encode(writer));
     whole.extend(b"ab");
     assert_eq!((&found.data[..], found.warning), (&whole[..], Reason::NONE));
-    assert_eq!(found.described, described(FormatName::DEAD_LETTER_HEADER, LITTLE, L));
+    assert_eq!(found.described, described(FormatName::DEAD_LETTER_HEADER, LITTLE, LATIN_1));
 }
 
 #[test]
-fn data_that_cannot_be_converted_is_described_by_the_header_before_it() {
+fn preceding_header_describes_unconverted_data() {
     for (ccsid, format, reason) in [
-        (E, FormatName::NONE, Reason::FORMAT_ERROR),
+        (EBCDIC, FormatName::NONE, Reason::FORMAT_ERROR),
         (Ccsid(943), FormatName::STRING, Reason::SOURCE_CCSID_ERROR),
-        (Ccsid::INHERIT, FormatName::cut("MINE"), Reason::FORMAT_ERROR),
+        (Ccsid::INHERIT, FormatName::truncated("MINE"), Reason::FORMAT_ERROR),
     ] {
         let header = dlh(BIG, ccsid, format);
-        let mut data = written(coding(BIG, E), |writer| header.encode(writer));
+        let mut data = encoded(coding(BIG, EBCDIC), |writer| header.encode(writer));
         data.extend(b"\x01\x02");
         let found = converted(FormatName::DEAD_LETTER_HEADER, &data);
         // MQCCSI_INHERIT is replaced, because the header's own character set has changed.
-        let ccsid = if ccsid == Ccsid::INHERIT { E } else { ccsid };
+        let ccsid = if ccsid == Ccsid::INHERIT { EBCDIC } else { ccsid };
         let expected = dlh(BIG, ccsid, format);
-        let mut whole = written(Coding::NATIVE, |writer| expected.encode(writer));
+        let mut whole = encoded(Coding::NATIVE, |writer| expected.encode(writer));
         whole.extend(b"\x01\x02");
         assert_eq!((&found.data[..], found.warning), (&whole[..], reason), "{ccsid:?}");
-        assert_eq!(found.described, described(FormatName::DEAD_LETTER_HEADER, LITTLE, L));
+        assert_eq!(found.described, described(FormatName::DEAD_LETTER_HEADER, LITTLE, LATIN_1));
     }
 }
 
 #[test]
-fn only_the_data_may_need_it() {
-    let header = dlh(BIG, E, FormatName::STRING);
-    let mut data = written(Coding::NATIVE, |writer| header.encode(writer));
+fn converts_data_when_header_already_matches() {
+    let header = dlh(BIG, EBCDIC, FormatName::STRING);
+    let mut data = encoded(Coding::NATIVE, |writer| header.encode(writer));
     data.extend(ebcdic("ab"));
-    let of = described(FormatName::DEAD_LETTER_HEADER, LITTLE, L);
-    let found = convert_message(of, &Bytes::from(data), &wanted(LITTLE, L));
-    let expected = dlh(LITTLE, L, FormatName::STRING);
-    let mut whole = written(Coding::NATIVE, |writer| expected.encode(writer));
+    let source = described(FormatName::DEAD_LETTER_HEADER, LITTLE, LATIN_1);
+    let found = convert_message(source, &Bytes::from(data), &options(LITTLE, LATIN_1));
+    let expected = dlh(LITTLE, LATIN_1, FormatName::STRING);
+    let mut whole = encoded(Coding::NATIVE, |writer| expected.encode(writer));
     whole.extend(b"ab");
-    assert_eq!((&found.data[..], found.warning, found.described), (&whole[..], Reason::NONE, of));
+    assert_eq!((&found.data[..], found.warning, found.described), (&whole[..], Reason::NONE, source));
 }
 
 #[test]
-fn a_broken_header_is_not_of_its_format() {
+fn malformed_header_is_a_format_error() {
     for format in [
         FormatName::MD_EXTENSION,
         FormatName::DEAD_LETTER_HEADER,
@@ -112,35 +112,36 @@ fn a_broken_header_is_not_of_its_format() {
         for data in [&[0; 1][..], &[0x55; 700], &[0xFF; 700]] {
             let found = converted(format, data);
             assert_eq!((found.warning, &found.data[..]), (Reason::FORMAT_ERROR, data), "{format}");
-            assert_eq!(found.described, described(format, BIG, E));
+            assert_eq!(found.described, described(format, BIG, EBCDIC));
         }
     }
 }
 
 #[test]
-fn a_chain_of_headers() {
+fn converts_header_chain() {
     let inner =
         Mqmde { encoding: BIG, ccsid: Ccsid::INHERIT, format: FormatName::STRING, ..Mqmde::default() };
-    let outer = dlh(BIG, E, FormatName::MD_EXTENSION);
-    let mut data = written(coding(BIG, E), |writer| outer.encode(writer));
-    data.extend(written(coding(BIG, E), |writer| inner.encode(writer)));
+    let outer = dlh(BIG, EBCDIC, FormatName::MD_EXTENSION);
+    let mut data = encoded(coding(BIG, EBCDIC), |writer| outer.encode(writer));
+    data.extend(encoded(coding(BIG, EBCDIC), |writer| inner.encode(writer)));
     data.extend(ebcdic("x"));
     let found = converted(FormatName::DEAD_LETTER_HEADER, &data);
-    let mut whole = written(Coding::NATIVE, |writer| dlh(LITTLE, L, FormatName::MD_EXTENSION).encode(writer));
+    let mut whole =
+        encoded(Coding::NATIVE, |writer| dlh(LITTLE, LATIN_1, FormatName::MD_EXTENSION).encode(writer));
     whole
-        .extend(written(Coding::NATIVE, |writer| Mqmde { encoding: LITTLE, ..inner.clone() }.encode(writer)));
+        .extend(encoded(Coding::NATIVE, |writer| Mqmde { encoding: LITTLE, ..inner.clone() }.encode(writer)));
     whole.extend(b"x");
     assert_eq!((&found.data[..], found.warning), (&whole[..], Reason::NONE));
     // If the second header is malformed, the first keeps its original description of it.
     data[172] = 0;
     let found = converted(FormatName::DEAD_LETTER_HEADER, &data);
-    let mut whole = written(Coding::NATIVE, |writer| outer.encode(writer));
+    let mut whole = encoded(Coding::NATIVE, |writer| outer.encode(writer));
     whole.extend(&data[172..]);
     assert_eq!((&found.data[..], found.warning), (&whole[..], Reason::FORMAT_ERROR));
 }
 
 #[test]
-fn a_transmission_queue_header_describes_by_its_descriptor() {
+fn xqh_describes_data_in_embedded_descriptor() {
     let md = |encoding, ccsid| Mqmd {
         encoding,
         ccsid,
@@ -154,20 +155,20 @@ fn a_transmission_queue_header_describes_by_its_descriptor() {
         msg_desc: md(encoding, ccsid),
         ..Mqxqh::default()
     };
-    let mut data = written(coding(BIG, E), |writer| xqh(BIG, Ccsid(37)).encode(writer));
+    let mut data = encoded(coding(BIG, EBCDIC), |writer| xqh(BIG, Ccsid(37)).encode(writer));
     data.extend(b"\xBA\xBB");
     let found = converted(FormatName::XMIT_Q_HEADER, &data);
-    let mut whole = written(Coding::NATIVE, |writer| xqh(LITTLE, L).encode(writer));
+    let mut whole = encoded(Coding::NATIVE, |writer| xqh(LITTLE, LATIN_1).encode(writer));
     whole.extend(b"[]");
     assert_eq!((&found.data[..], found.warning), (&whole[..], Reason::NONE));
 }
 
 #[test]
-fn headers_of_fixed_length() {
+fn converts_fixed_length_headers() {
     let blank = "        ";
     check(
         FormatName::WORK_INFO_HEADER,
-        &common(
+        &header_parts(
             "WIH ",
             1,
             vec![
@@ -184,7 +185,7 @@ fn headers_of_fixed_length() {
     );
     let names =
         vec![I(0), T("LTERM   "), T("MFSMAP  "), T("MQSTR   "), T("PASSWORD"), B(&[0xC1; 16]), T(" 0C ")];
-    let (big, mut little) = both(&common("IIH ", 1, names));
+    let (big, mut little) = encode_both(&header_parts("IIH ", 1, names));
     let found = converted(FormatName::IMS, &[&big[..], &ebcdic("x")].concat());
     // The data inherits the header's form, so the reserved description fields stay unchanged.
     little.extend(b"x");
@@ -195,7 +196,7 @@ fn headers_of_fixed_length() {
         parts.extend([B(&[0xC1; 8]), T("MQPUABCDAUTHENTI"), T(blank), T("MQSTR   ")]);
         parts.extend([T("SYS1TRA1TRA2LIKEATTNSD  CANCNEXT"), T(blank), T(blank)]);
         parts.extend(more);
-        let (big, mut little) = both(&common("CIH ", version, parts));
+        let (big, mut little) = encode_both(&header_parts("CIH ", version, parts));
         assert_eq!(big.len(), if version == 1 { 164 } else { 180 });
         let found = converted(FormatName::CICS, &[&big[..], &ebcdic("x")].concat());
         little.extend(b"x");
@@ -204,27 +205,27 @@ fn headers_of_fixed_length() {
 }
 
 #[test]
-fn a_header_that_cannot_describe_what_follows_stays_with_it() {
+fn ims_header_stays_unconverted_with_its_data() {
     let names =
         vec![I(0), T("LTERM   "), T("MFSMAP  "), T("MQSTR   "), T("PASSWORD"), B(&[0xC1; 16]), T(" 0C ")];
-    let (mut iih, _) = both(&common("IIH ", 1, names));
+    let (mut iih, _) = encode_both(&header_parts("IIH ", 1, names));
     iih[20..28].copy_from_slice(&ebcdic("MINE    "));
     iih.extend(b"\x01\x02");
     let found = converted(FormatName::IMS, &iih);
-    let expected = described(FormatName::IMS, BIG, E);
+    let expected = described(FormatName::IMS, BIG, EBCDIC);
     assert_eq!((&found.data[..], found.warning, found.described), (&iih[..], Reason::FORMAT_ERROR, expected));
-    let header = dlh(BIG, E, FormatName::IMS);
-    let data = [written(coding(BIG, E), |writer| header.encode(writer)), iih.clone()].concat();
+    let header = dlh(BIG, EBCDIC, FormatName::IMS);
+    let data = [encoded(coding(BIG, EBCDIC), |writer| header.encode(writer)), iih.clone()].concat();
     let found = converted(FormatName::DEAD_LETTER_HEADER, &data);
-    let whole = [written(Coding::NATIVE, |writer| header.encode(writer)), iih].concat();
+    let whole = [encoded(Coding::NATIVE, |writer| header.encode(writer)), iih].concat();
     assert_eq!((&found.data[..], found.warning), (&whole[..], Reason::FORMAT_ERROR));
 }
 
 #[test]
-fn headers_with_more_behind_their_fixed_part() {
-    check(FormatName::RF_HEADER, &common("RFH ", 1, vec![I(0), T("MQPSCommand RegPub  ")]));
+fn converts_variable_length_headers() {
+    check(FormatName::RF_HEADER, &header_parts("RFH ", 1, vec![I(0), T("MQPSCommand RegPub  ")]));
     let rfh2 = vec![I(0), I(1208), I(8), B(b"<usr/>  "), I(4), B(b"\x01\x02\x03\x04")];
-    check(FormatName::RF_HEADER_2, &common("RFH ", 2, rfh2));
+    check(FormatName::RF_HEADER_2, &header_parts("RFH ", 2, rfh2));
     let rmh = vec![
         I(0),
         T("FLATFILE"),
@@ -246,7 +247,7 @@ fn headers_with_more_behind_their_fixed_part() {
         T("ds"),
         B(&[0, 0]),
     ];
-    check(FormatName::REF_MSG_HEADER, &common("RMH ", 1, rmh));
+    check(FormatName::REF_MSG_HEADER, &header_parts("RMH ", 1, rmh));
     let dh = vec![
         // Two object records at offset 48, and put message records with MsgId and Feedback at 240.
         I(0),
@@ -263,7 +264,7 @@ fn headers_with_more_behind_their_fixed_part() {
         B(&[0xC2; 24]),
         I(6),
     ];
-    check(FormatName::DIST_HEADER, &common("DH  ", 1, dh));
+    check(FormatName::DIST_HEADER, &header_parts("DH  ", 1, dh));
     let eph = vec![
         I(0),
         I(1),
@@ -282,15 +283,18 @@ fn headers_with_more_behind_their_fixed_part() {
         I(4),
         T("QQQ1"),
     ];
-    check(FormatName::EMBEDDED_PCF, &common("EPH ", 1, eph));
+    check(FormatName::EMBEDDED_PCF, &header_parts("EPH ", 1, eph));
 }
 
 #[test]
-fn strings_behind_the_fixed_part_grow() {
-    let (big, _) = both(&common("RFH ", 1, vec![I(0), T("Größe 1 ")]));
-    let of = described(FormatName::RF_HEADER, BIG, E);
-    let found =
-        convert_message(of, &Bytes::from([&big[..], &ebcdic("ä")].concat()), &wanted(LITTLE, Ccsid::UTF_8));
+fn variable_part_strings_can_grow() {
+    let (big, _) = encode_both(&header_parts("RFH ", 1, vec![I(0), T("Größe 1 ")]));
+    let source = described(FormatName::RF_HEADER, BIG, EBCDIC);
+    let found = convert_message(
+        source,
+        &Bytes::from([&big[..], &ebcdic("ä")].concat()),
+        &options(LITTLE, Ccsid::UTF_8),
+    );
     assert_eq!(found.warning, Reason::NONE);
     assert_eq!(found.data[8..12], 44_i32.to_le_bytes());
     assert_eq!(found.data[32..], *"Größe 1   ä".as_bytes());
@@ -312,9 +316,9 @@ fn strings_behind_the_fixed_part_grow() {
         T("äbc"),
         T("z"),
     ];
-    let (big, _) = both(&common("RMH ", 1, rmh));
-    let of = described(FormatName::REF_MSG_HEADER, BIG, E);
-    let found = convert_message(of, &Bytes::from(big), &wanted(LITTLE, Ccsid::UTF_8));
+    let (big, _) = encode_both(&header_parts("RMH ", 1, rmh));
+    let source = described(FormatName::REF_MSG_HEADER, BIG, EBCDIC);
+    let found = convert_message(source, &Bytes::from(big), &options(LITTLE, Ccsid::UTF_8));
     assert_eq!(found.warning, Reason::NONE);
     assert_eq!(found.data[8..12], 116_i32.to_le_bytes());
     assert_eq!(found.data[64..72], [4, 0, 0, 0, 108, 0, 0, 0]);
@@ -323,41 +327,44 @@ fn strings_behind_the_fixed_part_grow() {
 }
 
 #[test]
-fn a_fixed_field_gives_up_blanks_and_no_more() {
-    let mut header = dlh(LITTLE, L, FormatName::STRING);
-    header.put_appl_name = crate::Chars::cut("Größe");
-    let data = written(Coding::NATIVE, |writer| header.encode(writer));
-    let of = described(FormatName::DEAD_LETTER_HEADER, LITTLE, L);
-    let found = convert_message(of, &Bytes::from(data), &wanted(LITTLE, Ccsid::UTF_8));
+fn fixed_field_grows_only_into_padding() {
+    let mut header = dlh(LITTLE, LATIN_1, FormatName::STRING);
+    header.put_appl_name = crate::Chars::truncated("Größe");
+    let data = encoded(Coding::NATIVE, |writer| header.encode(writer));
+    let source = described(FormatName::DEAD_LETTER_HEADER, LITTLE, LATIN_1);
+    let found = convert_message(source, &Bytes::from(data), &options(LITTLE, Ccsid::UTF_8));
     assert_eq!((found.data.len(), found.warning), (172, Reason::NONE));
     assert_eq!(found.data[128..156], *"Größe                     ".as_bytes());
-    header.put_appl_name = crate::Chars::cut(&"ä".repeat(28));
-    let data = Bytes::from(written(Coding::NATIVE, |writer| header.encode(writer)));
-    let found = convert_message(of, &data, &wanted(LITTLE, Ccsid::UTF_8));
-    assert_eq!(found, Converted { described: of, data, warning: Reason::CONVERTED_STRING_TOO_BIG });
+    header.put_appl_name = crate::Chars::truncated(&"ä".repeat(28));
+    let data = Bytes::from(encoded(Coding::NATIVE, |writer| header.encode(writer)));
+    let found = convert_message(source, &data, &options(LITTLE, Ccsid::UTF_8));
+    assert_eq!(
+        found,
+        ConvertedMessage { described: source, data, warning: Reason::CONVERTED_STRING_TOO_BIG }
+    );
 }
 
 #[test]
-fn headers_do_not_go_to_utf_16() {
-    let header = dlh(BIG, E, FormatName::STRING);
-    let mut data = written(coding(BIG, E), |writer| header.encode(writer));
+fn headers_are_not_converted_to_utf_16() {
+    let header = dlh(BIG, EBCDIC, FormatName::STRING);
+    let mut data = encoded(coding(BIG, EBCDIC), |writer| header.encode(writer));
     data.extend(ebcdic("a"));
-    let of = described(FormatName::DEAD_LETTER_HEADER, BIG, E);
-    let found = convert_message(of, &Bytes::from(data.clone()), &wanted(BIG, Ccsid(1200)));
+    let source = described(FormatName::DEAD_LETTER_HEADER, BIG, EBCDIC);
+    let found = convert_message(source, &Bytes::from(data.clone()), &options(BIG, Ccsid(1200)));
     let mut whole =
-        written(Coding::NATIVE, |writer| dlh(BIG, Ccsid(1200), FormatName::STRING).encode(writer));
+        encoded(Coding::NATIVE, |writer| dlh(BIG, Ccsid(1200), FormatName::STRING).encode(writer));
     whole.extend(b"\0a");
     assert_eq!((&found.data[..], found.warning), (&whole[..], Reason::PARTIALLY_CONVERTED));
-    assert_eq!(found.described, described(FormatName::DEAD_LETTER_HEADER, LITTLE, L));
-    let of = described(FormatName::DEAD_LETTER_HEADER, BIG, Ccsid(1200));
-    let found = convert_message(of, &Bytes::from(data), &wanted(LITTLE, L));
-    assert_eq!((found.described, found.warning), (of, Reason::SOURCE_CCSID_ERROR));
+    assert_eq!(found.described, described(FormatName::DEAD_LETTER_HEADER, LITTLE, LATIN_1));
+    let source = described(FormatName::DEAD_LETTER_HEADER, BIG, Ccsid(1200));
+    let found = convert_message(source, &Bytes::from(data), &options(LITTLE, LATIN_1));
+    assert_eq!((found.described, found.warning), (source, Reason::SOURCE_CCSID_ERROR));
 }
 
 #[test]
-fn folders_keep_their_set_and_follow_the_byte_order() {
-    let parts = common("RFH ", 2, vec![I(0), I(1200), I(4), B(b"\0<\0/")]);
-    let (mut big, _) = both(&parts);
+fn folders_keep_ccsid_and_swap_byte_order() {
+    let parts = header_parts("RFH ", 2, vec![I(0), I(1200), I(4), B(b"\0<\0/")]);
+    let (mut big, _) = encode_both(&parts);
     big.extend(ebcdic("a"));
     let found = converted(FormatName::RF_HEADER_2, &big);
     assert_eq!((&found.data[40..], found.warning), (&b"<\0/\0a"[..], Reason::NONE));

@@ -4,20 +4,20 @@ use proptest::prelude::*;
 
 use super::*;
 
-const TEXT: Described =
-    Described { format: FormatName::STRING, encoding: Encoding::BIG, ccsid: Ccsid::UTF_8 };
-const EBCDIC: Described =
-    Described { format: FormatName::RF_HEADER_2, encoding: Encoding::BIG, ccsid: Ccsid(500) };
+const TEXT: DataDescription =
+    DataDescription { format: FormatName::STRING, encoding: Encoding::BIG, ccsid: Ccsid::UTF_8 };
+const EBCDIC: DataDescription =
+    DataDescription { format: FormatName::RF_HEADER_2, encoding: Encoding::BIG, ccsid: Ccsid(500) };
 
-fn header(folders: &[&str], next: Described) -> Mqrfh2 {
+fn header(folders: &[&str], next: DataDescription) -> Mqrfh2 {
     let folders = folders.iter().map(|&folder| folder.to_owned()).collect();
     Mqrfh2 { encoding: next.encoding, ccsid: next.ccsid, format: next.format, folders, ..Mqrfh2::default() }
 }
 
-fn written(of: Described, headers: &[Mqrfh2], body: &[u8]) -> Bytes {
+fn encoded(description: DataDescription, headers: &[Mqrfh2], body: &[u8]) -> Bytes {
     let mut out = BytesMut::new();
     for header in headers {
-        header.encode(&mut Writer::new(&mut out, Coding::of(of.encoding, of.ccsid)));
+        header.encode(&mut Writer::new(&mut out, Coding::of(description.encoding, description.ccsid)));
     }
     out.extend_from_slice(body);
     out.freeze()
@@ -30,20 +30,20 @@ const JMS: [&str; 3] = [
 ];
 
 #[test]
-fn folders_of_properties_have_to_be_read() {
-    let check = |folder: &str| check_folders(EBCDIC, &written(EBCDIC, &[header(&[folder], TEXT)], b"body"));
-    for right in ["<usr><a>1</a></usr>", "<usr/>", "<psc>anything <goes</psc>", "<users><a></users>"] {
-        assert_eq!(check(right), Ok(()), "{right}");
+fn rejects_malformed_property_folders() {
+    let check = |folder: &str| check_folders(EBCDIC, &encoded(EBCDIC, &[header(&[folder], TEXT)], b"body"));
+    for valid in ["<usr><a>1</a></usr>", "<usr/>", "<psc>anything <goes</psc>", "<users><a></users>"] {
+        assert_eq!(check(valid), Ok(()), "{valid}");
     }
-    for wrong in ["<usr><a>1</usr>", "<jms", "<mcd><Msd>jms_text</Msd>", "<usr >a & b</usr>"] {
-        assert_eq!(check(wrong), Err(Reason::RFH_FORMAT_ERROR), "{wrong}");
+    for invalid in ["<usr><a>1</usr>", "<jms", "<mcd><Msd>jms_text</Msd>", "<usr >a & b</usr>"] {
+        assert_eq!(check(invalid), Err(Reason::RFH_FORMAT_ERROR), "{invalid}");
     }
 }
 
 #[test]
-fn properties_of_a_jms_message() {
-    let data = written(EBCDIC, &[header(&JMS, TEXT)], b"body");
-    let properties = properties_of(EBCDIC, &data);
+fn parses_jms_message_properties() {
+    let data = encoded(EBCDIC, &[header(&JMS, TEXT)], b"body");
+    let properties = parse_properties(EBCDIC, &data);
     assert_eq!(properties.len(), 5);
     for (name, value) in [
         ("mcd.Msd", PropertyValue::String("jms_text".to_owned())),
@@ -55,101 +55,101 @@ fn properties_of_a_jms_message() {
         assert_eq!(properties.get(name), Some(&value), "{name}");
     }
     assert_eq!(properties.get("none"), None);
-    assert!(has_compatible(EBCDIC, &data));
-    assert!(!has_compatible(EBCDIC, &written(EBCDIC, &[header(&["<usr/>"], TEXT)], b"body")));
+    assert!(has_compat_property(EBCDIC, &data));
+    assert!(!has_compat_property(EBCDIC, &encoded(EBCDIC, &[header(&["<usr/>"], TEXT)], b"body")));
     assert_eq!(properties_length(EBCDIC, &data), data.len() - 4);
-    let (of, rest) = without_properties(EBCDIC, &data);
-    assert_eq!((of, &rest[..]), (TEXT, &b"body"[..]));
+    let (description, rest) = without_properties(EBCDIC, &data);
+    assert_eq!((description, &rest[..]), (TEXT, &b"body"[..]));
     // The data is not copied.
     assert_eq!(rest.as_ptr(), data[data.len() - 4..].as_ptr());
 }
 
 #[test]
-fn what_is_inherited_stays_what_it_was() {
-    let next = Described { ccsid: Ccsid::INHERIT, ..TEXT };
-    let data = written(EBCDIC, &[header(&JMS, next)], b"\x82");
-    let (of, rest) = without_properties(EBCDIC, &data);
-    assert_eq!((of, &rest[..]), (Described { ccsid: Ccsid(500), ..TEXT }, &b"\x82"[..]));
+fn removal_resolves_inherited_ccsid() {
+    let next = DataDescription { ccsid: Ccsid::INHERIT, ..TEXT };
+    let data = encoded(EBCDIC, &[header(&JMS, next)], b"\x82");
+    let (description, rest) = without_properties(EBCDIC, &data);
+    assert_eq!((description, &rest[..]), (DataDescription { ccsid: Ccsid(500), ..TEXT }, &b"\x82"[..]));
 }
 
 #[test]
-fn folders_that_are_no_properties_stay() {
+fn non_property_folders_are_kept() {
     let commands = "<psc><Command>RegPub</Command></psc> ";
-    let data = written(EBCDIC, &[header(&[JMS[0], commands, JMS[2]], TEXT)], b"body");
+    let data = encoded(EBCDIC, &[header(&[JMS[0], commands, JMS[2]], TEXT)], b"body");
     assert_eq!(properties_length(EBCDIC, &data), 0);
-    assert_eq!(properties_of(EBCDIC, &data).len(), 3);
-    let (of, rest) = without_properties(EBCDIC, &data);
-    assert_eq!((of, rest), (EBCDIC, written(EBCDIC, &[header(&[commands], TEXT)], b"body")));
+    assert_eq!(parse_properties(EBCDIC, &data).len(), 3);
+    let (description, rest) = without_properties(EBCDIC, &data);
+    assert_eq!((description, rest), (EBCDIC, encoded(EBCDIC, &[header(&[commands], TEXT)], b"body")));
     for folders in [&[commands][..], &[], &["<own><a>1</a></own>"]] {
-        let data = written(EBCDIC, &[header(folders, TEXT)], b"body");
-        let (of, rest) = without_properties(EBCDIC, &data);
-        assert_eq!((of, rest.as_ptr()), (EBCDIC, data.as_ptr()));
-        assert_eq!((properties_length(EBCDIC, &data), properties_of(EBCDIC, &data).is_empty()), (0, true));
+        let data = encoded(EBCDIC, &[header(folders, TEXT)], b"body");
+        let (description, rest) = without_properties(EBCDIC, &data);
+        assert_eq!((description, rest.as_ptr()), (EBCDIC, data.as_ptr()));
+        assert_eq!((properties_length(EBCDIC, &data), parse_properties(EBCDIC, &data).is_empty()), (0, true));
     }
 }
 
 #[test]
-fn several_headers_one_behind_the_other() {
+fn handles_chained_rfh2_headers() {
     let commands = "<psc><Command>RegPub</Command></psc> ";
-    let own = "<own content='properties'><a>1</a></own>";
-    let chain = [header(&JMS, EBCDIC), header(&[commands], EBCDIC), header(&[own], TEXT)];
-    let data = written(EBCDIC, &chain, b"body");
-    assert_eq!(properties_of(EBCDIC, &data).len(), 6);
-    let first = written(EBCDIC, &chain[..1], b"").len();
+    let custom = "<own content='properties'><a>1</a></own>";
+    let chain = [header(&JMS, EBCDIC), header(&[commands], EBCDIC), header(&[custom], TEXT)];
+    let data = encoded(EBCDIC, &chain, b"body");
+    assert_eq!(parse_properties(EBCDIC, &data).len(), 6);
+    let first = encoded(EBCDIC, &chain[..1], b"").len();
     assert_eq!(properties_length(EBCDIC, &data), first);
     // Only the middle header remains, and it now describes the data.
-    let (of, rest) = without_properties(EBCDIC, &data);
-    assert_eq!((of, rest), (EBCDIC, written(EBCDIC, &[header(&[commands], TEXT)], b"body")));
-    let chain = [header(&JMS, EBCDIC), header(&[own], TEXT)];
-    let data = written(EBCDIC, &chain, b"body");
+    let (description, rest) = without_properties(EBCDIC, &data);
+    assert_eq!((description, rest), (EBCDIC, encoded(EBCDIC, &[header(&[commands], TEXT)], b"body")));
+    let chain = [header(&JMS, EBCDIC), header(&[custom], TEXT)];
+    let data = encoded(EBCDIC, &chain, b"body");
     assert_eq!(properties_length(EBCDIC, &data), data.len() - 4);
     assert_eq!(without_properties(EBCDIC, &data), (TEXT, Bytes::from_static(b"body")));
 }
 
 #[test]
-fn a_header_that_cannot_be_read_is_data() {
-    let data = written(EBCDIC, &[header(&JMS, TEXT)], b"");
+fn undecodable_header_is_treated_as_data() {
+    let data = encoded(EBCDIC, &[header(&JMS, TEXT)], b"");
     for length in 0..data.len() {
         let cut = data.slice(..length);
         assert_eq!(properties_length(EBCDIC, &cut), 0, "{length}");
-        assert!(properties_of(EBCDIC, &cut).is_empty(), "{length}");
+        assert!(parse_properties(EBCDIC, &cut).is_empty(), "{length}");
         assert_eq!(without_properties(EBCDIC, &cut), (EBCDIC, cut.clone()), "{length}");
     }
     for folder in ["<usr><a dt='i4'>x</a></usr>", "<usr>", "usr", ""] {
-        let data = written(EBCDIC, &[header(&[folder], TEXT)], b"body");
+        let data = encoded(EBCDIC, &[header(&[folder], TEXT)], b"body");
         assert_eq!(without_properties(EBCDIC, &data), (EBCDIC, data.clone()), "{folder}");
     }
     // A header is not parsed if the declared format or byte order is incorrect. An incorrect code page is
     // tolerated, because it is detected from the header's identifier.
     assert_eq!(properties_length(TEXT, &data), 0);
-    assert_eq!(properties_length(Described { encoding: Encoding::LITTLE, ..EBCDIC }, &data), 0);
-    assert_eq!(properties_length(Described { ccsid: Ccsid(870), ..EBCDIC }, &data), data.len());
+    assert_eq!(properties_length(DataDescription { encoding: Encoding::LITTLE, ..EBCDIC }, &data), 0);
+    assert_eq!(properties_length(DataDescription { ccsid: Ccsid(870), ..EBCDIC }, &data), data.len());
 }
 
 #[test]
-fn what_is_written() {
+fn properties_serialize_to_expected_folders() {
     let mut properties = Properties::default();
     properties.set("a", PropertyValue::String("<1>".to_owned())).unwrap();
     properties.set("usr.d", PropertyValue::Bytes(vec![1, 0xAB])).unwrap();
     properties.set("app.b.c", PropertyValue::Null).unwrap();
     properties.set("a", PropertyValue::Boolean(true)).unwrap();
-    let (of, data) = rfh2_of(&properties, TEXT, &Bytes::from_static(b"body"));
+    let (description, data) = prepend_properties(&properties, TEXT, &Bytes::from_static(b"body"));
     assert_eq!(
-        of,
-        Described { format: FormatName::RF_HEADER_2, encoding: Encoding::LITTLE, ccsid: Ccsid::UTF_8 }
+        description,
+        DataDescription { format: FormatName::RF_HEADER_2, encoding: Encoding::LITTLE, ccsid: Ccsid::UTF_8 }
     );
     let nil = "xmlns:xsi='http://www.w3.org/2001/XMLSchema-instance'";
-    let own = format!("<app {nil} content='properties'><b><c xsi:nil='true'></c></b></app>");
-    let expected = header(&["<usr><a dt='boolean'>1</a><d dt='bin.hex'>01AB</d></usr>", &own], TEXT);
-    assert_eq!(data, written(of, &[expected], b"body"));
-    assert_eq!(properties_of(of, &data), properties);
-    assert_eq!(without_properties(of, &data), (TEXT, Bytes::from_static(b"body")));
-    let none = rfh2_of(&Properties::default(), TEXT, &data);
+    let custom = format!("<app {nil} content='properties'><b><c xsi:nil='true'></c></b></app>");
+    let expected = header(&["<usr><a dt='boolean'>1</a><d dt='bin.hex'>01AB</d></usr>", &custom], TEXT);
+    assert_eq!(data, encoded(description, &[expected], b"body"));
+    assert_eq!(parse_properties(description, &data), properties);
+    assert_eq!(without_properties(description, &data), (TEXT, Bytes::from_static(b"body")));
+    let none = prepend_properties(&Properties::default(), TEXT, &data);
     assert_eq!(none, (TEXT, data));
 }
 
 #[test]
-fn names_of_properties() {
+fn validates_property_names() {
     for name in ["a", "colour", "Größe", "_a", "$a", "a1", "app.b.c", "jms.Pri", "inside", "usr.a"] {
         assert_eq!(check_property_name(name), Ok(()), "{name}");
     }
@@ -177,15 +177,15 @@ fn names_of_properties() {
 }
 
 #[test]
-fn no_two_properties_have_one_full_name() {
+fn full_names_are_unambiguous() {
     let names = ["x", "k.x", "usr.k.x", "k.usr.x", "usr.usr.x", "usr.usr.k.x"];
     for first in names {
         for second in names.into_iter().filter(|second| *second != first) {
             let mut properties = Properties::default();
             properties.set(first, PropertyValue::Int8(1)).unwrap();
             properties.set(second, PropertyValue::Int8(2)).unwrap();
-            let (of, data) = rfh2_of(&properties, TEXT, &Bytes::new());
-            let found = properties_of(of, &data);
+            let (description, data) = prepend_properties(&properties, TEXT, &Bytes::new());
+            let found = parse_properties(description, &data);
             assert_eq!(found.iter().map(Property::full_name).collect::<Vec<_>>(), [first, second]);
             assert_eq!(found.get(first), Some(&PropertyValue::Int8(1)), "{first} before {second}");
             assert_eq!(found.get(second), Some(&PropertyValue::Int8(2)), "{second} behind {first}");
@@ -210,7 +210,7 @@ fn value() -> impl Strategy<Value = PropertyValue> {
 
 proptest! {
     #[test]
-    fn properties_come_back(
+    fn properties_round_trip(
         list in prop::collection::vec(("(app\\.|own\\.|usr\\.)?[a-l][a-zA-Z0-9_]{0,4}(\\.x[a-z]{0,2}){0,2}", value()), 0..8),
         ccsid in prop::sample::select(vec![819, 1208, 500, 1200, 943]),
         body in prop::collection::vec(any::<u8>(), 0..20),
@@ -220,14 +220,14 @@ proptest! {
             // Ignore errors, because a generated name may be a selector keyword.
             _ = properties.set(&name, value);
         }
-        let of = Described { ccsid: Ccsid(ccsid), ..TEXT };
+        let description = DataDescription { ccsid: Ccsid(ccsid), ..TEXT };
         let body = Bytes::from(body);
-        let (described, data) = rfh2_of(&properties, of, &body);
-        let found = properties_of(described, &data);
+        let (described, data) = prepend_properties(&properties, description, &body);
+        let found = parse_properties(described, &data);
         prop_assert_eq!(found.len(), properties.len());
         for property in properties.iter() {
             prop_assert_eq!(found.get(&property.full_name()), Some(&property.value), "{}", property.full_name());
         }
-        prop_assert_eq!(without_properties(described, &data), (of, body));
+        prop_assert_eq!(without_properties(described, &data), (description, body));
     }
 }

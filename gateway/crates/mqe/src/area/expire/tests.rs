@@ -30,7 +30,7 @@ impl World {
         Batch::detached(self.batches)
     }
 
-    fn give(&mut self, device: DeviceName, priority: u8, expiry_ms: Option<u64>) {
+    fn enqueue(&mut self, device: DeviceName, priority: u8, expiry_ms: Option<u64>) {
         let mut batch = self.batch();
         let unit = batch.new_unit();
         let mut message = DeviceMessage::new(QName::new("ORDERS").unwrap(), Bytes::new());
@@ -38,10 +38,10 @@ impl World {
         message.descriptor.priority = i32::from(priority);
         self.area.accept(self.now, &device, &message, unit, &mut batch).unwrap();
         self.area.seal_unit(self.now, unit, &mut Commit::default());
-        self.area.unit_is_real(self.now, unit, &mut batch, &mut Vec::new());
+        self.area.on_commit(self.now, unit, &mut batch, &mut Vec::new());
     }
 
-    fn wait(&mut self, time: Duration) {
+    fn advance(&mut self, time: Duration) {
         self.now.instant += time;
         self.now.wall_ms += time.as_millis() as u64;
     }
@@ -74,35 +74,35 @@ fn name(number: u32) -> DeviceName {
 
 /// With 100,000 devices and one expiring message, the sweep scans only one device.
 #[test]
-fn the_sweep_looks_at_what_expires() {
+fn sweep_scans_only_devices_with_expired_messages() {
     let mut world = World::new();
     let mut batch = world.batch();
     for number in 0..100_000 {
         world.area.add_device(name(number), &mut batch).unwrap();
     }
     for number in (0..100_000).step_by(1_000) {
-        world.give(name(number), 0, None);
+        world.enqueue(name(number), 0, None);
     }
     assert_eq!(world.seconds_to_timeout(), None);
     let expiry_ms = world.now.wall_ms + 45_250;
-    world.give(name(77_000), 0, Some(expiry_ms));
+    world.enqueue(name(77_000), 0, Some(expiry_ms));
     // The timeout is rounded up to the end of the second in which the message expires.
     assert_eq!(world.seconds_to_timeout(), Some(45.5));
-    world.wait(Duration::from_secs(45));
+    world.advance(Duration::from_secs(45));
     assert_eq!(world.sweep(), []);
-    world.wait(Duration::from_millis(500));
+    world.advance(Duration::from_millis(500));
     assert_eq!(world.sweep(), [1]);
-    assert_eq!(world.area.sweep.looked, 1);
+    assert_eq!(world.area.sweep.examined, 1);
     assert_eq!(world.seconds_to_timeout(), None);
 }
 
 /// A message that was sent before it expired causes at most one needless scan.
 #[test]
-fn what_was_fetched_is_not_looked_for() {
+fn sweep_skips_sent_messages() {
     let mut world = World::new();
     let wall_ms = world.now.wall_ms;
     for (number, seconds) in [(1, 40), (1, 400), (2, 40)] {
-        world.give(name(number), 0, Some(wall_ms + seconds * 1_000));
+        world.enqueue(name(number), 0, Some(wall_ms + seconds * 1_000));
     }
     for number in [1, 2] {
         let (conn, out) = (ConnId(u64::from(number)), &mut Vec::new());
@@ -122,49 +122,49 @@ fn what_was_fetched_is_not_looked_for() {
         world.area.handle_timeout(now, &mut batch, out);
     }
     assert_eq!(world.area.devices(None).map(|view| view.in_doubt).sum::<usize>(), 2);
-    world.wait(Duration::from_secs(50));
+    world.advance(Duration::from_secs(50));
     assert_eq!(world.sweep(), [0]);
-    assert_eq!(world.area.sweep.looked, 1, "device 2 has nothing that expires");
-    world.wait(Duration::from_secs(351));
+    assert_eq!(world.area.sweep.examined, 1, "device 2 has nothing that expires");
+    world.advance(Duration::from_secs(351));
     assert_eq!(world.sweep(), [1]);
-    assert_eq!(world.area.sweep.looked, 2);
+    assert_eq!(world.area.sweep.examined, 2);
 }
 
 #[test]
-fn a_step_ends_a_thousand_at_most() {
+fn sweep_step_is_bounded() {
     let mut world = World::new();
     let wall_ms = world.now.wall_ms;
     // Many messages for one device, and one message each for many devices.
-    (0..2_500).for_each(|number| world.give(name(0), (number % 3) as u8, Some(wall_ms + 1_000 + number)));
-    (1..1_500).for_each(|number| world.give(name(number), 0, Some(wall_ms + 1_000)));
-    world.wait(Duration::from_secs(31));
+    (0..2_500).for_each(|number| world.enqueue(name(0), (number % 3) as u8, Some(wall_ms + 1_000 + number)));
+    (1..1_500).for_each(|number| world.enqueue(name(number), 0, Some(wall_ms + 1_000)));
+    world.advance(Duration::from_secs(31));
     let steps = world.sweep();
     assert!(steps.iter().all(|ended| *ended <= STEP_MAX as u64), "{steps:?}");
     assert_eq!((steps.iter().sum::<u64>(), world.expired()), (3_999, 3_999));
-    assert!(world.area.sweep.looked < 1_510, "{}", world.area.sweep.looked);
+    assert!(world.area.sweep.examined < 1_510, "{}", world.area.sweep.examined);
     assert_eq!(world.area.bytes(), 0);
 }
 
 /// Expiry times far in the future cause neither a failure nor continuous scanning.
 #[test]
-fn what_expires_in_another_age_waits() {
+fn far_future_expiry_is_harmless() {
     let mut world = World::new();
     for expiry_ms in [u64::MAX, u64::MAX - 1, 4_294_967_294_000, 4_294_967_295_000] {
-        world.give(name(1), 0, Some(expiry_ms));
+        world.enqueue(name(1), 0, Some(expiry_ms));
     }
     assert_eq!(world.seconds_to_timeout(), Some(60.0), "the clocks are compared");
-    world.wait(Duration::from_secs(61));
+    world.advance(Duration::from_secs(61));
     assert_eq!(world.sweep(), [0]);
     world.now.wall_ms = u64::MAX / 2;
     world.area.handle_timeout(world.now, &mut Batch::detached(9), &mut Vec::new());
     world.area.resume_sweep();
-    world.wait(Duration::from_secs(61));
+    world.advance(Duration::from_secs(61));
     assert_eq!(world.sweep(), [0], "kept; a GET will not give it");
 }
 
 /// Checks with random expiry times that no expired message is still waiting after a sweep.
 #[test]
-fn random_times() {
+fn sweep_handles_random_expiry_times() {
     let mut world = World::new();
     let mut state = 7u64;
     let mut roll = move |sides: u64| {
@@ -176,9 +176,9 @@ fn random_times() {
         for _ in 0..roll(20) {
             let expiry_ms = (roll(3) > 0).then(|| world.now.wall_ms + 1 + roll(300_000));
             given += u64::from(expiry_ms.is_some());
-            world.give(name(roll(30) as u32), roll(3) as u8, expiry_ms);
+            world.enqueue(name(roll(30) as u32), roll(3) as u8, expiry_ms);
         }
-        world.wait(Duration::from_millis(31_000 + roll(20_000)));
+        world.advance(Duration::from_millis(31_000 + roll(20_000)));
         world.sweep();
         let second = world.now.wall_ms / 1_000 * 1_000;
         for view in world.area.devices(None) {

@@ -39,7 +39,7 @@ impl Area {
             return;
         };
         is_http &= device.links().all(|link| link.protocol.is_some());
-        device.live().prefer(|link| link.is_http() == is_http);
+        device.active().prefer(|link| link.is_http() == is_http);
         if let Some(link) = device.links_mut().find(|link| link.is_http() && !is_http)
             && let Some(get) = link.get.take()
         {
@@ -66,23 +66,23 @@ impl Area {
                         && (other.is_some() || !self.session_has_expired(number, session))
                 }
             };
-            if is_waiting && (other.is_some() || !device.flags.is(Flags::RESET)) {
+            if is_waiting && (other.is_some() || !device.flags.contains(Flags::RESET)) {
                 return Err(UNACKNOWLEDGED);
             }
             self.change_receiver(number, Protocol::Http, batch);
         }
         let mut commit = Commit::default();
-        self.end_exhausted(number, &mut commit);
+        self.dead_letter_exhausted(number, &mut commit);
         if let Some((session, device)) =
             self.hosted.sessions.get_mut(&number).zip(self.devices.get_mut(number))
         {
             // Treat each request as a new connection, because earlier responses may not have reached the
             // device.
-            session.slots.retain(|slot| device.live().doubt.contains_key(&slot.id));
+            session.slots.retain(|slot| device.active().in_doubt.contains_key(&slot.id));
             session.slots.iter_mut().for_each(|slot| slot.sent = false);
-            device.live().prefer(Link::is_http);
+            device.active().prefer(Link::is_http);
             device.link_mut().into_iter().for_each(|link| link.suspect = None);
-            device.commit(commit, batch, &mut self.newest);
+            device.commit(commit, batch, &mut self.last_change);
         }
         Ok(())
     }
@@ -96,11 +96,11 @@ impl Area {
     }
 
     /// Returns how many new messages a connection of this protocol can accept.
-    pub(in crate::area) fn hosted_room(&self, device: &Device, protocol: Protocol) -> u32 {
+    pub(in crate::area) fn hosted_capacity(&self, device: &Device, protocol: Protocol) -> u32 {
         let Some(session) = self.hosted.sessions.get(&device.number) else { return 0 };
         match protocol {
             Protocol::Mqtt if session.qos.is_none() => 0,
-            _ if session.receiver == Some(protocol) => session.free(),
+            _ if session.receiver == Some(protocol) => session.free_slots(),
             Protocol::Mqtt => mqtt_takes_over(session, device).into(),
             Protocol::Http => 0,
         }
@@ -114,12 +114,12 @@ impl Area {
         let had_slots = !std::mem::take(&mut session.slots).is_empty();
         if session.has_mqtt {
             let text = "it changed from MQTT to the native protocol, which discards its MQTT session";
-            self.notices.tell(device.name, NoticeKind::PossiblyBoth, text);
+            self.notices.push(device.name, NoticeKind::PossiblyBoth, text);
             // A will must not arrive after the device's newer puts.
             device.count(Counter::PutRefused, self.hosted.wills.remove_all(number, commit) as u64);
         }
         if session.sequenced == UNNUMBERED && !device.links().any(Link::is_http) {
-            self.end_hosted(number, commit);
+            self.discard_hosted_session(number, commit);
         } else {
             session.clear(number, commit);
             (session.receiver, session.has_mqtt) = (None, false);
@@ -142,14 +142,14 @@ impl Area {
         self.hosted.sessions.insert(number, session);
         let Some(device) = self.devices.get_mut(number) else { return };
         if device.flags.set(Flags::RESET, false) {
-            device.set_record(&mut commit);
+            device.save_record(&mut commit);
         }
-        device.commit(commit, batch, &mut self.newest);
+        device.commit(commit, batch, &mut self.last_change);
     }
 }
 
 /// Returns whether a subscribed MQTT connection can replace HTTP as the receiver.
 fn mqtt_takes_over(session: &Session, device: &Device) -> bool {
     let is_in_flight = session.slots.iter().any(|slot| device.is_unsettled(slot.id));
-    session.qos.is_some_and(|qos| qos < 2 || !is_in_flight || device.flags.is(Flags::RESET))
+    session.qos.is_some_and(|qos| qos < 2 || !is_in_flight || device.flags.contains(Flags::RESET))
 }

@@ -6,7 +6,7 @@ use bytes::{BufMut, Bytes};
 use store::{Commit, Id};
 
 use crate::area::{Area, keys};
-use crate::peer::{list, put_counted, put_list};
+use crate::peer::{put_length_prefixed, put_list, read_list};
 use crate::wire::Cursor;
 use crate::{DecodeError, DecodeErrorKind, DeviceId, Incarnation, RequestId, Sequence, Uid};
 
@@ -119,7 +119,7 @@ pub(in crate::area) struct Session {
 
 impl Session {
     /// Returns the number of free slots in the receiver's window.
-    pub(super) fn free(&self) -> u32 {
+    pub(super) fn free_slots(&self) -> u32 {
         let window = if self.receiver == Some(Protocol::Http) { 1 } else { self.window };
         window.saturating_sub(self.slots.iter().filter(|slot| slot.sent).count() as u32)
     }
@@ -185,7 +185,7 @@ impl Session {
             self.claims.insert(more as u16, Claim::read(&mut cursor)?);
         } else {
             self.read(&mut cursor)?;
-            self.ended_ms = (cursor.left() > 0).then(|| cursor.u64(WHAT)).transpose()?;
+            self.ended_ms = (cursor.remaining() > 0).then(|| cursor.u64(WHAT)).transpose()?;
         }
         cursor.finish(WHAT)
     }
@@ -221,7 +221,7 @@ impl Session {
         self.last_packet = cursor.u16(WHAT)?;
         self.sequenced = Incarnation(cursor.u32(WHAT)?);
         self.filters = cursor.array(WHAT)?.map(|qos| (qos <= 2).then_some(qos));
-        self.slots = list(cursor, |cursor| {
+        self.slots = read_list(cursor, |cursor| {
             let (packet, [qos, received]) = (cursor.u16(WHAT)?, cursor.array(WHAT)?);
             Ok(Slot {
                 packet,
@@ -236,7 +236,7 @@ impl Session {
 }
 
 /// A device's id and hosted session, as they arrive from another gateway.
-pub(in crate::area) struct Imported(Option<DeviceId>, Option<Session>);
+pub(in crate::area) struct ImportedSession(Option<DeviceId>, Option<Session>);
 
 impl Area {
     /// Encodes a device's id and hosted session for a move. The result is empty if it has neither.
@@ -245,7 +245,7 @@ impl Area {
         if id.is_none() && session.is_none() {
             return out;
         }
-        put_list(id, &mut out, |id, out| put_counted(id.as_str().as_bytes(), out));
+        put_list(id, &mut out, |id, out| put_length_prefixed(id.as_str().as_bytes(), out));
         put_list(session, &mut out, |session, out| {
             session.write(out);
             session.slots.iter().for_each(|slot| out.put_slice(&self.known_uid(number, slot.id).to_bytes()));
@@ -253,37 +253,49 @@ impl Area {
                 out.put_u16(*packet);
                 out.extend(claim.to_bytes());
             });
-            put_list(session.correlations.values(), out, |data, out| put_counted(data, out));
+            put_list(session.correlations.values(), out, |data, out| put_length_prefixed(data, out));
         });
         out
     }
 
     /// Decodes the output of [`Area::export_hosted`]. The device's messages must already have arrived.
-    pub(in crate::area) fn read_hosted(&self, number: u32, bytes: &[u8]) -> Result<Imported, DecodeError> {
+    pub(in crate::area) fn read_hosted(
+        &self,
+        number: u32,
+        bytes: &[u8],
+    ) -> Result<ImportedSession, DecodeError> {
         if bytes.is_empty() {
-            return Ok(Imported(None, None));
+            return Ok(ImportedSession(None, None));
         }
-        let (local, cursor) = (self.local_names(number), &mut Cursor::new(bytes));
-        let mut id = list(cursor, |cursor| {
-            keys::id_from(cursor.counted(WHAT, 48)?).ok_or_else(|| cursor.error(WHAT, DecodeErrorKind::Name))
+        let (local, cursor) = (self.local_uids(number), &mut Cursor::new(bytes));
+        let mut id = read_list(cursor, |cursor| {
+            keys::decode_id(cursor.length_prefixed(WHAT, 48)?)
+                .ok_or_else(|| cursor.error(WHAT, DecodeErrorKind::Name))
         })?;
-        let mut session = list(cursor, |cursor| {
+        let mut session = read_list(cursor, |cursor| {
             let mut session = Session::default();
             session.read(cursor)?;
             for slot in &mut session.slots {
                 slot.id = local.get(&Uid::read(cursor)?).map_or(Id::from_u64(0), |uid| uid.id);
             }
-            session.claims.extend(list(cursor, |cursor| Ok((cursor.u16(WHAT)?, Claim::read(cursor)?)))?);
-            let data = list(cursor, |cursor| cursor.counted(WHAT, bytes.len()).map(Bytes::copy_from_slice))?;
+            session.claims.extend(read_list(cursor, |cursor| Ok((cursor.u16(WHAT)?, Claim::read(cursor)?)))?);
+            let data = read_list(cursor, |cursor| {
+                cursor.length_prefixed(WHAT, bytes.len()).map(Bytes::copy_from_slice)
+            })?;
             session.correlations.extend((0..).zip(data));
             Ok(session)
         })?;
         cursor.finish(WHAT)?;
-        Ok(Imported(id.pop(), session.pop()))
+        Ok(ImportedSession(id.pop(), session.pop()))
     }
 
-    pub(in crate::area) fn import_hosted(&mut self, number: u32, imported: Imported, commit: &mut Commit) {
-        let Imported(id, session) = imported;
+    pub(in crate::area) fn import_hosted(
+        &mut self,
+        number: u32,
+        imported: ImportedSession,
+        commit: &mut Commit,
+    ) {
+        let ImportedSession(id, session) = imported;
         self.set_id(number, id, commit);
         let Some(session) = session else { return };
         session.save(number, commit);

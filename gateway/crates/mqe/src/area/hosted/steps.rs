@@ -7,10 +7,10 @@ use bytes::Bytes;
 use store::{Batch, Commit};
 
 use super::{Claim, Filters, Session, UNNUMBERED, WillId};
-use crate::area::device::{Device, WaitingGet};
-use crate::area::poison::is_suspect;
 use crate::area::deliver::{Window, message_head};
-use crate::area::history::Happened;
+use crate::area::device::{Device, WaitingGet};
+use crate::area::history::TraceEventKind;
+use crate::area::poison::is_suspect;
 use crate::area::{Area, AreaEffect, keys};
 use crate::frame::{ErrorCode, Frame, Refusal};
 use crate::{ConnId, Incarnation, Now, RequestId, Uid};
@@ -70,9 +70,9 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) {
-        self.latest = now.instant;
-        let Some(number) = self.resumed_session(conn, request, out) else { return };
-        let Some(link) = self.devices.get(number).and_then(|device| device.link_of(conn)) else { return };
+        self.now = now.instant;
+        let Some(number) = self.require_resumed(conn, request, out) else { return };
+        let Some(link) = self.devices.get(number).and_then(|device| device.link_for(conn)) else { return };
         let (protocol, is_http, will) = (link.protocol, link.is_http(), WillId(number, link.session.0));
         let Some(mut session) = self.hosted.sessions.remove(&number) else { return };
         // Set aside the slots of the other protocol, which this connection must not change.
@@ -120,8 +120,8 @@ impl Area {
         }
         self.hosted.sessions.insert(number, session);
         let Some(device) = self.devices.get_mut(number) else { return };
-        device.commit(commit, batch, &mut self.newest);
-        let needs = Some(device.newest());
+        device.commit(commit, batch, &mut self.last_change);
+        let needs = Some(device.last_change());
         let rejected = gone.into_iter().map(|uid| Frame::Rejected(uid, crate::frame::RejectOutcome::Gone));
         let confirmed = (request.0 != 0).then_some(Frame::Confirmed { ended: 0 });
         out.extend(rejected.chain(confirmed).map(|frame| AreaEffect::Frame { conn, needs, request, frame }));
@@ -130,16 +130,16 @@ impl Area {
             if is_http && let Err(why) = self.receive_over_http(number, batch) {
                 let frame = Frame::error(ErrorCode::FENCED, 0, why);
                 out.push(AreaEffect::Frame { conn, needs: None, request: window.request, frame });
-            } else if let Some(live) = self.devices.get_mut(number).map(Device::live)
+            } else if let Some(live) = self.devices.get_mut(number).map(Device::active)
                 && let Some(link) = live.second_link.as_mut().filter(|link| link.conn == conn)
             {
                 let Window { request, messages, bytes } = window;
                 link.get = Some(WaitingGet { request, messages, bytes, until: now.instant + wait });
             } else {
-                return self.ask_for_window(number, now, window, wait, batch, out);
+                return self.request_window(number, now, window, wait, batch, out);
             }
         }
-        self.serve_waiting(number, now, batch, out);
+        self.serve_waiting_get(number, now, batch, out);
         self.set_timer(number);
     }
 
@@ -151,9 +151,9 @@ impl Area {
         (named, packet): (Uid, Option<u16>),
         refusal: Option<Refusal>,
         commit: &mut Commit,
-        letters: &mut Vec<AreaEffect>,
+        effects: &mut Vec<AreaEffect>,
     ) -> bool {
-        let uid = self.local_names(number).get(&named).copied().unwrap_or(named);
+        let uid = self.local_uids(number).get(&named).copied().unwrap_or(named);
         let is_ours = uid == self.uid(uid.id);
         let found = session
             .slots
@@ -161,17 +161,17 @@ impl Area {
             .position(|slot| is_ours && slot.id == uid.id && packet.is_none_or(|named| named == slot.packet));
         let slot = found.map(|at| session.slots.remove(at));
         match (refusal, slot) {
-            (None, Some(slot)) if slot.qos == 0 => self.end_unconfirmed(number, uid.id, commit),
+            (None, Some(slot)) if slot.qos == 0 => self.delete_unconfirmed(number, uid.id, commit),
             (None, _) => _ = self.settle(number, &uid, commit),
             (Some(Refusal::Rejected(reason)), _) => {
-                return self.begin_reject(number, &uid, reason, commit, letters);
+                return self.begin_reject(number, &uid, reason, commit, effects);
             }
             (Some(_), None) => {}
             (Some(refusal), Some(_)) => {
                 if let Refusal::Deferred(delay_ms) = refusal {
                     self.delay(number, uid, delay_ms);
                 }
-                self.take_back(number, uid, commit);
+                self.requeue_released(number, uid, commit);
             }
         }
         true
@@ -179,25 +179,25 @@ impl Area {
 
     /// Resends the slots not yet sent on the current connection, as far as its window allows. Returns how
     /// many were sent.
-    pub(in crate::area) fn repeat_slots(&mut self, number: u32, now: Now, out: &mut Vec<AreaEffect>) -> u32 {
+    pub(in crate::area) fn resend_slots(&mut self, number: u32, now: Now, out: &mut Vec<AreaEffect>) -> u32 {
         let Some((session, device)) = self.hosted.sessions.get_mut(&number).zip(self.devices.get_mut(number))
         else {
             return 0;
         };
         let link = device.link().filter(|link| link.protocol == session.receiver);
         let Some((conn, suspect)) = link.map(|link| (link.conn, link.suspect)) else { return 0 };
-        let (needs, mut suspect) = (device.newest(), suspect.filter(|id| device.is_unsettled(*id)));
+        let (needs, mut suspect) = (device.last_change(), suspect.filter(|id| device.is_unsettled(*id)));
         let age_max = self.settings.classes.policy(&device.name).in_doubt_age_max;
-        let (free, mut repeats) = (session.free() as usize, Vec::new());
+        let (free, mut repeats) = (session.free_slots() as usize, Vec::new());
         for slot in session.slots.iter_mut().filter(|slot| !slot.sent) {
-            let Some(doubt) = device.live().doubt.get_mut(&slot.id) else { continue };
+            let Some(doubt) = device.active().in_doubt.get_mut(&slot.id) else { continue };
             if suspect.is_some() || repeats.len() >= free {
                 // The device cannot acknowledge what is withheld from it, so its time in doubt starts again.
-                doubt.overdue = age_max.map(|limit| now.instant + limit);
+                doubt.deadline = age_max.map(|limit| now.instant + limit);
                 continue;
             }
             slot.sent = true;
-            doubt.entry.delivered();
+            doubt.entry.count_delivery();
             repeats.push((slot.to_request(), doubt.entry));
             suspect = Some(slot.id).filter(|_| is_suspect(&self.attempts, number, &doubt.entry, true));
         }
@@ -205,9 +205,9 @@ impl Area {
             link.suspect = suspect;
         }
         for (request, entry) in &repeats {
-            self.history.note(number, entry.id, Happened::HandedOut);
+            self.history.record(number, entry.id, TraceEventKind::HandedOut);
             let head = message_head(self.known_uid(number, entry.id), entry, now);
-            let (id, place, bytes) = (entry.id, entry.place, entry.length());
+            let (id, place, bytes) = (entry.id, entry.location, entry.length());
             out.push(AreaEffect::Message { conn, needs, request: *request, head, id, place, bytes });
         }
         repeats.len() as u32
@@ -236,11 +236,11 @@ impl Area {
     /// Reserves an incarnation under which the device can number its own puts.
     pub fn reserve_incarnation(&mut self, conn: ConnId, batch: &mut Batch) -> Option<Incarnation> {
         let device = self.devices.get_mut(*self.links.get(&conn)?)?;
-        device.given = Incarnation(device.given.0.checked_add(1)?);
+        device.highest_incarnation = Incarnation(device.highest_incarnation.0.checked_add(1)?);
         let mut commit = Commit::default();
-        device.set_record(&mut commit);
-        device.commit(commit, batch, &mut self.newest);
-        Some(device.given)
+        device.save_record(&mut commit);
+        device.commit(commit, batch, &mut self.last_change);
+        Some(device.highest_incarnation)
     }
 
     /// Selects the incarnation for the next put: a reserved one, or with `None` the caller's own numbering.
@@ -255,19 +255,20 @@ impl Area {
         let number = *self.links.get(&conn)?;
         let (session, device) = self.hosted.sessions.get_mut(&number).zip(self.devices.get_mut(number))?;
         if let Some(reserved) = reserved {
-            let is_used = reserved == device.in_force || device.puts.iter().any(|(of, _)| *of == reserved);
-            let is_new = reserved > session.sequenced && reserved <= device.given && !is_used;
+            let is_used =
+                reserved == device.active_incarnation || device.puts.iter().any(|(of, _)| *of == reserved);
+            let is_new = reserved > session.sequenced && reserved <= device.highest_incarnation && !is_used;
             if reserved == UNNUMBERED || (reserved != session.sequenced && !is_new) {
                 return Some(false);
             }
             if std::mem::replace(&mut session.sequenced, reserved) != reserved {
                 let mut commit = Commit::default();
                 session.save(number, &mut commit);
-                device.commit(commit, batch, &mut self.newest);
+                device.commit(commit, batch, &mut self.last_change);
             }
         }
         let incarnation = reserved.unwrap_or(UNNUMBERED);
-        let link = device.link_of_mut(conn)?;
+        let link = device.link_for_mut(conn)?;
         (link.incarnation, link.busy) = (incarnation, None);
         Some(true)
     }

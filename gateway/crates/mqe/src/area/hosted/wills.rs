@@ -43,7 +43,7 @@ enum State {
     /// The will was recovered at startup, and is cancelled by any login before it is due.
     Recovered,
     /// The will must be put, and cannot be cancelled.
-    Owed,
+    Due,
 }
 
 #[derive(Debug, Default)]
@@ -54,7 +54,7 @@ pub(in crate::area) struct Wills {
 
 impl Wills {
     pub(super) fn add(&mut self, id: WillId, put: Put, delay_s: u32, commit: &mut Commit) {
-        for (oldest, ..) in self.of(id.0).into_iter().rev().skip(PER_DEVICE_MAX - 1) {
+        for (oldest, ..) in self.for_device(id.0).into_iter().rev().skip(PER_DEVICE_MAX - 1) {
             self.remove(oldest, commit);
         }
         // The stored value is a PUT frame without its length prefix, with the delay as its request id.
@@ -83,7 +83,7 @@ impl Wills {
 
     /// Removes a device's wills, and returns how many there were.
     pub(in crate::area) fn remove_all(&mut self, number: u32, commit: &mut Commit) -> usize {
-        let wills = self.of(number);
+        let wills = self.for_device(number);
         wills.iter().for_each(|(id, ..)| self.remove(*id, commit));
         wills.len()
     }
@@ -91,28 +91,28 @@ impl Wills {
     /// Schedules the will of a lost connection. It is due after its delay or when the session expires,
     /// whichever is earlier.
     pub(super) fn connection_lost(&mut self, number: u32, expiry_s: u32, now_ms: u64) {
-        for (id, ..) in self.of(number).into_iter().filter(|(_, state, _)| *state == State::Armed) {
+        for (id, ..) in self.for_device(number).into_iter().filter(|(_, state, _)| *state == State::Armed) {
             let delay_s = self.all.get(&id).map_or(0, |will| will.delay_s.min(expiry_s));
             self.schedule(id, State::Delayed, now_ms + u64::from(delay_s) * 1_000);
         }
     }
 
     /// Cancels the wills that a new connection makes obsolete, and returns whether others remain.
-    pub(super) fn device_returned(
+    pub(super) fn device_reconnected(
         &mut self,
         number: u32,
         resumed: bool,
         now_ms: u64,
         commit: &mut Commit,
     ) -> bool {
-        for (id, state, _) in self.of(number).into_iter().filter(|(.., due_ms)| *due_ms > now_ms) {
+        for (id, state, _) in self.for_device(number).into_iter().filter(|(.., due_ms)| *due_ms > now_ms) {
             match state {
-                State::Delayed if !resumed => self.schedule(id, State::Owed, now_ms),
+                State::Delayed if !resumed => self.schedule(id, State::Due, now_ms),
                 State::Delayed | State::Recovered => self.remove(id, commit),
-                State::Armed | State::Owed => {}
+                State::Armed | State::Due => {}
             }
         }
-        !self.of(number).is_empty()
+        !self.for_device(number).is_empty()
     }
 
     fn schedule(&mut self, id: WillId, state: State, due_ms: u64) {
@@ -122,7 +122,7 @@ impl Wills {
         self.due.insert((due_ms, id));
     }
 
-    fn of(&self, number: u32) -> Vec<(WillId, State, u64)> {
+    fn for_device(&self, number: u32) -> Vec<(WillId, State, u64)> {
         let wills = self.all.range(WillId(number, 0)..=WillId(number, u64::MAX));
         wills.map(|(id, will)| (*id, will.state, will.due_ms)).collect()
     }
@@ -135,7 +135,7 @@ impl Area {
         let due = self.hosted.wills.due.iter().take_while(|(due_ms, _)| *due_ms <= now_ms);
         let due: Vec<WillId> = due.take(STEP_MAX).map(|(_, id)| *id).collect();
         let take = |id: WillId| {
-            self.hosted.wills.schedule(id, State::Owed, now_ms + RETRY_MS);
+            self.hosted.wills.schedule(id, State::Due, now_ms + RETRY_MS);
             Some((id, self.name_of(id.0)?, self.hosted.wills.all.get(&id)?.put.clone()))
         };
         due.into_iter().filter_map(take).collect()
@@ -144,10 +144,13 @@ impl Area {
     /// Returns the wills of a device's earlier connections, oldest first. They must be completed before its
     /// next publication.
     #[doc(hidden)]
-    pub fn owed_wills(&self, device: &DeviceName) -> Vec<(WillId, DeviceName, Put)> {
-        let wills = self.number(device).map(|number| self.hosted.wills.of(number)).unwrap_or_default();
-        let owed = wills.into_iter().filter(|(_, state, _)| *state != State::Armed);
-        owed.filter_map(|(id, ..)| Some((id, *device, self.hosted.wills.all.get(&id)?.put.clone()))).collect()
+    pub fn pending_wills(&self, device: &DeviceName) -> Vec<(WillId, DeviceName, Put)> {
+        let wills =
+            self.number(device).map(|number| self.hosted.wills.for_device(number)).unwrap_or_default();
+        let pending = wills.into_iter().filter(|(_, state, _)| *state != State::Armed);
+        pending
+            .filter_map(|(id, ..)| Some((id, *device, self.hosted.wills.all.get(&id)?.put.clone())))
+            .collect()
     }
 
     /// Returns whether a will has yet to be put.

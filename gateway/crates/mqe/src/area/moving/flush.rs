@@ -15,7 +15,7 @@ use mq_wire::QMgrName;
 use store::Id;
 
 use super::Role;
-use super::send::{RETRY_MAX, newest};
+use super::send::{RETRY_MAX, newest_id};
 use super::state::Progress;
 use crate::area::Area;
 use crate::peer::{Answer, MoveId, Request};
@@ -31,19 +31,19 @@ pub(super) struct Flush {
     move_number: u32,
     /// The previous gateway on the route and the last batch accepted from it, or `None` at the destination of
     /// the move.
-    pub(super) asker: Option<(QMgrName, u64)>,
+    pub(super) requester: Option<(QMgrName, u64)>,
     /// The last message to forward before the flush is sent to the next gateway.
     pub(super) last: Id,
     /// The deadline for the request to be repeated, after which normal forwarding resumes.
     until: Instant,
     /// Whether the outstanding request to the next gateway is this flush.
-    pub(super) is_asked: bool,
+    pub(super) is_sent: bool,
     pub(super) is_done: bool,
 }
 
 impl Flush {
-    pub(super) fn ask<B>(&mut self) -> Request<B> {
-        self.is_asked = true;
+    pub(super) fn next_request<B>(&mut self) -> Request<B> {
+        self.is_sent = true;
         Request::Batch(FLUSH | u64::from(self.move_number), Vec::new())
     }
 }
@@ -72,15 +72,16 @@ impl Area {
         from: QMgrName,
         id: MoveId,
     ) -> Result<(), String> {
-        let Some(stay) = self.moves.stays.get_mut(&number).filter(|stay| stay.role == Role::Away) else {
+        let Some(state) = self.moves.states.get_mut(&number).filter(|state| state.role == Role::Away) else {
             return Ok(());
         };
-        let next = stay.peer;
+        let next = state.peer;
         if next == from {
             return Ok(());
         }
-        stay.progress.yields_until = Some(now.instant + 2 * RETRY_MAX);
-        let trouble = stay.progress.trouble.as_ref().map_or_else(String::new, |why| format!(" ({why})"));
+        state.progress.paused_until = Some(now.instant + 2 * RETRY_MAX);
+        let trouble =
+            state.progress.stall_reason.as_ref().map_or_else(String::new, |why| format!(" ({why})"));
         if self.flush(now, number, id.number, None) {
             return Ok(());
         }
@@ -95,13 +96,13 @@ impl Area {
         device: &DeviceName,
         move_number: u32,
     ) -> Answer {
-        let found = self.devices.number(device).and_then(|at| Some((at, self.moves.stays.get_mut(&at)?)));
-        let Some((number, stay)) = found else { return Answer::Ended };
-        let is_done = match stay.role {
-            _ if stay.id.number >= move_number => true,
+        let found = self.devices.number(device).and_then(|at| Some((at, self.moves.states.get_mut(&at)?)));
+        let Some((number, state)) = found else { return Answer::Ended };
+        let is_done = match state.role {
+            _ if state.id.number >= move_number => true,
             Role::Away => {
-                let asker = (from, stay.receipt(from).batch);
-                self.flush(now, number, move_number, Some(asker))
+                let requester = (from, state.receipt(from).batch);
+                self.flush(now, number, move_number, Some(requester))
             }
             // This gateway has not yet learned that its own move is complete, and will start forwarding when
             // it does.
@@ -112,21 +113,21 @@ impl Area {
     }
 
     /// Starts or extends a flush, and returns whether it is done.
-    fn flush(&mut self, now: Now, number: u32, move_number: u32, asker: Option<(QMgrName, u64)>) -> bool {
-        let Some((stay, device)) = self.moves.stays.get_mut(&number).zip(self.devices.get(number)) else {
+    fn flush(&mut self, now: Now, number: u32, move_number: u32, requester: Option<(QMgrName, u64)>) -> bool {
+        let Some((state, device)) = self.moves.states.get_mut(&number).zip(self.devices.get(number)) else {
             return true;
         };
-        if !self.settings.peers.contains_key(&stay.peer) {
+        if !self.settings.peers.contains_key(&state.peer) {
             // The next gateway has been permanently removed from the peers.
             return true;
         }
-        let (progress, until) = (&mut stay.progress, now.instant + 2 * RETRY_MAX);
-        progress.flush.take_if(|flush| (flush.move_number, flush.asker) != (move_number, asker));
+        let (progress, until) = (&mut state.progress, now.instant + 2 * RETRY_MAX);
+        progress.flush.take_if(|flush| (flush.move_number, flush.requester) != (move_number, requester));
         let is_new = progress.flush.is_none();
         // The destination keeps the messages that it has not forwarded yet.
-        let last = if asker.is_some() { newest(device) } else { Id::from_u64(0) };
+        let last = if requester.is_some() { newest_id(device) } else { Id::from_u64(0) };
         let flush = progress.flush.get_or_insert_with(|| {
-            Box::new(Flush { move_number, asker, last, until, is_asked: false, is_done: false })
+            Box::new(Flush { move_number, requester, last, until, is_sent: false, is_done: false })
         });
         flush.until = until;
         let is_done = flush.is_done;

@@ -5,13 +5,13 @@ use std::time::Duration;
 use mq_wire::QMgrName;
 use store::{Batch, Commit, Id};
 
-use super::send::{RETRY_MAX, oldest};
+use super::send::{RETRY_MAX, oldest_entries};
 use super::{Role, flush, unreachable_peer};
 use crate::area::device::{Flags, InDoubt};
-use crate::area::puts::PutMark;
+use crate::area::puts::PutHistory;
 use crate::area::queue::Entry;
 use crate::area::{Area, AreaEffect, NoticeKind, Usage, keys};
-use crate::peer::{Answer, Handover, MoveId, Passage, Request};
+use crate::peer::{Answer, DeliveryState, Handover, MoveId, Request};
 use crate::{ConnId, DecodeError, DeviceMessage, DeviceName, Now, Uid};
 
 impl Area {
@@ -30,7 +30,7 @@ impl Area {
             return None;
         }
         *newest = link;
-        self.latest = now.instant;
+        self.now = now.instant;
         let gateway = self.settings.gateway;
         let answers = requests.into_iter().map(|(device, request)| {
             let answer = self.peer_request(now, from, device, request, batch, out);
@@ -49,7 +49,7 @@ impl Area {
         out: &mut Vec<AreaEffect>,
     ) -> Result<Answer, String> {
         if let Request::Begin(id) | Request::End(id, _) | Request::Abandon(id) = &request
-            && self.moves.ended.get(&device).is_some_and(|ended| ended.contains(id))
+            && self.moves.completed.get(&device).is_some_and(|ended| ended.contains(id))
         {
             return Ok(Answer::Ended);
         }
@@ -59,11 +59,11 @@ impl Area {
         let found = self
             .devices
             .number(&device)
-            .and_then(|number| Some((number, self.moves.stays.get_mut(&number)?)));
-        let Some((number, stay)) = found else {
+            .and_then(|number| Some((number, self.moves.states.get_mut(&number)?)));
+        let Some((number, state)) = found else {
             return match request {
                 Request::Ask => Ok(Answer::Last(0, Vec::new())),
-                Request::Begin(id) => self.begin(now, from, device, id, batch),
+                Request::Begin(id) => self.begin_arrival(now, from, device, id, batch),
                 Request::Abandon(_) => Ok(Answer::NeverBegun),
                 Request::End(..) => Err("the device is no longer known there".to_owned()),
                 Request::Batch(..) => Err(
@@ -73,34 +73,36 @@ impl Area {
             };
         };
         // The role applies only if the move is with this peer.
-        let (role, open) = (if stay.peer == from { stay.role } else { Role::Home }, stay.id);
+        let (role, open) = (if state.peer == from { state.role } else { Role::Home }, state.id);
         if role.receives() {
-            stay.progress.trouble = None;
-            self.moves.watch.set_awaited(number, true);
+            state.progress.stall_reason = None;
+            self.moves.monitor.set_awaited(number, true);
         }
-        let receipt = stay.receipt(from);
+        let receipt = state.receipt(from);
         match request {
             // END was applied, but its response was lost.
-            Request::Begin(id) | Request::End(id, _) | Request::Abandon(id) if id == receipt.ended => {
+            Request::Begin(id) | Request::End(id, _) | Request::Abandon(id)
+                if id == receipt.completed_move =>
+            {
                 Ok(Answer::Ended)
             }
             Request::Begin(id) if role.receives() && id == open => Ok(Answer::Begun),
-            Request::Begin(id) => self.begin(now, from, device, id, batch),
+            Request::Begin(id) => self.begin_arrival(now, from, device, id, batch),
             Request::Batch(..) if role == Role::Away => {
                 Err("it has already moved the device to this gateway".to_owned())
             }
             Request::Batch(next, messages) if next == receipt.batch.wrapping_add(1) => {
-                self.has_room(now, (number, device), role, &messages, batch)?;
-                Ok(self.take_batch(now, (number, device), (from, next), messages, batch, out))
+                self.check_batch_capacity(now, (number, device), role, &messages, batch)?;
+                Ok(self.accept_batch(now, (number, device), (from, next), messages, batch, out))
             }
             Request::Ask | Request::Batch(..) => Ok(Answer::Last(receipt.batch, receipt.uids.clone())),
             Request::End(id, handover) if role.receives() && id == open => {
-                self.arrive(now, number, handover, batch).map_err(|error| error.to_string())?;
+                self.complete_arrival(now, number, handover, batch).map_err(|error| error.to_string())?;
                 Ok(Answer::Ended)
             }
             Request::End(..) => Err("this move is not in progress there".to_owned()),
             Request::Abandon(id) if role == Role::Arriving && id == open => {
-                self.moves.open(number, from, id.next());
+                self.moves.begin(number, from, id.next());
                 self.set_role(now, number, Role::Returning, Commit::default(), batch);
                 Ok(Answer::Returning)
             }
@@ -109,7 +111,7 @@ impl Area {
         }
     }
 
-    fn begin(
+    fn begin_arrival(
         &mut self,
         now: Now,
         from: QMgrName,
@@ -120,94 +122,98 @@ impl Area {
         if device.queue_manager() == self.settings.gateway {
             return Err("that is its own name".to_owned());
         }
-        unreachable_peer::may_begin(id, now)?;
+        unreachable_peer::check_move_age(id, now)?;
         if self.number(&device).is_err() {
             self.add_device(device, batch).map_err(|error| error.to_string())?;
         }
         let number = self.number(&device).map_err(|error| error.to_string())?;
-        match self.moves.stays.get_mut(&number).filter(|stay| stay.role != Role::Home) {
-            None if self.devices.get(number).is_some_and(|found| found.given.0 > 0) => {
+        match self.moves.states.get_mut(&number).filter(|state| state.role != Role::Home) {
+            None if self.devices.get(number).is_some_and(|found| found.highest_incarnation.0 > 0) => {
                 return Err(
                     "a device of that name has connected there; remove that device, or abandon the move"
                         .to_owned(),
                 );
             }
-            Some(stay) if stay.role != Role::Away => {
+            Some(state) if state.role != Role::Away => {
                 return Err("another move of the device is in progress there".to_owned());
             }
-            Some(stay) if id.number <= stay.id.number => {
+            Some(state) if id.number <= state.id.number => {
                 return Err(format!(
                     "it has moved another device of that name to {}; remove that device there, or abandon the move",
-                    stay.peer
+                    state.peer
                 ));
             }
-            Some(stay) if stay.progress.is_unanswered => {
+            Some(state) if state.progress.has_unacked_batch => {
                 // Pause forwarding, because a steady flow might otherwise always leave a batch
                 // unacknowledged.
-                stay.progress.yields_until = Some(now.instant + 2 * RETRY_MAX);
-                return Err(format!("the messages it forwarded to {} are not acknowledged yet", stay.peer));
+                state.progress.paused_until = Some(now.instant + 2 * RETRY_MAX);
+                return Err(format!("the messages it forwarded to {} are not acknowledged yet", state.peer));
             }
             _ => {}
         }
         self.flush_for_move(now, number, from, id)?;
-        self.may_be_held(number)?;
-        self.moves.open(number, from, id);
+        self.prepare_hold(number)?;
+        self.moves.begin(number, from, id);
         self.set_role(now, number, Role::Arriving, Commit::default(), batch);
         Ok(Answer::Begun)
     }
 
     /// Checks that there is capacity for a batch. A batch is accepted whole or not at all, so it may exceed a
     /// limit. A refused batch stays at the sender.
-    fn has_room(
+    fn check_batch_capacity(
         &mut self,
         now: Now,
         (number, device): (u32, DeviceName),
         role: Role,
-        messages: &[(Passage, DeviceMessage)],
+        messages: &[(DeliveryState, DeviceMessage)],
         batch: &mut Batch,
     ) -> Result<(), String> {
         let (_, first) = messages.first().ok_or("the batch is empty")?;
         let bytes = first.payload.len() as u64;
-        self.fits(&device, first)
+        self.check_message(&device, first)
             // Skip the total limit when regaining a device. Its own remaining messages may fill this gateway,
             // and cannot drain until these are back.
-            .and_then(
-                |_| if role == Role::Regaining { Ok(()) } else { self.total_room(bytes, Usage::default()) },
-            )
+            .and_then(|_| {
+                if role == Role::Regaining {
+                    Ok(())
+                } else {
+                    self.check_total_capacity(bytes, Usage::default())
+                }
+            })
             .and_then(|()| {
                 // Skip the device's limits for messages that are part of a move. If a disabled device refused
                 // them, the move could never finish and the device could not be enabled.
-                if role.receives() { Ok(()) } else { self.make_room(number, now, bytes, device, batch) }
+                if role.receives() { Ok(()) } else { self.ensure_capacity(number, now, bytes, device, batch) }
             })
             .map_err(|refusal| refusal.to_string())
     }
 
     /// Stores a batch's messages, the delivery mark for those in doubt, and the receipt in one unit.
-    fn take_batch(
+    fn accept_batch(
         &mut self,
         now: Now,
         (number, name): (u32, DeviceName),
         (from, batch_number): (QMgrName, u64),
-        messages: Vec<(Passage, DeviceMessage)>,
+        messages: Vec<(DeliveryState, DeviceMessage)>,
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) -> Answer {
         let is_of_move =
-            self.moves.stays.get(&number).is_some_and(|stay| stay.role.receives() && stay.peer == from);
-        let has_open_unit = self.devices.get(number).is_some_and(|device| device.unreal > 0);
+            self.moves.states.get(&number).is_some_and(|state| state.role.receives() && state.peer == from);
+        let has_open_unit = self.devices.get(number).is_some_and(|device| device.uncommitted > 0);
         let unit = batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        let (mut uids, mut ids, mut doubts) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut uids, mut ids, mut in_doubt) = (Vec::new(), Vec::new(), Vec::new());
         for (passage, mut message) in messages {
             let envelope = message.envelope();
             // Use the sender's expiry, which includes any age limit applied there.
             message.expiry_ms = Some(passage.expiry_ms);
             // Messages are in doubt only as part of a move, which means before END.
             let id = match passage.doubt.filter(|_| is_of_move) {
-                None => self.enter(now, (number, &name), &message, envelope, unit, batch).id,
+                None => self.add_to_unit(now, (number, &name), &message, envelope, unit, batch).id,
                 Some((known, since_ms)) => {
                     let entry = self.write_record(now, (number, &name), &message, envelope, unit, batch);
-                    doubts.push((entry, known, since_ms));
+                    in_doubt.push((entry, known, since_ms));
                     entry.id
                 }
             };
@@ -219,54 +225,61 @@ impl Area {
             uids.push(passage.uid);
             ids.push(id);
         }
-        if let Some((stay, device)) = self.moves.stays.get_mut(&number).zip(self.devices.get(number)) {
+        if let Some((state, device)) = self.moves.states.get_mut(&number).zip(self.devices.get(number)) {
             if let Some((first, last)) = ids.first().zip(ids.last()).filter(|_| is_of_move) {
                 // Merge consecutive batches into one range, unless another message for the device arrived in
                 // between.
-                let is_alone = |end: &Id| !has_open_unit && oldest(device, &(*end..=*first), 2).len() == 1;
-                let before = stay.incoming.pop_if(|before| is_alone(before.end()));
-                stay.incoming.push(before.map_or(*first, |before| *before.start())..=*last);
+                let is_alone =
+                    |end: &Id| !has_open_unit && oldest_entries(device, &(*end..=*first), 2).len() == 1;
+                let before = state.incoming.pop_if(|before| is_alone(before.end()));
+                state.incoming.push(before.map_or(*first, |before| *before.start())..=*last);
             }
-            let receipt = stay.receipt(from);
+            let receipt = state.receipt(from);
             (receipt.batch, receipt.uids) = (batch_number, uids.clone());
-            commit.set(keys::stay(number), stay.to_bytes());
+            commit.set(keys::move_state(number), state.to_bytes());
         }
-        self.take_doubts(now, number, doubts, &mut commit);
+        self.import_in_doubt(now, number, in_doubt, &mut commit);
         self.seal_unit(now, unit, &mut commit);
         self.commit(commit, batch);
-        self.unit_is_real(now, unit, batch, out);
+        self.on_commit(now, unit, batch, out);
         Answer::Last(batch_number, uids)
     }
 
     /// Registers transferred messages as in doubt. Each comes with the uid by which the device may know it,
     /// and the time since which it has been in doubt.
-    fn take_doubts(&mut self, now: Now, number: u32, doubts: Vec<(Entry, Uid, u64)>, commit: &mut Commit) {
-        let Some(device) = self.devices.get_mut(number).filter(|_| !doubts.is_empty()) else { return };
+    fn import_in_doubt(
+        &mut self,
+        now: Now,
+        number: u32,
+        in_doubt: Vec<(Entry, Uid, u64)>,
+        commit: &mut Commit,
+    ) {
+        let Some(device) = self.devices.get_mut(number).filter(|_| !in_doubt.is_empty()) else { return };
         let limit = self.settings.classes.policy(&device.name).in_doubt_age_max;
-        let live = device.live.get_or_insert_default();
-        let before = live.mark.clone();
-        for (mut entry, known, since_ms) in doubts {
-            entry.delivered();
+        let active = device.active.get_or_insert_default();
+        let before = active.mark.clone();
+        for (mut entry, known, since_ms) in in_doubt {
+            entry.count_delivery();
             let age = Duration::from_millis(now.wall_ms.saturating_sub(since_ms));
-            let overdue = limit.map(|limit| now.instant + limit.saturating_sub(age));
-            live.doubt.insert(entry.id, InDoubt { entry, sent: None, overdue, rejected: None });
-            live.mark.raise(entry.priority, entry.id);
-            live.mark.when_ms = live.mark.when_ms.max(since_ms);
+            let deadline = limit.map(|limit| now.instant + limit.saturating_sub(age));
+            active.in_doubt.insert(entry.id, InDoubt { entry, sent: None, deadline, rejected: None });
+            active.mark.raise(entry.priority, entry.id);
+            active.mark.when_ms = active.mark.when_ms.max(since_ms);
             device.bytes += u64::from(entry.length());
             self.bytes += u64::from(entry.length());
             self.moves.aliases.entry(number).or_default().insert(entry.id, known);
             commit.set(keys::alias(number, entry.id), known.to_bytes().to_vec());
         }
         for Entry { priority, id, .. } in device.queue.iter() {
-            if live.mark.covers(priority, id) && !before.covers(priority, id) {
-                live.mark.except.insert(id);
+            if active.mark.covers(priority, id) && !before.covers(priority, id) {
+                active.mark.except.insert(id);
             }
         }
-        commit.set(keys::mark(number), keys::mark_value(&live.mark));
+        commit.set(keys::mark(number), keys::encode_mark(&active.mark));
     }
 
     /// Handles END. This gateway serves the device from this unit on.
-    fn arrive(
+    fn complete_arrival(
         &mut self,
         now: Now,
         number: u32,
@@ -275,57 +288,61 @@ impl Area {
     ) -> Result<(), DecodeError> {
         let mut commit = Commit::default();
         if let Some(handover) = handover {
-            self.take_over(number, *handover, &mut commit, batch)?;
+            self.import_handover(number, *handover, &mut commit, batch)?;
         }
-        if let Some(stay) = self.moves.stays.get_mut(&number) {
+        if let Some(state) = self.moves.states.get_mut(&number) {
             // The sender made the last batch's deletions durable before it sent END, so it will not ask for
             // the uids again.
-            stay.end_arrival().uids = Vec::new();
+            state.complete_arrival().uids = Vec::new();
         }
         self.set_role(now, number, Role::Home, commit, batch);
         Ok(())
     }
 
     /// Imports the device's state from END. Changes nothing if any part of it cannot be decoded.
-    fn take_over(
+    fn import_handover(
         &mut self,
         number: u32,
         handover: Handover,
         commit: &mut Commit,
         batch: &Batch,
     ) -> Result<(), DecodeError> {
-        let marks = handover.put_marks.iter().map(|(of, mark)| Ok((*of, PutMark::from_bytes(mark)?)));
+        let marks = handover
+            .put_marks
+            .iter()
+            .map(|(incarnation, mark)| Ok((*incarnation, PutHistory::from_bytes(mark)?)));
         let marks = marks.collect::<Result<Box<[_]>, DecodeError>>()?;
         let hosted = self.read_hosted(number, &handover.hosted)?;
-        self.import_standing(number, &handover.standing, commit)?;
+        self.import_access_state(number, &handover.access_state, commit)?;
         self.import_hosted(number, hosted, commit);
         if handover.last_seen_ms > 0 {
-            self.seen.note(number, handover.last_seen_ms);
+            self.last_seen.record(number, handover.last_seen_ms);
         }
         let session_offset = handover.highest_session.0.saturating_sub(self.highest_session(batch));
-        let Some((stay, device)) = self.moves.stays.get_mut(&number).zip(self.devices.get_mut(number)) else {
+        let Some((state, device)) = self.moves.states.get_mut(&number).zip(self.devices.get_mut(number))
+        else {
             return Ok(());
         };
-        (stay.givers, stay.tombstones, stay.session_offset) =
-            (handover.givers, handover.tombstones, session_offset);
-        for (of, _) in std::mem::replace(&mut device.puts, marks) {
-            if device.puts.iter().all(|(kept, _)| *kept != of) {
-                commit.remove(keys::puts(number, of));
+        (state.previous_stores, state.tombstones, state.session_offset) =
+            (handover.previous_stores, handover.tombstones, session_offset);
+        for (incarnation, _) in std::mem::replace(&mut device.puts, marks) {
+            if device.puts.iter().all(|(kept, _)| *kept != incarnation) {
+                commit.remove(keys::puts(number, incarnation));
             }
         }
-        for (of, mark) in handover.put_marks {
-            commit.set(keys::puts(number, of), mark);
+        for (incarnation, mark) in handover.put_marks {
+            commit.set(keys::puts(number, incarnation), mark);
         }
-        (device.given, device.in_force, device.last_session) =
-            (handover.given, handover.in_force, handover.last_session);
+        (device.highest_incarnation, device.active_incarnation, device.last_session) =
+            (handover.highest_incarnation, handover.active_incarnation, handover.last_session);
         device.flags.set(Flags::RESET, handover.is_reset);
-        // Replace the device record that `import_standing` added to the commit.
+        // Replace the device record that `import_access_state` added to the commit.
         commit.changes.retain(|change| change.key != keys::device(&device.name));
-        device.set_record(commit);
-        self.notices.tell(
+        device.save_record(commit);
+        self.notices.push(
             device.name,
             NoticeKind::Moved,
-            format!("it was moved here from gateway {}", stay.peer),
+            format!("it was moved here from gateway {}", state.peer),
         );
         Ok(())
     }

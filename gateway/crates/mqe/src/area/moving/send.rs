@@ -9,14 +9,14 @@ use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use mq_wire::QMgrName;
-use store::{Batch, Commit, Id, Place};
+use store::{Batch, Commit, Id, Location};
 
 use super::Role;
 use crate::area::device::{Device, Flags};
 use crate::area::queue::Entry;
-use crate::area::{Area, AreaEffect, Counter, NoticeKind, Standing, keys};
+use crate::area::{AccessState, Area, AreaEffect, Counter, NoticeKind, keys};
 use crate::frame::ErrorCode;
-use crate::peer::{Answer, Handover, Passage, Request};
+use crate::peer::{Answer, DeliveryState, Handover, Request};
 use crate::{DeviceName, Now, SessionId, Uid};
 
 /// The maximum number of devices in one round.
@@ -29,7 +29,7 @@ const BYTES_MAX: usize = 1024 * 1024;
 pub(super) const RETRY_MAX: Duration = Duration::from_secs(8);
 
 /// The remaining capacity of a round.
-struct Room {
+struct RoundBudget {
     messages: usize,
     bytes: usize,
 }
@@ -49,26 +49,28 @@ impl Area {
         in_outbox: impl Fn(&DeviceName) -> bool,
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
-    ) -> Vec<(DeviceName, Request<(Id, Place)>)> {
+    ) -> Vec<(DeviceName, Request<(Id, Location)>)> {
         let due = self.moves.due.get(&peer).into_iter().flatten().take_while(|(at, _)| *at <= now.instant);
         let numbers: Vec<u32> = due.take(DEVICES_MAX).map(|(_, number)| *number).collect();
-        let (mut requests, mut room) = (Vec::new(), Room { messages: MESSAGES_MAX, bytes: BYTES_MAX });
+        let (mut requests, mut budget) =
+            (Vec::new(), RoundBudget { messages: MESSAGES_MAX, bytes: BYTES_MAX });
         for number in numbers {
-            let Some((stay, name)) = self.moves.stays.get(&number).zip(self.name_of(number)) else {
+            let Some((state, name)) = self.moves.states.get(&number).zip(self.name_of(number)) else {
                 continue;
             };
             // Freeze only after the peer has responded, so that a wrong address or secret does not take the
             // device out of service.
-            if stay.role == Role::Leaving
-                && stay.progress.last.is_some()
+            if state.role == Role::Leaving
+                && state.progress.last_batch.is_some()
                 && let Err(why) = self.freeze(now, number, in_outbox(&name), batch, out)
             {
                 self.retry_later(now, number, why.to_owned());
                 continue;
             }
             self.moves.schedule(number, None);
-            requests.extend(self.next_request(now, number, &mut room, batch).map(|request| (name, request)));
-            if room.messages == 0 || room.bytes == 0 {
+            requests
+                .extend(self.next_request(now, number, &mut budget, batch).map(|request| (name, request)));
+            if budget.messages == 0 || budget.bytes == 0 {
                 break;
             }
         }
@@ -88,47 +90,47 @@ impl Area {
             return;
         };
         let number = found.number;
-        let Some(stay) =
-            self.moves.stays.get_mut(&number).filter(|stay| stay.peer == peer && stay.role.sends())
+        let Some(state) =
+            self.moves.states.get_mut(&number).filter(|state| state.peer == peer && state.role.sends())
         else {
             return;
         };
-        let progress = &mut stay.progress;
-        progress.is_unanswered = false;
-        if let Some(flush) = progress.flush.as_deref_mut().filter(|flush| flush.is_asked) {
+        let progress = &mut state.progress;
+        progress.has_unacked_batch = false;
+        if let Some(flush) = progress.flush.as_deref_mut().filter(|flush| flush.is_sent) {
             // Any response except `Returning` ends the wait, because older versions do not support flush.
-            (flush.is_asked, flush.is_done) = (false, answer != Answer::Returning);
+            (flush.is_sent, flush.is_done) = (false, answer != Answer::Returning);
             if !flush.is_done {
                 return self.retry_later(now, number, "it is still forwarding earlier messages".to_owned());
             }
-            (progress.refusals, progress.trouble) = (0, None);
+            (progress.refusals, progress.stall_reason) = (0, None);
             self.reschedule(now, number);
             return;
         }
         if let Answer::Refused(why) = answer {
             return self.retry_later(now, number, why);
         }
-        (progress.refusals, progress.trouble) = (0, None);
-        match (answer, stay.role) {
+        (progress.refusals, progress.stall_reason) = (0, None);
+        match (answer, state.role) {
             (Answer::Last(last, uids), _) => {
-                progress.last = Some(last);
-                self.end_moved(number, &uids, batch);
+                progress.last_batch = Some(last);
+                self.delete_transferred(number, &uids, batch);
             }
             (Answer::Begun, _) => {
-                progress.begun = Some(newest(found));
+                progress.begun = Some(newest_id(found));
             }
             (Answer::Ended, Role::Frozen | Role::Abandoning | Role::Returning) => {
-                self.leave(now, number, batch);
+                self.complete_departure(now, number, batch);
             }
             // The peer is now returning the device, so there is nothing more to send.
             (Answer::Returning, Role::Regaining) => return,
             // While regaining, this response can only come from a peer that has lost its store.
             (Answer::NeverBegun, Role::Abandoning | Role::Regaining) => {
-                stay.ahead.splice(0..0, std::mem::take(&mut stay.incoming));
+                state.transferred.splice(0..0, std::mem::take(&mut state.incoming));
                 self.set_role(now, number, Role::Home, Commit::default(), batch);
             }
             (Answer::Returning, Role::Abandoning) => {
-                stay.id = stay.id.next();
+                state.id = state.id.next();
                 self.set_role(now, number, Role::Regaining, Commit::default(), batch);
             }
             _ => {}
@@ -139,13 +141,13 @@ impl Area {
     /// Handles a lost or failed connection to a peer. The next connection starts by querying the peer's
     /// state.
     pub fn link_ended(&mut self, now: Now, peer: QMgrName, trouble: Option<&str>) {
-        let stays = self.moves.stays.iter().filter(|(_, stay)| stay.peer == peer && stay.role.sends());
+        let stays = self.moves.states.iter().filter(|(_, state)| state.peer == peer && state.role.sends());
         for number in stays.map(|(number, _)| *number).collect::<Vec<_>>() {
             let has_work = self.reschedule(now, number);
-            let Some(stay) = self.moves.stays.get_mut(&number) else { continue };
-            (stay.progress.last, stay.progress.begun) = (None, None);
-            stay.progress.flush.iter_mut().for_each(|flush| flush.is_asked = false);
-            stay.progress.trouble = trouble.filter(|_| has_work).map(str::to_owned);
+            let Some(state) = self.moves.states.get_mut(&number) else { continue };
+            (state.progress.last_batch, state.progress.begun) = (None, None);
+            state.progress.flush.iter_mut().for_each(|flush| flush.is_sent = false);
+            state.progress.stall_reason = trouble.filter(|_| has_work).map(str::to_owned);
         }
     }
 
@@ -160,17 +162,17 @@ impl Area {
         if in_outbox {
             return Err("the outbox still holds messages of the device: see `sources list`");
         }
-        self.may_be_held(number)?;
-        let live = self.devices.get_mut(number).and_then(|device| device.live.as_deref_mut());
-        for doubt in live.into_iter().flat_map(|live| live.doubt.values_mut()) {
+        self.prepare_hold(number)?;
+        let live = self.devices.get_mut(number).and_then(|device| device.active.as_deref_mut());
+        for doubt in live.into_iter().flat_map(|live| live.in_doubt.values_mut()) {
             // Cancel any dead letter in progress. The device repeats its rejection at whichever gateway it
             // resumes.
             (doubt.rejected, doubt.sent) = (None, None);
         }
-        if let Some(stay) = self.moves.stays.get_mut(&number) {
+        if let Some(state) = self.moves.states.get_mut(&number) {
             // Refresh the timestamp, because the receiver refuses an old move and this one may have waited
             // long for a connection.
-            stay.id.ordered_ms = now.wall_ms;
+            state.id.ordered_ms = now.wall_ms;
         }
         self.set_role(now, number, Role::Frozen, Commit::default(), batch);
         self.disconnect(number, ErrorCode::LATER, "the device is being moved", out);
@@ -179,13 +181,13 @@ impl Area {
 
     /// Checks that a move can hold the device: all of its entries must be in memory, and no purge or removal
     /// may be in progress. Requests a load if needed.
-    pub(super) fn may_be_held(&mut self, number: u32) -> Result<(), &'static str> {
-        if self.cold.is_away(number) {
-            self.cold.ask_for(number);
-            self.moves.wanted.insert(number);
+    pub(super) fn prepare_hold(&mut self, number: u32) -> Result<(), &'static str> {
+        if self.offloaded.contains(number) {
+            self.offloaded.request_load(number);
+            self.moves.pinned.insert(number);
             return Err("the index of the device's messages is being loaded");
         }
-        self.moves.wanted.remove(&number);
+        self.moves.pinned.remove(&number);
         match self.devices.get(number) {
             Some(device) if device.access.is_retiring() => Err("the device is being removed"),
             Some(device) if device.clearing() > 0 => Err("the device's messages are being purged"),
@@ -197,155 +199,162 @@ impl Area {
         &mut self,
         now: Now,
         number: u32,
-        room: &mut Room,
+        budget: &mut RoundBudget,
         batch: &Batch,
-    ) -> Option<Request<(Id, Place)>> {
-        let (stay, device) = self.moves.stays.get(&number).zip(self.devices.get(number))?;
-        if stay.role == Role::Away && device.access.is_retiring() {
+    ) -> Option<Request<(Id, Location)>> {
+        let (state, device) = self.moves.states.get(&number).zip(self.devices.get(number))?;
+        if state.role == Role::Away && device.access.is_retiring() {
             // The device's messages are being deleted here, so none of them may also reach the peer.
             return None;
         }
-        let Some(last) = stay.progress.last else { return Some(Request::Ask) };
+        let Some(last) = state.progress.last_batch else { return Some(Request::Ask) };
         let up_to = |last| Some(Id::from_u64(0)..=last);
-        let flush = stay.progress.flush.as_deref().filter(|_| stay.progress.is_flushing(now.instant));
-        let (first, rest) = match (stay.role, stay.progress.begun) {
-            (Role::Abandoning, _) => return Some(Request::Abandon(stay.id)),
-            (Role::Regaining, _) => return Some(Request::Abandon(stay.id.previous())),
-            (Role::Frozen | Role::Returning, None) => return Some(Request::Begin(stay.id)),
-            (Role::Frozen, Some(newest)) => (&stay.ahead, up_to(newest)),
-            (Role::Returning, Some(_)) => (&stay.incoming, None),
-            (Role::Away, _) if flush.is_some() => (&stay.ahead, flush.and_then(|flush| up_to(flush.last))),
-            (Role::Away, _) if stay.progress.yields_until > Some(now.instant) => {
-                self.moves.schedule(number, stay.progress.yields_until);
+        let flush = state.progress.flush.as_deref().filter(|_| state.progress.is_flushing(now.instant));
+        let (first, rest) = match (state.role, state.progress.begun) {
+            (Role::Abandoning, _) => return Some(Request::Abandon(state.id)),
+            (Role::Regaining, _) => return Some(Request::Abandon(state.id.previous())),
+            (Role::Frozen | Role::Returning, None) => return Some(Request::Begin(state.id)),
+            (Role::Frozen, Some(newest)) => (&state.transferred, up_to(newest)),
+            (Role::Returning, Some(_)) => (&state.incoming, None),
+            (Role::Away, _) if flush.is_some() => {
+                (&state.transferred, flush.and_then(|flush| up_to(flush.last)))
+            }
+            (Role::Away, _) if state.progress.paused_until > Some(now.instant) => {
+                self.moves.schedule(number, state.progress.paused_until);
                 return None;
             }
-            (Role::Away, _) => (&stay.ahead, up_to(Id::from_u64(u64::MAX))),
+            (Role::Away, _) => (&state.transferred, up_to(Id::from_u64(u64::MAX))),
             _ => return None,
         };
-        let mut lots = first.iter().chain(&rest).map(|ids| oldest(device, ids, room.messages));
-        let Some(entries) = lots.find(|entries| !entries.is_empty()) else {
+        let mut groups = first.iter().chain(&rest).map(|ids| oldest_entries(device, ids, budget.messages));
+        let Some(entries) = groups.find(|entries| !entries.is_empty()) else {
             if flush.is_some() {
-                return Some(self.moves.stays.get_mut(&number)?.progress.flush.as_mut()?.ask());
+                return Some(self.moves.states.get_mut(&number)?.progress.flush.as_mut()?.next_request());
             }
-            let handover = (stay.role == Role::Frozen).then(|| Box::new(self.handover(device, batch)));
-            return (stay.role != Role::Away).then_some(Request::End(stay.id, handover));
+            let handover = (state.role == Role::Frozen).then(|| Box::new(self.handover(device, batch)));
+            return (state.role != Role::Away).then_some(Request::End(state.id, handover));
         };
         let mut messages = Vec::new();
         for entry in entries {
             let uid = self.uid(entry.id);
-            let live = device.live.as_deref().filter(|live| live.doubt.contains_key(&entry.id));
-            let doubt = live.map(|live| (self.moves.known_as(number, uid), live.mark.when_ms));
+            let live = device.active.as_deref().filter(|live| live.in_doubt.contains_key(&entry.id));
+            let doubt = live.map(|live| (self.moves.device_uid(number, uid), live.mark.when_ms));
             let releases = self.attempts.get(&(number, entry.id)).map_or(0, |attempts| attempts.releases);
             messages.push((
-                Passage { uid, expiry_ms: entry.expiry_ms, releases, doubt },
-                (entry.id, entry.place),
+                DeliveryState { uid, expiry_ms: entry.expiry_ms, releases, doubt },
+                (entry.id, entry.location),
             ));
-            room.messages -= 1;
-            room.bytes = room.bytes.saturating_sub(entry.length() as usize);
-            if room.bytes == 0 {
+            budget.messages -= 1;
+            budget.bytes = budget.bytes.saturating_sub(entry.length() as usize);
+            if budget.bytes == 0 {
                 break;
             }
         }
-        let progress = &mut self.moves.stays.get_mut(&number)?.progress;
-        progress.is_unanswered = true;
+        let progress = &mut self.moves.states.get_mut(&number)?.progress;
+        progress.has_unacked_batch = true;
         // This gateway's own flush does not cover the new batch, so discard the flush.
-        progress.flush.take_if(|flush| flush.asker.is_none());
+        progress.flush.take_if(|flush| flush.requester.is_none());
         Some(Request::Batch(last.wrapping_add(1), messages))
     }
 
     fn handover(&self, device: &Device, batch: &Batch) -> Handover {
-        let (number, stay) = (device.number, self.moves.stays.get(&device.number));
-        let mut givers: Vec<_> = self.identities.iter().map(|(_, identity)| *identity).collect();
-        givers.extend(stay.iter().flat_map(|stay| &stay.givers));
-        givers.sort_unstable();
-        givers.dedup();
-        let tombs = device.live.iter().flat_map(|live| &live.tombs);
-        let mut tombstones: Vec<_> = tombs.map(|id| self.moves.known_as(number, self.uid(*id))).collect();
-        tombstones.extend(stay.iter().flat_map(|stay| &stay.tombstones));
+        let (number, state) = (device.number, self.moves.states.get(&device.number));
+        let mut previous_stores: Vec<_> = self.identities.iter().map(|(_, identity)| *identity).collect();
+        previous_stores.extend(state.iter().flat_map(|state| &state.previous_stores));
+        previous_stores.sort_unstable();
+        previous_stores.dedup();
+        let tombs = device.active.iter().flat_map(|live| &live.tombstones);
+        let mut tombstones: Vec<_> = tombs.map(|id| self.moves.device_uid(number, self.uid(*id))).collect();
+        tombstones.extend(state.iter().flat_map(|state| &state.tombstones));
         Handover {
-            given: device.given,
-            in_force: device.in_force,
+            highest_incarnation: device.highest_incarnation,
+            active_incarnation: device.active_incarnation,
             last_session: device.last_session,
             highest_session: SessionId(
                 self.highest_session(batch).saturating_add(self.moves.session_offset(number)),
             ),
-            is_reset: device.flags.is(Flags::RESET),
-            givers,
+            is_reset: device.flags.contains(Flags::RESET),
+            previous_stores,
             tombstones,
             put_marks: device
                 .puts
                 .iter()
                 .map(|(incarnation, mark)| (*incarnation, mark.to_bytes()))
                 .collect(),
-            standing: self.export_standing(number),
-            last_seen_ms: self.seen.of(number).unwrap_or(0),
+            access_state: self.export_access_state(number),
+            last_seen_ms: self.last_seen.get(number).unwrap_or(0),
             hosted: self.export_hosted(number),
         }
     }
 
     /// Deletes the messages that the peer has acknowledged. Ids are never reused, even for messages that
     /// return, so a repeated acknowledgement deletes nothing.
-    fn end_moved(&mut self, number: u32, uids: &[Uid], batch: &mut Batch) {
+    fn delete_transferred(&mut self, number: u32, uids: &[Uid], batch: &mut Batch) {
         let mut commit = Commit::default();
         let mut ids: Vec<Id> =
             uids.iter().filter(|uid| **uid == self.uid(uid.id)).map(|uid| uid.id).collect();
         ids.sort_unstable();
-        ids.iter().for_each(|id| self.forget_release(number, *id, &mut commit));
-        self.moves.keep_aliases(number, |id| ids.binary_search(id).is_err(), &mut commit);
+        ids.iter().for_each(|id| self.remove_attempts(number, *id, &mut commit));
+        self.moves.retain_aliases(number, |id| ids.binary_search(id).is_err(), &mut commit);
         let Some(device) = self.devices.get_mut(number) else { return };
         for id in ids {
-            let in_doubt = device.live.as_mut().and_then(|live| live.doubt.remove(&id));
+            let in_doubt = device.active.as_mut().and_then(|live| live.in_doubt.remove(&id));
             if let Some(entry) =
                 in_doubt.map(|doubt| doubt.entry).or_else(|| device.take(id, &mut self.index))
             {
                 self.bytes -= u64::from(entry.length());
-                self.history.ended(device.end(&entry, Counter::Moved, &mut commit));
+                self.history.record_completion(device.delete_message(&entry, Counter::Moved, &mut commit));
             }
         }
-        device.commit(commit, batch, &mut self.newest);
-        self.rest(number);
+        device.commit(commit, batch, &mut self.last_change);
+        self.shrink_if_idle(number);
     }
 
     /// Completes a move once the peer serves the device. The token is kept, so that only the device itself is
     /// redirected.
-    fn leave(&mut self, now: Now, number: u32, batch: &mut Batch) {
-        let Some((stay, device)) = self.moves.stays.get_mut(&number).zip(self.devices.get_mut(number)) else {
+    fn complete_departure(&mut self, now: Now, number: u32, batch: &mut Batch) {
+        let Some((state, device)) = self.moves.states.get_mut(&number).zip(self.devices.get_mut(number))
+        else {
             return;
         };
         let mut commit = Commit::default();
-        (stay.incoming, stay.tombstones) = (Vec::new(), Vec::new());
-        stay.ahead.retain(|ids| !oldest(device, ids, 1).is_empty());
-        for id in std::mem::take(&mut device.live().tombs) {
+        (state.incoming, state.tombstones) = (Vec::new(), Vec::new());
+        state.transferred.retain(|ids| !oldest_entries(device, ids, 1).is_empty());
+        for id in std::mem::take(&mut device.active().tombstones) {
             commit.remove(keys::tombstone(number, id));
         }
         // From now on the peer decides whether the device is disabled or paused.
-        device.set_standing(Standing { credential: device.standing().credential, ..Standing::default() });
-        device.set_record(&mut commit);
-        self.notices.tell(device.name, NoticeKind::Moved, format!("gateway {} serves it now", stay.peer));
-        self.moves.keep_aliases(number, |_| false, &mut commit);
-        self.end_hosted(number, &mut commit);
+        device.set_access_state(AccessState {
+            credential: device.access_state().credential,
+            ..AccessState::default()
+        });
+        device.save_record(&mut commit);
+        self.notices.push(device.name, NoticeKind::Moved, format!("gateway {} serves it now", state.peer));
+        self.moves.retain_aliases(number, |_| false, &mut commit);
+        self.discard_hosted_session(number, &mut commit);
         self.set_role(now, number, Role::Away, commit, batch);
     }
 
     fn retry_later(&mut self, now: Now, number: u32, why: String) {
-        let Some(stay) = self.moves.stays.get_mut(&number) else { return };
-        let wait = RETRY_MAX / (32 >> stay.progress.refusals);
-        (stay.progress.refusals, stay.progress.trouble) = ((stay.progress.refusals + 1).min(5), Some(why));
+        let Some(state) = self.moves.states.get_mut(&number) else { return };
+        let wait = RETRY_MAX / (32 >> state.progress.refusals);
+        (state.progress.refusals, state.progress.stall_reason) =
+            ((state.progress.refusals + 1).min(5), Some(why));
         self.moves.schedule(number, Some(now.instant + wait));
     }
 }
 
 /// Returns the id of the device's newest waiting or in-doubt message, or 0 if it has none.
-pub(super) fn newest(device: &Device) -> Id {
-    let in_doubt = device.live.as_ref().and_then(|live| live.doubt.keys().next_back().copied());
+pub(super) fn newest_id(device: &Device) -> Id {
+    let in_doubt = device.active.as_ref().and_then(|live| live.in_doubt.keys().next_back().copied());
     device.queue.last_id().max(in_doubt).unwrap_or(Id::from_u64(0))
 }
 
 /// Returns up to `max` of the device's oldest waiting or in-doubt messages within `ids`, in id order.
-pub(super) fn oldest(device: &Device, ids: &RangeInclusive<Id>, max: usize) -> Vec<Entry> {
-    let doubts = device.live.iter().flat_map(|live| live.doubt.range(ids.start()..));
+pub(super) fn oldest_entries(device: &Device, ids: &RangeInclusive<Id>, max: usize) -> Vec<Entry> {
+    let doubts = device.active.iter().flat_map(|live| live.in_doubt.range(ids.start()..));
     let doubts = doubts.take_while(|(id, _)| ids.contains(id)).take(max).map(|(_, doubt)| doubt.entry);
-    let mut entries: Vec<Entry> = doubts.chain(device.queue.firsts_within(ids, max)).collect();
+    let mut entries: Vec<Entry> = doubts.chain(device.queue.first_entries_within(ids, max)).collect();
     entries.sort_unstable_by_key(|entry| entry.id);
     entries.truncate(max);
     entries

@@ -9,7 +9,7 @@ use mq_wire::QMgrName;
 use store::Id;
 
 use super::flush::Flush;
-use crate::peer::{MoveId, list, put_list, put_uids};
+use crate::peer::{MoveId, put_list, put_uids, read_list};
 use crate::wire::Cursor;
 use crate::{DecodeError, DecodeErrorKind, StoreIdentity, Uid};
 
@@ -80,7 +80,7 @@ impl Role {
 }
 
 #[derive(Debug)]
-pub(super) struct Stay {
+pub(super) struct MoveState {
     pub(super) role: Role,
     /// The other gateway of the most recent move.
     pub(super) peer: QMgrName,
@@ -90,13 +90,13 @@ pub(super) struct Stay {
     /// gateway.
     pub(super) session_offset: u64,
     /// The stores that served the device previously.
-    pub(super) givers: Vec<StoreIdentity>,
+    pub(super) previous_stores: Vec<StoreIdentity>,
     /// Messages that were forcibly removed at other gateways. Kept until the device's next RESUME.
     pub(super) tombstones: Vec<Uid>,
     /// The ids of the messages received in the current move.
     pub(super) incoming: Vec<RangeInclusive<Id>>,
     /// The ids of transferred messages, which are delivered before all others, in this order.
-    pub(super) ahead: Vec<RangeInclusive<Id>>,
+    pub(super) transferred: Vec<RangeInclusive<Id>>,
     pub(super) receipts: Vec<Receipt>,
     pub(super) progress: Progress,
 }
@@ -107,38 +107,38 @@ pub(super) struct Receipt {
     pub(super) from: QMgrName,
     pub(super) batch: u64,
     pub(super) uids: Vec<Uid>,
-    pub(super) ended: MoveId,
+    pub(super) completed_move: MoveId,
 }
 
 /// The progress of the sending side. It is not stored, because each new connection queries the peer.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     /// The last batch that the peer has acknowledged on this connection.
-    pub(super) last: Option<u64>,
+    pub(super) last_batch: Option<u64>,
     /// The id of the newest message when BEGIN was acknowledged on this connection. Later messages do not
     /// delay END.
     pub(super) begun: Option<Id>,
     /// Whether the peer may have accepted a batch that it has not acknowledged.
-    pub(super) is_unanswered: bool,
+    pub(super) has_unacked_batch: bool,
     /// The time until which forwarding is paused, so that a move back can begin.
-    pub(super) yields_until: Option<Instant>,
+    pub(super) paused_until: Option<Instant>,
     pub(super) flush: Option<Box<Flush>>,
     pub(super) due: Option<Instant>,
     pub(super) refusals: u32,
-    pub(super) trouble: Option<String>,
+    pub(super) stall_reason: Option<String>,
 }
 
-impl Stay {
+impl MoveState {
     pub(super) fn new(peer: QMgrName) -> Self {
         Self {
             role: Role::Home,
             peer,
             id: MoveId::default(),
             session_offset: 0,
-            givers: Vec::new(),
+            previous_stores: Vec::new(),
             tombstones: Vec::new(),
             incoming: Vec::new(),
-            ahead: Vec::new(),
+            transferred: Vec::new(),
             receipts: Vec::new(),
             progress: Progress::default(),
         }
@@ -147,18 +147,23 @@ impl Stay {
     pub(super) fn receipt(&mut self, from: QMgrName) -> &mut Receipt {
         let at = self.receipts.iter().position(|receipt| receipt.from == from).unwrap_or_else(|| {
             self.receipts.reserve_exact(1);
-            self.receipts.push(Receipt { from, batch: 0, uids: Vec::new(), ended: MoveId::default() });
+            self.receipts.push(Receipt {
+                from,
+                batch: 0,
+                uids: Vec::new(),
+                completed_move: MoveId::default(),
+            });
             self.receipts.len() - 1
         });
         &mut self.receipts[at]
     }
 
     /// Completes the current move at the receiver, and returns the receipt that records the completion.
-    pub(super) fn end_arrival(&mut self) -> &mut Receipt {
+    pub(super) fn complete_arrival(&mut self) -> &mut Receipt {
         let id = self.id;
-        self.ahead.splice(0..0, std::mem::take(&mut self.incoming));
+        self.transferred.splice(0..0, std::mem::take(&mut self.incoming));
         let receipt = self.receipt(self.peer);
-        receipt.ended = id;
+        receipt.completed_move = id;
         receipt
     }
 
@@ -171,9 +176,9 @@ impl Stay {
         name(self.peer, &mut out);
         self.id.write(&mut out);
         out.put_u64(self.session_offset);
-        put_list(&self.givers, &mut out, |giver, out| out.put_slice(&giver.0));
+        put_list(&self.previous_stores, &mut out, |giver, out| out.put_slice(&giver.0));
         put_uids(&self.tombstones, &mut out);
-        for ranges in [&self.incoming, &self.ahead] {
+        for ranges in [&self.incoming, &self.transferred] {
             put_list(ranges, &mut out, |ids, out| {
                 out.put_u64(ids.start().as_u64());
                 out.put_u64(ids.end().as_u64());
@@ -183,7 +188,7 @@ impl Stay {
             name(receipt.from, out);
             out.put_u64(receipt.batch);
             put_uids(&receipt.uids, out);
-            receipt.ended.write(out);
+            receipt.completed_move.write(out);
         });
         out
     }
@@ -194,24 +199,29 @@ impl Stay {
         let range =
             |cursor: &mut Cursor<'_>| Ok(Id::from_u64(cursor.u64(WHAT)?)..=Id::from_u64(cursor.u64(WHAT)?));
         let found = cursor.u8(WHAT)?;
-        let stay = Self {
+        let state = Self {
             role: *Role::ALL
                 .get(usize::from(found))
                 .ok_or(cursor.error(WHAT, DecodeErrorKind::Code { found }))?,
-            peer: cursor.gateway(WHAT)?,
+            peer: cursor.gateway_name(WHAT)?,
             id: MoveId::read(cursor)?,
             session_offset: cursor.u64(WHAT)?,
-            givers: list(cursor, |cursor| cursor.array(WHAT).map(StoreIdentity))?,
-            tombstones: list(cursor, Uid::read)?,
-            incoming: list(cursor, range)?,
-            ahead: list(cursor, range)?,
-            receipts: list(cursor, |cursor| {
-                let (from, batch) = (cursor.gateway(WHAT)?, cursor.u64(WHAT)?);
-                Ok(Receipt { from, batch, uids: list(cursor, Uid::read)?, ended: MoveId::read(cursor)? })
+            previous_stores: read_list(cursor, |cursor| cursor.array(WHAT).map(StoreIdentity))?,
+            tombstones: read_list(cursor, Uid::read)?,
+            incoming: read_list(cursor, range)?,
+            transferred: read_list(cursor, range)?,
+            receipts: read_list(cursor, |cursor| {
+                let (from, batch) = (cursor.gateway_name(WHAT)?, cursor.u64(WHAT)?);
+                Ok(Receipt {
+                    from,
+                    batch,
+                    uids: read_list(cursor, Uid::read)?,
+                    completed_move: MoveId::read(cursor)?,
+                })
             })?,
             progress: Progress::default(),
         };
         cursor.finish(WHAT)?;
-        Ok(stay)
+        Ok(state)
     }
 }

@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 use mq_wire::QMgrName;
 use store::{Batch, Commit};
 
-use super::{Moves, Role, store_ended};
+use super::{Moves, Role, save_completed};
 use crate::area::device::Flags;
-use crate::area::{Access, Area, NoticeKind, OnboardError, Standing};
+use crate::area::{Access, AccessState, Area, NoticeKind, OnboardError};
 use crate::peer::MoveId;
 use crate::{DeviceName, Now};
 
-const LOOK_EVERY: Duration = Duration::from_secs(60);
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// The maximum number of removed devices examined in one check.
 const STEP_MAX: usize = 4_096;
 const DAY_MS: u64 = 86_400_000;
@@ -45,7 +45,7 @@ pub enum AdoptError {
 
 /// The state of the periodic check of moves.
 #[derive(Debug, Default)]
-pub(super) struct Watch {
+pub(super) struct MoveMonitor {
     /// The devices that are being received, and whether the sender has made a request since the last check.
     awaited: BTreeMap<u32, bool>,
     /// The last removed device that was examined.
@@ -53,7 +53,7 @@ pub(super) struct Watch {
     next: Option<Instant>,
 }
 
-impl Watch {
+impl MoveMonitor {
     pub(super) fn set_awaited(&mut self, number: u32, is_awaited: bool) {
         if is_awaited {
             self.awaited.insert(number, true);
@@ -66,36 +66,38 @@ impl Watch {
 impl Moves {
     /// Returns the devices that are being received and have no request of their own scheduled.
     pub(super) fn unscheduled_arrivals(&self) -> impl Iterator<Item = u32> {
-        let numbers = self.watch.awaited.keys().copied();
-        numbers.filter(|number| self.stays.get(number).is_some_and(|stay| stay.progress.due.is_none()))
+        let numbers = self.monitor.awaited.keys().copied();
+        numbers.filter(|number| self.states.get(number).is_some_and(|state| state.progress.due.is_none()))
     }
 
     fn report_silent_senders(&mut self) {
-        for (number, has_spoken) in &mut self.watch.awaited {
-            if !std::mem::take(has_spoken)
-                && let Some(stay) = self.stays.get_mut(number)
+        for (number, was_active) in &mut self.monitor.awaited {
+            if !std::mem::take(was_active)
+                && let Some(state) = self.states.get_mut(number)
             {
                 let why = "it has been silent for over a minute; if it is lost for good, see `devices move --adopt`";
-                stay.progress.trouble.get_or_insert_with(|| why.to_owned());
+                state.progress.stall_reason.get_or_insert_with(|| why.to_owned());
             }
         }
     }
 
-    fn forget_old_moves(&mut self, now: Now, commit: &mut Commit) {
-        let after = self.watch.cursor.take().map_or(Bound::Unbounded, Bound::Excluded);
+    fn prune_old_moves(&mut self, now: Now, commit: &mut Commit) {
+        let after = self.monitor.cursor.take().map_or(Bound::Unbounded, Bound::Excluded);
         let mut emptied = Vec::new();
-        for (count, (device, ended)) in (1..=STEP_MAX).zip(self.ended.range_mut((after, Bound::Unbounded))) {
-            let before = ended.len();
+        for (count, (device, completed)) in
+            (1..=STEP_MAX).zip(self.completed.range_mut((after, Bound::Unbounded)))
+        {
+            let before = completed.len();
             // Keep each move one day longer, in case the clock is set back.
-            ended.retain(|id| age_days(*id, now) <= MOVE_DAYS_MAX);
-            if ended.len() < before {
-                store_ended(device, ended, commit);
+            completed.retain(|id| age_days(*id, now) <= MOVE_DAYS_MAX);
+            if completed.len() < before {
+                save_completed(device, completed, commit);
             }
-            emptied.extend(ended.is_empty().then_some(*device));
-            self.watch.cursor = (count == STEP_MAX).then_some(*device);
+            emptied.extend(completed.is_empty().then_some(*device));
+            self.monitor.cursor = (count == STEP_MAX).then_some(*device);
         }
         for device in emptied {
-            self.ended.remove(&device);
+            self.completed.remove(&device);
         }
     }
 }
@@ -111,25 +113,25 @@ impl Area {
     /// the peers.
     pub fn adopt(&mut self, now: Now, device: &DeviceName, batch: &mut Batch) -> Result<bool, AdoptError> {
         let (is_known, number) = (self.may_adopt(device)?, self.number(device)?);
-        let stay = self.moves.stays.get_mut(&number);
-        let (stay, found) = stay.zip(self.devices.get_mut(number)).ok_or(AdoptError::NotMoving(*device))?;
-        let peer = stay.peer;
-        if stay.role == Role::Arriving {
+        let state = self.moves.states.get_mut(&number);
+        let (state, found) = state.zip(self.devices.get_mut(number)).ok_or(AdoptError::NotMoving(*device))?;
+        let peer = state.peer;
+        if state.role == Role::Arriving {
             // The receipt keeps its uids, because the sender may not have received the response to the last
             // batch.
-            stay.end_arrival();
+            state.complete_arrival();
         } else {
-            stay.ahead.splice(0..0, std::mem::take(&mut stay.incoming));
+            state.transferred.splice(0..0, std::mem::take(&mut state.incoming));
         }
         let mut commit = Commit::default();
         if !is_known {
             // Disable the device, because it may have been revoked or had a token at the other gateway.
-            found.set_standing(Standing { access: Access::DisabledKeeping, ..found.standing() });
+            found.set_access_state(AccessState { access: Access::DisabledKeeping, ..found.access_state() });
             found.flags.set(Flags::RESET, true);
-            found.set_record(&mut commit);
-            self.standings_changed = None;
+            found.save_record(&mut commit);
+            self.last_access_change = None;
         }
-        self.notices.tell(*device, NoticeKind::Moved, format!("it was adopted without gateway {peer}"));
+        self.notices.push(*device, NoticeKind::Moved, format!("it was adopted without gateway {peer}"));
         self.set_role(now, number, Role::Home, commit, batch);
         Ok(is_known)
     }
@@ -137,37 +139,37 @@ impl Area {
     /// Returns the result that [`Area::adopt`] would have, without changing anything.
     #[doc(hidden)]
     pub fn may_adopt(&self, device: &DeviceName) -> Result<bool, AdoptError> {
-        let stay = self.moves.stays.get(&self.number(device)?);
-        let stay = stay.filter(|stay| stay.role.is_held() && stay.role != Role::Away);
-        let stay = stay.ok_or(AdoptError::NotMoving(*device))?;
-        if stay.role != Role::Arriving && self.settings.peers.contains_key(&stay.peer) {
-            return Err(AdoptError::StillAPeer { device: *device, peer: stay.peer });
+        let state = self.moves.states.get(&self.number(device)?);
+        let state = state.filter(|state| state.role.is_held() && state.role != Role::Away);
+        let state = state.ok_or(AdoptError::NotMoving(*device))?;
+        if state.role != Role::Arriving && self.settings.peers.contains_key(&state.peer) {
+            return Err(AdoptError::StillAPeer { device: *device, peer: state.peer });
         }
-        Ok(!stay.role.is_elsewhere())
+        Ok(!state.role.is_elsewhere())
     }
 
-    pub(in crate::area) fn next_look_at_moves(&self) -> Option<Instant> {
-        let Moves { watch, ended, .. } = &self.moves;
-        (!watch.awaited.is_empty() || !ended.is_empty()).then(|| watch.next.unwrap_or(self.latest))
+    pub(in crate::area) fn next_move_check(&self) -> Option<Instant> {
+        let Moves { monitor, completed, .. } = &self.moves;
+        (!monitor.awaited.is_empty() || !completed.is_empty()).then(|| monitor.next.unwrap_or(self.now))
     }
 
     /// Runs the periodic check of moves if it is due. Old moves are pruned only if the wall clock is trusted.
-    pub(in crate::area) fn look_at_moves(&mut self, now: Now, trusts_clock: bool, batch: &mut Batch) {
-        if self.next_look_at_moves().is_none_or(|at| at > now.instant) {
+    pub(in crate::area) fn check_moves(&mut self, now: Now, trusts_clock: bool, batch: &mut Batch) {
+        if self.next_move_check().is_none_or(|at| at > now.instant) {
             return;
         }
-        self.moves.watch.next = Some(now.instant + LOOK_EVERY);
+        self.moves.monitor.next = Some(now.instant + CHECK_INTERVAL);
         self.moves.report_silent_senders();
         if trusts_clock {
             let mut commit = Commit::default();
-            self.moves.forget_old_moves(now, &mut commit);
+            self.moves.prune_old_moves(now, &mut commit);
             self.commit(commit, batch);
         }
     }
 }
 
 /// Refuses a move so old that it may already have completed here and been pruned.
-pub(super) fn may_begin(id: MoveId, now: Now) -> Result<(), String> {
+pub(super) fn check_move_age(id: MoveId, now: Now) -> Result<(), String> {
     if age_days(id, now) < MOVE_DAYS_MAX {
         return Ok(());
     }

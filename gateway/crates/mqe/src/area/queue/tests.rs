@@ -2,59 +2,63 @@
 
 use std::collections::BTreeMap;
 
-use store::{Id, Place};
+use store::{Id, Location};
 
-use super::{Entry, Lane, Slot, SubQueue, Waiting};
+use super::{Entry, Lane, Lanes, Slot, SubQueue};
 
 fn entry(number: u64, priority: u8, expiry_ms: u64) -> Entry {
-    let place = Place { segment: 1, offset: number as u32, record: 0 };
+    let place = Location { segment: 1, offset: number as u32, record: 0 };
     Entry::new(Id::from_u64(number), place, priority, 10, expiry_ms, true)
 }
 
 /// Returns the size that malloc uses for an allocation: 8 bytes of overhead, rounded up to a multiple of 16,
 /// and at least 32.
-fn block(bytes: usize) -> usize {
+fn malloc_size(bytes: usize) -> usize {
     if bytes == 0 { 0 } else { (bytes + 8).next_multiple_of(16).max(32) }
 }
 
-fn bytes(queue: &SubQueue) -> usize {
+fn heap_bytes(queue: &SubQueue) -> usize {
     let Some(waiting) = queue.0.as_deref() else { return 0 };
-    let slots: usize = queue.lanes().map(|lane| block(lane.slots.capacity() * size_of::<Slot>())).sum();
-    let more = waiting.more.as_ref().map_or(0, |more| block(24) + block(more.capacity() * size_of::<Lane>()));
-    let expiries = waiting.expiries.as_ref().map_or(0, |all| block(32) + block(all.capacity() * 16));
-    block(size_of::<Waiting>()) + slots + more + expiries
+    let slots: usize = queue.lanes().map(|lane| malloc_size(lane.slots.capacity() * size_of::<Slot>())).sum();
+    let more = waiting
+        .more
+        .as_ref()
+        .map_or(0, |more| malloc_size(24) + malloc_size(more.capacity() * size_of::<Lane>()));
+    let expiries =
+        waiting.expiries.as_ref().map_or(0, |all| malloc_size(32) + malloc_size(all.capacity() * 16));
+    malloc_size(size_of::<Lanes>()) + slots + more + expiries
 }
 
 /// In a queue of ten or more, a message takes less than 40 bytes, including malloc overhead and the deque's
 /// spare capacity.
 #[test]
-fn a_message_is_small() {
-    assert_eq!((size_of::<Slot>(), size_of::<SubQueue>(), size_of::<Waiting>()), (24, 8, 56));
+fn memory_per_message_is_bounded() {
+    assert_eq!((size_of::<Slot>(), size_of::<SubQueue>(), size_of::<Lanes>()), (24, 8, 56));
     for (count, most) in [(1, 120), (2, 72), (10, 34), (100, 28), (10_000, 27)] {
         let mut queue = SubQueue::default();
         (0..count).for_each(|number| queue.insert(entry(number, 0, 0)));
-        assert!(bytes(&queue) <= most * count as usize, "{count}: {}", bytes(&queue));
+        assert!(heap_bytes(&queue) <= most * count as usize, "{count}: {}", heap_bytes(&queue));
     }
     // A message with an expiry time takes 16 bytes more.
     for (count, most) in [(10, 56), (100, 45), (10_000, 45)] {
         let mut queue = SubQueue::default();
         (0..count).for_each(|number| queue.insert(entry(number, 0, 1)));
-        assert!(bytes(&queue) <= most * count as usize, "{count}: {}", bytes(&queue));
+        assert!(heap_bytes(&queue) <= most * count as usize, "{count}: {}", heap_bytes(&queue));
     }
 }
 
 #[test]
-fn an_empty_queue_has_no_blocks() {
+fn empty_queue_holds_no_allocations() {
     let mut queue = SubQueue::default();
     for number in 0..50 {
         queue.insert(entry(number, (number % 3) as u8, number % 2));
     }
     while queue.pop_first().is_some() {}
-    assert_eq!(bytes(&queue), 0);
+    assert_eq!(heap_bytes(&queue), 0);
 }
 
 #[test]
-fn what_is_known_to_come_is_reserved_once() {
+fn expected_inserts_are_preallocated() {
     let mut queue = SubQueue::default();
     (0..10).for_each(|number| queue.insert_expecting(entry(number, 0, 0), 10 - number as usize));
     assert!(queue.lanes().all(|lane| lane.slots.capacity() == 10));
@@ -64,7 +68,7 @@ fn what_is_known_to_come_is_reserved_once() {
 }
 
 #[test]
-fn priority_then_order() {
+fn orders_by_priority_then_id() {
     let mut queue = SubQueue::default();
     for (priority, number) in [(0, 5), (9, 6), (0, 3), (4, 7), (0, 4)] {
         queue.insert(entry(number, priority, 0));
@@ -79,33 +83,33 @@ fn priority_then_order() {
 }
 
 #[test]
-fn deliveries_stop_at_seven() {
+fn delivery_count_saturates_at_seven() {
     let mut entry = entry(1, 0, 0);
-    (0..20).for_each(|_| entry.delivered());
+    (0..20).for_each(|_| entry.count_delivery());
     assert_eq!((entry.deliveries(), entry.length(), entry.persistent()), (7, 10, true));
 }
 
 #[test]
-fn expired_ones_are_taken_in_pieces() {
+fn expired_entries_are_removed_in_batches() {
     let mut queue = SubQueue::default();
     for number in 0..40 {
         queue.insert(entry(number, (number % 2) as u8, if number % 4 == 3 { 0 } else { 100 + number % 4 }));
     }
     let expired = queue.take_expired(99, 100);
-    assert_eq!((expired.entries.len(), expired.next_ms), (0, Some(100)));
+    assert_eq!((expired.entries.len(), expired.next_expiry_ms), (0, Some(100)));
     let expired = queue.take_expired(101, 15);
-    assert_eq!((expired.entries.len(), expired.next_ms), (15, Some(100)));
+    assert_eq!((expired.entries.len(), expired.next_expiry_ms), (15, Some(100)));
     assert!(expired.entries.iter().all(|entry| entry.is_expired(101)));
     let expired = queue.take_expired(101, 15);
-    assert_eq!((expired.entries.len(), expired.next_ms), (5, Some(102)));
+    assert_eq!((expired.entries.len(), expired.next_expiry_ms), (5, Some(102)));
     assert_eq!((queue.len(), queue.expiring()), (20, 10));
     let expired = queue.take_expired(102, 15);
-    assert_eq!((expired.entries.len(), expired.next_ms), (10, None));
+    assert_eq!((expired.entries.len(), expired.next_expiry_ms), (10, None));
     assert_eq!((queue.len(), queue.expiring()), (10, 0));
 }
 
 #[test]
-fn the_queue_is_a_sorted_list() {
+fn queue_matches_sorted_list_model() {
     // A simple linear congruential generator is random enough here.
     let mut state = 1u64;
     let mut roll = move |sides: u64| {
@@ -141,9 +145,9 @@ fn the_queue_is_a_sorted_list() {
                 }
                 assert!(expired.len() == 20 || !list.values().any(|entry| entry.is_expired(step)));
                 if let Some(some) = some.filter(|some| list.contains_key(&key(some))) {
-                    let place = Place { segment: 2, ..some.place };
-                    assert!(queue.set_place(some.priority, some.id, place));
-                    list.insert(key(&some), Entry { place, ..some });
+                    let location = Location { segment: 2, ..some.location };
+                    assert!(queue.set_location(some.priority, some.id, location));
+                    list.insert(key(&some), Entry { location, ..some });
                 }
             }
         }

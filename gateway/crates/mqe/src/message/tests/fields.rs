@@ -7,7 +7,7 @@ use mq_wire::{
     MsgId, MsgType, Persistence, QMgrName, QName, ReportOptions,
 };
 
-use super::super::plain;
+use super::super::default_descriptor;
 use super::DeviceMessage;
 use crate::DecodeErrorKind;
 use crate::fields::{Fields, Value};
@@ -45,7 +45,7 @@ fn rows() -> Vec<Row> {
         feedback = Feedback::COD => "feedback", Value::Int(260);
         encoding = Encoding::BIG => "encoding", Value::Int(273);
         ccsid = Ccsid(500) => "ccsid", Value::Int(500);
-        format = Chars::cut("MQSTR") => "format", ascii("MQSTR");
+        format = Chars::truncated("MQSTR") => "format", ascii("MQSTR");
         priority = 9 => "priority", Value::Byte(9);
         persistence = Persistence::PERSISTENT => "persistent", Value::Boolean(true);
         msg_id = MsgId([1; 24]) => "message_id", bytes(&[1; 24]);
@@ -53,15 +53,15 @@ fn rows() -> Vec<Row> {
         backout_count = 3 => "backouts", Value::Int(3);
         reply_to_q = QName::new("ANSWERS").unwrap() => "reply_to_q", ascii("ANSWERS");
         reply_to_q_mgr = QMgrName::new("QM9").unwrap() => "reply_to_qmgr", ascii("QM9");
-        user_identifier = Chars::cut("mueller") => "user", ascii("mueller");
+        user_identifier = Chars::truncated("mueller") => "user", ascii("mueller");
         accounting_token = AccountingToken([3; 32]) => "accounting", bytes(&[3; 32]);
         // Non-ASCII text is passed through as bytes, whatever its character set.
         appl_identity_data = Chars::from_bytes(*b"gr\xFCn                            ") => "appl_identity", bytes(b"gr\xFCn");
         put_appl_type = ApplType::JAVA => "put_appl_type", Value::Int(28);
-        put_appl_name = Chars::cut("orders.jar") => "put_appl_name", ascii("orders.jar");
-        put_date = Chars::cut("20261130") => "put_date", ascii("20261130");
-        put_time = Chars::cut("16595999") => "put_time", ascii("16595999");
-        appl_origin_data = Chars::cut("orig") => "appl_origin", ascii("orig");
+        put_appl_name = Chars::truncated("orders.jar") => "put_appl_name", ascii("orders.jar");
+        put_date = Chars::truncated("20261130") => "put_date", ascii("20261130");
+        put_time = Chars::truncated("16595999") => "put_time", ascii("16595999");
+        appl_origin_data = Chars::truncated("orig") => "appl_origin", ascii("orig");
         group_id = GroupId([4; 24]) => "group_id", bytes(&[4; 24]);
         msg_seq_number = 5 => "group_seq", Value::Int(5);
         offset = 6 => "offset", Value::Int(6);
@@ -104,18 +104,18 @@ fn from_device(name: &str, value: Value) -> Result<Mqmd, DecodeErrorKind> {
 }
 
 #[test]
-fn the_table_has_every_field_of_the_descriptor() {
-    let mut all = plain();
+fn table_covers_every_descriptor_field() {
+    let mut all = default_descriptor();
     let rows = rows();
     rows.iter().for_each(|row| (row.set)(&mut all));
     let named: Vec<&str> = rows.iter().map(|row| row.field).collect();
-    assert_eq!(named, differences(&all, &plain()));
+    assert_eq!(named, differences(&all, &default_descriptor()));
 }
 
 #[test]
-fn each_field_of_mq_becomes_its_field_of_the_device_and_no_other() {
+fn descriptor_fields_map_to_envelope_fields() {
     for Row { field, set, name, value } in rows() {
-        let mut md = plain();
+        let mut md = default_descriptor();
         set(&mut md);
         let message = DeviceMessage::from_mq(queue(), QMgrName::BLANK, &md, Bytes::new(), NOW);
         let fields = Fields::from_bytes(&message.envelope()).unwrap();
@@ -127,12 +127,12 @@ fn each_field_of_mq_becomes_its_field_of_the_device_and_no_other() {
 }
 
 #[test]
-fn each_field_of_the_device_becomes_its_field_of_mq_and_no_other() {
+fn envelope_fields_map_to_descriptor_fields() {
     for Row { field, set, name, value } in rows() {
-        let mut expected = plain();
+        let mut expected = default_descriptor();
         set(&mut expected);
         let md = from_device(name, value).unwrap();
-        assert_eq!(differences(&md, &plain()), [field], "{name}");
+        assert_eq!(differences(&md, &default_descriptor()), [field], "{name}");
         assert_eq!(differences(&md, &expected), [""; 0], "{name}");
     }
 }
@@ -140,7 +140,7 @@ fn each_field_of_the_device_becomes_its_field_of_mq_and_no_other() {
 /// A priority may be a byte or an int, and short ids are padded. Values too long for MQ's fields are
 /// rejected, never truncated.
 #[test]
-fn other_forms_of_a_devices_fields() {
+fn accepts_alternative_forms_rejects_oversized_values() {
     assert_eq!(from_device("priority", Value::Int(9)).unwrap().priority, 9);
     let short = Value::Bytes(Bytes::from_static(b"\x07"));
     let mut padded = [0; 24];

@@ -5,10 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use store::Commit;
 
-use super::pass;
+use super::advance;
 use crate::area::{AreaEffect, CORRELATIONS_MAX, Claim, Counter, Join, Joined, Protocol, Slot, Step};
 use crate::frame::{Hello, Refusal};
-use crate::tests::pair::{Pair, name};
+use crate::tests::pair::{Pair, device_name};
 use crate::{ConnId, Incarnation, RequestId, Sequence, Uid};
 
 const FIRST: ConnId = ConnId(1);
@@ -25,8 +25,8 @@ fn http() -> Join {
 /// Opens a session without requesting messages.
 fn open(pair: &mut Pair, conn: ConnId, terms: Join) -> Joined {
     let joined = pair.turn(|area, _, batch, out| {
-        area.introduce(conn, name(0).into(), Some(Box::new(terms)));
-        area.hello(conn, RequestId(0), &Hello::new(name(0)), batch, out);
+        area.introduce(conn, device_name(0).into(), Some(Box::new(terms)));
+        area.hello(conn, RequestId(0), &Hello::new(device_name(0)), batch, out);
         area.take_joined(conn)
     });
     pair.sync_all();
@@ -65,7 +65,7 @@ fn reserve(pair: &mut Pair, conn: ConnId) -> Incarnation {
     pair.turn(|area, _, batch, _| area.reserve_incarnation(conn, batch)).unwrap()
 }
 
-fn can_number(pair: &mut Pair, conn: ConnId, incarnation: Incarnation) -> bool {
+fn accepts_incarnation(pair: &mut Pair, conn: ConnId, incarnation: Incarnation) -> bool {
     pair.turn(|area, _, batch, _| area.number_puts(conn, Some(incarnation), batch)).unwrap()
 }
 
@@ -73,10 +73,10 @@ fn can_number(pair: &mut Pair, conn: ConnId, incarnation: Incarnation) -> bool {
 fn session_resumes_until_it_expires() {
     for (absent_s, is_resumed) in [(1, true), (4, true), (5, false)] {
         let (mut pair, terms) = (Pair::new(), Join { expiry_s: 4, ..mqtt() });
-        pass(&mut pair, 0);
+        advance(&mut pair, 0);
         open(&mut pair, FIRST, terms.clone());
         pair.area.closed(FIRST);
-        pass(&mut pair, absent_s);
+        advance(&mut pair, absent_s);
         assert_eq!(open(&mut pair, SECOND, terms).resumed, is_resumed, "after {absent_s} s");
     }
 }
@@ -84,16 +84,16 @@ fn session_resumes_until_it_expires() {
 #[test]
 fn status_shows_protocol_and_subscription() {
     let mut pair = Pair::new();
-    pair.give(1, 0);
-    assert_eq!(pair.area.hosted_session(&name(0)), None);
+    pair.enqueue(1, 0);
+    assert_eq!(pair.area.hosted_session(&device_name(0)), None);
     open(&mut pair, FIRST, mqtt());
-    assert_eq!(pair.area.hosted_session(&name(0)), Some((Protocol::Mqtt, false)));
+    assert_eq!(pair.area.hosted_session(&device_name(0)), Some((Protocol::Mqtt, false)));
     receive(&mut pair, FIRST, 1);
-    assert_eq!(pair.area.hosted_session(&name(0)), Some((Protocol::Mqtt, true)));
+    assert_eq!(pair.area.hosted_session(&device_name(0)), Some((Protocol::Mqtt, true)));
 
     let mut pair = Pair::new();
     open(&mut pair, FIRST, http());
-    assert_eq!(pair.area.hosted_session(&name(0)), Some((Protocol::Http, true)));
+    assert_eq!(pair.area.hosted_session(&device_name(0)), Some((Protocol::Http, true)));
 }
 
 /// After a forced removal, only a QoS 2 slot survives a reconnect, so only a QoS 2 device can still report on
@@ -102,10 +102,10 @@ fn status_shows_protocol_and_subscription() {
 fn tombstone_survives_only_with_slot() {
     for (qos, expected) in [(1, 0), (2, 1)] {
         let mut pair = Pair::new();
-        let uid = pair.give(1, 0);
+        let uid = pair.enqueue(1, 0);
         open(&mut pair, FIRST, mqtt());
         assert_eq!(receive(&mut pair, FIRST, qos), [(1, uid)]);
-        assert_eq!(pair.turn(|area, now, batch, _| area.force(now, &name(0), uid, batch)), Ok(true));
+        assert_eq!(pair.turn(|area, now, batch, _| area.force(now, &device_name(0), uid, batch)), Ok(true));
         let slots = open(&mut pair, SECOND, mqtt()).slots;
         assert_eq!((slots.len(), pair.view().tombstones), (expected, expected), "QoS {qos}");
         apply(&mut pair, SECOND, Step::Settle { uid, packet: Some(1), refusal: None });
@@ -146,7 +146,7 @@ fn only_newest_correlations_are_kept() {
 #[test]
 fn release_needs_matching_packet_id() {
     let mut pair = Pair::new();
-    let [one, two] = [1, 2].map(|number| pair.give(number, 0));
+    let [one, two] = [1, 2].map(|number| pair.enqueue(number, 0));
     open(&mut pair, FIRST, mqtt());
     assert_eq!(receive(&mut pair, FIRST, 1), [(1, one), (2, two)]);
     let release = |packet| Step::Settle { uid: two, packet: Some(packet), refusal: Some(Refusal::Released) };
@@ -183,10 +183,13 @@ fn http_puts_need_reserved_incarnation() {
         (newer, true, "first use of the next"),
         (older, false, "retired"),
     ] {
-        assert_eq!(can_number(&mut pair, SECOND, incarnation), is_valid, "{case}");
+        assert_eq!(accepts_incarnation(&mut pair, SECOND, incarnation), is_valid, "{case}");
     }
     pair.sync_all();
     pair.crash_gateway();
     open(&mut pair, FIRST, http());
-    assert_eq!([older, newer].map(|incarnation| can_number(&mut pair, FIRST, incarnation)), [false, true]);
+    assert_eq!(
+        [older, newer].map(|incarnation| accepts_incarnation(&mut pair, FIRST, incarnation)),
+        [false, true]
+    );
 }

@@ -7,63 +7,63 @@ use crate::area::Role;
 
 /// Moves the device from A along `route`, and starts a move back to A. Message 1 has been forwarded as far as
 /// B, and message 2 is waiting at A.
-fn on_the_way(route: &[usize]) -> World {
+fn start_move_back(route: &[usize]) -> World {
     let mut world = World::new();
     for hop in route.windows(2) {
-        world.order(hop[0], hop[1]).unwrap();
+        world.start_move(hop[0], hop[1]).unwrap();
         world.finish();
     }
-    world.gates[A].give(1, 0);
+    world.gateways[A].enqueue(1, 0);
     world.steps(A, B, 3);
-    world.gates[A].give(2, 0);
-    world.order(*route.last().unwrap(), A).unwrap();
+    world.gateways[A].enqueue(2, 0);
+    world.start_move(*route.last().unwrap(), A).unwrap();
     world
 }
 
 #[test]
-fn row_a_move_back_waits_for_what_other_gateways_still_forward() {
+fn move_back_waits_for_intermediate_gateways() {
     for route in [&[A, B, C][..], &[A, B, C, D]] {
         for stalled in route.windows(2).skip(1) {
             for crashed in [None, Some(A), Some(B), Some(C)] {
-                let mut world = on_the_way(route);
+                let mut world = start_move_back(route);
                 let stalled = (stalled[0], stalled[1]);
                 world.run_without(stalled, 40);
                 crashed.into_iter().for_each(|at| world.crash(at));
-                world.gates[A].give(3, 0);
+                world.gateways[A].enqueue(3, 0);
                 world.run_without(stalled, 40);
-                assert_eq!((world.peace(), world.at), (vec![1, 2, 3], A), "{route:?} {stalled:?}");
+                assert_eq!((world.settle_and_check(), world.at), (vec![1, 2, 3], A), "{route:?} {stalled:?}");
             }
         }
     }
 }
 
 #[test]
-fn steady_forwarding_does_not_hold_up_a_move_back() {
-    let mut world = on_the_way(&[A, B, C, D]);
+fn steady_forwarding_does_not_block_move_back() {
+    let mut world = start_move_back(&[A, B, C, D]);
     let mut given = 2;
     while world.role(A) != Role::Home {
         assert!(given < 200);
-        world.gates[A].give(given + 1, 0);
-        world.gates[B].give(1_000 + given, 0);
+        world.gateways[A].enqueue(given + 1, 0);
+        world.gateways[B].enqueue(1_000 + given, 0);
         world.run_without((D, B), 1);
         given += 1;
     }
-    let from_a = world.peace().into_iter().filter(|number| *number < 1_000);
+    let from_a = world.settle_and_check().into_iter().filter(|number| *number < 1_000);
     assert!(from_a.eq(1..=given));
 }
 
 #[test]
-fn forwarding_resumes_when_a_waiting_move_back_is_abandoned() {
-    let mut world = on_the_way(&[A, B, C]);
+fn forwarding_resumes_after_abandoned_move_back() {
+    let mut world = start_move_back(&[A, B, C]);
     world.run_without((B, C), 20);
     assert_eq!(world.role(A), Role::Away);
     world.abandon(C).unwrap();
-    assert_eq!((world.peace(), world.at), (vec![1, 2], C));
+    assert_eq!((world.settle_and_check(), world.at), (vec![1, 2], C));
 }
 
 #[test]
-fn a_move_back_does_not_wait_for_a_gateway_that_is_no_longer_a_peer() {
-    let mut world = on_the_way(&[A, B, C]);
+fn move_back_ignores_removed_peer() {
+    let mut world = start_move_back(&[A, B, C]);
     world.forget_peer(A, B);
     world.steps(A, B, ASKED);
     world.steps(C, A, BEGUN);

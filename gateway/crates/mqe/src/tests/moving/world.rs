@@ -11,99 +11,105 @@ use store::Position;
 
 use crate::area::{Counter, MoveError, Role};
 use crate::peer::{self, Answer};
-use crate::tests::pair::{Pair, message, name};
+use crate::tests::pair::{Pair, device_name, message};
 use crate::{ConnId, StoreIdentity};
 
 pub(super) const A: usize = 0;
 pub(super) const B: usize = 1;
 pub(super) const C: usize = 2;
 pub(super) const D: usize = 3;
-const GATES: usize = 4;
+const GATEWAYS: usize = 4;
 
 /// The data in transit on a link, and the position that must be durable before it is delivered.
-enum Flight {
+enum InTransit {
     Requests(Bytes, Position),
-    Answers(Vec<u8>, Position),
+    Responses(Vec<u8>, Position),
 }
 
 #[derive(Default)]
 struct Link {
     number: u64,
-    flight: Option<Flight>,
+    in_transit: Option<InTransit>,
     /// A request that was sent on a link that has since closed, with that link's number. It may still arrive.
-    late: Option<(u64, Bytes)>,
+    stale_request: Option<(u64, Bytes)>,
 }
 
 pub(super) struct World {
-    pub(super) gates: [Pair; GATES],
+    pub(super) gateways: [Pair; GATEWAYS],
     links: BTreeMap<(usize, usize), Link>,
     /// The index of the gateway whose `Pair` currently holds the device.
     pub(super) at: usize,
     pub(super) in_outbox: bool,
 }
 
-pub(super) fn gate(index: usize) -> QMgrName {
+pub(super) fn gateway_name(index: usize) -> QMgrName {
     QMgrName::new(&format!("GATE{index}")).unwrap()
 }
 
 impl World {
     /// Creates a world in which the device has connected to A once, and is offline.
     pub(super) fn new() -> Self {
-        let mut gates = [A, B, C, D].map(|own| {
+        let mut gateways = [A, B, C, D].map(|own| {
             Pair::with(|settings| {
-                (settings.gateway, settings.identity) = (gate(own), StoreIdentity([own as u8 + 1; 16]));
-                settings.peers = (0..GATES)
+                (settings.gateway, settings.identity) =
+                    (gateway_name(own), StoreIdentity([own as u8 + 1; 16]));
+                settings.peers = (0..GATEWAYS)
                     .filter(|other| *other != own)
-                    .map(|other| (gate(other), other.to_string()))
+                    .map(|other| (gateway_name(other), other.to_string()))
                     .collect();
             })
-            .offloading()
+            .with_offloading()
         });
-        let time = gates[D].time;
-        gates.iter_mut().for_each(|gate| gate.time = time);
-        let ways = (0..GATES).flat_map(|from| (0..GATES).map(move |to| (from, to)));
-        let links = ways.filter(|(from, to)| from != to).map(|way| (way, Link::default())).collect();
-        let mut world = Self { gates, links, at: A, in_outbox: false };
-        world.visit(A);
+        let time = gateways[D].time;
+        gateways.iter_mut().for_each(|gate| gate.time = time);
+        let routes = (0..GATEWAYS).flat_map(|from| (0..GATEWAYS).map(move |to| (from, to)));
+        let links = routes.filter(|(from, to)| from != to).map(|route| (route, Link::default())).collect();
+        let mut world = Self { gateways, links, at: A, in_outbox: false };
+        world.run_session(A);
         world
     }
 
     /// Queues a message at A that expires in an hour.
-    pub(super) fn give_expiring(&mut self, number: u32) {
+    pub(super) fn enqueue_expiring(&mut self, number: u32) {
         let mut message = message(number, 0);
-        message.expiry_ms = Some(self.gates[A].wall_ms + 3_600_000);
-        self.gates[A].offer(name(0), &message).unwrap();
-        self.gates[A].sync_all();
+        message.expiry_ms = Some(self.gateways[A].wall_ms + 3_600_000);
+        self.gateways[A].offer(device_name(0), &message).unwrap();
+        self.gateways[A].sync_all();
     }
 
-    pub(super) fn order(&mut self, from: usize, to: usize) -> Result<(), MoveError> {
-        self.gates[from].turn(|area, now, batch, _| area.move_device(now, &name(0), gate(to), batch))
+    pub(super) fn start_move(&mut self, from: usize, to: usize) -> Result<(), MoveError> {
+        self.gateways[from]
+            .turn(|area, now, batch, _| area.move_device(now, &device_name(0), gateway_name(to), batch))
     }
 
     pub(super) fn abandon(&mut self, at: usize) -> Result<(), MoveError> {
-        self.gates[at].turn(|area, now, batch, _| area.abandon_move(now, &name(0), batch))
+        self.gateways[at].turn(|area, now, batch, _| area.abandon_move(now, &device_name(0), batch))
     }
 
     pub(super) fn role(&self, at: usize) -> Role {
-        self.gates[at].area.device(&name(0)).and_then(|view| view.moving).map_or(Role::Home, |view| view.role)
+        self.gateways[at]
+            .area
+            .device(&device_name(0))
+            .and_then(|view| view.moving)
+            .map_or(Role::Home, |view| view.role)
     }
 
     /// Returns the sum of the device's counter over all gateways.
     pub(super) fn count(&self, counter: Counter) -> u64 {
-        self.gates
+        self.gateways
             .iter()
-            .filter_map(|gate| gate.area.device(&name(0)))
+            .filter_map(|gate| gate.area.device(&device_name(0)))
             .map(|view| view.counters.get(counter))
             .sum()
     }
 
-    pub(super) fn have(&self) -> Vec<u32> {
-        self.gates[self.at].have(0)
+    pub(super) fn received(&self) -> Vec<u32> {
+        self.gateways[self.at].received(0)
     }
 
-    pub(super) fn pass(&mut self, seconds: u64) {
-        for gate in &mut self.gates {
-            gate.pass(Duration::from_secs(seconds));
+    pub(super) fn advance(&mut self, seconds: u64) {
+        for gate in &mut self.gateways {
+            gate.advance(Duration::from_secs(seconds));
             gate.gateway_timeout();
         }
     }
@@ -112,27 +118,29 @@ impl World {
     /// if no step is possible.
     pub(super) fn step(&mut self, from: usize, to: usize) -> bool {
         let link = self.links.get_mut(&(from, to)).unwrap();
-        let [sender, receiver] = self.gates.get_disjoint_mut([from, to]).unwrap();
-        link.flight = match &link.flight {
+        let [sender, receiver] = self.gateways.get_disjoint_mut([from, to]).unwrap();
+        link.in_transit = match &link.in_transit {
             None => {
                 let round = sender.turn(|area, now, batch, out| {
-                    area.next_requests(now, gate(to), |_| self.in_outbox, batch, out)
+                    area.next_requests(now, gateway_name(to), |_| self.in_outbox, batch, out)
                 });
                 let Some((device, request)) = round.into_iter().next() else { return false };
                 let Ok(request) = request.try_map(|(id, _)| Ok::<_, Infallible>(sender.disk.body(id)));
-                Some(Flight::Requests(
+                Some(InTransit::Requests(
                     peer::encode_requests(&[(device, request)]).into(),
                     sender.disk.newest(),
                 ))
             }
-            Some(Flight::Requests(bytes, needs)) if *needs <= sender.disk.durable() => {
+            Some(InTransit::Requests(bytes, needs)) if *needs <= sender.disk.durable() => {
                 assert!(peer::decode_requests(&bytes.slice(..bytes.len() - 1)).is_err());
-                let answers = take(receiver, from, link.number, bytes).unwrap();
-                Some(Flight::Answers(peer::encode_answers(&answers), receiver.disk.newest()))
+                let answers = deliver_requests(receiver, from, link.number, bytes).unwrap();
+                Some(InTransit::Responses(peer::encode_answers(&answers), receiver.disk.newest()))
             }
-            Some(Flight::Answers(bytes, needs)) if *needs <= receiver.disk.durable() => {
+            Some(InTransit::Responses(bytes, needs)) if *needs <= receiver.disk.durable() => {
                 let answer = peer::decode_answers(bytes).unwrap().remove(0);
-                sender.turn(|area, now, batch, _| area.peer_answered(now, gate(to), &name(0), answer, batch));
+                sender.turn(|area, now, batch, _| {
+                    area.peer_answered(now, gateway_name(to), &device_name(0), answer, batch)
+                });
                 None
             }
             Some(_) => return false,
@@ -145,89 +153,94 @@ impl World {
     pub(super) fn steps(&mut self, from: usize, to: usize, count: usize) {
         for _ in 0..count {
             assert!(self.step(from, to));
-            self.gates.iter_mut().for_each(Pair::sync_all);
+            self.gateways.iter_mut().for_each(Pair::sync_all);
         }
     }
 
-    pub(super) fn cut(&mut self, from: usize, to: usize) {
+    pub(super) fn disconnect(&mut self, from: usize, to: usize) {
         let link = self.links.get_mut(&(from, to)).unwrap();
-        if let Some(Flight::Requests(bytes, needs)) = link.flight.take()
-            && needs <= self.gates[from].disk.durable()
+        if let Some(InTransit::Requests(bytes, needs)) = link.in_transit.take()
+            && needs <= self.gateways[from].disk.durable()
         {
-            link.late = Some((link.number, bytes));
+            link.stale_request = Some((link.number, bytes));
         }
         link.number += 1;
-        self.gates[from].turn(|area, now, _, _| area.link_ended(now, gate(to), Some("cut")));
+        self.gateways[from].turn(|area, now, _, _| area.link_ended(now, gateway_name(to), Some("cut")));
     }
 
     /// Delivers the request that was left on a closed link. Returns whether it was accepted.
-    pub(super) fn late(&mut self, from: usize, to: usize) -> bool {
-        let late = self.links.get_mut(&(from, to)).unwrap().late.take();
-        late.is_some_and(|(number, bytes)| take(&mut self.gates[to], from, number, &bytes).is_some())
+    pub(super) fn deliver_stale_request(&mut self, from: usize, to: usize) -> bool {
+        let late = self.links.get_mut(&(from, to)).unwrap().stale_request.take();
+        late.is_some_and(|(number, bytes)| {
+            deliver_requests(&mut self.gateways[to], from, number, &bytes).is_some()
+        })
     }
 
     pub(super) fn crash(&mut self, at: usize) {
-        for other in (0..GATES).filter(|other| *other != at) {
-            self.cut(at, other);
-            self.cut(other, at);
-            self.links.get_mut(&(other, at)).unwrap().late = None;
+        for other in (0..GATEWAYS).filter(|other| *other != at) {
+            self.disconnect(at, other);
+            self.disconnect(other, at);
+            self.links.get_mut(&(other, at)).unwrap().stale_request = None;
         }
-        self.gates[at].crash_gateway();
+        self.gateways[at].crash_gateway();
     }
 
     /// Restarts gateway `at` without the `[[peer]]` section for `peer`.
     pub(super) fn forget_peer(&mut self, at: usize, peer: usize) {
-        self.gates[at].sync_all();
-        self.gates[at].settings.peers.remove(&gate(peer));
+        self.gateways[at].sync_all();
+        self.gateways[at].settings.peers.remove(&gateway_name(peer));
         self.crash(at);
     }
 
     /// Runs for `seconds`, advancing every link except `stalled` by one step per second.
     pub(super) fn run_without(&mut self, stalled: (usize, usize), seconds: usize) {
-        let ways: Vec<_> = self.links.keys().copied().filter(|way| *way != stalled).collect();
+        let routes: Vec<_> = self.links.keys().copied().filter(|route| *route != stalled).collect();
         for _ in 0..seconds {
-            for (from, to) in &ways {
+            for (from, to) in &routes {
                 self.step(*from, *to);
             }
-            self.gates.iter_mut().for_each(Pair::sync_all);
-            self.pass(1);
+            self.gateways.iter_mut().for_each(Pair::sync_all);
+            self.advance(1);
         }
     }
 
     /// Runs the gateways until they have no more work for each other.
     pub(super) fn finish(&mut self) {
         for _ in 0..1_000 {
-            let ways: Vec<_> = self.links.keys().copied().collect();
-            for gate in &mut self.gates {
-                while gate.cold_step() {}
+            let routes: Vec<_> = self.links.keys().copied().collect();
+            for gate in &mut self.gateways {
+                while gate.offload_step() {}
                 gate.sync_all();
             }
-            if ways.iter().filter(|(from, to)| self.step(*from, *to)).count() == 0 {
-                if ways.iter().all(|(from, to)| self.gates[*from].area.peer_due(gate(*to)).is_none()) {
+            if routes.iter().filter(|(from, to)| self.step(*from, *to)).count() == 0 {
+                if routes
+                    .iter()
+                    .all(|(from, to)| self.gateways[*from].area.peer_due(gateway_name(*to)).is_none())
+                {
                     return;
                 }
-                self.pass(1);
+                self.advance(1);
             }
         }
         panic!(
             "stuck: {:?}",
-            self.gates.each_ref().map(|gate| gate.area.device(&name(0)).map(|view| view.moving))
+            self.gateways.each_ref().map(|gate| gate.area.device(&device_name(0)).map(|view| view.moving))
         );
     }
 
     pub(super) fn connect(&mut self, to: usize) -> ConnId {
-        self.gates[self.at].give_up(0);
-        if let Ok([from, to]) = self.gates.get_disjoint_mut([self.at, to]) {
+        self.gateways[self.at].close_at_device(0);
+        if let Ok([from, to]) = self.gateways.get_disjoint_mut([self.at, to]) {
             std::mem::swap(&mut from.devices, &mut to.devices);
         }
         self.at = to;
-        self.gates[to].connect(0)
+        self.gateways[to].connect(0)
     }
 
     /// Returns the gateway that the device was last redirected to, or A if there is none.
     pub(super) fn address(&self) -> usize {
-        self.gates[self.at].devices[0]
-            .machine
+        self.gateways[self.at].devices[0]
+            .endpoint
             .state()
             .address
             .as_ref()
@@ -236,36 +249,36 @@ impl World {
 
     /// Connects the device, runs until it is idle, and disconnects it. Returns whether its login was
     /// accepted.
-    pub(super) fn visit(&mut self, to: usize) -> bool {
+    pub(super) fn run_session(&mut self, to: usize) -> bool {
         self.connect(to);
-        self.gates[to].settle();
-        let was_ready = self.gates[to].devices[0].machine.is_ready();
-        self.gates[to].give_up(0);
-        self.gates[to].settle();
+        self.gateways[to].settle();
+        let was_ready = self.gateways[to].devices[0].endpoint.is_ready();
+        self.gateways[to].close_at_device(0);
+        self.gateways[to].settle();
         was_ready
     }
 
     /// Finishes all moves, lets the device follow redirects and fetch its messages, and checks the
     /// invariants. Returns the messages that the device has.
     #[track_caller]
-    pub(super) fn peace(&mut self) -> Vec<u32> {
+    pub(super) fn settle_and_check(&mut self) -> Vec<u32> {
         self.finish();
         assert!(
-            (0..GATES).any(|_| self.visit(self.address())),
+            (0..GATEWAYS).any(|_| self.run_session(self.address())),
             "{:?}",
-            self.gates[self.at].devices[0].ended.last()
+            self.gateways[self.at].devices[0].close_reasons.last()
         );
-        assert!(self.gates[self.at].devices[0].machine.is_settled());
-        assert!(self.gates.iter().all(|gate| gate.area.bytes() == 0));
-        assert_eq!(self.count(Counter::Delivered), self.have().len() as u64);
+        assert!(self.gateways[self.at].devices[0].endpoint.is_settled());
+        assert!(self.gateways.iter().all(|gate| gate.area.bytes() == 0));
+        assert_eq!(self.count(Counter::Delivered), self.received().len() as u64);
         assert_eq!(self.count(Counter::Strange), 0);
-        self.have()
+        self.received()
     }
 }
 
-fn take(receiver: &mut Pair, from: usize, link: u64, bytes: &Bytes) -> Option<Vec<Answer>> {
+fn deliver_requests(receiver: &mut Pair, from: usize, link: u64, bytes: &Bytes) -> Option<Vec<Answer>> {
     let requests = peer::decode_requests(bytes).unwrap();
     receiver.turn(|area, now, batch, out| {
-        area.peer_requests(now, (gate(from), ConnId(link)), requests, batch, out)
+        area.peer_requests(now, (gateway_name(from), ConnId(link)), requests, batch, out)
     })
 }

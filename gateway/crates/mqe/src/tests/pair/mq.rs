@@ -4,21 +4,21 @@ use bytes::Bytes;
 use mq_wire::Reason;
 use store::{Commit, Id};
 
-use super::{Pair, Puts, number_of};
-use crate::area::{AreaEffect, Owed, PutGone};
+use super::{Pair, PutMode, message_number};
+use crate::area::{AreaEffect, PendingReport, PutConflict};
 use crate::frame::PutOutcome;
 
 /// The prefix of the keys that represent outbox entries.
 const ENTRY: &[u8] = b"w";
 
 impl Pair {
-    /// Takes the oldest put from the exits, and handles it according to the current [`Puts`] setting.
-    pub(in super::super) fn out_of_exits(&mut self) {
+    /// Takes the oldest put from the exits, and handles it according to the current [`PutMode`] setting.
+    pub(in super::super) fn finish_next_put(&mut self) {
         let Some((conn, request, put)) = self.in_exits.pop_front() else { return };
-        let (sequence, how, key) = (put.sequence, self.puts, self.next_mq);
+        let (sequence, mode, key) = (put.sequence, self.put_mode, self.next_mq);
         self.next_mq += 1;
-        self.turn(|area, now, batch, out| match how {
-            Puts::Enter => {
+        self.turn(|area, now, batch, out| match mode {
+            PutMode::Outbox => {
                 let mut commit = Commit::default();
                 match area.put_in_unit_with_entry(conn, sequence, Id::from_u64(key), &mut commit) {
                     Ok(()) => {
@@ -26,15 +26,15 @@ impl Pair {
                         batch.commit(commit);
                         area.put_waits(now, conn, request, sequence);
                     }
-                    Err(PutGone::Seen(outcome)) => {
+                    Err(PutConflict::Seen(outcome)) => {
                         area.put_answer(conn, request, sequence, outcome, batch, out);
                     }
-                    Err(PutGone::Fenced) => {}
+                    Err(PutConflict::Fenced) => {}
                 }
             }
-            Puts::Refuse => area.put_refused(conn, request, sequence, Reason::NOT_AUTHORIZED, batch, out),
-            Puts::Busy => area.put_busy(conn, request, sequence, 500, out),
-            Puts::Take | Puts::Hold => {
+            PutMode::Refuse => area.put_refused(conn, request, sequence, Reason::NOT_AUTHORIZED, batch, out),
+            PutMode::Busy => area.put_busy(conn, request, sequence, 500, out),
+            PutMode::Accept | PutMode::Hold => {
                 let mut commit = Commit::default();
                 let outcome = match area.put_in_unit(conn, sequence, &mut commit) {
                     Ok(()) => {
@@ -42,8 +42,8 @@ impl Pair {
                         commit.set([&b"q"[..], &key.to_be_bytes()].concat(), put.payload.clone());
                         PutOutcome::Taken
                     }
-                    Err(PutGone::Seen(outcome)) => outcome,
-                    Err(PutGone::Fenced) => return,
+                    Err(PutConflict::Seen(outcome)) => outcome,
+                    Err(PutConflict::Fenced) => return,
                 };
                 batch.commit(commit);
                 area.put_answer(conn, request, sequence, outcome, batch, out);
@@ -52,7 +52,7 @@ impl Pair {
     }
 
     /// Completes the oldest outbox entry, either by putting it to MQ or with the reason `refused`.
-    pub(in super::super) fn drain(&mut self, refused: Option<Reason>) {
+    pub(in super::super) fn complete_outbox_entry(&mut self, refused: Option<Reason>) {
         let Some((key, payload)) = self.disk.first(ENTRY) else { return };
         let number = key[ENTRY.len()..].try_into().map(u64::from_be_bytes).unwrap();
         self.turn(|area, _, batch, out| {
@@ -68,10 +68,10 @@ impl Pair {
 
     /// Handles the oldest pending dead letter, report or class fan-out. A key represents the resulting
     /// message in MQ.
-    pub(in super::super) fn finish_letter(&mut self) {
-        let (device, uid) = match self.letters.pop_front() {
+    pub(in super::super) fn send_pending_report(&mut self) {
+        let (device, uid) = match self.pending_reports.pop_front() {
             None => return,
-            Some(AreaEffect::Owes { id, device, owed: Owed::Copies, .. }) => {
+            Some(AreaEffect::Owes { id, device, owed: PendingReport::Copies, .. }) => {
                 let (envelope, payload) = self.disk.body(id);
                 let message = crate::DeviceMessage::from_envelope(&envelope, payload).unwrap();
                 return self
@@ -80,7 +80,7 @@ impl Pair {
             Some(AreaEffect::Owes { id, owed, .. }) => {
                 return self.turn(|area, _, batch, _| {
                     let mut commit = Commit::default();
-                    if area.paid(id, &mut commit) {
+                    if area.report_sent(id, &mut commit) {
                         commit.set([&b"y"[..], &id.as_u64().to_be_bytes()].concat(), format!("{owed:?}"));
                         batch.commit(commit);
                     }
@@ -100,7 +100,7 @@ impl Pair {
 
     /// Returns the numbers of the messages that are durably in the simulated MQ, in put order.
     pub(in super::super) fn in_mq(&self) -> Vec<u32> {
-        self.disk.values(b"q").iter().map(|payload| number_of(payload)).collect()
+        self.disk.values(b"q").iter().map(|payload| message_number(payload)).collect()
     }
 
     pub(in super::super) fn dead_letters(&self) -> usize {

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use super::{Decide, Pair, message, name, number_of};
-use crate::area::{AreaSettings, Class, Counter, NoticeKind, Owed, Policy};
+use super::{Decision, Pair, device_name, message, message_number};
+use crate::area::{AreaSettings, Class, Counter, NoticeKind, PendingReport, Policy};
 
 impl Pair {
     /// Creates a pair with this policy for all devices.
-    pub(in super::super) fn under(policy: Policy) -> Self {
+    pub(in super::super) fn with_policy(policy: Policy) -> Self {
         Self::with(|settings| settings.classes.default = policy)
     }
 
@@ -23,23 +23,24 @@ impl Pair {
     }
 
     /// Offers messages with these numbers to device 0, and syncs. Returns how many were refused.
-    pub(in super::super) fn give_all(&mut self, numbers: impl Iterator<Item = u32>) -> usize {
-        let refused = numbers.filter(|number| self.offer(name(0), &message(*number, 0)).is_err()).count();
+    pub(in super::super) fn enqueue_all(&mut self, numbers: impl Iterator<Item = u32>) -> usize {
+        let refused =
+            numbers.filter(|number| self.offer(device_name(0), &message(*number, 0)).is_err()).count();
         self.sync_all();
         refused
     }
 
     /// Restarts device 0, connects it, and applies the given decision to every message that it receives.
-    pub(in super::super) fn visit(&mut self, decide: Decide) {
+    pub(in super::super) fn reconnect(&mut self, decision: Decision) {
         self.crash_device(0);
-        self.devices[0].decide = decide;
+        self.devices[0].decision = decision;
         self.connect(0);
         self.settle();
     }
 
     /// Advances the clock, and runs all the gateway's work that is then due.
-    pub(in super::super) fn after(&mut self, seconds: u64) {
-        self.pass(Duration::from_secs(seconds));
+    pub(in super::super) fn run_for(&mut self, seconds: u64) {
+        self.advance(Duration::from_secs(seconds));
         self.offload();
         for _ in 0..1_000 {
             self.settle();
@@ -52,16 +53,20 @@ impl Pair {
     }
 
     /// Returns the numbers of the messages that the gateway holds for a device.
-    pub(in super::super) fn held(&self, device: usize) -> Vec<u32> {
-        self.area.messages(&name(device)).unwrap().map(|view| number_of(&self.disk.body(view.id).1)).collect()
+    pub(in super::super) fn queued(&self, device: usize) -> Vec<u32> {
+        self.area
+            .messages(&device_name(device))
+            .unwrap()
+            .map(|view| message_number(&self.disk.body(view.id).1))
+            .collect()
     }
 
-    pub(in super::super) fn counted<const N: usize>(&self, counters: [Counter; N]) -> [u64; N] {
+    pub(in super::super) fn counters<const N: usize>(&self, counters: [Counter; N]) -> [u64; N] {
         counters.map(|counter| self.view().counters.get(counter))
     }
 
     /// Returns how many reports or dead letters of this kind were created.
-    pub(in super::super) fn paid(&self, owed: Owed) -> usize {
+    pub(in super::super) fn reports_sent(&self, owed: PendingReport) -> usize {
         self.disk.values(b"y").iter().filter(|value| value[..] == *format!("{owed:?}").as_bytes()).count()
     }
 

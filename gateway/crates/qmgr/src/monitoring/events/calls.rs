@@ -12,7 +12,7 @@ use crate::mqi::verb::{ConnId, Verb};
 
 /// The object of a call, saved so that an event can name it if the call fails.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Subject {
+pub(crate) enum CallTarget {
     Nothing,
     Handle(i32),
     /// A handle that is being closed.
@@ -25,7 +25,7 @@ pub(crate) enum Subject {
     },
 }
 
-impl Subject {
+impl CallTarget {
     pub(crate) fn of(verb: &Verb) -> Self {
         let (od, options) = match verb {
             Verb::Close { handle, .. } => return Self::Closing(*handle),
@@ -40,7 +40,7 @@ impl Subject {
 }
 
 /// Returns the queue manager attribute that enables events for this failure reason.
-fn switch(reason: Reason) -> Option<Attribute> {
+fn enabling_attribute(reason: Reason) -> Option<Attribute> {
     Some(match reason {
         Reason::NOT_AUTHORIZED => Attribute::AUTHOREV,
         Reason::GET_INHIBITED | Reason::PUT_INHIBITED => Attribute::INHIBTEV,
@@ -62,29 +62,33 @@ fn switch(reason: Reason) -> Option<Attribute> {
 
 impl QueueManager {
     /// Raises the event for a failed call, if there is one and it is enabled.
-    pub(crate) fn tell_failed(&mut self, conn: ConnId, subject: Subject, reason: Reason) {
-        let Some(switch) = switch(reason).filter(|switch| self.hears(*switch)) else { return };
+    pub(crate) fn raise_failed_call_event(&mut self, conn: ConnId, subject: CallTarget, reason: Reason) {
+        let Some(switch) = enabling_attribute(reason).filter(|switch| self.is_event_enabled(*switch)) else {
+            return;
+        };
         let Some(connection) = self.connections.get(&conn) else { return };
-        let (of, name, q_mgr, options) = match subject {
-            Subject::Nothing => return,
-            Subject::Object { of, name, q_mgr, options } => (of, name, q_mgr, Some(options)),
-            Subject::Handle(handle) | Subject::Closing(handle) => {
+        let (object_type, name, q_mgr, options) = match subject {
+            CallTarget::Nothing => return,
+            CallTarget::Object { of: object_type, name, q_mgr, options } => {
+                (object_type, name, q_mgr, Some(options))
+            }
+            CallTarget::Handle(handle) | CallTarget::Closing(handle) => {
                 let Some(Target::Queue(route)) = connection.handles.get(&handle).map(|handle| &handle.target)
                 else {
                     return;
                 };
-                let Some(object) = self.directory.get(route.first) else { return };
+                let Some(object) = self.directory.get(route.named_object) else { return };
                 (ObjectType::Q, object.definition.name.object(), QMgrName::BLANK, None)
             }
         };
-        let id = match of {
+        let id = match object_type {
             ObjectType::PROCESS => ParameterId::CA_PROCESS_NAME,
             ObjectType::NAMELIST => ParameterId::CA_NAMELIST_NAME,
             _ => ParameterId::CA_Q_NAME,
         };
         let mut event = Event::new(switch, reason);
         if reason == Reason::NOT_AUTHORIZED {
-            let closes = matches!(subject, Subject::Closing(_));
+            let closes = matches!(subject, CallTarget::Closing(_));
             let what = if closes { Qualifier::CloseNotAuthorized } else { Qualifier::OpenNotAuthorized };
             event = event.qualified(what).chars(ParameterId::CACF_USER_IDENTIFIER, connection.user);
             if let Some(options) = options {
@@ -93,9 +97,9 @@ impl QueueManager {
             }
         }
         event = event.chars(id, name.0);
-        if let Some((id, further)) = self.behind(name.into(), reason) {
+        if let Some((id, further)) = self.indirect_name(name.into(), reason) {
             event = event.chars(id, further.0);
-            if let Some(kind) = self.kind_of(further).filter(|_| is_about_type(reason)) {
+            if let Some(kind) = self.queue_kind(further).filter(|_| is_type_error(reason)) {
                 event = event.int(ParameterId::IA_Q_TYPE, kind.type_number().unwrap_or_default());
             }
         }
@@ -105,23 +109,23 @@ impl QueueManager {
         if reason != Reason::GET_INHIBITED {
             event = event.chars(ParameterId::CACF_OBJECT_Q_MGR_NAME, q_mgr.0);
         }
-        self.tell(event);
+        self.raise_event(event);
     }
 
     /// Returns the name that caused the failure, if it is not the requested one but an alias target or a
     /// transmission queue.
-    fn behind(&self, name: QName, reason: Reason) -> Option<(ParameterId, QName)> {
+    fn indirect_name(&self, name: QName, reason: Reason) -> Option<(ParameterId, QName)> {
         let object = self.directory.by_name(name);
         match reason {
             Reason::ALIAS_BASE_Q_TYPE_ERROR | Reason::UNKNOWN_ALIAS_BASE_Q => {
                 let object = object.filter(|object| object.definition.kind == ObjectKind::AliasQueue)?;
-                Some((ParameterId::CA_BASE_OBJECT_NAME, object.facts.target))
+                Some((ParameterId::CA_BASE_OBJECT_NAME, object.attrs.target))
             }
             Reason::DEF_XMIT_Q_TYPE_ERROR | Reason::DEF_XMIT_Q_USAGE_ERROR | Reason::UNKNOWN_DEF_XMIT_Q => {
                 Some((ParameterId::CA_XMIT_Q_NAME, self.resolver().default_xmitq))
             }
             Reason::XMIT_Q_TYPE_ERROR | Reason::XMIT_Q_USAGE_ERROR | Reason::UNKNOWN_XMIT_Q => {
-                let facts = &object?.facts;
+                let facts = &object?.attrs;
                 let named = if facts.xmitq.is_blank() { facts.rqmname } else { facts.xmitq };
                 Some((ParameterId::CA_XMIT_Q_NAME, named))
             }
@@ -130,7 +134,7 @@ impl QueueManager {
     }
 }
 
-fn is_about_type(reason: Reason) -> bool {
+fn is_type_error(reason: Reason) -> bool {
     matches!(
         reason,
         Reason::ALIAS_BASE_Q_TYPE_ERROR | Reason::DEF_XMIT_Q_TYPE_ERROR | Reason::XMIT_Q_TYPE_ERROR

@@ -5,15 +5,15 @@
 use mq_wire::{GetOptions, MatchOptions, Reason};
 
 use crate::mqi::connection::Handle;
-use crate::mqi::get::Which;
+use crate::mqi::get::GetAction;
 use crate::mqi::verb::GetRequest;
-use crate::queue::index::{Key, Member, Ready, Spot, Want};
+use crate::queue::index::{GroupPosition, Key, MatchCriteria, Member, Readiness};
 
 /// A handle's position in a group or logical message after its last get.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Progress {
+pub(crate) struct GroupProgress {
     /// The position of the next message, or `None` if the group and logical message are complete.
-    next: Option<Spot>,
+    next: Option<GroupPosition>,
     /// Whether the last get was within the unit of work.
     in_unit: bool,
     /// Whether the last get was in logical order.
@@ -22,25 +22,29 @@ pub(crate) struct Progress {
     start: Key,
 }
 
-impl Progress {
+impl GroupProgress {
     /// Returns the position after a get. `last` describes the last segment that the get returned, or is
     /// `None` if the message is in no group. `next_offset` is the offset of the segment that would follow it.
     pub(crate) fn after(
         before: Option<&Self>,
         key: Key,
-        last: Option<(Spot, Member)>,
+        last: Option<(GroupPosition, Member)>,
         next_offset: i32,
         (in_unit, logical): (bool, bool),
     ) -> Self {
         let next = last.and_then(|(spot, member)| {
             if !member.ends_message() {
-                return Some(Spot { offset: next_offset, ..spot });
+                return Some(GroupPosition { offset: next_offset, ..spot });
             }
-            let goes_on = member.in_group() && !member.ends_group();
-            goes_on.then_some(Spot { seq_number: spot.seq_number.saturating_add(1), offset: 0, ..spot })
+            let group_continues = member.in_group() && !member.ends_group();
+            group_continues.then_some(GroupPosition {
+                seq_number: spot.seq_number.saturating_add(1),
+                offset: 0,
+                ..spot
+            })
         });
         let begun = before.filter(|before| {
-            let follows = |next: Spot| last.is_some_and(|(spot, _)| spot.group_id == next.group_id);
+            let follows = |next: GroupPosition| last.is_some_and(|(spot, _)| spot.group_id == next.group_id);
             before.next.is_some_and(follows)
         });
         Self { next, in_unit, logical, start: begun.map_or(key, |before| before.start) }
@@ -48,7 +52,7 @@ impl Progress {
 
     /// Returns the warning for an incomplete logical message or group (2242, 2241), if the last get was in
     /// logical order.
-    pub(crate) fn left_incomplete(&self) -> Option<Reason> {
+    pub(crate) fn incomplete_warning(&self) -> Option<Reason> {
         let next = self.next.filter(|_| self.logical)?;
         Some(if next.offset > 0 { Reason::INCOMPLETE_MSG } else { Reason::INCOMPLETE_GROUP })
     }
@@ -61,32 +65,32 @@ impl Progress {
 
 /// The match criteria of a get in logical order.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Logical {
-    pub(super) want: Want,
+pub(super) struct LogicalMatch {
+    pub(super) criteria: MatchCriteria,
     /// The MsgId and CorrelId hashes that the next message must have (2247).
-    pub(super) must: [Option<u64>; 2],
+    pub(super) required_hashes: [Option<u64>; 2],
     /// The key after which the search starts.
     pub(super) after: Option<Key>,
 }
 
 /// Restricts a get's match criteria to the next message in logical order.
-pub(super) fn order(
+pub(super) fn apply_order(
     handle: &Handle,
-    which: Which,
+    action: GetAction,
     request: &GetRequest,
     matching: MatchOptions,
-    want: Want,
-) -> Result<Logical, Reason> {
-    let kept = handle.progress(which.browses()).filter(|_| which != Which::BrowseFirst);
-    let spot = kept.and_then(|kept| kept.next);
-    let first = Spot { group_id: request.group_id, seq_number: 1, offset: 0 };
+    criteria: MatchCriteria,
+) -> Result<LogicalMatch, Reason> {
+    let progress = handle.progress(action.browses()).filter(|_| action != GetAction::BrowseFirst);
+    let spot = progress.and_then(|progress| progress.next);
+    let first = GroupPosition { group_id: request.group_id, seq_number: 1, offset: 0 };
     let next = spot.unwrap_or(first);
     // Only `next` can be returned, so match options that request anything else are an error.
     let differs = |option, differs: bool| matching.contains(option) && differs;
-    let wrong = differs(MatchOptions::MSG_SEQ_NUMBER, request.msg_seq_number != next.seq_number)
+    let conflicts = differs(MatchOptions::MSG_SEQ_NUMBER, request.msg_seq_number != next.seq_number)
         || differs(MatchOptions::OFFSET, request.offset != next.offset)
-        || (want.group_id.is_some_and(|wanted| wanted != next.group_id));
-    if wrong {
+        || (criteria.group_id.is_some_and(|wanted| wanted != next.group_id));
+    if conflicts {
         return Err(Reason::MATCH_OPTIONS_ERROR);
     }
     let has = |option| request.gmo.options.contains(option);
@@ -95,39 +99,43 @@ pub(super) fn order(
     let all = has(GetOptions::ALL_MSGS_AVAILABLE);
     let Some(spot) = spot else {
         let ready = match (all, complete, whole) {
-            (true, true, _) => Ready::StartHeadOfGroup,
-            (true, false, _) => Ready::StartOfGroup,
-            (false, true, _) => Ready::StartHead,
-            (false, false, true) => Ready::StartOfMessage,
-            (false, false, false) => Ready::Start,
+            (true, true, _) => Readiness::StartHeadOfGroup,
+            (true, false, _) => Readiness::StartOfGroup,
+            (false, true, _) => Readiness::StartHead,
+            (false, false, true) => Readiness::StartOfMessage,
+            (false, false, false) => Readiness::Start,
         };
-        let want = Want { seq_number: None, offset: None, ready: Some(ready), ..want };
-        let after = match which {
-            Which::BrowseNext => kept.map(|kept| kept.start).or(handle.cursor),
+        let criteria = MatchCriteria { seq_number: None, offset: None, ready: Some(ready), ..criteria };
+        let after = match action {
+            GetAction::BrowseNext => progress.map(|progress| progress.start).or(handle.cursor),
             _ => None,
         };
-        return Ok(Logical { want, must: [None; 2], after });
+        return Ok(LogicalMatch { criteria, required_hashes: [None; 2], after });
     };
     // Once a group has been started, wait for each logical message to be complete, but not for the rest of
     // the group.
     let ready = match (spot.offset == 0, complete, whole || all) {
-        (_, true, _) => Some(Ready::Head),
-        (true, _, true) => Some(Ready::Message),
+        (_, true, _) => Some(Readiness::Head),
+        (true, _, true) => Some(Readiness::Message),
         _ => None,
     };
-    let must = [want.msg_id, want.correl_id];
-    Ok(Logical { want: Want { ready, at: want.at, ..Want::spot(spot) }, must, after: None })
+    let required_hashes = [criteria.msg_id, criteria.correl_id];
+    Ok(LogicalMatch {
+        criteria: MatchCriteria { ready, at: criteria.at, ..MatchCriteria::at_group_position(spot) },
+        required_hashes,
+        after: None,
+    })
 }
 
 /// Returns the completeness requirement of a get that is not in logical order.
-pub(super) fn ready(options: GetOptions) -> Option<Ready> {
+pub(super) fn required_readiness(options: GetOptions) -> Option<Readiness> {
     let has = |option| options.contains(option);
     let all = has(GetOptions::ALL_MSGS_AVAILABLE);
     match (has(GetOptions::COMPLETE_MSG), all, has(GetOptions::ALL_SEGMENTS_AVAILABLE)) {
-        (true, true, _) => Some(Ready::HeadInGroup),
-        (true, false, _) => Some(Ready::Head),
-        (false, true, _) => Some(Ready::Group),
-        (false, false, true) => Some(Ready::Message),
+        (true, true, _) => Some(Readiness::HeadInGroup),
+        (true, false, _) => Some(Readiness::Head),
+        (false, true, _) => Some(Readiness::Group),
+        (false, false, true) => Some(Readiness::Message),
         (false, false, false) => None,
     }
 }

@@ -3,14 +3,14 @@
 
 use mq_wire::{GetOptions, MatchOptions, Mqgmo, Reason};
 
-use crate::mqi::get::Which;
+use crate::mqi::get::GetAction;
 
 pub(super) const BROWSE: GetOptions =
     GetOptions::BROWSE_FIRST.union(GetOptions::BROWSE_NEXT).union(GetOptions::BROWSE_MSG_UNDER_CURSOR);
 const UNDER_CURSOR: GetOptions = GetOptions::MSG_UNDER_CURSOR.union(GetOptions::BROWSE_MSG_UNDER_CURSOR);
 const SYNCPOINT: GetOptions = GetOptions::SYNCPOINT.union(GetOptions::SYNCPOINT_IF_PERSISTENT);
 /// Options that exist only on z/OS, and are treated as undefined here.
-const NOT_HERE: GetOptions = GetOptions::SET_SIGNAL.union(GetOptions::MARK_SKIP_BACKOUT);
+const ZOS_ONLY: GetOptions = GetOptions::SET_SIGNAL.union(GetOptions::MARK_SKIP_BACKOUT);
 const MARK: GetOptions = GetOptions::MARK_BROWSE_HANDLE.union(GetOptions::MARK_BROWSE_CO_OP);
 pub(super) const UNMARK: GetOptions = GetOptions::UNMARK_BROWSE_HANDLE.union(GetOptions::UNMARK_BROWSE_CO_OP);
 pub(super) const CO_OP: GetOptions = GetOptions::MARK_BROWSE_CO_OP.union(GetOptions::UNMARK_BROWSE_CO_OP);
@@ -25,9 +25,9 @@ const PROPERTIES: GetOptions = GetOptions::PROPERTIES_FORCE_MQRFH2
     .union(GetOptions::PROPERTIES_COMPATIBILITY);
 
 /// Validates the options (2046, 2256, 2460), and returns the action that they request.
-pub(super) fn which(gmo: &Mqgmo) -> Result<Which, Reason> {
+pub(super) fn parse_action(gmo: &Mqgmo) -> Result<GetAction, Reason> {
     let options = gmo.options;
-    if !go_together(options) {
+    if !are_compatible(options) {
         return Err(Reason::OPTIONS_ERROR);
     }
     if gmo.version < 2 && options.intersects(GROUPS) {
@@ -40,20 +40,20 @@ pub(super) fn which(gmo: &Mqgmo) -> Result<Which, Reason> {
         return Err(Reason::HMSG_ERROR);
     }
     Ok(match options {
-        options if options.contains(GetOptions::UNLOCK) => Which::Unlock,
-        options if options.contains(GetOptions::BROWSE_FIRST) => Which::BrowseFirst,
-        options if options.contains(GetOptions::BROWSE_NEXT) => Which::BrowseNext,
-        options if options.contains(GetOptions::BROWSE_MSG_UNDER_CURSOR) => Which::BrowseUnderCursor,
-        options if options.contains(GetOptions::MSG_UNDER_CURSOR) => Which::TakeUnderCursor,
-        _ => Which::Take,
+        options if options.contains(GetOptions::UNLOCK) => GetAction::Unlock,
+        options if options.contains(GetOptions::BROWSE_FIRST) => GetAction::BrowseFirst,
+        options if options.contains(GetOptions::BROWSE_NEXT) => GetAction::BrowseNext,
+        options if options.contains(GetOptions::BROWSE_MSG_UNDER_CURSOR) => GetAction::BrowseUnderCursor,
+        options if options.contains(GetOptions::MSG_UNDER_CURSOR) => GetAction::TakeUnderCursor,
+        _ => GetAction::Take,
     })
 }
 
-fn go_together(options: GetOptions) -> bool {
+fn are_compatible(options: GetOptions) -> bool {
     let one_of = |several: GetOptions| (options & several).bits().count_ones() <= 1;
     let has = |some: GetOptions| options.intersects(some);
     let browses = has(BROWSE);
-    let known = options.unknown() == 0 && !has(NOT_HERE);
+    let known = options.unknown() == 0 && !has(ZOS_ONLY);
     let alone = one_of(BROWSE | GetOptions::MSG_UNDER_CURSOR)
         && one_of(SYNCPOINT | GetOptions::NO_SYNCPOINT)
         && one_of(GetOptions::MARK_BROWSE_HANDLE | GetOptions::UNMARK_BROWSE_HANDLE)
@@ -73,7 +73,7 @@ fn go_together(options: GetOptions) -> bool {
 }
 
 /// Validates and returns the match options (2247, 2256, 2257, 2331).
-pub(super) fn matching(gmo: &Mqgmo, md_version: i32) -> Result<MatchOptions, Reason> {
+pub(super) fn match_options(gmo: &Mqgmo, md_version: i32) -> Result<MatchOptions, Reason> {
     if gmo.version < 2 {
         return Ok(MatchOptions::MSG_ID | MatchOptions::CORREL_ID);
     }
@@ -102,18 +102,18 @@ mod tests {
 
     fn check(options: &[GetOptions], expected: bool) {
         let options = options.iter().fold(GetOptions::empty(), |all, option| all | *option);
-        assert_eq!(go_together(options), expected, "{options:?}");
+        assert_eq!(are_compatible(options), expected, "{options:?}");
     }
 
     #[test]
-    fn a_message_handle_is_refused_unless_a_property_option_overrides_it() {
-        let get = |options| which(&Mqgmo { version: 4, options, msg_handle: 7, ..Mqgmo::default() });
+    fn rejects_message_handle_without_property_option() {
+        let get = |options| parse_action(&Mqgmo { version: 4, options, msg_handle: 7, ..Mqgmo::default() });
         assert_eq!(get(GetOptions::empty()), Err(Reason::HMSG_ERROR));
-        assert_eq!(get(GetOptions::PROPERTIES_FORCE_MQRFH2), Ok(Which::Take));
+        assert_eq!(get(GetOptions::PROPERTIES_FORCE_MQRFH2), Ok(GetAction::Take));
     }
 
     #[test]
-    fn what_goes_together() {
+    fn validates_option_combinations() {
         use GetOptions as O;
         check(&[], true);
         check(&[O::WAIT, O::SYNCPOINT, O::CONVERT, O::FAIL_IF_QUIESCING, O::ACCEPT_TRUNCATED_MSG], true);

@@ -18,10 +18,10 @@ const REPORTS: ReportOptions = ReportOptions::EXCEPTION_WITH_FULL_DATA
 /// MQRO_ACTIVITY. It is accepted but has no effect, because this queue manager generates no activity reports.
 const ACTIVITY: u32 = 0x4;
 /// MQRO_REJECT_UNSUP_MASK. Unknown options in this mask are rejected.
-const REJECTED: u32 = 0x101C_0000;
+const REJECT_UNSUP_MASK: u32 = 0x101C_0000;
 /// MQRO_ACCEPT_UNSUP_IF_XMIT_MASK. Unknown options in this mask are rejected unless the message is put to a
 /// transmission queue.
-const ACCEPTED_IF_XMIT: u32 = 0x0003_FF00;
+const ACCEPT_UNSUP_IF_XMIT_MASK: u32 = 0x0003_FF00;
 /// The highest feedback code available to applications.
 const FEEDBACK_MAX: i32 = 999_999_999;
 const MSG_TYPE_MAX: i32 = 999_999_999;
@@ -47,17 +47,17 @@ pub(crate) fn check_options(call: Call, pmo: &Mqpmo) -> Result<(), Reason> {
         | PutOptions::SET_ALL_CONTEXT;
     let syncpoint = PutOptions::SYNCPOINT | PutOptions::NO_SYNCPOINT;
     let response = PutOptions::ASYNC_RESPONSE | PutOptions::SYNC_RESPONSE;
-    let one_of = |several: PutOptions| (options & several).bits().count_ones() <= 1;
-    let elsewhere = match call {
+    let at_most_one = |several: PutOptions| (options & several).bits().count_ones() <= 1;
+    let invalid_for_call = match call {
         Call::Put => PutOptions::ALTERNATE_USER_AUTHORITY,
         Call::Put1 => PutOptions::LOGICAL_ORDER,
     };
-    let fits = options.unknown() == 0
-        && one_of(context)
-        && one_of(syncpoint)
-        && one_of(response)
-        && !options.intersects(elsewhere);
-    if !fits {
+    let is_valid = options.unknown() == 0
+        && at_most_one(context)
+        && at_most_one(syncpoint)
+        && at_most_one(response)
+        && !options.intersects(invalid_for_call);
+    if !is_valid {
         return Err(Reason::OPTIONS_ERROR);
     }
     if pmo.version >= 2 && pmo.recs_present != 0 {
@@ -80,7 +80,7 @@ pub(crate) fn check_options(call: Call, pmo: &Mqpmo) -> Result<(), Reason> {
 
 /// The result of validating a message descriptor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Checked {
+pub(crate) struct CheckedDescriptor {
     /// The message flags, including implied ones.
     pub(crate) flags: MessageFlags,
     /// `Reason::NONE`, or 2104 for an unknown report option.
@@ -89,7 +89,11 @@ pub(crate) struct Checked {
 
 /// Validates a message descriptor, which must already be converted to version 2. `remote` is `true` if the
 /// message is put to a transmission queue.
-pub(crate) fn check_descriptor(md: &Mqmd, options: PutOptions, remote: bool) -> Result<Checked, Reason> {
+pub(crate) fn check_descriptor(
+    md: &Mqmd,
+    options: PutOptions,
+    remote: bool,
+) -> Result<CheckedDescriptor, Reason> {
     let warning = check_report(md.report, remote)?;
     if !(1..=MSG_TYPE_MAX).contains(&md.msg_type.0) {
         return Err(Reason::MSG_TYPE_ERROR);
@@ -106,28 +110,28 @@ pub(crate) fn check_descriptor(md: &Mqmd, options: PutOptions, remote: bool) -> 
     if !(0..=2).contains(&md.persistence.0) {
         return Err(Reason::PERSISTENCE_ERROR);
     }
-    let answer = md.msg_type == MsgType::REQUEST || md.report.intersects(REPORTS);
+    let needs_reply_queue = md.msg_type == MsgType::REQUEST || md.report.intersects(REPORTS);
     let suppressed = options.contains(PutOptions::SUPPRESS_REPLYTO) && md.report.intersects(REPORTS);
-    if (answer && md.reply_to_q.is_blank()) || suppressed {
+    if (needs_reply_queue && md.reply_to_q.is_blank()) || suppressed {
         return Err(Reason::MISSING_REPLY_TO_Q);
     }
     order::check_numbers(md, options.contains(PutOptions::LOGICAL_ORDER))?;
     let flags = order::check_flags(md.msg_flags, remote)?;
-    Ok(Checked { flags, warning })
+    Ok(CheckedDescriptor { flags, warning })
 }
 
 /// Checks for unknown report options, which are rejected (2061) or ignored with a warning (2104), depending
 /// on their bits. A with-data bit counts as unknown if its report is not requested.
 fn check_report(report: ReportOptions, remote: bool) -> Result<Reason, Reason> {
-    let unknown = (report.unknown() & !ACTIVITY) | without_report(report);
-    let refused = if remote { REJECTED } else { REJECTED | ACCEPTED_IF_XMIT };
+    let unknown = (report.unknown() & !ACTIVITY) | stray_data_bits(report);
+    let refused = if remote { REJECT_UNSUP_MASK } else { REJECT_UNSUP_MASK | ACCEPT_UNSUP_IF_XMIT_MASK };
     if unknown & refused != 0 {
         return Err(Reason::REPORT_OPTIONS_ERROR);
     }
     Ok(if unknown == 0 { Reason::NONE } else { Reason::UNKNOWN_REPORT_OPTION })
 }
 
-fn without_report(report: ReportOptions) -> u32 {
+fn stray_data_bits(report: ReportOptions) -> u32 {
     let families = [
         [ReportOptions::COA, ReportOptions::COA_WITH_DATA, ReportOptions::COA_WITH_FULL_DATA],
         [ReportOptions::COD, ReportOptions::COD_WITH_DATA, ReportOptions::COD_WITH_FULL_DATA],
@@ -142,12 +146,12 @@ fn without_report(report: ReportOptions) -> u32 {
             ReportOptions::EXCEPTION_WITH_FULL_DATA,
         ],
     ];
-    let odd = |[plain, data, full]: &[ReportOptions; 3]| {
-        let said = report & *full;
-        let known = said.is_empty() || said == *plain || said == *data || said == *full;
-        if known { 0 } else { (said & !*plain).bits() }
+    let stray_bits = |[plain, data, full]: &[ReportOptions; 3]| {
+        let bits_set = report & *full;
+        let known = bits_set.is_empty() || bits_set == *plain || bits_set == *data || bits_set == *full;
+        if known { 0 } else { (bits_set & !*plain).bits() }
     };
-    families.iter().map(odd).fold(0, |all, bits| all | bits)
+    families.iter().map(stray_bits).fold(0, |all, bits| all | bits)
 }
 
 #[cfg(test)]
@@ -156,23 +160,39 @@ mod tests {
 
     use super::*;
 
-    fn options(call: Call, bits: u32) -> u32 {
+    fn options_reason(call: Call, bits: u32) -> u32 {
         let pmo = Mqpmo { options: PutOptions::from_bits_retain(bits), ..Mqpmo::default() };
         check_options(call, &pmo).map_or_else(|reason| reason.0 as u32, |()| 0)
     }
 
     #[test]
-    fn options_that_do_not_go_together() {
+    fn invalid_option_combinations_are_rejected() {
         for bits in [0, 0x2, 0x4, 0x20, 0x1_0000, 0x2_0000, 0x20C2, 0x4_0000, 0x8_0000, 0x20_0000, 0x800_0000]
         {
-            assert_eq!((options(Call::Put, bits), options(Call::Put1, bits)), (0, 0), "{bits:x}");
+            assert_eq!(
+                (options_reason(Call::Put, bits), options_reason(Call::Put1, bits)),
+                (0, 0),
+                "{bits:x}"
+            );
         }
         for bits in [0x1, 0x8, 0x10, 0x10_0000, 0x40_0000, 0x8000_0000, 0x6, 0x3_0000, 0x60 | 0x100, 0x4020] {
-            assert_eq!((options(Call::Put, bits), options(Call::Put1, bits)), (2046, 2046), "{bits:x}");
+            assert_eq!(
+                (options_reason(Call::Put, bits), options_reason(Call::Put1, bits)),
+                (2046, 2046),
+                "{bits:x}"
+            );
         }
-        assert_eq!((options(Call::Put, 0x1000), options(Call::Put1, 0x1000)), (2046, 0), "alternate user");
-        assert_eq!((options(Call::Put, 0x8000), options(Call::Put1, 0x8000)), (0, 2046), "logical order");
-        assert_eq!(options(Call::Put, 0x80_0000), 2026, "no handle whose descriptor it would be");
+        assert_eq!(
+            (options_reason(Call::Put, 0x1000), options_reason(Call::Put1, 0x1000)),
+            (2046, 0),
+            "alternate user"
+        );
+        assert_eq!(
+            (options_reason(Call::Put, 0x8000), options_reason(Call::Put1, 0x8000)),
+            (0, 2046),
+            "logical order"
+        );
+        assert_eq!(options_reason(Call::Put, 0x80_0000), 2026, "no handle whose descriptor it would be");
         let lists = Mqpmo { version: 2, recs_present: 2, ..Mqpmo::default() };
         assert_eq!(check_options(Call::Put, &lists), Err(Reason::RECS_PRESENT_ERROR));
         let handle = Mqpmo { version: 3, new_msg_handle: 7, ..Mqpmo::default() };
@@ -180,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn an_undefined_action_is_refused() {
+    fn undefined_action_is_rejected() {
         let check =
             |version, action| check_options(Call::Put, &Mqpmo { version, action, ..Mqpmo::default() });
         assert_eq!([check(3, 0), check(3, 3), check(2, 4)], [Ok(()); 3]);
@@ -188,14 +208,14 @@ mod tests {
     }
 
     #[test]
-    fn report_options_that_are_not_known() {
+    fn unknown_report_options_fail_or_warn() {
         let check = |bits, remote| match check_report(ReportOptions::from_bits_retain(bits), remote) {
             Ok(reason) | Err(reason) => reason.0,
         };
         for bits in [0, 0x4, 0xC0, 0x700, 0x3800, 0x4000, 0xE0_0000, 0x700_0000, 0xF00_0000, 0x0FE0_7FC7] {
             assert_eq!((check(bits, false), check(bits, true)), (0, 0), "{bits:x}");
         }
-        for (bits, here, there) in [
+        for (bits, local_reason, remote_reason) in [
             (0x1000_0000, 2061, 2061),
             (0x4_0000, 2061, 2061),
             (0x8000, 2061, 2104),
@@ -206,13 +226,13 @@ mod tests {
             (0x40_0000, 2104, 2104),
             (0x8000_0000, 2104, 2104),
         ] {
-            assert_eq!((check(bits, false), check(bits, true)), (here, there), "{bits:x}");
+            assert_eq!((check(bits, false), check(bits, true)), (local_reason, remote_reason), "{bits:x}");
         }
     }
 
     /// Starts with every field invalid and fixes them one by one, which shows the order of the checks.
     #[test]
-    fn fields_are_checked_in_the_order_of_the_descriptor() {
+    fn fields_are_checked_in_descriptor_order() {
         let mut md = Mqmd {
             version: 2,
             report: ReportOptions::from_bits_retain(0x1000_0000),
@@ -226,8 +246,8 @@ mod tests {
             msg_flags: MessageFlags::from_bits_retain(0x20),
             ..Mqmd::default()
         };
-        type Cure = fn(&mut Mqmd);
-        let cures: [(i32, Cure); 10] = [
+        type Fix = fn(&mut Mqmd);
+        let fixes: [(i32, Fix); 10] = [
             (2061, |md| md.report = ReportOptions::empty()),
             (2029, |md| md.msg_type = MsgType::REQUEST),
             (2013, |md| md.expiry = -1),
@@ -239,18 +259,18 @@ mod tests {
             (2251, |md| md.offset = 0),
             (2249, |md| md.msg_flags = MessageFlags::LAST_SEGMENT),
         ];
-        for (expected, cure) in cures {
+        for (expected, fix) in fixes {
             let found = check_descriptor(&md, PutOptions::empty(), false);
             assert_eq!(found.map_err(|reason| reason.0), Err(expected));
-            cure(&mut md);
+            fix(&mut md);
         }
         let flags = MessageFlags::SEGMENT | MessageFlags::LAST_SEGMENT;
-        let checked = Checked { flags, warning: Reason::NONE };
+        let checked = CheckedDescriptor { flags, warning: Reason::NONE };
         assert_eq!(check_descriptor(&md, PutOptions::empty(), false), Ok(checked));
     }
 
     #[test]
-    fn values_at_the_edges() {
+    fn descriptor_boundary_values() {
         let check = |md: Mqmd| {
             let md = Mqmd { version: 2, ..md };
             check_descriptor(&md, PutOptions::empty(), false).map_or_else(|reason| reason.0, |_| 0)

@@ -7,26 +7,26 @@ use mq_wire::{
     Ccsid, CorrelId, GroupId, MessageFlags, Mqmd, Persistence, PutOptions, QMgrName, Reason, ReportOptions,
 };
 use mqsc::{Attribute, ObjectKind};
-use store::{Batch, BodyFile, Commit, NewMessage, Room, UnitId};
+use store::{Batch, BodyFile, Commit, DiskSpace, NewMessage, UnitId};
 
-use super::check::{Checked, check_descriptor};
+use super::check::{CheckedDescriptor, check_descriptor};
 use crate::error::reason;
 use crate::manager::QueueManager;
 use crate::message::context::{Sender, set_context};
-use crate::message::envelope::{envelope, take_extension, version_2, wrap};
+use crate::message::envelope::{encode_envelope, take_extension, to_version_2, wrap_for_transmission};
 use crate::message::headers;
 use crate::message::order;
-use crate::message::order::{Manner, PutOrder};
+use crate::message::order::{PutMode, PutOrder};
 use crate::message::report::ReportKind;
 use crate::message::segment;
 use crate::mqi::connection::Route;
 use crate::mqi::verb::{Now, Properties};
-use crate::object::Dynamic;
-use crate::queue::held::Held;
+use crate::object::DefinitionType;
+use crate::queue::held::HeldMessage;
 use crate::queue::index::{Entry, Flags};
-use crate::queue::special::Special;
-use crate::queue::{expiry_ms, owner};
-use crate::trigger::is_dead_trigger_of;
+use crate::queue::special::SpecialAttributes;
+use crate::queue::{expiry_ms, owner_id};
+use crate::trigger::is_dead_lettered_trigger_for;
 
 /// MQ_MSG_HEADER_LENGTH: the bytes that a transmission queue reserves for headers in addition to the data.
 const HEADER_LENGTH: u32 = 4_000;
@@ -44,11 +44,11 @@ pub(crate) struct Message {
     /// MQPMO_SUPPRESS_REPLYTO and MQPMO_SYNCPOINT are used.
     pub(crate) options: PutOptions,
     /// The handle's incomplete group or logical message, if any.
-    pub(crate) kept: Option<Box<PutOrder>>,
+    pub(crate) put_order: Option<Box<PutOrder>>,
     /// The bytes allowed above the queue manager's MAXMSGL, for headers that the application did not add.
-    pub(crate) headers: u32,
+    pub(crate) header_allowance: u32,
     /// Whether to accept any descriptor that can be stored, because the message is only being forwarded.
-    pub(crate) any_descriptor: bool,
+    pub(crate) skip_descriptor_checks: bool,
     /// Whether to validate the headers at the start of the data. Applies only to version 2 descriptors.
     pub(crate) check_headers: bool,
     /// The message properties at the start of the data.
@@ -57,7 +57,7 @@ pub(crate) struct Message {
 
 /// A validated message that is ready to be written.
 #[derive(Debug)]
-pub(crate) struct Prepared {
+pub(crate) struct PreparedPut {
     /// The descriptor of the message before segmentation.
     pub(crate) md: Mqmd,
     pub(crate) reason: Reason,
@@ -66,7 +66,7 @@ pub(crate) struct Prepared {
     parts: Parts,
     file: Option<BodyFile>,
     properties: Properties,
-    /// See [`Special::due_ms`].
+    /// See [`SpecialAttributes::due_ms`].
     pub(crate) due_ms: u64,
 }
 
@@ -76,16 +76,16 @@ enum Parts {
     Segments(Vec<(Mqmd, Bytes)>),
 }
 
-impl Prepared {
+impl PreparedPut {
     /// Returns the number of messages that the put adds to a unit of work: its segments and their COA
     /// reports.
-    pub(crate) fn messages(&self, remote: bool) -> usize {
+    pub(crate) fn message_count(&self, remote: bool) -> usize {
         let parts = self.parts();
         if !remote && ReportKind::Arrival.is_wanted(&self.md) { 2 * parts } else { parts }
     }
 
     /// Returns `true` if the message was split into segments.
-    pub(crate) fn is_cut(&self) -> bool {
+    pub(crate) fn is_segmented(&self) -> bool {
         matches!(self.parts, Parts::Segments(_))
     }
 
@@ -107,51 +107,62 @@ impl QueueManager {
         route: &Route,
         message: Message,
         start: u32,
-    ) -> Result<Prepared, Reason> {
+    ) -> Result<PreparedPut, Reason> {
         route.check(&self.directory)?;
-        let Message { md, body, file, options, kept, headers, any_descriptor, check_headers, properties } =
-            message;
-        let second = md.version >= 2;
+        let Message {
+            md,
+            body,
+            file,
+            options,
+            put_order: kept,
+            header_allowance,
+            skip_descriptor_checks,
+            check_headers,
+            properties,
+        } = message;
+        let is_version_2 = md.version >= 2;
         let (md, body) = match take_extension(&md, &body, self.ccsid()) {
             Ok(Some(taken)) => taken,
-            Err(_) if any_descriptor => (version_2(md), body),
+            Err(_) if skip_descriptor_checks => (to_version_2(md), body),
             Err(reason) => return Err(reason),
             Ok(None) if options.contains(PutOptions::LOGICAL_ORDER) && md.version < 2 => {
                 return Err(Reason::WRONG_MD_VERSION);
             }
-            Ok(None) => (version_2(md), body),
+            Ok(None) => (to_version_2(md), body),
         };
-        let mut checked = Checked { flags: md.msg_flags, warning: Reason::NONE };
-        if !any_descriptor {
+        let mut checked = CheckedDescriptor { flags: md.msg_flags, warning: Reason::NONE };
+        if !skip_descriptor_checks {
             checked = check_descriptor(&md, options, route.remote)?;
         }
-        if check_headers && second && !self.is_raw(route) {
+        if check_headers && is_version_2 && !self.is_direct_xmitq_put(route) {
             headers::check(&md, &body)?;
         }
         self.check_properties(properties)?;
-        self.check_open(route)?;
+        self.check_put_enabled(route)?;
         // The stored data always ends with the body, whichever headers are prepended. A file that is longer
         // than the body does not match it and is not used.
         let file = file.filter(|file| file.length() <= body.len() as u64);
-        let (mut md, exceeds) = self.complete(now, sender, route, md, options, start)?;
+        let (mut md, priority_warning) = self.complete_descriptor(now, sender, route, md, options, start)?;
         md.msg_flags = checked.flags;
-        let (mut left, mut next) = (Reason::NONE, None);
-        if !any_descriptor {
-            let how = Manner {
+        let (mut order_warning, mut next) = (Reason::NONE, None);
+        if !skip_descriptor_checks {
+            let mode = PutMode {
                 logical: options.contains(PutOptions::LOGICAL_ORDER),
                 persistent: md.persistence == Persistence::PERSISTENT,
                 in_unit: options.contains(PutOptions::SYNCPOINT),
                 length: body.len(),
             };
             let new_id = || GroupId(self.new_msg_id(start).0);
-            let (warning, kept) = order::arrange(kept.as_deref(), &mut md, how, new_id)?;
-            (left, next) = (warning, kept.map(Box::new));
+            let (warning, kept) = order::assign_group_position(kept.as_deref(), &mut md, mode, new_id)?;
+            (order_warning, next) = (warning, kept.map(Box::new));
         }
-        let parts = self.fit(route, &md, body, headers, start)?;
-        let reason = [left, exceeds, checked.warning].into_iter().find(|reason| *reason != Reason::NONE);
+        let parts = self.fit_to_max_length(route, &md, body, header_allowance, start)?;
+        let reason = [order_warning, priority_warning, checked.warning]
+            .into_iter()
+            .find(|reason| *reason != Reason::NONE);
         let reason = reason.unwrap_or(Reason::NONE);
-        let prepared = Prepared { md, reason, order: next, parts, file, properties, due_ms: 0 };
-        self.check_room(now, route, &prepared)?;
+        let prepared = PreparedPut { md, reason, order: next, parts, file, properties, due_ms: 0 };
+        self.check_capacity(now, route, &prepared)?;
         Ok(prepared)
     }
 
@@ -163,31 +174,32 @@ impl QueueManager {
         &mut self,
         now: Now,
         route: &Route,
-        prepared: Prepared,
+        prepared: PreparedPut,
         unit: Option<UnitId>,
         batch: &mut Batch,
-    ) -> Result<Vec<Held>, Reason> {
+    ) -> Result<Vec<HeldMessage>, Reason> {
         let arrival = !route.remote && ReportKind::Arrival.is_wanted(&prepared.md);
         let properties = if route.remote { Properties::default() } else { prepared.properties };
         // On a transmission queue the MQXQH hides the original descriptor, so the only special attribute is a
         // requested expiry report.
         let special = match route.remote {
             true => prepared.md.report.contains(ReportOptions::EXPIRATION),
-            false => Special::of(&prepared.md, properties, 0).is_some(),
+            false => SpecialAttributes::from_message(&prepared.md, properties, 0).is_some(),
         };
-        let joined = prepared.is_cut() || arrival || special || prepared.due_ms > 0;
-        let survives = prepared.is_persistent() || self.is_class_high(route.used);
-        let own = (unit.is_none() && joined && survives).then(|| batch.new_unit());
-        let unit = unit.or(own);
-        let mut held = Vec::with_capacity(prepared.messages(route.remote));
+        let needs_atomicity = prepared.is_segmented() || arrival || special || prepared.due_ms > 0;
+        let survives = prepared.is_persistent() || self.is_npm_class_high(route.local_queue);
+        let own_unit = (unit.is_none() && needs_atomicity && survives).then(|| batch.new_unit());
+        let unit = unit.or(own_unit);
+        let mut held = Vec::with_capacity(prepared.message_count(route.remote));
         let messages = prepared.parts() as u64;
-        let counted = self.counted_before(now, route.used).filter(|_| match &prepared.parts {
-            // A delayed message triggers when it becomes due.
-            _ if prepared.due_ms > 0 => false,
-            Parts::Whole(data) => !is_dead_trigger_of(route.queue, &prepared.md, data),
-            Parts::Segments(_) => true,
-        });
-        let Prepared { md, parts, file, properties, due_ms, .. } = prepared;
+        let counted =
+            self.trigger_depth_before_put(now, route.local_queue).filter(|_| match &prepared.parts {
+                // A delayed message triggers when it becomes due.
+                _ if prepared.due_ms > 0 => false,
+                Parts::Whole(data) => !is_dead_lettered_trigger_for(route.queue, &prepared.md, data),
+                Parts::Segments(_) => true,
+            });
+        let PreparedPut { md, parts, file, properties, due_ms, .. } = prepared;
         match parts {
             Parts::Whole(data) => {
                 held.push(self.write_one(
@@ -233,11 +245,11 @@ impl QueueManager {
             }
         }
         if let (Some(before), Some(first)) = (counted, held.first()) {
-            self.trigger_by_put(now, first, before, messages, batch);
+            self.evaluate_put_trigger(now, first, before, messages, batch);
         }
-        if let Some(unit) = own {
+        if let Some(unit) = own_unit {
             self.tallies.commit(unit);
-            let mut commit = Commit { unit: own, ..Commit::default() };
+            let mut commit = Commit { unit: own_unit, ..Commit::default() };
             held.iter().for_each(|held| self.specials.write(&held.entry, &mut commit));
             batch.commit(commit);
         }
@@ -245,8 +257,8 @@ impl QueueManager {
     }
 
     /// Returns `true` if the queue has NPMCLASS(HIGH).
-    fn is_class_high(&self, number: u64) -> bool {
-        self.directory.get(number).is_some_and(|object| object.facts.class_high)
+    fn is_npm_class_high(&self, number: u64) -> bool {
+        self.directory.get(number).is_some_and(|object| object.attrs.npm_class_high)
     }
 
     #[expect(clippy::too_many_arguments, reason = "all that a record is made of")]
@@ -260,11 +272,11 @@ impl QueueManager {
         (properties, due_ms): (Properties, u64),
         unit: Option<UnitId>,
         batch: &mut Batch,
-    ) -> Result<Held, Reason> {
+    ) -> Result<HeldMessage, Reason> {
         let wrapped = route.remote.then(|| {
             let msg_id = self.new_msg_id(batch.start());
             let to = (route.queue, route.q_mgr);
-            wrap(now, self.settings.name, self.ccsid(), to, msg_id, md, &data)
+            wrap_for_transmission(now, self.settings.name, self.ccsid(), to, msg_id, md, &data)
         });
         // On a transmission queue the data starts with the MQXQH, not with properties.
         let properties = if route.remote { Properties::default() } else { properties };
@@ -272,21 +284,21 @@ impl QueueManager {
             Some((outer, data)) => (outer, data.clone()),
             None => (md, data),
         };
-        let special = Special::of(stored_md, properties, due_ms);
-        let tags = [self.tag(&stored_md.msg_id.0), self.tag(&stored_md.correl_id.0)];
+        let special = SpecialAttributes::from_message(stored_md, properties, due_ms);
+        let tags = [self.hash_id(&stored_md.msg_id.0), self.hash_id(&stored_md.correl_id.0)];
         let expiry_ms = expiry_ms(now, md.expiry);
         let priority = md.priority.clamp(0, PRIORITY_MAX) as u8;
         let persistent = md.persistence == Persistence::PERSISTENT;
         let body_length = u32::try_from(data.len()).map_err(|_| Reason::MSG_TOO_BIG_FOR_Q_MGR)?;
         let stored = batch.message(NewMessage {
             unit,
-            owner: owner(route.used),
+            owner: owner_id(route.local_queue),
             order: None,
             priority,
             persistent,
             expiry_ms,
             tags,
-            envelope: envelope(stored_md),
+            envelope: encode_envelope(stored_md),
             body: data,
             file,
         });
@@ -294,46 +306,47 @@ impl QueueManager {
         self.highest_id = id;
         let flags = special.map_or(Flags::default(), |special| special.flags());
         let flags = flags.with(Flags::PERSISTENT, persistent);
-        let flags = flags.with(Flags::KEPT, !persistent && self.is_class_high(route.used));
+        let flags = flags.with(Flags::NPM_HIGH, !persistent && self.is_npm_class_high(route.local_queue));
         if let Some(special) = special {
             self.specials.add(id, special);
         }
         let entry = Entry { id, expiry_ms, tags, place, body_length, batch: 0, backouts: 0, priority, flags };
-        let object = self.directory.get_mut(route.used).ok_or(Reason::UNEXPECTED_ERROR)?;
-        let held = Held { queue: route.used, key: object.key(priority, stored.order), entry };
+        let object = self.directory.get_mut(route.local_queue).ok_or(Reason::UNEXPECTED_ERROR)?;
+        let held = HeldMessage { queue: route.local_queue, key: object.key(priority, stored.order), entry };
         if let Some(local) = object.local.as_deref_mut() {
-            local.uncommitted_puts.add(priority);
+            local.uncommitted_puts.increment(priority);
             let depth = local.depth();
-            local.figures.came(now, depth);
+            local.stats.record_put(now, depth);
         }
-        self.came(now, route.used, id);
+        self.monitor_put(now, route.local_queue, id);
         Ok(held)
     }
 
     /// Returns `true` if the message is put directly to a transmission queue. The sending channel then
     /// validates its contents.
-    fn is_raw(&self, route: &Route) -> bool {
-        !route.remote && self.directory.get(route.used).is_some_and(|object| object.facts.transmission)
+    fn is_direct_xmitq_put(&self, route: &Route) -> bool {
+        !route.remote && self.directory.get(route.local_queue).is_some_and(|object| object.attrs.transmission)
     }
 
     /// Checks the length of the message properties against MAXPROPL (2478), which can be NOLIMIT (-1).
     fn check_properties(&self, properties: Properties) -> Result<(), Reason> {
-        match self.this.attributes.int(Attribute::MAXPROPL).map(u32::try_from) {
-            Some(Ok(most)) if properties.length > most => Err(reason::PROPERTIES_TOO_BIG),
+        match self.own_definition.attributes.int(Attribute::MAXPROPL).map(u32::try_from) {
+            Some(Ok(max_length)) if properties.length > max_length => Err(reason::PROPERTIES_TOO_BIG),
             _ => Ok(()),
         }
     }
 
     /// Checks that no definition on the route inhibits puts (2051).
-    fn check_open(&self, route: &Route) -> Result<(), Reason> {
-        let inhibited =
-            |(number, _): &(u64, u32)| self.directory.get(*number).is_some_and(|object| !object.facts.put);
+    fn check_put_enabled(&self, route: &Route) -> Result<(), Reason> {
+        let inhibited = |(number, _): &(u64, u32)| {
+            self.directory.get(*number).is_some_and(|object| !object.attrs.put_enabled)
+        };
         if route.path.iter().any(inhibited) { Err(Reason::PUT_INHIBITED) } else { Ok(()) }
     }
 
     /// Checks the body against the MAXMSGL of the queue (2030) and of the queue manager (2031). Splits an
     /// oversized body into segments if the message allows that.
-    fn fit(
+    fn fit_to_max_length(
         &mut self,
         route: &Route,
         md: &Mqmd,
@@ -341,10 +354,10 @@ impl QueueManager {
         headers: u32,
         start: u32,
     ) -> Result<Parts, Reason> {
-        let object = self.directory.get(route.used).ok_or(Reason::UNEXPECTED_ERROR)?;
+        let object = self.directory.get(route.local_queue).ok_or(Reason::UNEXPECTED_ERROR)?;
         let header = if route.remote { HEADER_LENGTH } else { 0 };
-        let q_max = u64::from(object.facts.max_msgl.saturating_sub(header));
-        let q_mgr_max = u64::from(u32::try_from(self.number(Attribute::MAXMSGL)).unwrap_or_default());
+        let q_max = u64::from(object.attrs.max_msgl.saturating_sub(header));
+        let q_mgr_max = u64::from(u32::try_from(self.int_attribute(Attribute::MAXMSGL)).unwrap_or_default());
         let q_mgr_max = q_mgr_max + u64::from(headers);
         let length = body.len() as u64;
         if length <= q_max && length <= q_mgr_max {
@@ -352,7 +365,7 @@ impl QueueManager {
         }
         if md.msg_flags.contains(MessageFlags::SEGMENTATION_ALLOWED) {
             let max = usize::try_from(q_max.min(q_mgr_max)).unwrap_or(usize::MAX);
-            if let Some(segments) = segment::cut(md, &body, max, || self.new_msg_id(start)) {
+            if let Some(segments) = segment::split(md, &body, max, || self.new_msg_id(start)) {
                 return Ok(Parts::Segments(segments));
             }
         }
@@ -361,29 +374,29 @@ impl QueueManager {
 
     /// Checks that the queue accepts the message's persistence (2048), that the queue is not full (2053), and
     /// that the store has free space (2192).
-    fn check_room(&mut self, now: Now, route: &Route, prepared: &Prepared) -> Result<(), Reason> {
-        let object = self.directory.get(route.used).ok_or(Reason::UNEXPECTED_ERROR)?;
-        if object.definition.dynamic == Dynamic::Temporary && prepared.is_persistent() {
+    fn check_capacity(&mut self, now: Now, route: &Route, prepared: &PreparedPut) -> Result<(), Reason> {
+        let object = self.directory.get(route.local_queue).ok_or(Reason::UNEXPECTED_ERROR)?;
+        if object.definition.dynamic == DefinitionType::Temporary && prepared.is_persistent() {
             return Err(Reason::PERSISTENT_NOT_ALLOWED);
         }
         let more = prepared.parts() as u64;
         let full = |manager: &Self| {
-            let object = manager.directory.get(route.used);
+            let object = manager.directory.get(route.local_queue);
             object.is_some_and(|object| {
-                object.local.as_ref().is_some_and(|local| local.depth() + more > object.facts.max_depth)
+                object.local.as_ref().is_some_and(|local| local.depth() + more > object.attrs.max_depth)
             })
         };
         if full(self) {
             // Remove expired messages first, to free capacity.
-            self.sweep_queue(now, route.used);
+            self.sweep_queue(now, route.local_queue);
             if full(self) {
-                self.found_full(now, route.used);
+                self.monitor_queue_full(now, route.local_queue);
                 return Err(Reason::Q_FULL);
             }
         }
-        match self.room {
-            Room::Enough => Ok(()),
-            Room::Short => Err(Reason::STORAGE_MEDIUM_FULL),
+        match self.disk_space {
+            DiskSpace::Enough => Ok(()),
+            DiskSpace::Short => Err(Reason::STORAGE_MEDIUM_FULL),
         }
     }
 
@@ -391,7 +404,7 @@ impl QueueManager {
     fn is_persistent(&self, route: &Route, md: &Mqmd) -> bool {
         match md.persistence {
             Persistence::AS_Q_DEF => {
-                self.directory.get(route.first).is_some_and(|object| object.facts.def_persistent)
+                self.directory.get(route.named_object).is_some_and(|object| object.attrs.def_persistent)
             }
             persistence => persistence == Persistence::PERSISTENT,
         }
@@ -399,7 +412,7 @@ impl QueueManager {
 
     /// Fills in the descriptor fields that the queue manager supplies. Also returns a warning, or
     /// `Reason::NONE`.
-    fn complete(
+    fn complete_descriptor(
         &mut self,
         now: Now,
         sender: &Sender<'_>,
@@ -412,8 +425,8 @@ impl QueueManager {
         let mut warning = Reason::NONE;
         md.persistence = if persistent { Persistence::PERSISTENT } else { Persistence::NOT_PERSISTENT };
         if md.priority == -1 {
-            let first = self.directory.get(route.first).ok_or(Reason::OBJECT_CHANGED)?;
-            md.priority = first.facts.def_priority.into();
+            let first = self.directory.get(route.named_object).ok_or(Reason::OBJECT_CHANGED)?;
+            md.priority = first.attrs.def_priority.into();
         } else if md.priority > PRIORITY_MAX {
             // The message is queued at the highest priority, but its descriptor keeps the given value (IBM MQ
             // reference, Priority).
@@ -443,8 +456,8 @@ impl QueueManager {
         if let Some(object) = self.directory.by_name(md.reply_to_q)
             && object.definition.kind == ObjectKind::RemoteQueue
         {
-            md.reply_to_q = object.facts.rname;
-            md.reply_to_q_mgr = QMgrName(object.facts.rqmname.0);
+            md.reply_to_q = object.attrs.rname;
+            md.reply_to_q_mgr = QMgrName(object.attrs.rqmname.0);
         }
     }
 }

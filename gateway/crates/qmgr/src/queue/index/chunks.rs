@@ -27,7 +27,7 @@ pub(super) struct Chunks {
     /// The chunks in order. A chunk is never empty.
     chunks: VecDeque<Chunk>,
     /// The order keys that differ from their message's id.
-    apart: BTreeMap<Id, u64>,
+    order_overrides: BTreeMap<Id, u64>,
     /// The expiry time and order key of each entry that can expire.
     by_time: BTreeSet<(u64, u64)>,
     count: usize,
@@ -43,7 +43,7 @@ struct Chunk {
 }
 
 /// The position of an entry, or the position at which it would be inserted.
-struct Spot {
+struct Slot {
     chunk: usize,
     at: usize,
     found: bool,
@@ -59,45 +59,46 @@ impl Chunks {
     }
 
     pub(super) fn get(&self, order: u64) -> Option<&Entry> {
-        let spot = self.find(order);
-        self.chunks.get(spot.chunk)?.entries.get(spot.at).filter(|_| spot.found)
+        let slot = self.find(order);
+        self.chunks.get(slot.chunk)?.entries.get(slot.at).filter(|_| slot.found)
     }
 
     pub(super) fn get_mut(&mut self, order: u64) -> Option<&mut Entry> {
-        let spot = self.find(order);
-        self.chunks.get_mut(spot.chunk)?.entries.get_mut(spot.at).filter(|_| spot.found)
+        let slot = self.find(order);
+        self.chunks.get_mut(slot.chunk)?.entries.get_mut(slot.at).filter(|_| slot.found)
     }
 
     /// Inserts an entry. Returns the previous entry with the same order key, if any.
     pub(super) fn insert(&mut self, order: u64, entry: Entry) -> Option<Entry> {
-        let spot = self.find(order);
-        let replaced = self.remove_at(order, &spot);
-        let spot = if replaced.is_some() { self.find(order) } else { spot };
+        let slot = self.find(order);
+        let replaced = self.remove_at(order, &slot);
+        let slot = if replaced.is_some() { self.find(order) } else { slot };
         self.count += 1;
         if order != entry.id.as_u64() {
-            self.apart.insert(entry.id, order);
+            self.order_overrides.insert(entry.id, order);
         }
         if entry.expiry_ms != 0 {
             self.by_time.insert((entry.expiry_ms, order));
         }
-        let Spot { mut chunk, mut at, .. } = spot;
-        let room = |chunk: Option<&Chunk>| chunk.is_some_and(|chunk| chunk.entries.len() < CHUNK_ENTRIES_MAX);
-        if at == 0 && !room(self.chunks.get(chunk)) {
+        let Slot { mut chunk, mut at, .. } = slot;
+        let has_space =
+            |chunk: Option<&Chunk>| chunk.is_some_and(|chunk| chunk.entries.len() < CHUNK_ENTRIES_MAX);
+        if at == 0 && !has_space(self.chunks.get(chunk)) {
             // The position is between two chunks. Append to the earlier one if it has space, and otherwise
             // start a new chunk.
-            match chunk.checked_sub(1).filter(|before| room(self.chunks.get(*before))) {
+            match chunk.checked_sub(1).filter(|before| has_space(self.chunks.get(*before))) {
                 Some(before) => (chunk, at) = (before, CHUNK_ENTRIES_MAX),
                 None => self.chunks.insert(chunk, Chunk::default()),
             }
-        } else if !room(self.chunks.get(chunk)) {
+        } else if !has_space(self.chunks.get(chunk)) {
             // Split at the insertion point, because returning messages arrive in order and more will follow
             // there.
             let split = at.clamp(SPLIT_ENTRIES_MIN, CHUNK_ENTRIES_MAX - SPLIT_ENTRIES_MIN);
             if let Some(full) = self.chunks.get_mut(chunk) {
                 let tail = Chunk { last: full.last, entries: full.entries.split_off(split) };
-                give_back(&mut full.entries);
+                shrink_if_sparse(&mut full.entries);
                 self.chunks.insert(chunk + 1, tail);
-                self.note_last(chunk);
+                self.update_last(chunk);
             }
             if at > split {
                 (chunk, at) = (chunk + 1, at - split);
@@ -114,39 +115,39 @@ impl Chunks {
     }
 
     pub(super) fn remove(&mut self, order: u64) -> Option<Entry> {
-        let spot = self.find(order);
-        self.remove_at(order, &spot)
+        let slot = self.find(order);
+        self.remove_at(order, &slot)
     }
 
-    fn remove_at(&mut self, order: u64, spot: &Spot) -> Option<Entry> {
+    fn remove_at(&mut self, order: u64, slot: &Slot) -> Option<Entry> {
         let only = self.chunks.len() == 1;
-        let Chunk { entries: chunk, .. } = self.chunks.get_mut(spot.chunk).filter(|_| spot.found)?;
-        let entry = chunk.remove(spot.at)?;
+        let Chunk { entries: chunk, .. } = self.chunks.get_mut(slot.chunk).filter(|_| slot.found)?;
+        let entry = chunk.remove(slot.at)?;
         self.count -= 1;
         if order != entry.id.as_u64() {
-            self.apart.remove(&entry.id);
+            self.order_overrides.remove(&entry.id);
         }
         if entry.expiry_ms != 0 {
             self.by_time.remove(&(entry.expiry_ms, order));
         }
         if chunk.is_empty() {
-            self.chunks.remove(spot.chunk);
-            give_back(&mut self.chunks);
+            self.chunks.remove(slot.chunk);
+            shrink_if_sparse(&mut self.chunks);
             return Some(entry);
         }
-        let was_last = spot.at == chunk.len();
-        if only || spot.at > 0 {
+        let was_last = slot.at == chunk.len();
+        if only || slot.at > 0 {
             // Skip shrinking for a chunk that is drained from the front, unless it is the only one, because
             // it will soon be dropped.
-            give_back(chunk);
+            shrink_if_sparse(chunk);
         }
         if was_last {
-            self.note_last(spot.chunk);
+            self.update_last(slot.chunk);
         }
         Some(entry)
     }
 
-    fn note_last(&mut self, chunk: usize) {
+    fn update_last(&mut self, chunk: usize) {
         let last = self.chunks.get(chunk).and_then(|chunk| chunk.entries.back()).map(|last| self.order(last));
         if let (Some(chunk), Some(last)) = (self.chunks.get_mut(chunk), last) {
             chunk.last = last;
@@ -160,15 +161,15 @@ impl Chunks {
 
     /// Iterates over the order keys of the expired entries, earliest expiry first.
     pub(super) fn expired(&self, wall_ms: u64) -> impl Iterator<Item = u64> {
-        let over = self.by_time.iter().take_while(move |(expiry_ms, _)| *expiry_ms <= wall_ms);
-        over.map(|(_, order)| *order)
+        let expired = self.by_time.iter().take_while(move |(expiry_ms, _)| *expiry_ms <= wall_ms);
+        expired.map(|(_, order)| *order)
     }
 
     /// Iterates over the entries after `after`, in order.
-    pub(super) fn behind(&self, after: Option<u64>) -> impl Iterator<Item = (u64, &Entry)> {
-        let spot = after.map_or(Spot { chunk: 0, at: 0, found: false }, |after| self.find(after));
-        let first = spot.at + usize::from(spot.found);
-        let (start, rest) = (spot.chunk.min(self.chunks.len()), (spot.chunk + 1).min(self.chunks.len()));
+    pub(super) fn iter_after(&self, after: Option<u64>) -> impl Iterator<Item = (u64, &Entry)> {
+        let slot = after.map_or(Slot { chunk: 0, at: 0, found: false }, |after| self.find(after));
+        let first = slot.at + usize::from(slot.found);
+        let (start, rest) = (slot.chunk.min(self.chunks.len()), (slot.chunk + 1).min(self.chunks.len()));
         let begun = self
             .chunks
             .range(start..rest)
@@ -178,12 +179,13 @@ impl Chunks {
     }
 
     fn order(&self, entry: &Entry) -> u64 {
-        let apart = if self.apart.is_empty() { None } else { self.apart.get(&entry.id) };
-        apart.copied().unwrap_or_else(|| entry.id.as_u64())
+        let overridden =
+            if self.order_overrides.is_empty() { None } else { self.order_overrides.get(&entry.id) };
+        overridden.copied().unwrap_or_else(|| entry.id.as_u64())
     }
 
     /// Returns the position of the first entry whose key is at least `order`.
-    fn find(&self, order: u64) -> Spot {
+    fn find(&self, order: u64) -> Slot {
         let ends_before = |chunk: &Chunk| chunk.last < order;
         // Check both ends first, because most entries are added at the back and removed from the front.
         let chunk = match (self.chunks.front(), self.chunks.back()) {
@@ -192,26 +194,26 @@ impl Chunks {
             _ => self.chunks.len(),
         };
         let Some(Chunk { entries, .. }) = self.chunks.get(chunk) else {
-            return Spot { chunk, at: 0, found: false };
+            return Slot { chunk, at: 0, found: false };
         };
         let at = match entries.front() {
             Some(first) if self.order(first) >= order => 0,
             _ => entries.partition_point(|entry| self.order(entry) < order),
         };
         let found = entries.get(at).is_some_and(|entry| self.order(entry) == order);
-        Spot { chunk, at, found }
+        Slot { chunk, at, found }
     }
 
     /// Returns the number of bytes allocated for entries.
     #[cfg(test)]
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn allocated_bytes(&self) -> usize {
         let entries: usize = self.chunks.iter().map(|chunk| chunk.entries.capacity()).sum();
         entries * size_of::<Entry>() + self.chunks.capacity() * size_of::<Chunk>()
     }
 }
 
 /// Shrinks a deque if at least three quarters of its capacity are unused.
-fn give_back<T>(deque: &mut VecDeque<T>) {
+fn shrink_if_sparse<T>(deque: &mut VecDeque<T>) {
     if deque.len() <= deque.capacity() / 4 {
         deque.shrink_to(deque.len() * 2);
     }
@@ -234,7 +236,7 @@ mod tests {
         /// Removes one entry from the middle.
         Remove(usize),
         /// Inserts an entry whose order key is not its id, at or just after an existing entry.
-        Again(usize),
+        Reinsert(usize),
     }
 
     fn step() -> impl Strategy<Value = Step> {
@@ -243,7 +245,7 @@ mod tests {
             (1..400_usize).prop_map(Step::Lock),
             Just(Step::Unlock),
             any::<usize>().prop_map(Step::Remove),
-            any::<usize>().prop_map(Step::Again),
+            any::<usize>().prop_map(Step::Reinsert),
         ]
     }
 
@@ -251,7 +253,7 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 24, failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn it_is_a_map(steps in prop::collection::vec(step(), 1..40)) {
+        fn behaves_like_btree_map(steps in prop::collection::vec(step(), 1..40)) {
             let (mut chunks, mut map) = (Chunks::default(), BTreeMap::new());
             let (mut next, mut locked) = (10, Vec::new());
             for step in steps {
@@ -276,7 +278,7 @@ mod tests {
                         let order = *map.keys().nth(which % map.len()).unwrap();
                         assert_eq!(chunks.remove(order), map.remove(&order));
                     }
-                    Step::Again(which) if !map.is_empty() => {
+                    Step::Reinsert(which) if !map.is_empty() => {
                         let order = *map.keys().nth(which % map.len()).unwrap() + which as u64 % 2;
                         let entry = entry(next + 5, [0; 2], 0);
                         next += 10;
@@ -284,12 +286,12 @@ mod tests {
                     }
                     _ => {}
                 }
-                let pairs: Vec<_> = chunks.behind(None).map(|(order, entry)| (order, *entry)).collect();
+                let pairs: Vec<_> = chunks.iter_after(None).map(|(order, entry)| (order, *entry)).collect();
                 prop_assert_eq!(&pairs, &map.iter().map(|(order, entry)| (*order, *entry)).collect::<Vec<_>>());
                 for order in pairs.iter().map(|(order, _)| *order).step_by(37) {
                     for after in [order - 1, order, order + 1] {
                         let expected = map.range(after + 1..).next().map(|(order, _)| *order);
-                        prop_assert_eq!(chunks.behind(Some(after)).next().map(|(order, _)| order), expected);
+                        prop_assert_eq!(chunks.iter_after(Some(after)).next().map(|(order, _)| order), expected);
                         prop_assert_eq!(chunks.get(after), map.get(&after));
                     }
                 }
@@ -305,31 +307,35 @@ mod tests {
     /// Checks the memory per message given in store.md#the-queue-index, excluding the MsgId and CorrelId
     /// indexes.
     #[test]
-    fn an_entry_takes_little_more_than_itself() {
+    fn memory_overhead_per_entry_is_small() {
         let mut chunks = Chunks::default();
         let fill = |chunks: &mut Chunks, numbers: std::ops::Range<u64>| {
             numbers.for_each(|number| _ = chunks.insert(number, entry(number, [0; 2], 0)));
         };
         fill(&mut chunks, 0..1);
-        assert!(chunks.bytes() <= 256, "one message: {}", chunks.bytes());
+        assert!(chunks.allocated_bytes() <= 256, "one message: {}", chunks.allocated_bytes());
         fill(&mut chunks, 1..100_000);
-        assert!(chunks.bytes() <= 58 * 100_000, "{}", chunks.bytes() / 100_000);
+        assert!(chunks.allocated_bytes() <= 58 * 100_000, "{}", chunks.allocated_bytes() / 100_000);
         // Lock ten thousand messages at the head, then restore them.
         for number in 0..10_000 {
             chunks.remove(number);
         }
         fill(&mut chunks, 0..10_000);
-        assert!(chunks.bytes() <= 58 * 100_000, "come back: {}", chunks.bytes() / 100_000);
+        assert!(
+            chunks.allocated_bytes() <= 58 * 100_000,
+            "come back: {}",
+            chunks.allocated_bytes() / 100_000
+        );
         // Remove nine of every ten messages.
         for number in (0..100_000).filter(|number| number % 10 > 0) {
             chunks.remove(number);
         }
-        assert!(chunks.bytes() <= 4 * 58 * 10_000, "{}", chunks.bytes() / 10_000);
+        assert!(chunks.allocated_bytes() <= 4 * 58 * 10_000, "{}", chunks.allocated_bytes() / 10_000);
         for number in (10..100_000).step_by(10) {
             chunks.remove(number);
         }
-        assert!(chunks.bytes() <= 512, "one is left: {}", chunks.bytes());
+        assert!(chunks.allocated_bytes() <= 512, "one is left: {}", chunks.allocated_bytes());
         chunks.remove(0);
-        assert_eq!(chunks.bytes(), 0);
+        assert_eq!(chunks.allocated_bytes(), 0);
     }
 }

@@ -15,11 +15,11 @@ use std::ops::Bound::{Excluded, Included};
 use mq_wire::{Feedback, GroupId, MessageFlags};
 
 use super::Key;
-use crate::queue::special::Grouped;
+use crate::queue::special::GroupFields;
 
 /// A condition on a message's group position and completeness that a get can require, in addition to ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Ready {
+pub(crate) enum Readiness {
     /// The first segment of the first logical message of its group.
     Start,
     /// A segment of a complete logical message.
@@ -28,21 +28,21 @@ pub(crate) enum Ready {
     Head,
     /// A member of a complete group.
     Group,
-    /// [`Ready::Start`] of a complete logical message.
+    /// [`Readiness::Start`] of a complete logical message.
     StartOfMessage,
-    /// [`Ready::Start`] of a complete group.
+    /// [`Readiness::Start`] of a complete group.
     StartOfGroup,
-    /// [`Ready::Head`] in a complete group.
+    /// [`Readiness::Head`] in a complete group.
     HeadInGroup,
-    /// Both [`Ready::Start`] and [`Ready::Head`].
+    /// Both [`Readiness::Start`] and [`Readiness::Head`].
     StartHead,
-    /// Both [`Ready::StartOfGroup`] and [`Ready::Head`].
+    /// Both [`Readiness::StartOfGroup`] and [`Readiness::Head`].
     StartHeadOfGroup,
 }
 
 /// The position of a message in its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Spot {
+pub(crate) struct GroupPosition {
     pub(crate) group_id: GroupId,
     pub(crate) seq_number: i32,
     pub(crate) offset: i32,
@@ -89,18 +89,18 @@ impl Member {
 
 /// Identifies a logical message, or the reports of one type on it, by group id, sequence number and feedback
 /// code.
-type Name = (GroupId, i32, Option<Feedback>);
+type LogicalMessageId = (GroupId, i32, Option<Feedback>);
 
 /// The state of a logical message that has at least one segment on the queue.
 #[derive(Debug, Default)]
-struct Logical {
+struct LogicalMessage {
     /// The total length of the segments, counting duplicates once. `properties` is the part that is message
     /// properties.
     bytes: u64,
     properties: u64,
     /// The offsets and keys of the messages that are its last segment.
     ends: BTreeSet<(i32, Key)>,
-    whole: bool,
+    is_complete: bool,
 }
 
 /// The state of a group that has at least one message on the queue.
@@ -109,75 +109,75 @@ struct Group {
     /// The sequence numbers and keys of the messages flagged as last in the group.
     ends: BTreeSet<(i32, Key)>,
     /// The number of complete logical messages in the group.
-    whole_messages: usize,
-    whole: bool,
+    complete_messages: usize,
+    is_complete: bool,
 }
 
 /// The group and segment index of one queue.
 #[derive(Debug, Default)]
 pub(super) struct Groups {
     /// The members by logical message and offset. A report has a second entry under its feedback code.
-    members: BTreeMap<(Name, i32, Key), Member>,
+    members: BTreeMap<(LogicalMessageId, i32, Key), Member>,
     /// The members of each group, in queue order.
     ordered: BTreeSet<(GroupId, Key)>,
-    spots: BTreeMap<Key, (Spot, Option<Feedback>)>,
-    messages: BTreeMap<Name, Logical>,
+    positions: BTreeMap<Key, (GroupPosition, Option<Feedback>)>,
+    messages: BTreeMap<LogicalMessageId, LogicalMessage>,
     groups: BTreeMap<GroupId, Group>,
-    /// For each [`Ready`] condition, the messages that satisfy it.
+    /// For each [`Readiness`] condition, the messages that satisfy it.
     ready: [BTreeSet<Key>; 9],
 }
 
 impl Groups {
     pub(super) fn is_empty(&self) -> bool {
-        self.spots.is_empty()
+        self.positions.is_empty()
     }
 
-    pub(super) fn spot(&self, key: Key) -> Option<Spot> {
-        self.spots.get(&key).map(|(spot, _)| *spot)
+    pub(super) fn position(&self, key: Key) -> Option<GroupPosition> {
+        self.positions.get(&key).map(|(position, _)| *position)
     }
 
-    pub(super) fn member(&self, key: Key) -> Option<(Spot, Member)> {
-        let (spot, feedback) = *self.spots.get(&key)?;
-        Some((spot, *self.members.get(&(name(spot, feedback), spot.offset, key))?))
+    pub(super) fn member(&self, key: Key) -> Option<(GroupPosition, Member)> {
+        let (position, feedback) = *self.positions.get(&key)?;
+        Some((position, *self.members.get(&(logical_id(position, feedback), position.offset, key))?))
     }
 
-    pub(super) fn is_ready(&self, key: Key, ready: Ready) -> bool {
+    pub(super) fn is_ready(&self, key: Key, ready: Readiness) -> bool {
         self.ready[ready as usize].contains(&key)
     }
 
     /// Returns the next message in queue order that satisfies `ready`.
-    pub(super) fn next_ready(&self, ready: Option<Ready>, after: Option<Key>) -> Option<Key> {
+    pub(super) fn next_ready(&self, ready: Option<Readiness>, after: Option<Key>) -> Option<Key> {
         match ready {
-            Some(ready) => behind(&self.ready[ready as usize], after),
+            Some(ready) => first_after(&self.ready[ready as usize], after),
             None => {
                 let from = after.map_or(std::ops::Bound::Unbounded, Excluded);
-                self.spots.range((from, std::ops::Bound::Unbounded)).next().map(|(key, _)| *key)
+                self.positions.range((from, std::ops::Bound::Unbounded)).next().map(|(key, _)| *key)
             }
         }
     }
 
     /// Returns the group's next message in queue order.
-    pub(super) fn next_of(&self, group_id: GroupId, after: Option<Key>) -> Option<Key> {
+    pub(super) fn next_in_group(&self, group_id: GroupId, after: Option<Key>) -> Option<Key> {
         let from = after.map_or(Included((group_id, FIRST)), |key| Excluded((group_id, key)));
         self.ordered.range((from, Included((group_id, LAST)))).next().map(|(_, key)| *key)
     }
 
     /// Returns the next message with this group position.
-    pub(super) fn next_at(&self, spot: Spot, after: Option<Key>) -> Option<Key> {
-        let (all, offset) = (name(spot, None), spot.offset);
+    pub(super) fn next_at(&self, position: GroupPosition, after: Option<Key>) -> Option<Key> {
+        let (all, offset) = (logical_id(position, None), position.offset);
         let from = after.map_or(Included((all, offset, FIRST)), |key| Excluded((all, offset, key)));
         self.members.range((from, Included((all, offset, LAST)))).next().map(|((_, _, key), _)| *key)
     }
 
     /// Returns all segments of the logical message that starts at `head`, including `head`, or `None` if any
     /// is missing.
-    pub(super) fn whole(&self, head: Key) -> Option<Vec<Key>> {
-        let (spot, mut member) = self.member(head)?;
-        let (name, mut offset) = (name(spot, member.feedback), spot.offset);
+    pub(super) fn segments(&self, head: Key) -> Option<Vec<Key>> {
+        let (position, mut member) = self.member(head)?;
+        let (name, mut offset) = (logical_id(position, member.feedback), position.offset);
         let mut keys = vec![head];
         while !member.ends_message() {
-            let behind = (Excluded((name, offset, LAST)), Included((name, i32::MAX, LAST)));
-            let ((_, next, key), found) = self.members.range(behind).next()?;
+            let later = (Excluded((name, offset, LAST)), Included((name, i32::MAX, LAST)));
+            let ((_, next, key), found) = self.members.range(later).next()?;
             if !member.is_followed_by(offset, *next) {
                 return None;
             }
@@ -189,83 +189,84 @@ impl Groups {
 
     /// Returns the offset of the next segment: its actual offset if it is on the queue, and otherwise the
     /// expected one.
-    pub(super) fn next_offset(&self, spot: Spot, member: Member) -> i32 {
-        let short = spot.offset.saturating_add_unsigned(member.length.saturating_sub(member.properties));
-        let at = |offset| self.next_at(Spot { offset, ..spot }, None).is_some();
+    pub(super) fn next_offset(&self, position: GroupPosition, member: Member) -> i32 {
+        let short = position.offset.saturating_add_unsigned(member.length.saturating_sub(member.properties));
+        let at = |offset| self.next_at(GroupPosition { offset, ..position }, None).is_some();
         if member.properties > 0 && at(short) {
             return short;
         }
-        spot.offset.saturating_add_unsigned(member.length)
+        position.offset.saturating_add_unsigned(member.length)
     }
 
-    pub(super) fn insert(&mut self, key: Key, group: &Grouped, length: u32, properties: u32) {
-        let spot = Spot { group_id: group.group_id, seq_number: group.seq_number, offset: group.offset };
-        let Grouped { flags, feedback, .. } = *group;
+    pub(super) fn insert(&mut self, key: Key, group: &GroupFields, length: u32, properties: u32) {
+        let position =
+            GroupPosition { group_id: group.group_id, seq_number: group.seq_number, offset: group.offset };
+        let GroupFields { flags, feedback, .. } = *group;
         let length = group.length(length);
         let member = Member { flags, feedback, length, properties: properties.min(length) };
-        self.spots.insert(key, (spot, feedback));
-        self.ordered.insert((spot.group_id, key));
-        self.change(key, spot, member, true);
+        self.positions.insert(key, (position, feedback));
+        self.ordered.insert((position.group_id, key));
+        self.update(key, position, member, true);
     }
 
     pub(super) fn remove(&mut self, key: Key) {
-        let Some((spot, member)) = self.member(key) else { return };
-        self.spots.remove(&key);
-        self.ordered.remove(&(spot.group_id, key));
+        let Some((position, member)) = self.member(key) else { return };
+        self.positions.remove(&key);
+        self.ordered.remove(&(position.group_id, key));
         for ready in &mut self.ready {
             ready.remove(&key);
         }
-        self.change(key, spot, member, false);
+        self.update(key, position, member, false);
     }
 
     /// Adds or removes a member, and updates the completeness of its logical message and group.
-    fn change(&mut self, key: Key, spot: Spot, member: Member, comes: bool) {
-        let turned = self.change_message(key, spot, member, None, comes);
-        let mut refreshed = turned;
+    fn update(&mut self, key: Key, position: GroupPosition, member: Member, is_insert: bool) {
+        let changed = self.update_message(key, position, member, None, is_insert);
+        let mut refreshed = changed;
         if member.feedback.is_some() {
-            refreshed |= self.change_message(key, spot, member, member.feedback, comes);
+            refreshed |= self.update_message(key, position, member, member.feedback, is_insert);
         }
-        let group_turned = member.in_group() && self.change_group(key, spot, member, comes, turned);
-        let name = name(spot, None);
-        let keys: Vec<Key> = if group_turned {
-            let all = (spot.group_id, FIRST)..=(spot.group_id, LAST);
+        let group_changed = member.in_group() && self.update_group(key, position, member, is_insert, changed);
+        let name = logical_id(position, None);
+        let keys: Vec<Key> = if group_changed {
+            let all = (position.group_id, FIRST)..=(position.group_id, LAST);
             self.ordered.range(all).map(|(_, key)| *key).collect()
         } else if refreshed {
             let all = (name, i32::MIN, FIRST)..=(name, i32::MAX, LAST);
             self.members.range(all).map(|((_, _, key), _)| *key).collect()
         } else {
-            Vec::from_iter(comes.then_some(key))
+            Vec::from_iter(is_insert.then_some(key))
         };
-        keys.into_iter().for_each(|key| self.refresh(key));
+        keys.into_iter().for_each(|key| self.refresh_readiness(key));
     }
 
     /// Adds a member to a logical message or removes it. With `kind`, updates the reports of that type
     /// instead. Returns `true` if the completeness changed.
-    fn change_message(
+    fn update_message(
         &mut self,
         key: Key,
-        spot: Spot,
+        position: GroupPosition,
         member: Member,
         kind: Option<Feedback>,
-        comes: bool,
+        is_insert: bool,
     ) -> bool {
-        let name = name(spot, kind);
-        let before = self.counted(name, spot.offset);
-        if comes {
-            self.members.insert((name, spot.offset, key), member);
+        let name = logical_id(position, kind);
+        let before = self.lengths_at(name, position.offset);
+        if is_insert {
+            self.members.insert((name, position.offset, key), member);
         } else {
-            self.members.remove(&(name, spot.offset, key));
+            self.members.remove(&(name, position.offset, key));
         }
         if !member.is_segment() && !member.in_group() {
             // The message has a group id, but is neither in a group nor a segment.
             return false;
         }
-        let after = self.counted(name, spot.offset);
+        let after = self.lengths_at(name, position.offset);
         let logical = self.messages.entry(name).or_default();
         logical.bytes = (logical.bytes + after.0).saturating_sub(before.0);
         logical.properties = (logical.properties + after.1).saturating_sub(before.1);
         if member.ends_message() {
-            note(&mut logical.ends, (spot.offset, key), comes);
+            set_membership(&mut logical.ends, (position.offset, key), is_insert);
         }
         let end = logical.ends.first().and_then(|(offset, key)| {
             let member = self.members.get(&(name, *offset, *key))?;
@@ -274,26 +275,26 @@ impl Groups {
         // The offsets may include or exclude properties. For an unsegmented message, both sides include them.
         let fits = end.is_some_and(|end| end == logical.bytes || end == logical.bytes - logical.properties);
         // Overlapping segments can still add up to the correct length.
-        let whole = fits && self.is_chained(name);
+        let whole = fits && self.is_contiguous(name);
         let logical = self.messages.entry(name).or_default();
-        let turned = std::mem::replace(&mut logical.whole, whole) != whole;
+        let changed = std::mem::replace(&mut logical.is_complete, whole) != whole;
         if logical.bytes == 0 && logical.ends.is_empty() {
             let all = (name, i32::MIN, FIRST)..=(name, i32::MAX, LAST);
             if self.members.range(all).next().is_none() {
                 self.messages.remove(&name);
             }
         }
-        turned
+        changed
     }
 
     /// Returns `true` if each segment starts where the previous one ends.
-    fn is_chained(&self, name: Name) -> bool {
+    fn is_contiguous(&self, name: LogicalMessageId) -> bool {
         let at = |offset| self.members.range((name, offset, FIRST)..=(name, offset, LAST)).next();
         let Some((_, mut member)) = at(0) else { return false };
         let mut offset = 0;
         while !member.ends_message() {
-            let behind = (Excluded((name, offset, LAST)), Included((name, i32::MAX, LAST)));
-            let Some(((_, next, _), found)) = self.members.range(behind).next() else { return false };
+            let later = (Excluded((name, offset, LAST)), Included((name, i32::MAX, LAST)));
+            let Some(((_, next, _), found)) = self.members.range(later).next() else { return false };
             if !member.is_followed_by(offset, *next) {
                 return false;
             }
@@ -303,76 +304,87 @@ impl Groups {
     }
 
     /// Updates a group after a member was added or removed. Returns `true` if its completeness changed.
-    fn change_group(
+    fn update_group(
         &mut self,
         key: Key,
-        spot: Spot,
+        position: GroupPosition,
         member: Member,
-        comes: bool,
-        message_turned: bool,
+        is_insert: bool,
+        message_changed: bool,
     ) -> bool {
-        let group = self.groups.entry(spot.group_id).or_default();
+        let group = self.groups.entry(position.group_id).or_default();
         if member.flags.contains(MessageFlags::LAST_MSG_IN_GROUP) {
-            note(&mut group.ends, (spot.seq_number, key), comes);
+            set_membership(&mut group.ends, (position.seq_number, key), is_insert);
         }
-        let is_whole = self.messages.get(&name(spot, None)).is_some_and(|logical| logical.whole);
-        match (message_turned, is_whole) {
-            (true, true) => group.whole_messages += 1,
-            (true, false) => group.whole_messages = group.whole_messages.saturating_sub(1),
+        let is_whole =
+            self.messages.get(&logical_id(position, None)).is_some_and(|logical| logical.is_complete);
+        match (message_changed, is_whole) {
+            (true, true) => group.complete_messages += 1,
+            (true, false) => group.complete_messages = group.complete_messages.saturating_sub(1),
             (false, _) => {}
         }
         let messages = group.ends.first().and_then(|(seq_number, _)| usize::try_from(*seq_number).ok());
-        let whole = messages.is_some_and(|messages| messages == group.whole_messages);
-        let turned = std::mem::replace(&mut group.whole, whole) != whole;
-        if group.ends.is_empty() && self.next_of(spot.group_id, None).is_none() {
-            self.groups.remove(&spot.group_id);
+        let whole = messages.is_some_and(|messages| messages == group.complete_messages);
+        let changed = std::mem::replace(&mut group.is_complete, whole) != whole;
+        if group.ends.is_empty() && self.next_in_group(position.group_id, None).is_none() {
+            self.groups.remove(&position.group_id);
         }
-        turned
+        changed
     }
 
     /// Returns the data length and properties length of the first member at this position.
-    fn counted(&self, name: Name, offset: i32) -> (u64, u64) {
+    fn lengths_at(&self, name: LogicalMessageId, offset: i32) -> (u64, u64) {
         let here = (name, offset, FIRST)..=(name, offset, LAST);
         let mut here = self.members.range(here).map(|(_, member)| *member);
         let member = here.find(|member| member.is_segment() || member.in_group());
         member.map_or((0, 0), |member| (member.length.into(), member.properties.into()))
     }
 
-    /// Recomputes which [`Ready`] conditions the message satisfies.
-    fn refresh(&mut self, key: Key) {
-        let Some((spot, member)) = self.member(key) else { return };
+    /// Recomputes which [`Readiness`] conditions the message satisfies.
+    fn refresh_readiness(&mut self, key: Key) {
+        let Some((position, member)) = self.member(key) else { return };
         let alone = !member.is_segment() && !member.in_group();
-        let is_whole = |kind| self.messages.get(&name(spot, kind)).is_some_and(|logical| logical.whole);
+        let is_whole =
+            |kind| self.messages.get(&logical_id(position, kind)).is_some_and(|logical| logical.is_complete);
         let message = alone || is_whole(None);
         let group = match member.in_group() {
-            true => self.groups.get(&spot.group_id).is_some_and(|group| group.whole),
+            true => self.groups.get(&position.group_id).is_some_and(|group| group.is_complete),
             false => message,
         };
-        let head = alone || spot.offset == 0;
-        let start = head && (!member.in_group() || spot.seq_number == 1);
-        let own = head && (alone || is_whole(member.feedback));
-        let in_order = [start, message, own, group, start && message, start && group, group && own];
-        let is = in_order.into_iter().chain([start && own, start && group && own]);
-        for (set, is) in self.ready.iter_mut().zip(is) {
-            note(set, key, is);
+        let head = alone || position.offset == 0;
+        let start = head && (!member.in_group() || position.seq_number == 1);
+        let can_reassemble = head && (alone || is_whole(member.feedback));
+        let in_order = [
+            start,
+            message,
+            can_reassemble,
+            group,
+            start && message,
+            start && group,
+            group && can_reassemble,
+        ];
+        let included =
+            in_order.into_iter().chain([start && can_reassemble, start && group && can_reassemble]);
+        for (set, included) in self.ready.iter_mut().zip(included) {
+            set_membership(set, key, included);
         }
     }
 }
 
-fn name(spot: Spot, feedback: Option<Feedback>) -> Name {
-    (spot.group_id, spot.seq_number, feedback)
+fn logical_id(position: GroupPosition, feedback: Option<Feedback>) -> LogicalMessageId {
+    (position.group_id, position.seq_number, feedback)
 }
 
-fn note<T: Ord>(set: &mut BTreeSet<T>, what: T, is: bool) {
-    if is {
-        set.insert(what);
+fn set_membership<T: Ord>(set: &mut BTreeSet<T>, item: T, included: bool) {
+    if included {
+        set.insert(item);
     } else {
-        set.remove(&what);
+        set.remove(&item);
     }
 }
 
 /// Returns the first key in `set` after `after`.
-pub(super) fn behind(set: &BTreeSet<Key>, after: Option<Key>) -> Option<Key> {
+pub(super) fn first_after(set: &BTreeSet<Key>, after: Option<Key>) -> Option<Key> {
     let from = after.map_or(std::ops::Bound::Unbounded, Excluded);
     set.range((from, std::ops::Bound::Unbounded)).next().copied()
 }
@@ -391,33 +403,42 @@ mod tests {
     const MEMBER: u32 = 8;
     const LAST_MEMBER: u32 = 24;
 
-    fn grouped(group: u8, seq_number: i32, offset: i32, flags: u32) -> Grouped {
+    fn grouped(group: u8, seq_number: i32, offset: i32, flags: u32) -> GroupFields {
         let flags = MessageFlags::from_bits_retain(flags);
         let (group_id, ccsid, encoding) = (GroupId([group; 24]), Ccsid(1208), Encoding::NATIVE);
-        Grouped { group_id, seq_number, offset, flags, original_length: -1, ccsid, encoding, feedback: None }
+        GroupFields {
+            group_id,
+            seq_number,
+            offset,
+            flags,
+            original_length: -1,
+            ccsid,
+            encoding,
+            feedback: None,
+        }
     }
 
     fn key(order: u64) -> Key {
         Key { class: 9, order }
     }
 
-    fn ready(groups: &Groups, ready: Ready) -> Vec<u64> {
+    fn ready(groups: &Groups, ready: Readiness) -> Vec<u64> {
         groups.ready[ready as usize].iter().map(|key| key.order).collect()
     }
 
     #[test]
-    fn a_group_is_ready_when_its_last_member_is_there_and_no_longer_when_one_goes() {
+    fn group_is_ready_only_while_complete() {
         let mut groups = Groups::default();
         groups.insert(key(3), &grouped(1, 3, 0, LAST_MEMBER), 10, 0);
         groups.insert(key(1), &grouped(1, 1, 0, MEMBER), 10, 0);
-        assert_eq!(ready(&groups, Ready::Group), []);
-        assert_eq!(ready(&groups, Ready::Start), [1]);
-        assert_eq!(ready(&groups, Ready::Message), [1, 3], "each is a whole message");
+        assert_eq!(ready(&groups, Readiness::Group), []);
+        assert_eq!(ready(&groups, Readiness::Start), [1]);
+        assert_eq!(ready(&groups, Readiness::Message), [1, 3], "each is a whole message");
         groups.insert(key(2), &grouped(1, 2, 0, MEMBER), 0, 0);
-        assert_eq!(ready(&groups, Ready::Group), [1, 2, 3]);
-        assert_eq!(ready(&groups, Ready::StartOfGroup), [1]);
+        assert_eq!(ready(&groups, Readiness::Group), [1, 2, 3]);
+        assert_eq!(ready(&groups, Readiness::StartOfGroup), [1]);
         groups.remove(key(2));
-        assert_eq!(ready(&groups, Ready::Group), []);
+        assert_eq!(ready(&groups, Readiness::Group), []);
         groups.remove(key(1));
         groups.remove(key(3));
         assert!(groups.is_empty() && groups.messages.is_empty() && groups.groups.is_empty());
@@ -425,28 +446,28 @@ mod tests {
     }
 
     #[test]
-    fn a_message_is_whole_when_its_segments_follow_each_other() {
+    fn contiguous_segments_complete_a_message() {
         let mut groups = Groups::default();
         groups.insert(key(1), &grouped(1, 1, 0, PART), 10, 0);
         groups.insert(key(5), &grouped(1, 1, 20, LAST_PART), 5, 0);
-        assert_eq!((ready(&groups, Ready::Message), groups.whole(key(1))), (vec![], None));
+        assert_eq!((ready(&groups, Readiness::Message), groups.segments(key(1))), (vec![], None));
         groups.insert(key(7), &grouped(1, 1, 10, PART), 10, 0);
         groups.insert(key(9), &grouped(1, 1, 10, PART), 10, 0);
-        assert_eq!(ready(&groups, Ready::Message), [1, 5, 7, 9], "one is there twice");
-        assert_eq!(ready(&groups, Ready::Head), [1]);
-        assert_eq!(groups.whole(key(1)), Some(vec![key(1), key(7), key(5)]));
+        assert_eq!(ready(&groups, Readiness::Message), [1, 5, 7, 9], "one is there twice");
+        assert_eq!(ready(&groups, Readiness::Head), [1]);
+        assert_eq!(groups.segments(key(1)), Some(vec![key(1), key(7), key(5)]));
         groups.remove(key(7));
-        assert_eq!(groups.whole(key(1)), Some(vec![key(1), key(9), key(5)]));
+        assert_eq!(groups.segments(key(1)), Some(vec![key(1), key(9), key(5)]));
         groups.remove(key(9));
-        assert_eq!(ready(&groups, Ready::Head), []);
+        assert_eq!(ready(&groups, Readiness::Head), []);
     }
 
     /// A report counts with the length of its original, whatever data it carries. Only reports of one type
     /// are reassembled.
     #[test]
-    fn reports_on_segments_are_put_together_by_kind() {
+    fn segment_reports_are_reassembled_by_type() {
         let mut groups = Groups::default();
-        let report = |feedback: Feedback, offset: i32, flags: u32, original_length: i32| Grouped {
+        let report = |feedback: Feedback, offset: i32, flags: u32, original_length: i32| GroupFields {
             feedback: Some(feedback),
             original_length,
             ..grouped(1, 1, offset, flags)
@@ -454,37 +475,41 @@ mod tests {
         groups.insert(key(1), &report(Feedback::COA, 0, PART, 10), 0, 0);
         groups.insert(key(2), &report(Feedback::COD, 0, PART, 10), 5, 0);
         groups.insert(key(3), &report(Feedback::COD, 10, LAST_PART, 7), 0, 0);
-        assert_eq!(ready(&groups, Ready::Message), [1, 2, 3], "all that is to come is there");
-        assert_eq!(ready(&groups, Ready::Head), [2]);
-        assert_eq!(ready(&groups, Ready::StartHead), [2]);
-        assert_eq!(groups.whole(key(2)), Some(vec![key(2), key(3)]));
-        assert_eq!(groups.whole(key(1)), None);
-        let (spot, member) = groups.member(key(1)).unwrap();
-        assert_eq!(groups.next_offset(spot, member), 10);
+        assert_eq!(ready(&groups, Readiness::Message), [1, 2, 3], "all that is to come is there");
+        assert_eq!(ready(&groups, Readiness::Head), [2]);
+        assert_eq!(ready(&groups, Readiness::StartHead), [2]);
+        assert_eq!(groups.segments(key(2)), Some(vec![key(2), key(3)]));
+        assert_eq!(groups.segments(key(1)), None);
+        let (position, member) = groups.member(key(1)).unwrap();
+        assert_eq!(groups.next_offset(position, member), 10);
         groups.insert(key(4), &report(Feedback::COA, 10, LAST_PART, 7), 0, 0);
-        assert_eq!(groups.whole(key(1)), Some(vec![key(1), key(4)]));
-        assert_eq!(groups.next_at(Spot { offset: 10, ..spot }, None), Some(key(3)), "of any kind");
+        assert_eq!(groups.segments(key(1)), Some(vec![key(1), key(4)]));
+        assert_eq!(
+            groups.next_at(GroupPosition { offset: 10, ..position }, None),
+            Some(key(3)),
+            "of any kind"
+        );
         (1..=4).for_each(|order| groups.remove(key(order)));
         assert!(groups.is_empty() && groups.messages.is_empty() && groups.members.is_empty());
     }
 
     #[test]
-    fn segments_of_members_of_a_group() {
+    fn group_members_can_be_segmented() {
         let mut groups = Groups::default();
         groups.insert(key(1), &grouped(1, 1, 0, MEMBER | PART), 10, 4);
         groups.insert(key(2), &grouped(1, 1, 6, MEMBER | LAST_PART), 10, 0);
         groups.insert(key(3), &grouped(1, 2, 0, LAST_MEMBER), 10, 0);
-        assert_eq!(ready(&groups, Ready::Group), [1, 2, 3]);
-        assert_eq!(ready(&groups, Ready::HeadInGroup), [1, 3]);
-        let (spot, member) = groups.member(key(1)).unwrap();
-        assert_eq!(groups.next_offset(spot, member), 6, "properties are not counted");
+        assert_eq!(ready(&groups, Readiness::Group), [1, 2, 3]);
+        assert_eq!(ready(&groups, Readiness::HeadInGroup), [1, 3]);
+        let (position, member) = groups.member(key(1)).unwrap();
+        assert_eq!(groups.next_offset(position, member), 6, "properties are not counted");
         groups.remove(key(2));
-        assert_eq!(groups.next_offset(spot, member), 10);
-        assert_eq!(ready(&groups, Ready::Message), [3]);
+        assert_eq!(groups.next_offset(position, member), 10);
+        assert_eq!(ready(&groups, Readiness::Message), [3]);
     }
 
     #[test]
-    fn one_with_nothing_but_an_id_is_always_ready() {
+    fn message_with_only_group_id_is_ready() {
         let mut groups = Groups::default();
         groups.insert(key(1), &grouped(1, 1, 0, 1), 10, 0);
         assert!(groups.ready.iter().all(|ready| ready.len() == 1));
@@ -494,14 +519,14 @@ mod tests {
 
     /// Inserts a thousand segments out of order. The cost of one insertion does not grow with their number.
     #[test]
-    fn segments_in_any_order() {
+    fn segments_can_arrive_in_any_order() {
         let mut groups = Groups::default();
         let numbers = (0..1_000_u64).map(|number| number * 367 % 1_000);
         for (count, number) in numbers.enumerate() {
             let flags = if number == 999 { LAST_PART } else { PART };
             groups.insert(key(number), &grouped(1, 1, number as i32 * 10, flags), 10, 0);
-            assert_eq!(ready(&groups, Ready::Message).len(), if count == 999 { 1_000 } else { 0 });
+            assert_eq!(ready(&groups, Readiness::Message).len(), if count == 999 { 1_000 } else { 0 });
         }
-        assert_eq!(groups.whole(key(0)).unwrap().len(), 1_000);
+        assert_eq!(groups.segments(key(0)).unwrap().len(), 1_000);
     }
 }

@@ -11,18 +11,19 @@ fn session(peer: &str) -> Arc<TlsSession> {
 }
 
 /// Connects a client without a password, and returns the user that it acts as.
-fn arrive(qm: &mut Qm, peer: Option<&str>) -> Result<String, Reason> {
+fn connect_client(qm: &mut Qm, peer: Option<&str>) -> Result<String, Reason> {
     if let Some(peer) = peer {
         qm.qm.connection_secured(ConnId(qm.next + 1), session(peer));
     }
     let (channel, address) = (name("TILLS").channel(), [10, 0, 0, 2].into());
-    let arrival = Arrival { channel, address, login: Login::None, exposed: true, exit_user: None };
-    qm.enter("app", Entrance::Channel(arrival)).map(|conn| qm.qm.connections[&conn].user.to_string())
+    let arrival = ConnectionOrigin { channel, address, login: Login::None, exposed: true, exit_user: None };
+    qm.try_connect("app", ConnectionKind::Channel(arrival))
+        .map(|conn| qm.qm.connections[&conn].user.to_string())
 }
 
 #[test]
-fn a_mapped_certificate_takes_the_place_of_a_password() {
-    let mut qm = start();
+fn mapped_certificate_replaces_password() {
+    let mut qm = setup();
     qm.script(
         "DEFINE CHANNEL(TILLS) CHLTYPE(SVRCONN) SSLCIPH(ANY)
          SET AUTHREC OBJTYPE(QMGR) PRINCIPAL('till', 'boss', 'app') AUTHADD(CONNECT)
@@ -36,20 +37,20 @@ fn a_mapped_certificate_takes_the_place_of_a_password() {
     );
     let mut qm = qm.restart();
     for peer in [None, Some(""), Some("CN=till9"), Some("CN=guest"), Some("CN=nameless"), Some("CN=twice")] {
-        assert_eq!(arrive(&mut qm, peer), Err(Reason::NOT_AUTHORIZED), "{peer:?}");
+        assert_eq!(connect_client(&mut qm, peer), Err(Reason::NOT_AUTHORIZED), "{peer:?}");
     }
-    assert_eq!(arrive(&mut qm, Some("CN=till1,O=Shop")).unwrap(), "till");
+    assert_eq!(connect_client(&mut qm, Some("CN=till1,O=Shop")).unwrap(), "till");
     assert_eq!(qm.statuses("TILLS) ALL", Attribute::SSLPEER), ["CN=till1,O=Shop"]);
     assert_eq!(qm.statuses("TILLS) ALL", Attribute::SSLCERTI), ["CN=Shop CA"]);
     assert_eq!(qm.statuses("TILLS) ALL", Attribute::SSLCIPH), ["TLS_AES_128_GCM_SHA256"]);
-    assert_eq!(arrive(&mut qm, Some("CN=till0")).unwrap(), "boss");
+    assert_eq!(connect_client(&mut qm, Some("CN=till0")).unwrap(), "boss");
     let check = qm
         .mqsc("DISPLAY CHLAUTH(TILLS) MATCH(RUNCHECK) ADDRESS('10.0.0.2') CLNTUSER('x') SSLPEER('CN=till0')");
     assert!(mqsc::print_outcome(&check).contains("MCAUSER(boss)"), "{check:?}");
 }
 
 #[test]
-fn a_partner_is_admitted_by_a_certificate_that_is_named() {
+fn partner_is_admitted_by_matching_sslpeer() {
     for (script, is_admitted) in [
         ("ALTER CHANNEL(FROM.QM2) CHLTYPE(RCVR) SSLCIPH(ANY)", false),
         ("ALTER CHANNEL(FROM.QM2) CHLTYPE(RCVR) SSLPEER('CN=qm2')", false),
@@ -57,18 +58,18 @@ fn a_partner_is_admitted_by_a_certificate_that_is_named() {
         ("ALTER CHANNEL(FROM.QM2) CHLTYPE(RCVR) SSLCIPH(ANY) SSLPEER('CN=qm2')", true),
         ("SET CHLAUTH(FROM.QM2) TYPE(SSLPEERMAP) SSLPEER('CN=qm2') USERSRC(CHANNEL)", true),
     ] {
-        let mut qm = start();
+        let mut qm = setup();
         qm.script(script);
-        let call = PartnerCall { exposed: true, ..call("FROM.QM2", false) };
+        let call = PartnerCall { exposed: true, ..partner_call("FROM.QM2", false) };
         let tls = Some(session("CN=qm2"));
-        let outcome = qm.turn(|qm, now, batch, out| qm.channel_called_over(now, &call, tls, batch, out));
+        let outcome = qm.turn(|qm, now, batch, out| qm.channel_called_with_tls(now, &call, tls, batch, out));
         assert_eq!(matches!(outcome, CallOutcome::Accepted { .. }), is_admitted, "{script}");
     }
 }
 
 #[test]
-fn values_that_could_never_match_are_refused() {
-    let mut qm = start();
+fn invalid_sslciph_and_sslpeer_are_rejected() {
+    let mut qm = setup();
     for command in [
         "ALTER CHANNEL(FROM.QM2) CHLTYPE(RCVR) SSLCIPH(TLS_RSA_WITH_AES_128_CBC_SHA256)",
         "DEFINE CHANNEL(NEW) CHLTYPE(SVRCONN) SSLPEER('qm2')",

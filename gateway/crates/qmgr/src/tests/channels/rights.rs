@@ -2,13 +2,13 @@
 
 use super::*;
 
-fn from_afar(channel: &str, requests: bool) -> PartnerCall {
-    PartnerCall { exposed: true, ..call(channel, requests) }
+fn exposed_call(channel: &str, requests: bool) -> PartnerCall {
+    PartnerCall { exposed: true, ..partner_call(channel, requests) }
 }
 
 #[test]
-fn a_partner_from_another_machine_needs_a_record_or_a_security_exit() {
-    for (script, let_in) in [
+fn remote_partner_needs_chlauth_or_security_exit() {
+    for (script, is_admitted) in [
         ("ALTER CHANNEL(FROM.QM2) CHLTYPE(RCVR) MCAUSER('app')", false),
         ("ALTER QMGR CHLAUTH(DISABLED)", false),
         ("SET CHLAUTH('*') TYPE(ADDRESSMAP) ADDRESS('*') USERSRC(CHANNEL) CHCKCLNT(REQUIRED)", false),
@@ -17,31 +17,31 @@ fn a_partner_from_another_machine_needs_a_record_or_a_security_exit() {
         ("ALTER CHANNEL(FROM.QM2) CHLTYPE(RCVR) SCYEXIT('mine')", true),
         ("ALTER CHANNEL(FROM.QM2) CHLTYPE(RCVR) SCYEXIT(' ')", false),
     ] {
-        let mut qm = start();
+        let mut qm = setup();
         qm.script(script);
-        assert_eq!(qm.called_by(from_afar("FROM.QM2", false)).is_ok(), let_in, "{script}");
+        assert_eq!(qm.accept_partner_call(exposed_call("FROM.QM2", false)).is_ok(), is_admitted, "{script}");
     }
 }
 
 #[test]
-fn the_refusal_of_a_stranger_has_the_command_that_lets_it_in() {
+fn suggested_command_admits_refused_partner() {
     for (channel, requests) in [("FROM.QM2", false), ("ASK.QM2", false), ("FOR.QM2", true), ("NEW", false)] {
-        let mut qm = start();
+        let mut qm = setup();
         qm.script("ALTER QMGR CHAD(ENABLED)");
         assert_eq!(
-            qm.called_by(from_afar(channel, requests)),
+            qm.accept_partner_call(exposed_call(channel, requests)),
             Err(CallOutcome::Refused(CallRefusal::Blocked))
         );
         assert_eq!(qm.qm.ping_plan(name("NEW")), None, "nothing is defined for it");
         let remedy = qm.refused.pop().unwrap().remedy;
         qm.script(&remedy);
-        qm.called_by(from_afar(channel, requests)).unwrap();
+        qm.accept_partner_call(exposed_call(channel, requests)).unwrap();
     }
 }
 
 #[test]
-fn no_channel_is_defined_for_a_client_that_is_a_stranger_or_blocked() {
-    let mut qm = start();
+fn no_auto_definition_for_unauthorized_client() {
+    let mut qm = setup();
     qm.script(
         "ALTER QMGR CHAD(ENABLED)
          SET CHLAUTH('*') TYPE(ADDRESSMAP) ADDRESS('10.0.0.1') USERSRC(CHANNEL)
@@ -54,9 +54,14 @@ fn no_channel_is_defined_for_a_client_that_is_a_stranger_or_blocked() {
 }
 
 #[test]
-fn a_partner_needs_a_name() {
+fn invalid_partner_name_is_rejected() {
     for text in ["", "A') MCAUSER('x", "two\nlines"] {
-        let call = PartnerCall { partner: QMgrName(Chars::cut(text)), ..call("FROM.QM2", false) };
-        assert_eq!(start().called_by(call), Err(CallOutcome::Refused(CallRefusal::Nameless)), "{text}");
+        let call =
+            PartnerCall { partner: QMgrName(Chars::truncated(text)), ..partner_call("FROM.QM2", false) };
+        assert_eq!(
+            setup().accept_partner_call(call),
+            Err(CallOutcome::Refused(CallRefusal::Nameless)),
+            "{text}"
+        );
     }
 }

@@ -7,76 +7,78 @@ use super::*;
 const BROKEN: ChannelEnding = ChannelEnding::Failed { in_doubt: false };
 const IN_USE: Result<ChannelRun, CallOutcome> = Err(CallOutcome::Refused(CallRefusal::InUse));
 
-fn of_qm3(channel: &str, requests: bool) -> PartnerCall {
+fn call_from_qm3(channel: &str, requests: bool) -> PartnerCall {
     PartnerCall {
-        partner: QMgrName(Chars::cut("QM3")),
+        partner: QMgrName(Chars::truncated("QM3")),
         connection: "10.0.0.23".to_owned(),
-        ..call(channel, requests)
+        ..partner_call(channel, requests)
     }
 }
 
 #[test]
-fn a_stop_right_behind_the_start_holds_also_through_a_crash() {
-    let mut qm = start();
+fn stop_right_after_start_survives_crash() {
+    let mut qm = setup();
     qm.script("START CHANNEL(TO.QM2)");
-    let run = qm.started();
+    let run = qm.take_start_request();
     qm.script("STOP CHANNEL(TO.QM2)");
-    assert_eq!(qm.turn(|qm, _, batch, _| qm.channel_bound(run, bound(true), batch)), None);
+    assert_eq!(qm.turn(|qm, _, batch, _| qm.channel_bound(run, negotiated(true), batch)), None);
     assert_eq!(qm.restart().status("TO.QM2"), "STOPPED");
 }
 
 #[test]
-fn a_stopped_sender_that_is_made_inactive_has_its_queue_back() {
-    let mut qm = start();
+fn making_stopped_sender_inactive_reenables_queue() {
+    let mut qm = setup();
     qm.script("STOP CHANNEL(TO.QM2)\nSTOP CHANNEL(TO.QM2) STATUS(INACTIVE)");
-    assert_eq!((qm.status("TO.QM2"), qm.gives()), ("INACTIVE".to_owned(), (true, true)));
+    assert_eq!((qm.status("TO.QM2"), qm.xmitq_get_and_trigger()), ("INACTIVE".to_owned(), (true, true)));
 }
 
 #[test]
-fn a_receiver_that_is_stopping_lets_no_partner_come_back() {
-    let mut qm = start();
-    let (quick, slow) =
-        (qm.called("FROM.QM2", false).unwrap(), qm.called_by(of_qm3("FROM.QM2", false)).unwrap());
+fn stopping_receiver_refuses_reconnects() {
+    let mut qm = setup();
+    let (quick, slow) = (
+        qm.accept_partner("FROM.QM2", false).unwrap(),
+        qm.accept_partner_call(call_from_qm3("FROM.QM2", false)).unwrap(),
+    );
     qm.script("STOP CHANNEL(FROM.QM2) CONNAME('10.0.0.2')");
     assert_eq!(qm.statuses("FROM.QM2)", Attribute::STATUS), ["STOPPING", "RUNNING"]);
     qm.script("STOP CHANNEL(FROM.QM2)");
-    qm.end(quick, ChannelEnding::InOrder);
-    assert_eq!(qm.called("FROM.QM2", false), Err(CallOutcome::Refused(CallRefusal::Stopped)));
-    qm.end(slow, ChannelEnding::InOrder);
+    qm.end_channel(quick, ChannelEnding::InOrder);
+    assert_eq!(qm.accept_partner("FROM.QM2", false), Err(CallOutcome::Refused(CallRefusal::Stopped)));
+    qm.end_channel(slow, ChannelEnding::InOrder);
     assert_eq!(qm.status("FROM.QM2"), "STOPPED");
 }
 
 #[test]
-fn of_many_requesters_one_is_served_and_not_pushed_aside() {
-    let mut qm = start();
-    let first = qm.called("FOR.QM2", true).unwrap();
-    assert_eq!(qm.called_by(of_qm3("FOR.QM2", true)), IN_USE);
-    qm.end(first, ChannelEnding::InOrder);
-    qm.called_by(of_qm3("FOR.QM2", true)).unwrap();
+fn server_serves_one_requester_at_a_time() {
+    let mut qm = setup();
+    let first = qm.accept_partner("FOR.QM2", true).unwrap();
+    assert_eq!(qm.accept_partner_call(call_from_qm3("FOR.QM2", true)), IN_USE);
+    qm.end_channel(first, ChannelEnding::InOrder);
+    qm.accept_partner_call(call_from_qm3("FOR.QM2", true)).unwrap();
 }
 
 #[test]
-fn when_both_ends_start_at_once_the_call_of_the_sending_end_counts() {
-    let mut qm = start();
+fn sending_end_wins_simultaneous_start() {
+    let mut qm = setup();
     qm.script("START CHANNEL(ASK.QM2)");
-    qm.called("ASK.QM2", false).unwrap();
+    qm.accept_partner("ASK.QM2", false).unwrap();
     qm.script("ALTER CHANNEL(FOR.QM2) CHLTYPE(SVR) CONNAME('10.0.0.2')\nSTART CHANNEL(FOR.QM2)");
-    let own = qm.started();
-    assert_eq!(qm.called("FOR.QM2", true), IN_USE);
+    let own = qm.take_start_request();
+    assert_eq!(qm.accept_partner("FOR.QM2", true), IN_USE);
     // A connection attempt that the requester has already abandoned may arrive late.
-    qm.runs(own, true);
-    let late = qm.called("FOR.QM2", true).unwrap();
-    qm.end(late, BROKEN);
+    qm.bind_channel(own, true);
+    let late = qm.accept_partner("FOR.QM2", true).unwrap();
+    qm.end_channel(late, BROKEN);
     assert_eq!(qm.status("FOR.QM2"), "RETRYING");
 }
 
 #[test]
-fn clients_of_a_stopped_channel_are_asked_to_end_or_cut_off() {
-    let mut qm = start();
+fn stop_quiesces_or_disconnects_clients() {
+    let mut qm = setup();
     let (channel, address) = (name("DEV.APP.SVRCONN").channel(), [127, 0, 0, 1].into());
-    let arrival = Arrival { channel, address, login: Login::None, exposed: false, exit_user: None };
+    let arrival = ConnectionOrigin { channel, address, login: Login::None, exposed: false, exit_user: None };
     let [(holder, held), (waiter, handle)] = [(); 2].map(|()| {
-        let conn = qm.enter("app", Entrance::Channel(arrival)).unwrap();
+        let conn = qm.try_connect("app", ConnectionKind::Channel(arrival)).unwrap();
         (
             conn,
             qm.open(conn, "DEV.QUEUE.1", mq_wire::OpenOptions::INPUT_SHARED | mq_wire::OpenOptions::OUTPUT),
@@ -84,26 +86,29 @@ fn clients_of_a_stopped_channel_are_asked_to_end_or_cut_off() {
     });
     qm.put(holder, held, "comes back");
     qm.get(holder, held, GetOptions::SYNCPOINT).unwrap();
-    for (options, mode, told) in [
+    for (options, mode, reported) in [
         (GetOptions::FAIL_IF_QUIESCING, "QUIESCE", Reason::CONNECTION_QUIESCING),
         (GetOptions::NO_SYNCPOINT, "FORCE", Reason::CONNECTION_BROKEN),
     ] {
         let wait = qm.send(waiter, Verb::Get(Box::new(request(handle, GetOptions::WAIT | options, -1))));
         qm.script(&format!("STOP CHANNEL(DEV.APP.SVRCONN) MODE({mode})"));
-        assert_eq!(reason(&qm.answer(wait).reply), told);
-        assert_eq!(qm.enter("app", Entrance::Channel(arrival)), Err(Reason::CHANNEL_NOT_AVAILABLE));
+        assert_eq!(reason(&qm.take_response(wait).reply), reported);
+        assert_eq!(
+            qm.try_connect("app", ConnectionKind::Channel(arrival)),
+            Err(Reason::CHANNEL_NOT_AVAILABLE)
+        );
     }
     assert_eq!(qm.channels, [ChannelRequest::HangUp { channel, address }]);
     assert_eq!((qm.depth("DEV.QUEUE.1"), qm.qm.connections()), (1, 0));
 }
 
 #[test]
-fn an_event_tells_that_an_operator_has_stopped_it() {
-    let mut qm = start();
+fn operator_stop_emits_event() {
+    let mut qm = setup();
     qm.script("ALTER QMGR CHLEV(ENABLED)");
     qm.run_channel("TO.QM2");
     qm.script("STOP CHANNEL(TO.QM2) MODE(TERMINATE)");
-    qm.pass(1);
-    let told = tests::events::told(&mut qm, "CHANNEL");
-    assert_eq!(told.iter().map(|event| &event[..4]).collect::<Vec<_>>(), ["2282", "2279", "2283"]);
+    qm.advance(1);
+    let reported = tests::events::drain_events(&mut qm, "CHANNEL");
+    assert_eq!(reported.iter().map(|event| &event[..4]).collect::<Vec<_>>(), ["2282", "2279", "2283"]);
 }

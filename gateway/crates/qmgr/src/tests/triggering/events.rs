@@ -6,46 +6,46 @@ use mqsc::Attribute;
 use super::*;
 
 #[test]
-fn c11_a_put_on_a_queue_with_messages_triggers_first_when_trigint_is_over() {
-    let mut world = world("TRIGTYPE(FIRST)");
+fn put_triggers_again_after_trigint() {
+    let mut world = fixture("TRIGTYPE(FIRST)");
     world.mqsc("ALTER QMGR TRIGINT(5000)");
     world.put(0);
-    assert_eq!(world.triggered(), 1);
-    world.qm.pass(4_999);
+    assert_eq!(world.take_trigger_count(), 1);
+    world.qm.advance(4_999);
     world.put(0);
-    assert_eq!(world.triggered(), 0);
-    world.qm.pass(1);
+    assert_eq!(world.take_trigger_count(), 0);
+    world.qm.advance(1);
     world.put(0);
-    assert_eq!(world.triggered(), 1);
+    assert_eq!(world.take_trigger_count(), 1);
     world.put(0);
-    assert_eq!(world.triggered(), 0, "the time counts from the last trigger message");
+    assert_eq!(world.take_trigger_count(), 0, "the time counts from the last trigger message");
 }
 
 #[test]
-fn c11_trigint_does_not_help_against_a_server_that_has_the_queue_open() {
-    let mut world = world("TRIGTYPE(FIRST)");
+fn input_handle_suppresses_trigint_trigger() {
+    let mut world = fixture("TRIGTYPE(FIRST)");
     world.mqsc("ALTER QMGR TRIGINT(0)");
     world.put(0);
     world.put(0);
-    assert_eq!(world.triggered(), 2, "with 0 every put triggers");
-    world.serve();
+    assert_eq!(world.take_trigger_count(), 2, "with 0 every put triggers");
+    world.open_server();
     world.put(0);
-    assert_eq!(world.triggered(), 0);
+    assert_eq!(world.take_trigger_count(), 0);
 }
 
 #[test]
-fn c11_depth_triggers_above_trigdpth_too_once_it_is_turned_on_again() {
-    let mut world = world("TRIGTYPE(DEPTH) TRIGDPTH(2) NOTRIGGER");
+fn reenabled_depth_trigger_fires_above_trigdpth() {
+    let mut world = fixture("TRIGTYPE(DEPTH) TRIGDPTH(2) NOTRIGGER");
     (0..3).for_each(|_| world.put(0));
-    let (server, _) = world.serve();
+    let (server, _) = world.open_server();
     world.mqsc("ALTER QLOCAL(Q) TRIGGER");
-    assert_eq!(world.triggered(), 0, "it is open for input");
+    assert_eq!(world.take_trigger_count(), 0, "it is open for input");
     world.qm.closed(server);
-    assert_eq!((world.triggered(), world.is_armed()), (1, false));
+    assert_eq!((world.take_trigger_count(), world.is_trigger_on()), (1, false));
 }
 
 #[test]
-fn c12_the_last_close_triggers_if_messages_are_left() {
+fn last_close_triggers_if_messages_remain() {
     for (attributes, left, expected) in [
         ("TRIGTYPE(FIRST)", 1, 1),
         ("TRIGTYPE(FIRST)", 0, 0),
@@ -53,46 +53,46 @@ fn c12_the_last_close_triggers_if_messages_are_left() {
         ("TRIGTYPE(DEPTH) TRIGDPTH(2)", 2, 1),
         ("TRIGTYPE(EVERY)", 1, 0),
     ] {
-        let mut world = world(attributes);
-        let (first, second) = (world.serve(), world.serve());
+        let mut world = fixture(attributes);
+        let (first, second) = (world.open_server(), world.open_server());
         (0..left).for_each(|_| world.put(0));
-        world.triggered();
+        world.take_trigger_count();
         world.qm.close(first.0, first.1, CloseOptions::empty());
-        assert_eq!(world.triggered(), 0, "{attributes}: another one has it open");
+        assert_eq!(world.take_trigger_count(), 0, "{attributes}: another one has it open");
         world.qm.close(second.0, second.1, CloseOptions::empty());
-        assert_eq!(world.triggered(), expected, "{attributes}, {left} left");
+        assert_eq!(world.take_trigger_count(), expected, "{attributes}, {left} left");
     }
 }
 
 #[test]
-fn c12_a_get_that_is_backed_out_counts_if_that_is_before_the_close() {
+fn close_counts_previously_backed_out_message() {
     for backed_out_first in [true, false] {
-        let mut world = world("TRIGTYPE(FIRST)");
-        let (server, handle) = world.serve();
+        let mut world = fixture("TRIGTYPE(FIRST)");
+        let (server, handle) = world.open_server();
         world.put(0);
         world.qm.get(server, handle, GetOptions::SYNCPOINT).unwrap();
         if backed_out_first {
-            world.qm.back(server);
+            world.qm.backout(server);
         }
         world.qm.close(server, handle, CloseOptions::empty());
-        assert_eq!(world.triggered(), usize::from(backed_out_first));
-        world.qm.back(server);
-        assert_eq!(world.triggered(), 0, "a back-out of a get alone triggers nothing");
+        assert_eq!(world.take_trigger_count(), usize::from(backed_out_first));
+        world.qm.backout(server);
+        assert_eq!(world.take_trigger_count(), 0, "a back-out of a get alone triggers nothing");
     }
 }
 
 #[test]
-fn c12_a_connection_that_is_lost_closes_what_it_had_open() {
-    let mut world = world("TRIGTYPE(FIRST)");
-    let (server, handle) = world.serve();
+fn lost_connection_triggers_like_close() {
+    let mut world = fixture("TRIGTYPE(FIRST)");
+    let (server, handle) = world.open_server();
     world.put(0);
     world.qm.get(server, handle, GetOptions::SYNCPOINT).unwrap();
     world.qm.closed(server);
-    assert_eq!(world.triggered(), 1);
+    assert_eq!(world.take_trigger_count(), 1);
 }
 
 #[test]
-fn c13a_turning_the_trigger_on_triggers_if_there_are_messages() {
+fn enabling_trigger_fires_for_waiting_messages() {
     for (attributes, waiting, expected) in [
         ("TRIGTYPE(FIRST)", 0, 0),
         ("TRIGTYPE(FIRST)", 3, 1),
@@ -100,17 +100,17 @@ fn c13a_turning_the_trigger_on_triggers_if_there_are_messages() {
         ("TRIGTYPE(DEPTH) TRIGDPTH(3)", 2, 0),
         ("TRIGTYPE(DEPTH) TRIGDPTH(3)", 3, 1),
     ] {
-        let mut world = world(&format!("{attributes} NOTRIGGER"));
+        let mut world = fixture(&format!("{attributes} NOTRIGGER"));
         (0..waiting).for_each(|_| world.put(0));
-        assert_eq!(world.triggered(), 0);
+        assert_eq!(world.take_trigger_count(), 0);
         world.mqsc("ALTER QLOCAL(Q) TRIGGER");
-        assert_eq!(world.triggered(), expected, "{attributes}, {waiting} waiting");
+        assert_eq!(world.take_trigger_count(), expected, "{attributes}, {waiting} waiting");
     }
 }
 
 #[test]
-fn c13a_a_change_of_what_it_goes_by_triggers_and_other_changes_do_not() {
-    let mut world = world("TRIGTYPE(FIRST) TRIGMPRI(5) TRIGDPTH(7)");
+fn only_trigger_criteria_changes_retrigger() {
+    let mut world = fixture("TRIGTYPE(FIRST) TRIGMPRI(5) TRIGDPTH(7)");
     world.put(4);
     for (change, expected) in [
         ("TRIGMPRI(5)", 0),
@@ -122,39 +122,39 @@ fn c13a_a_change_of_what_it_goes_by_triggers_and_other_changes_do_not() {
         ("TRIGDPTH(2)", 0),
     ] {
         world.mqsc(&format!("ALTER QLOCAL(Q) {change}"));
-        assert_eq!(world.triggered(), expected, "{change}");
+        assert_eq!(world.take_trigger_count(), expected, "{change}");
     }
 }
 
 #[test]
-fn c13a_mqset_turns_the_trigger_on_again_as_alter_does() {
-    let mut world = world("TRIGTYPE(DEPTH) TRIGDPTH(2)");
+fn mqset_reenables_trigger_like_alter() {
+    let mut world = fixture("TRIGTYPE(DEPTH) TRIGDPTH(2)");
     (0..3).for_each(|_| world.put(0));
-    assert_eq!((world.triggered(), world.is_armed()), (1, false));
+    assert_eq!((world.take_trigger_count(), world.is_trigger_on()), (1, false));
     let handle = world.qm.open(world.app, "Q", OpenOptions::SET);
     let selector = mqsc::row(mqsc::ObjectKind::LocalQueue, Attribute::TRIGGER).unwrap().selector().unwrap();
     let (selectors, integers, characters) = (vec![selector], vec![1], bytes::Bytes::new());
     let set = Verb::Set(Box::new(SetRequest { handle, selectors, integers, characters }));
     assert_eq!(reason(&world.qm.call(world.app, set).reply), Reason::NONE);
-    assert_eq!((world.triggered(), world.is_armed()), (1, false));
+    assert_eq!((world.take_trigger_count(), world.is_trigger_on()), (1, false));
 }
 
 #[test]
-fn c13b_enabling_gets_triggers_if_there_are_messages() {
-    let mut world = world("TRIGTYPE(FIRST) USAGE(XMITQ) GET(DISABLED)");
+fn enabling_gets_triggers_for_waiting_messages() {
+    let mut world = fixture("TRIGTYPE(FIRST) USAGE(XMITQ) GET(DISABLED)");
     world.mqsc("ALTER QLOCAL(Q) GET(ENABLED)\nALTER QLOCAL(Q) GET(DISABLED)");
-    assert_eq!(world.triggered(), 0);
+    assert_eq!(world.take_trigger_count(), 0);
     world.put(0);
-    assert_eq!(world.triggered(), 0);
+    assert_eq!(world.take_trigger_count(), 0);
     world.mqsc("ALTER QLOCAL(Q) GET(ENABLED)");
-    assert_eq!(world.triggered(), 1);
+    assert_eq!(world.take_trigger_count(), 1);
     world.mqsc("ALTER QLOCAL(Q) GET(ENABLED)");
-    assert_eq!(world.triggered(), 0, "it was enabled");
+    assert_eq!(world.take_trigger_count(), 0, "it was enabled");
 }
 
 #[test]
-fn c13c_the_first_who_reads_the_initiation_queue_hears_of_every_queue_that_has_work() {
-    let mut world = world("TRIGTYPE(EVERY)");
+fn first_initq_open_triggers_nonempty_queues() {
+    let mut world = fixture("TRIGTYPE(EVERY)");
     let (app, monitor, init) = (world.app, world.monitor, world.init);
     world.mqsc(
         "DEFINE QLOCAL(R) TRIGGER TRIGTYPE(FIRST) PROCESS(P) INITQ(INIT)
@@ -167,46 +167,46 @@ fn c13c_the_first_who_reads_the_initiation_queue_hears_of_every_queue_that_has_w
     }
     assert_eq!(world.qm.depth("INIT"), 0);
     world.init = world.qm.open(monitor, "INIT", OpenOptions::INPUT_SHARED);
-    let names: Vec<_> = world.trigger_messages().iter().map(|(_, tm)| tm.q_name.to_string()).collect();
+    let names: Vec<_> = world.take_trigger_messages().iter().map(|(_, tm)| tm.q_name.to_string()).collect();
     assert_eq!(names, ["Q", "R"]);
     let second = world.qm.connect();
     world.qm.open(second, "INIT", OpenOptions::INPUT_SHARED);
-    assert_eq!(world.triggered(), 0, "another one had it open");
+    assert_eq!(world.take_trigger_count(), 0, "another one had it open");
 }
 
 #[test]
-fn c13c_is_what_a_restart_needs() {
-    let mut world = world("TRIGTYPE(FIRST)");
+fn opening_initq_triggers_after_restart() {
+    let mut world = fixture("TRIGTYPE(FIRST)");
     world.put(0);
     assert_eq!(world.qm.depth("INIT"), 1);
     world.qm = world.qm.restart();
     assert_eq!(world.qm.depth("INIT"), 0, "trigger messages are not persistent");
     world.monitor = world.qm.connect();
     world.init = world.qm.open(world.monitor, "INIT", OpenOptions::INPUT_SHARED);
-    assert_eq!(world.triggered(), 1);
+    assert_eq!(world.take_trigger_count(), 1);
 }
 
 #[test]
-fn c14_every_has_a_trigger_message_for_each_put_and_one_for_all_that_wait() {
-    let mut world = world("TRIGTYPE(EVERY)");
+fn trigtype_every_fires_once_per_put_or_backlog() {
+    let mut world = fixture("TRIGTYPE(EVERY)");
     (0..3).for_each(|_| world.put(0));
-    assert_eq!(world.triggered(), 3);
+    assert_eq!(world.take_trigger_count(), 3);
     world.mqsc("ALTER QLOCAL(Q) NOTRIGGER\nALTER QLOCAL(Q) TRIGGER");
-    assert_eq!(world.triggered(), 1);
+    assert_eq!(world.take_trigger_count(), 1);
 }
 
 #[test]
-fn depth_stays_off_after_a_restart() {
-    let mut world = world("TRIGTYPE(DEPTH) TRIGDPTH(1)");
+fn depth_trigger_stays_off_after_restart() {
+    let mut world = fixture("TRIGTYPE(DEPTH) TRIGDPTH(1)");
     world.put(0);
-    assert!(!world.is_armed());
+    assert!(!world.is_trigger_on());
     world.qm = world.qm.restart();
-    assert!(!world.is_armed());
+    assert!(!world.is_trigger_on());
 }
 
 #[test]
-fn an_initiation_queue_of_very_many_is_served_in_steps() {
-    let mut world = world("TRIGTYPE(FIRST)");
+fn many_queues_are_triggered_in_steps() {
+    let mut world = fixture("TRIGTYPE(FIRST)");
     let (app, monitor, init) = (world.app, world.monitor, world.init);
     world.qm.close(monitor, init, CloseOptions::empty());
     for number in 0..1_500 {
@@ -215,6 +215,6 @@ fn an_initiation_queue_of_very_many_is_served_in_steps() {
     }
     world.init = world.qm.open(monitor, "INIT", OpenOptions::INPUT_SHARED);
     assert_eq!(world.qm.depth("INIT"), 1_000);
-    world.qm.pass(0);
-    assert_eq!(world.triggered(), 1_500);
+    world.qm.advance(0);
+    assert_eq!(world.take_trigger_count(), 1_500);
 }

@@ -5,13 +5,13 @@ use super::*;
 /// Applies the MQSC command `mistake` and checks that a put does not trigger. The explanation must name
 /// `condition` and advise `repair`, which must restore triggering.
 fn check(mistake: &str, condition: Condition, repair: &str) {
-    let mut world = world("TRIGTYPE(EVERY)");
-    let put = |world: &mut World| {
+    let mut world = fixture("TRIGTYPE(EVERY)");
+    let put = |world: &mut Fixture| {
         world.qm.put1(world.app, ("", "Q"), PutOptions::empty(), persistent()).unwrap();
     };
     world.mqsc(mistake);
     put(&mut world);
-    assert_eq!(world.triggered(), 0, "{mistake}");
+    assert_eq!(world.take_trigger_count(), 0, "{mistake}");
     let now = world.qm.now;
     let explained = world.qm.qm.explain_trigger(now, QName::new("Q").unwrap()).unwrap();
     assert_eq!(explained.unmet, Some(condition), "{mistake}");
@@ -20,11 +20,11 @@ fn check(mistake: &str, condition: Condition, repair: &str) {
     assert!(found.advice.contains(repair), "{mistake}: {found:?}");
     world.mqsc(repair);
     put(&mut world);
-    assert!(world.triggered() > 0, "{repair} does not help");
+    assert!(world.take_trigger_count() > 0, "{repair} does not help");
 }
 
 #[test]
-fn each_of_ten_mistakes_is_found_and_the_advice_helps() {
+fn finds_each_misconfiguration_and_advises_fix() {
     check("ALTER QLOCAL(Q) NOTRIGGER", Condition::TriggerOn, "ALTER QLOCAL(Q) TRIGGER");
     check("ALTER QLOCAL(Q) TRIGTYPE(NONE)", Condition::TriggerType, "ALTER QLOCAL(Q) TRIGTYPE(FIRST)");
     check("ALTER QLOCAL(Q) TRIGMPRI(9)", Condition::Priority, "ALTER QLOCAL(Q) TRIGMPRI(0)");
@@ -42,9 +42,9 @@ fn each_of_ten_mistakes_is_found_and_the_advice_helps() {
 }
 
 #[test]
-fn what_needs_no_command_is_explained_too() {
-    let mut world = world("TRIGTYPE(FIRST)");
-    let explain = |world: &mut World, name: &str| {
+fn explains_conditions_that_depend_on_runtime_state() {
+    let mut world = fixture("TRIGTYPE(FIRST)");
+    let explain = |world: &mut Fixture, name: &str| {
         let now = world.qm.now;
         world.qm.qm.explain_trigger(now, QName::new(name).unwrap())
     };
@@ -59,7 +59,7 @@ fn what_needs_no_command_is_explained_too() {
         (1, TriggerCause::Put, TriggerOutcome::Unmet(Condition::Count)),
     ];
     assert_eq!(past, expected);
-    let (server, _) = world.serve();
+    let (server, _) = world.open_server();
     assert_eq!(explain(&mut world, "Q").unwrap().unmet, Some(Condition::NotOpen));
     world.qm.closed(server);
     world.qm.closed(world.monitor);
@@ -72,8 +72,8 @@ fn what_needs_no_command_is_explained_too() {
 }
 
 #[test]
-fn the_past_of_a_queue_is_bounded() {
-    let mut world = world("TRIGTYPE(EVERY)");
+fn trigger_history_is_bounded() {
+    let mut world = fixture("TRIGTYPE(EVERY)");
     for round in 0..40 {
         world.mqsc(if round % 2 == 0 {
             "ALTER QLOCAL(Q) TRIGMPRI(5)"

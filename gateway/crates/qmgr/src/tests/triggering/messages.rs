@@ -3,10 +3,10 @@
 use super::*;
 
 #[test]
-fn the_trigger_message_field_by_field() {
-    let mut world = world("TRIGTYPE(EVERY) TRIGDATA('for you')");
+fn trigger_message_has_expected_fields() {
+    let mut world = fixture("TRIGTYPE(EVERY) TRIGDATA('for you')");
     world.put(7);
-    let (md, tm) = world.trigger_messages().remove(0);
+    let (md, tm) = world.take_trigger_messages().remove(0);
     let (put_date, put_time) = put_date_time(world.qm.now.wall_ms);
     let expected = Mqmd {
         version: 2,
@@ -17,7 +17,7 @@ fn the_trigger_message_field_by_field() {
         msg_id: md.msg_id,
         reply_to_q_mgr: QMgrName::new("QM1").unwrap(),
         put_appl_type: ApplType::QMGR,
-        put_appl_name: Chars::cut("QM1"),
+        put_appl_name: Chars::truncated("QM1"),
         put_date,
         put_time,
         ..Mqmd::default()
@@ -26,25 +26,25 @@ fn the_trigger_message_field_by_field() {
     assert_eq!(md, expected);
     let expected = Mqtm {
         q_name: QName::new("Q").unwrap(),
-        process_name: Chars::cut("P"),
-        trigger_data: Chars::cut("for you"),
+        process_name: Chars::truncated("P"),
+        trigger_data: Chars::truncated("for you"),
         appl_type: ApplType::UNIX,
-        appl_id: Chars::cut("/bin/serve"),
-        env_data: Chars::cut("-v"),
-        user_data: Chars::cut("tray 2"),
+        appl_id: Chars::truncated("/bin/serve"),
+        env_data: Chars::truncated("-v"),
+        user_data: Chars::truncated("tray 2"),
         ..Mqtm::default()
     };
     assert_eq!(tm, expected);
 }
 
 #[test]
-fn for_a_channel_nothing_is_known_of_a_process() {
-    let mut world = world("TRIGTYPE(EVERY) USAGE(XMITQ) PROCESS(' ') TRIGDATA(TO.QM2)");
+fn channel_trigger_has_blank_process_fields() {
+    let mut world = fixture("TRIGTYPE(EVERY) USAGE(XMITQ) PROCESS(' ') TRIGDATA(TO.QM2)");
     world.put(0);
-    let (_, tm) = world.trigger_messages().remove(0);
+    let (_, tm) = world.take_trigger_messages().remove(0);
     let expected = Mqtm {
         q_name: QName::new("Q").unwrap(),
-        trigger_data: Chars::cut("TO.QM2"),
+        trigger_data: Chars::truncated("TO.QM2"),
         appl_type: ApplType::UNKNOWN,
         ..Mqtm::default()
     };
@@ -52,14 +52,14 @@ fn for_a_channel_nothing_is_known_of_a_process() {
 }
 
 #[test]
-fn what_the_initiation_queue_does_not_take_is_a_dead_letter() {
-    let mut world = world("TRIGTYPE(EVERY)");
+fn undeliverable_trigger_is_dead_lettered() {
+    let mut world = fixture("TRIGTYPE(EVERY)");
     world.mqsc("DEFINE QLOCAL(DEAD)\nALTER QMGR DEADQ(DEAD)\nALTER QLOCAL(INIT) MAXMSGL(100)");
     world.put(0);
     world.mqsc("ALTER QLOCAL(INIT) MAXMSGL(1000) MAXDEPTH(1)");
     world.put(0);
     world.put(0);
-    assert_eq!(world.triggered(), 1);
+    assert_eq!(world.take_trigger_count(), 1);
     let conn = world.qm.connect();
     let dead = world.qm.open_all(conn, "DEAD");
     for reason in [Reason::MSG_TOO_BIG_FOR_Q, Reason::Q_FULL] {
@@ -68,23 +68,23 @@ fn what_the_initiation_queue_does_not_take_is_a_dead_letter() {
         let header = Mqdlh::decode(&mut reader).unwrap();
         assert_eq!((header.reason, header.dest_q_name.to_string()), (reason, "INIT".to_owned()));
         assert_eq!(header.format, FormatName::TRIGGER);
-        assert_eq!(trigger_of(reader.rest()).q_name.to_string(), "Q");
+        assert_eq!(parse_trigger(reader.rest()).q_name.to_string(), "Q");
     }
     assert_eq!(world.qm.depth("DEAD"), 0);
     assert_eq!(world.qm.depth("Q"), 3, "the puts have nothing to do with it");
 }
 
 #[test]
-fn without_a_dead_letter_queue_it_is_dropped_and_counted() {
-    let mut world = world("TRIGTYPE(EVERY)");
+fn undeliverable_trigger_is_dropped_without_deadq() {
+    let mut world = fixture("TRIGTYPE(EVERY)");
     world.mqsc("ALTER QMGR DEADQ(' ')\nALTER QLOCAL(INIT) MAXDEPTH(0)");
     world.put(0);
     assert_eq!((world.qm.qm.triggers_dropped(), world.qm.depth("Q")), (1, 1));
 }
 
 #[test]
-fn the_dead_letter_of_a_trigger_message_triggers_once_and_not_for_ever() {
-    let mut world = world("TRIGTYPE(EVERY)");
+fn dead_lettered_trigger_does_not_loop() {
+    let mut world = fixture("TRIGTYPE(EVERY)");
     world.mqsc(
         "DEFINE QLOCAL(DEAD) TRIGGER TRIGTYPE(EVERY) PROCESS(P) INITQ(INIT2)
         DEFINE QLOCAL(INIT2) MAXDEPTH(1)
@@ -100,8 +100,8 @@ fn the_dead_letter_of_a_trigger_message_triggers_once_and_not_for_ever() {
 }
 
 #[test]
-fn a_dead_letter_about_its_own_queue_does_not_trigger_it_again() {
-    let mut world = world("TRIGTYPE(EVERY)");
+fn dead_lettered_trigger_does_not_retrigger_its_queue() {
+    let mut world = fixture("TRIGTYPE(EVERY)");
     for (about, expected) in [("Q", 0), ("R", 1)] {
         let mut body = bytes::BytesMut::new();
         let mut writer = Writer::new(&mut body, Coding::NATIVE);
@@ -111,54 +111,54 @@ fn a_dead_letter_about_its_own_queue_does_not_trigger_it_again() {
         let md = Mqmd { format: FormatName::DEAD_LETTER_HEADER, ..persistent() };
         let (pmo, properties) = (Mqpmo::default(), crate::Properties::default());
         let put = PutRequest { handle: world.q, md, pmo, body: body.freeze(), passed: None, properties };
-        let answered = world.qm.call(world.app, Verb::Put(Box::new(put)));
-        assert_eq!(reason(&answered.reply), Reason::NONE);
-        assert_eq!(world.triggered(), expected, "{about}");
+        let response = world.qm.call(world.app, Verb::Put(Box::new(put)));
+        assert_eq!(reason(&response.reply), Reason::NONE);
+        assert_eq!(world.take_trigger_count(), expected, "{about}");
     }
 }
 
 #[test]
-fn an_initiation_queue_does_not_trigger_by_trigger_messages_not_even_itself() {
-    let mut world = world("TRIGTYPE(EVERY)");
+fn trigger_message_does_not_trigger_initiation_queue() {
+    let mut world = fixture("TRIGTYPE(EVERY)");
     world.mqsc("ALTER QLOCAL(INIT) TRIGGER TRIGTYPE(EVERY) PROCESS(P) INITQ(INIT)");
     world.put(0);
-    assert_eq!(world.triggered(), 1);
+    assert_eq!(world.take_trigger_count(), 1);
     world.qm.put1(world.app, ("", "INIT"), PutOptions::empty(), persistent()).unwrap();
     assert_eq!(world.qm.depth("INIT"), 2, "what an application puts there does");
 }
 
 #[test]
-fn a_message_that_is_cut_into_segments_is_one_put() {
+fn segmented_put_triggers_once() {
     for (attributes, expected) in [("TRIGTYPE(EVERY)", 1), ("TRIGTYPE(DEPTH) TRIGDPTH(3)", 1)] {
-        let mut world = world(&format!("{attributes} MAXMSGL(32)"));
+        let mut world = fixture(&format!("{attributes} MAXMSGL(32)"));
         let md = Mqmd { version: 2, msg_flags: MessageFlags::SEGMENTATION_ALLOWED, ..persistent() };
         let body = "x".repeat(100);
         world.qm.put_md(world.app, world.q, md, PutOptions::empty(), &body);
         assert!(world.qm.depth("Q") > 3);
-        assert_eq!(world.triggered(), expected, "{attributes}");
+        assert_eq!(world.take_trigger_count(), expected, "{attributes}");
     }
 }
 
 #[test]
-fn messages_of_a_group_are_a_put_each() {
-    let mut world = world("TRIGTYPE(EVERY)");
+fn each_group_member_triggers() {
+    let mut world = fixture("TRIGTYPE(EVERY)");
     for flags in [MessageFlags::MSG_IN_GROUP, MessageFlags::LAST_MSG_IN_GROUP] {
         let md = Mqmd { version: 2, msg_flags: flags, ..persistent() };
         world.qm.put_md(world.app, world.q, md, PutOptions::LOGICAL_ORDER, "part");
     }
-    assert_eq!(world.triggered(), 2);
+    assert_eq!(world.take_trigger_count(), 2);
 }
 
 #[test]
 fn trigger_data_is_passed_on_byte_for_byte() {
-    let mut world = world("TRIGTYPE(EVERY)");
+    let mut world = fixture("TRIGTYPE(EVERY)");
     let handle = world.qm.open(world.app, "Q", OpenOptions::SET);
-    let odd: Vec<u8> = (0xC0..=0xFF).collect();
+    let non_ascii: Vec<u8> = (0xC0..=0xFF).collect();
     let selector =
         mqsc::row(mqsc::ObjectKind::LocalQueue, mqsc::Attribute::TRIGDATA).unwrap().selector().unwrap();
-    let (selectors, integers, characters) = (vec![selector], Vec::new(), odd.clone().into());
+    let (selectors, integers, characters) = (vec![selector], Vec::new(), non_ascii.clone().into());
     let set = Verb::Set(Box::new(SetRequest { handle, selectors, integers, characters }));
     assert_eq!(reason(&world.qm.call(world.app, set).reply), Reason::NONE);
     world.put(0);
-    assert_eq!(world.trigger_messages()[0].1.trigger_data.as_bytes()[..], odd);
+    assert_eq!(world.take_trigger_messages()[0].1.trigger_data.as_bytes()[..], non_ascii);
 }

@@ -3,30 +3,30 @@
 use super::*;
 
 #[test]
-fn outside_of_a_unit_the_trigger_message_is_there_at_once() {
-    let mut world = world("TRIGTYPE(FIRST)");
+fn put_outside_syncpoint_triggers_immediately() {
+    let mut world = fixture("TRIGTYPE(FIRST)");
     world.put(0);
-    assert_eq!(world.triggered(), 1);
+    assert_eq!(world.take_trigger_count(), 1);
 }
 
 #[test]
-fn in_a_unit_it_is_there_with_the_commit() {
+fn syncpoint_put_triggers_on_commit() {
     for attributes in ["TRIGTYPE(FIRST)", "TRIGTYPE(DEPTH)", "TRIGTYPE(EVERY)"] {
-        let mut world = world(attributes);
+        let mut world = fixture(attributes);
         world.put_in_unit(0);
-        assert_eq!(world.triggered(), 0, "{attributes}");
+        assert_eq!(world.take_trigger_count(), 0, "{attributes}");
         world.qm.commit(world.app);
-        assert_eq!(world.triggered(), 1, "{attributes}");
+        assert_eq!(world.take_trigger_count(), 1, "{attributes}");
     }
 }
 
 #[test]
-fn a_back_out_delivers_it_for_first_and_depth_and_not_for_every() {
+fn backout_still_triggers_except_for_trigtype_every() {
     for (attributes, expected) in [("TRIGTYPE(FIRST)", 1), ("TRIGTYPE(DEPTH)", 1), ("TRIGTYPE(EVERY)", 0)] {
-        let mut world = world(attributes);
+        let mut world = fixture(attributes);
         world.put_in_unit(0);
-        world.qm.back(world.app);
-        assert_eq!(world.triggered(), expected, "{attributes}");
+        world.qm.backout(world.app);
+        assert_eq!(world.take_trigger_count(), expected, "{attributes}");
         let now = world.qm.now;
         let past = world.qm.qm.explain_trigger(now, QName::new("Q").unwrap()).unwrap().past;
         let backed_out = past.last().unwrap().outcome == TriggerOutcome::BackedOut;
@@ -35,37 +35,37 @@ fn a_back_out_delivers_it_for_first_and_depth_and_not_for_every() {
 }
 
 #[test]
-fn the_message_of_another_unit_finds_a_trigger_though_the_first_one_is_backed_out() {
-    let mut world = world("TRIGTYPE(FIRST)");
+fn backout_keeps_trigger_for_concurrent_put() {
+    let mut world = fixture("TRIGTYPE(FIRST)");
     world.put_in_unit(0);
     let second = world.qm.connect();
     world.qm.put1(second, ("", "Q"), PutOptions::empty(), persistent()).unwrap();
-    assert_eq!(world.triggered(), 0, "an uncommitted put counts");
-    world.qm.back(world.app);
-    assert_eq!(world.triggered(), 1);
+    assert_eq!(world.take_trigger_count(), 0, "an uncommitted put counts");
+    world.qm.backout(world.app);
+    assert_eq!(world.take_trigger_count(), 1);
 }
 
 #[test]
-fn trigger_messages_count_as_messages_of_the_unit() {
-    let mut world = world("TRIGTYPE(EVERY)");
+fn trigger_messages_count_toward_maxumsgs() {
+    let mut world = fixture("TRIGTYPE(EVERY)");
     world.mqsc("ALTER QMGR MAXUMSGS(4)");
     world.put_in_unit(0);
     world.put_in_unit(0);
     let third = world.qm.put_sync(world.app, world.q, "one too many");
     assert_eq!(third, Reason::SYNCPOINT_LIMIT_REACHED);
     world.qm.commit(world.app);
-    assert_eq!(world.triggered(), 2);
+    assert_eq!(world.take_trigger_count(), 2);
     world.put_in_unit(0);
 }
 
 #[test]
-fn the_attributes_are_those_of_the_moment_of_the_put() {
-    let mut world = world("TRIGTYPE(EVERY) TRIGDATA('before')");
+fn trigger_uses_attributes_at_put_time() {
+    let mut world = fixture("TRIGTYPE(EVERY) TRIGDATA('before')");
     world.put_in_unit(0);
     world.mqsc("ALTER QLOCAL(Q) NOTRIGGER TRIGDATA(after) PROCESS(' ')");
     world.put_in_unit(0);
     world.qm.commit(world.app);
-    let messages = world.trigger_messages();
+    let messages = world.take_trigger_messages();
     assert_eq!(messages.len(), 1);
     assert_eq!(
         (messages[0].1.trigger_data.text(), messages[0].1.process_name.text()),
@@ -74,11 +74,11 @@ fn the_attributes_are_those_of_the_moment_of_the_put() {
 }
 
 #[test]
-fn a_put_of_the_gateway_triggers_when_its_unit_is_real() {
+fn gateway_put_triggers_when_unit_ends() {
     use store::{Commit, UnitId};
-    for real in [true, false] {
-        let mut world = world("TRIGTYPE(FIRST)");
-        let who = Putter {
+    for commits in [true, false] {
+        let mut world = fixture("TRIGTYPE(FIRST)");
+        let putter = Putter {
             user: Chars::BLANK,
             appl_name: Chars::BLANK,
             appl_type: ApplType::QMGR,
@@ -94,19 +94,19 @@ fn a_put_of_the_gateway_triggers_when_its_unit_is_real() {
         let unit: UnitId = world.qm.turn(|qm, now, batch, _| {
             let unit = batch.new_unit();
             let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-            qm.put_in_unit(now, &who, put, &mut commit, batch).unwrap();
+            qm.put_in_unit(now, &putter, put, &mut commit, batch).unwrap();
             unit
         });
-        assert_eq!(world.triggered(), 0);
+        assert_eq!(world.take_trigger_count(), 0);
         world.qm.turn(|qm, now, batch, out| {
-            if real {
+            if commits {
                 batch.commit(Commit { unit: Some(unit), ..Commit::default() });
-                qm.unit_is_real(now, unit, batch, out);
+                qm.on_commit(now, unit, batch, out);
             } else {
                 qm.unit_dropped(unit, batch);
             }
         });
-        world.qm.pass(0);
-        assert_eq!(world.triggered(), 1);
+        world.qm.advance(0);
+        assert_eq!(world.take_trigger_count(), 1);
     }
 }

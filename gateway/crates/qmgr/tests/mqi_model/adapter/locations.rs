@@ -4,77 +4,77 @@
 use std::collections::BTreeMap;
 
 use store::mem::MemStore;
-use store::{Id, Kill, Moved, Op, Place, RecoveredMessage};
+use store::{Deletion, Id, Location, Moved, Op, RecoveredMessage};
 
 #[derive(Debug, Clone, Copy)]
-struct Lies {
+struct Entry {
     /// The most recent move. Its source and destination are equal if the message has not moved.
     moved: Moved,
-    real: Place,
+    actual: Location,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Places {
-    live: BTreeMap<Id, Lies>,
+pub(crate) struct Locations {
+    live: BTreeMap<Id, Entry>,
     /// Messages deleted in this step, which may still have to be read.
-    dead: BTreeMap<Id, Lies>,
-    moves: u32,
+    deleted: BTreeMap<Id, Entry>,
+    compactions: u32,
 }
 
-impl Places {
+impl Locations {
     /// Records the locations of the messages that `store` recovered.
-    pub(crate) fn of(store: &MemStore) -> Self {
+    pub(crate) fn from_store(store: &MemStore) -> Self {
         let found = store.recovered().messages.into_iter().map(|message| {
             let RecoveredMessage { id, owner, order, priority, place, .. } = message;
             let moved = Moved { id, owner, order, priority, from: place, to: place };
-            (id, Lies { moved, real: place })
+            (id, Entry { moved, actual: place })
         });
         Self { live: found.collect(), ..Self::default() }
     }
 
     /// Tracks written and deleted messages, and asserts that each deletion refers to the current location.
-    pub(crate) fn note(&mut self, ops: &[Op]) {
+    pub(crate) fn track(&mut self, ops: &[Op]) {
         for op in ops {
-            let kills: &[Kill] = match op {
+            let deletions: &[Deletion] = match op {
                 Op::Message(stored, message) => {
-                    let (id, order, real) = (stored.id, stored.order, stored.place);
+                    let (id, order, actual) = (stored.id, stored.order, stored.place);
                     let (owner, priority) = (message.owner, message.priority);
-                    let moved = Moved { id, owner, order, priority, from: real, to: real };
-                    self.live.insert(id, Lies { moved, real });
+                    let moved = Moved { id, owner, order, priority, from: actual, to: actual };
+                    self.live.insert(id, Entry { moved, actual });
                     &[]
                 }
                 Op::Commit(commit) => &commit.kills,
-                Op::BackOut(_, kills) => kills,
+                Op::BackOut(_, deletions) => deletions,
                 _ => &[],
             };
-            for kill in kills {
-                let lies = self.live.remove(&kill.id).expect("nothing dies twice");
-                assert_eq!(kill.place, lies.moved.to, "{}", kill.id);
-                self.dead.insert(kill.id, lies);
+            for deletion in deletions {
+                let entry = self.live.remove(&deletion.id).expect("nothing dies twice");
+                assert_eq!(deletion.place, entry.moved.to, "{}", deletion.id);
+                self.deleted.insert(deletion.id, entry);
             }
         }
     }
 
-    pub(crate) fn forget_dead(&mut self) {
-        self.dead.clear();
+    pub(crate) fn clear_deleted(&mut self) {
+        self.deleted.clear();
     }
 
     /// Asserts that `place` is the message's current simulated location, and returns its actual location in
     /// the store.
-    pub(crate) fn real(&self, id: Id, place: Place) -> Place {
-        let lies = self.live.get(&id).or_else(|| self.dead.get(&id)).expect("a message that is there");
-        assert_eq!(place, lies.moved.to, "{id}: an old place");
-        lies.real
+    pub(crate) fn actual_location(&self, id: Id, place: Location) -> Location {
+        let entry = self.live.get(&id).or_else(|| self.deleted.get(&id)).expect("a message that is there");
+        assert_eq!(place, entry.moved.to, "{id}: an old place");
+        entry.actual
     }
 
-    /// Moves every second message, and calls `tell` for each move.
-    pub(crate) fn compact(&mut self, mut tell: impl FnMut(&Moved)) {
-        self.moves += 1;
-        for (id, lies) in &mut self.live {
-            if id.counter() % 2 == u64::from(self.moves) % 2 {
-                let to = Place { segment: 1_000_000 + self.moves, ..lies.real };
-                lies.moved = Moved { from: lies.moved.to, to, ..lies.moved };
-                tell(&lies.moved);
+    /// Moves every second message, and calls `notify` for each move.
+    pub(crate) fn compact(&mut self, mut notify: impl FnMut(&Moved)) {
+        self.compactions += 1;
+        for (id, entry) in &mut self.live {
+            if id.counter() % 2 == u64::from(self.compactions) % 2 {
+                let to = Location { segment: 1_000_000 + self.compactions, ..entry.actual };
+                entry.moved = Moved { from: entry.moved.to, to, ..entry.moved };
+                notify(&entry.moved);
             }
         }
     }

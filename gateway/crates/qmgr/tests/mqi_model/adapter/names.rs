@@ -11,15 +11,15 @@ use crate::calls::Id;
 #[derive(Debug, Default)]
 pub(crate) struct Names {
     ids: BTreeMap<Id, Id>,
-    ids_back: BTreeMap<Id, Id>,
+    ids_reverse: BTreeMap<Id, Id>,
     tokens: BTreeMap<u64, MsgToken>,
-    tokens_back: BTreeMap<MsgToken, u64>,
+    tokens_reverse: BTreeMap<MsgToken, u64>,
     queues: BTreeMap<String, String>,
-    queues_back: BTreeMap<String, String>,
+    queues_reverse: BTreeMap<String, String>,
 }
 
 /// Returns `true` if the model generated this id.
-fn made(id: &Id) -> bool {
+fn is_generated(id: &Id) -> bool {
     id.starts_with(b"made.")
 }
 
@@ -30,13 +30,13 @@ impl Names {
     }
 
     /// Translates a queue manager id to the model's id. A newly generated id is paired with `expected`.
-    pub(crate) fn id_back(&mut self, id: Id, expected: &Id) -> Id {
-        if let Some(known) = self.ids_back.get(&id) {
+    pub(crate) fn id_to_model(&mut self, id: Id, expected: &Id) -> Id {
+        if let Some(known) = self.ids_reverse.get(&id) {
             return *known;
         }
-        if made(expected) && id.starts_with(b"AMQ ") && !self.ids.contains_key(expected) {
+        if is_generated(expected) && id.starts_with(b"AMQ ") && !self.ids.contains_key(expected) {
             self.ids.insert(*expected, id);
-            self.ids_back.insert(id, *expected);
+            self.ids_reverse.insert(id, *expected);
             return *expected;
         }
         id
@@ -44,22 +44,22 @@ impl Names {
 
     /// Returns `true` if the model's id can be translated.
     pub(crate) fn knows_id(&self, id: &Id) -> bool {
-        !made(id) || self.ids.contains_key(id)
+        !is_generated(id) || self.ids.contains_key(id)
     }
 
     pub(crate) fn token(&self, token: u64) -> MsgToken {
         self.tokens.get(&token).copied().unwrap_or(MsgToken::NONE)
     }
 
-    pub(crate) fn token_back(&mut self, token: MsgToken, expected: u64) -> u64 {
-        if let Some(known) = self.tokens_back.get(&token) {
+    pub(crate) fn token_to_model(&mut self, token: MsgToken, expected: u64) -> u64 {
+        if let Some(known) = self.tokens_reverse.get(&token) {
             return *known;
         }
         if self.tokens.contains_key(&expected) {
             return 0;
         }
         self.tokens.insert(expected, token);
-        self.tokens_back.insert(token, expected);
+        self.tokens_reverse.insert(token, expected);
         expected
     }
 
@@ -69,7 +69,7 @@ impl Names {
 
     pub(crate) fn forget_tokens(&mut self) {
         self.tokens.clear();
-        self.tokens_back.clear();
+        self.tokens_reverse.clear();
     }
 
     pub(crate) fn queue<'a>(&'a self, name: &'a str) -> &'a str {
@@ -77,18 +77,18 @@ impl Names {
     }
 
     /// Returns the model's name for a queue, or `name` itself if it is not mapped.
-    pub(crate) fn known_queue(&self, name: String) -> String {
-        self.queues_back.get(&name).cloned().unwrap_or(name)
+    pub(crate) fn model_queue_name(&self, name: String) -> String {
+        self.queues_reverse.get(&name).cloned().unwrap_or(name)
     }
 
-    pub(crate) fn queue_back(&mut self, name: String, expected: &str) -> String {
-        if let Some(known) = self.queues_back.get(&name) {
+    pub(crate) fn queue_to_model(&mut self, name: String, expected: &str) -> String {
+        if let Some(known) = self.queues_reverse.get(&name) {
             return known.clone();
         }
         let dynamic = expected.starts_with("MADE.MODEL") && name.starts_with("MADE.") && name.len() > 5;
         if dynamic && !self.queues.contains_key(expected) {
             self.queues.insert(expected.to_owned(), name.clone());
-            self.queues_back.insert(name, expected.to_owned());
+            self.queues_reverse.insert(name, expected.to_owned());
             return expected.to_owned();
         }
         name

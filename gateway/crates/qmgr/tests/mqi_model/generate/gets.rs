@@ -33,7 +33,7 @@ impl Generator {
             && options & GMO_BROWSES != 0
             && self.random.percent(30)
         {
-            options |= self.marks(handle.options & OO_CO_OP != 0, under);
+            options |= self.mark_options(handle.options & OO_CO_OP != 0, under);
         }
         let mut gmo = Gmo {
             options,
@@ -47,8 +47,8 @@ impl Generator {
             token: 0,
         };
         if !under {
-            self.matches(&mut gmo, model, handle.resolved.object);
-            self.grouping(&mut gmo, handle);
+            self.add_match_options(&mut gmo, model, handle.resolved.object);
+            self.add_group_options(&mut gmo, handle);
             // IBM leaves it unspecified how many browsers wake along with a destructive get, so do not let
             // both kinds wait on one queue.
             let takes = |gmo: &Gmo| gmo.options & GMO_BROWSES == 0 || gmo.options & GMO_LOCK != 0;
@@ -89,7 +89,7 @@ impl Generator {
         Call::Get { conn, hobj, gmo, buffer: 0 }
     }
 
-    fn marks(&mut self, co_op: bool, under: bool) -> i32 {
+    fn mark_options(&mut self, co_op: bool, under: bool) -> i32 {
         match self.random.below(4) {
             0 if under => GMO_UNMARK_HANDLE,
             1 if under && co_op => GMO_UNMARK_CO_OP,
@@ -101,7 +101,7 @@ impl Generator {
         }
     }
 
-    fn matches(&mut self, gmo: &mut Gmo, model: &Model, object: usize) {
+    fn add_match_options(&mut self, gmo: &mut Gmo, model: &Model, object: usize) {
         let messages = &model.objects[object].messages;
         if self.random.percent(60) || messages.is_empty() {
             gmo.matches = self.random.pick(&[0, 0, MO_MSG_ID | MO_CORREL_ID]);
@@ -129,7 +129,7 @@ impl Generator {
     }
 
     /// Adds logical order and the related group options, and keeps the match options compatible with them.
-    fn grouping(&mut self, gmo: &mut Gmo, handle: &Handle) {
+    fn add_group_options(&mut self, gmo: &mut Gmo, handle: &Handle) {
         if !self.features.logical || gmo.options & GMO_MARKS != 0 {
             return;
         }

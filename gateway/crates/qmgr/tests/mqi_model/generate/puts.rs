@@ -7,8 +7,8 @@ use crate::model::Model;
 
 /// The error to inject into a put.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Wrong {
-    Nothing,
+enum InjectedError {
+    None,
     Md,
     Options,
     Context,
@@ -28,7 +28,7 @@ impl Generator {
         text.bytes().cycle().take(length).collect()
     }
 
-    fn md(&mut self, wrong: bool) -> Md {
+    fn md(&mut self, injected: bool) -> Md {
         let mut md = Md::default();
         if self.random.percent(50) {
             md.priority = self.random.below(10) as i32;
@@ -50,8 +50,8 @@ impl Generator {
             md.msg_type = self.random.pick(&[1, 2, 70_000]);
             md.reply_q = self.random.pick(&["Q.REPLY", "REPLY.ALIAS", "NOT.THERE"]).to_owned();
         }
-        self.reports(&mut md);
-        if wrong {
+        self.add_report_options(&mut md);
+        if injected {
             match self.random.below(6) {
                 0 => md.msg_type = 0,
                 1 => md.expiry = 0,
@@ -66,7 +66,7 @@ impl Generator {
 
     /// Makes the message a random group member or segment. Skips positions that are already taken, because it
     /// is unspecified which duplicate a get returns.
-    fn member(&mut self, md: &mut Md, data: &mut Vec<u8>, model: &Model) {
+    fn make_group_member(&mut self, md: &mut Md, data: &mut Vec<u8>, model: &Model) {
         let number = self.counter / 20;
         let segments = self.features.segments && self.random.percent(20);
         let count = if segments { 3 } else { 2 + (number % 3) as i32 };
@@ -88,7 +88,7 @@ impl Generator {
         }
     }
 
-    fn reports(&mut self, md: &mut Md) {
+    fn add_report_options(&mut self, md: &mut Md) {
         let mut kinds = Vec::new();
         let Features { coa, cod, expirations, .. } = self.features;
         let all = [
@@ -125,25 +125,25 @@ impl Generator {
 
     /// Chooses an error to inject into a put, if any. A put gets at most one, because IBM does not document
     /// which of two is reported.
-    fn wrong_of_put(&mut self, conn: Conn, path: &[usize], model: &Model) -> Wrong {
+    fn choose_put_error(&mut self, conn: Conn, path: &[usize], model: &Model) -> InjectedError {
         let trouble = |index: &usize| {
             let object = &model.objects[*index];
             object.deleted || object.def.put_inhibited || model.depth(*index) >= object.def.max_depth
         };
         let limit = model.uncommitted(conn) + 2 >= model.settings.max_uncommitted;
         if !self.features.wrong || !self.random.percent(4) || limit || path.iter().any(trouble) {
-            return Wrong::Nothing;
+            return InjectedError::None;
         }
-        self.random.pick(&[Wrong::Md, Wrong::Options, Wrong::Context])
+        self.random.pick(&[InjectedError::Md, InjectedError::Options, InjectedError::Context])
     }
 
-    pub(super) fn put(&mut self, conn: Conn, hobj: Hobj, mine: &[Hobj], model: &Model) -> Call {
+    pub(super) fn put(&mut self, conn: Conn, hobj: Hobj, conn_handles: &[Hobj], model: &Model) -> Call {
         let handle = &model.handles[&hobj];
-        let wrong = self.wrong_of_put(conn, &handle.resolved.path, model);
-        let mut md = self.md(wrong == Wrong::Md);
+        let injected = self.choose_put_error(conn, &handle.resolved.path, model);
+        let mut md = self.md(injected == InjectedError::Md);
         let mut data = self.data();
         let mut options = self.put_options();
-        if wrong == Wrong::Options {
+        if injected == InjectedError::Options {
             let data = Body(data);
             return Call::Put { conn, hobj, md, options: PMO_SYNCPOINT | PMO_NO_SYNCPOINT, context: 0, data };
         }
@@ -189,15 +189,16 @@ impl Generator {
                     md.flags = self.random.pick(&[MF_SEGMENT, MF_SEGMENT | MF_IN_GROUP]);
                 }
             } else {
-                self.member(&mut md, &mut data, model);
+                self.make_group_member(&mut md, &mut data, model);
             }
         }
         if md.flags & MF_SEGMENT != 0 && data.is_empty() && !self.random.percent(3) {
             data.push(b'x');
         }
         let mut context = 0;
-        let bad_context = wrong == Wrong::Context;
-        if self.features.contexts && wrong != Wrong::Md && (bad_context || self.random.percent(30)) {
+        let bad_context = injected == InjectedError::Context;
+        if self.features.contexts && injected != InjectedError::Md && (bad_context || self.random.percent(30))
+        {
             let fits = [
                 (OO_SET_ALL, PMO_SET_ALL),
                 (OO_SET_IDENTITY, PMO_SET_IDENTITY),
@@ -210,24 +211,29 @@ impl Generator {
                 .map_or(PMO_NO_CONTEXT, |(_, put)| *put);
             let any = [PMO_SET_ALL, PMO_PASS_ALL, PMO_PASS_IDENTITY, PMO_SET_IDENTITY];
             let saved = |h: &Hobj| model.handles[h].saved.is_some();
-            options |= if bad_context && mine.iter().any(saved) { self.random.pick(&any) } else { fit };
+            options |=
+                if bad_context && conn_handles.iter().any(saved) { self.random.pick(&any) } else { fit };
             if options & (PMO_SET_ALL | PMO_SET_IDENTITY) != 0 {
                 (md.user, md.identity) = ("someone".to_owned(), "identity".to_owned());
                 (md.put_type, md.put_name, md.origin) = (70_000, "a program".to_owned(), "orig".to_owned());
             }
             if options & (PMO_PASS_ALL | PMO_PASS_IDENTITY) != 0 {
-                let saving = mine.iter().copied().filter(|h| {
+                let saving = conn_handles.iter().copied().filter(|h| {
                     if bad_context { saved(h) } else { model.handles[h].options & OO_SAVE_ALL != 0 }
                 });
                 let saving: Vec<Hobj> = saving.collect();
-                context = if saving.is_empty() { self.random.pick(mine) } else { self.random.pick(&saving) };
+                context = if saving.is_empty() {
+                    self.random.pick(conn_handles)
+                } else {
+                    self.random.pick(&saving)
+                };
             }
         }
         Call::Put { conn, hobj, md, options, context, data: Body(data) }
     }
 
     pub(super) fn put1(&mut self, conn: Conn, model: &Model) -> Call {
-        let mut name = self.queue(model);
+        let mut name = self.pick_queue(model);
         let mut qm = String::new();
         if self.features.remotes && self.random.percent(12) {
             (name, qm) = match self.random.below(3) {
@@ -243,18 +249,18 @@ impl Generator {
                 .to_owned();
         }
         let resolved = model.resolve(&qm, &name).ok().filter(|resolved| !resolved.is_model);
-        let wrong = match &resolved {
-            Some(resolved) => self.wrong_of_put(conn, &resolved.path, model),
-            None => Wrong::Nothing,
+        let injected = match &resolved {
+            Some(resolved) => self.choose_put_error(conn, &resolved.path, model),
+            None => InjectedError::None,
         };
-        let mut md = self.md(wrong == Wrong::Md);
+        let mut md = self.md(injected == InjectedError::Md);
         // An expiry report would include the transmission header in its data, which is not modelled.
         if resolved.as_ref().is_some_and(|resolved| resolved.remote.is_some()) {
             md.report &= !RO_EXPIRATION_FULL;
         }
-        let options = match wrong {
+        let options = match injected {
             _ if resolved.is_none() => 0,
-            Wrong::Options => PMO_SYNCPOINT | PMO_NO_SYNCPOINT,
+            InjectedError::Options => PMO_SYNCPOINT | PMO_NO_SYNCPOINT,
             _ => self.put_options(),
         };
         Call::Put1 { conn, name, qm, md, options, data: Body(self.data()) }

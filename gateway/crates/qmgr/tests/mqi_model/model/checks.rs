@@ -7,7 +7,7 @@ use crate::calls::{Conn, Hobj, Md};
 
 impl Model {
     /// Returns 2046 if mutually exclusive options are combined.
-    pub(crate) fn put_option_faults(options: i32) -> Vec<i32> {
+    pub(crate) fn put_option_errors(options: i32) -> Vec<i32> {
         let syncpoints = options & (PMO_SYNCPOINT | PMO_NO_SYNCPOINT);
         if syncpoints.count_ones() > 1 || (options & PMO_CONTEXTS).count_ones() > 1 {
             vec![2046]
@@ -17,30 +17,30 @@ impl Model {
     }
 
     /// Returns the errors caused by the options and the handle's open options, and the context to pass.
-    pub(crate) fn handle_faults(
+    pub(crate) fn handle_errors(
         &self,
         conn: Conn,
         handle: &Handle,
         options: i32,
         context: Hobj,
     ) -> (Vec<i32>, Option<Context>) {
-        let mut faults = Self::put_option_faults(options);
+        let mut errors = Self::put_option_errors(options);
         if handle.conn != conn {
-            faults.push(2019);
+            errors.push(2019);
         }
         if handle.options & OO_OUTPUT == 0 {
-            faults.push(2039);
+            errors.push(2039);
         }
         // The MQOO_SET_* options imply the corresponding MQOO_PASS_* options.
-        let needs = [
+        let requirements = [
             (PMO_PASS_ALL, OO_PASS_ALL | OO_SET_ALL, 2093),
             (PMO_PASS_IDENTITY, OO_PASS_IDENTITY | OO_PASS_ALL | OO_SET_IDENTITY | OO_SET_ALL, 2094),
             (PMO_SET_ALL, OO_SET_ALL, 2095),
             (PMO_SET_IDENTITY, OO_SET_IDENTITY | OO_SET_ALL, 2096),
         ];
-        for (option, open, reason) in needs {
+        for (option, open, reason) in requirements {
             if options & option != 0 && handle.options & open == 0 {
-                faults.push(reason);
+                errors.push(reason);
             }
         }
         let mut passed = None;
@@ -48,15 +48,15 @@ impl Model {
             let from = self.handles.get(&context).filter(|h| h.conn == conn && h.options & OO_SAVE_ALL != 0);
             passed = from.and_then(|from| from.saved.clone());
             match from {
-                None => faults.push(2097),
-                Some(_) if passed.is_none() => faults.push(2098),
+                None => errors.push(2097),
+                Some(_) if passed.is_none() => errors.push(2098),
                 Some(_) => {}
             }
         }
-        (faults, passed)
+        (errors, passed)
     }
 
-    pub(crate) fn md_faults(md: &Md) -> Vec<i32> {
+    pub(crate) fn md_errors(md: &Md) -> Vec<i32> {
         let reports = RO_COA_FULL | RO_COD_FULL | RO_EXPIRATION_FULL | RO_EXCEPTION_FULL;
         let checks = [
             (!(1..=999_999_999).contains(&md.msg_type), 2029),
@@ -67,12 +67,12 @@ impl Model {
             (!(1..=999_999_999).contains(&md.seq), 2250),
             (!(0..=999_999_999).contains(&md.offset), 2251),
         ];
-        checks.into_iter().filter(|(wrong, _)| *wrong).map(|(_, reason)| reason).collect()
+        checks.into_iter().filter(|(failed, _)| *failed).map(|(_, reason)| reason).collect()
     }
 
     /// Returns the errors caused by the queues on the resolution path. `md` must already have its defaults
     /// applied.
-    pub(crate) fn place_faults(&self, resolved: &Resolved, md: &Md, length: usize) -> Vec<i32> {
+    pub(crate) fn destination_errors(&self, resolved: &Resolved, md: &Md, length: usize) -> Vec<i32> {
         let object = &self.objects[resolved.object];
         let header = if resolved.remote.is_some() { 4000 } else { 0 };
         let checks = [
@@ -83,6 +83,6 @@ impl Model {
             (length + header > object.def.max_length, 2030),
             (self.depth(resolved.object) >= object.def.max_depth, 2053),
         ];
-        checks.into_iter().filter(|(wrong, _)| *wrong).map(|(_, reason)| reason).collect()
+        checks.into_iter().filter(|(failed, _)| *failed).map(|(_, reason)| reason).collect()
     }
 }

@@ -2,17 +2,17 @@
 
 use super::{Context, Handle, Message, Model, Progress, State, Waiter};
 use crate::calls::value::*;
-use crate::calls::{Body, Conn, Data, Gmo, Got, Hobj, Id, NO_ID, Outcome, Seen};
+use crate::calls::{Body, Conn, Data, Gmo, Got, Hobj, Id, NO_ID, Outcome, Output};
 
 impl Model {
     pub(crate) fn get(&mut self, conn: Conn, hobj: Hobj, gmo: Gmo, buffer: usize) -> Outcome {
-        let faults = self.get_faults(conn, hobj, &gmo);
-        if let Some(first) = faults.first().copied() {
-            self.also = faults;
+        let errors = self.get_errors(conn, hobj, &gmo);
+        if let Some(first) = errors.first().copied() {
+            self.possible_reasons = errors;
             return Outcome::failed(first);
         }
         self.expire_locked(hobj, &gmo);
-        if let Some(outcome) = self.get_now(conn, hobj, &gmo, buffer) {
+        if let Some(outcome) = self.try_get(conn, hobj, &gmo, buffer) {
             return outcome;
         }
         // A browse that finds no message releases the handle's lock, before any wait begins.
@@ -24,7 +24,7 @@ impl Model {
         }
         let deadline = (gmo.wait_ms >= 0).then(|| self.now + u64::from(gmo.wait_ms.unsigned_abs()));
         self.waiters.push(Waiter { conn, hobj, gmo, buffer, deadline });
-        Outcome { cc: 0, reason: 0, seen: Seen::Waits }
+        Outcome { cc: 0, reason: 0, output: Output::Waiting }
     }
 
     /// Discards expired messages that this handle has locked. Only the handle's own gets can see them, and
@@ -55,7 +55,7 @@ impl Model {
     }
 
     /// Returns all errors of the call that do not depend on the messages on the queue.
-    fn get_faults(&self, conn: Conn, hobj: Hobj, gmo: &Gmo) -> Vec<i32> {
+    fn get_errors(&self, conn: Conn, hobj: Hobj, gmo: &Gmo) -> Vec<i32> {
         let Some(handle) = self.handles.get(&hobj).filter(|handle| handle.conn == conn) else {
             return vec![2019];
         };
@@ -86,21 +86,21 @@ impl Model {
             (needs_input && handle.options & OO_INPUT_ANY == 0, 2037),
             (has(GMO_WAIT) && gmo.wait_ms < -1, 2090),
         ];
-        let mut faults: Vec<i32> =
-            checks.into_iter().filter(|(wrong, _)| *wrong).map(|(_, reason)| reason).collect();
-        if !faults.is_empty() {
+        let mut errors: Vec<i32> =
+            checks.into_iter().filter(|(failed, _)| *failed).map(|(_, reason)| reason).collect();
+        if !errors.is_empty() {
             if self.objects[handle.resolved.object].deleted {
-                faults.push(2052);
+                errors.push(2052);
             }
             if handle.resolved.path.iter().any(|index| self.objects[*index].def.get_inhibited) {
-                faults.push(2016);
+                errors.push(2016);
             }
         }
-        faults
+        errors
     }
 
     /// Attempts the get once, without waiting. Returns `None` if there is no suitable message.
-    pub(crate) fn get_now(&mut self, conn: Conn, hobj: Hobj, gmo: &Gmo, buffer: usize) -> Option<Outcome> {
+    pub(crate) fn try_get(&mut self, conn: Conn, hobj: Hobj, gmo: &Gmo, buffer: usize) -> Option<Outcome> {
         let handle = self.handles.get(&hobj)?.clone();
         let object = handle.resolved.object;
         if self.objects[object].deleted {
@@ -108,9 +108,9 @@ impl Model {
         }
         let options = gmo.options;
         if options & GMO_UNLOCK != 0 {
-            let was = handle.locked.is_some();
+            let was_locked = handle.locked.is_some();
             self.unlock(hobj);
-            return Some(Outcome::warning(if was { 0 } else { 2209 }, Seen::Nothing));
+            return Some(Outcome::warning(if was_locked { 0 } else { 2209 }, Output::Nothing));
         }
         if handle.resolved.path.iter().any(|index| self.objects[*index].def.get_inhibited) {
             return Some(Outcome::failed(2016));
@@ -123,7 +123,7 @@ impl Model {
                 return Some(Outcome::failed(2034));
             };
             let progress = handle.getting.as_ref().filter(|_| !browse && !logical);
-            let warning = progress.map_or(0, Progress::incomplete);
+            let warning = progress.map_or(0, Progress::incomplete_reason);
             return Some(self.deliver(conn, hobj, gmo, buffer, &[message], warning));
         }
         if Self::changes_order(&handle, gmo) {
@@ -133,7 +133,7 @@ impl Model {
         let progress = if browse { handle.browsing.clone() } else { handle.getting.clone() };
         let mut warning = 0;
         if !logical && let Some(progress) = &progress {
-            warning = progress.incomplete();
+            warning = progress.incomplete_reason();
         }
         // BROWSE_FIRST ignores the current group when scanning, but still warns if that group is incomplete.
         let progress = progress.filter(|_| !first);
@@ -178,7 +178,7 @@ impl Model {
     ) -> Option<Vec<Message>> {
         let options = gmo.options;
         let logical = options & GMO_LOGICAL_ORDER != 0;
-        let going_on = progress.filter(|p| logical && p.unfinished());
+        let continuing = progress.filter(|p| logical && p.unfinished());
         for message in &self.objects[object].messages {
             if !self.visible(message, hobj, options) {
                 continue;
@@ -186,7 +186,7 @@ impl Model {
             let md = &message.md;
             let segment = md.flags & MF_SEGMENT != 0;
             let in_group = md.flags & MF_IN_GROUP != 0;
-            if let Some(progress) = going_on {
+            if let Some(progress) = continuing {
                 let (seq, offset) = if progress.in_message {
                     (progress.seq, progress.next_offset)
                 } else {
@@ -202,7 +202,7 @@ impl Model {
             } else {
                 let from = if logical { handle.logical_cursor } else { handle.cursor };
                 if options & GMO_BROWSE_NEXT != 0
-                    && from.is_some_and(|from| self.key(object, message) <= from)
+                    && from.is_some_and(|from| self.sort_key(object, message) <= from)
                 {
                     continue;
                 }
@@ -210,10 +210,10 @@ impl Model {
                     continue;
                 }
             }
-            if !self.matches(message, gmo, going_on.is_some()) || !self.unmarked(message, handle, options) {
+            if !self.matches(message, gmo, continuing.is_some()) || !self.unmarked(message, handle, options) {
                 continue;
             }
-            if going_on.is_none()
+            if continuing.is_none()
                 && options & GMO_ALL_MSGS != 0
                 && !self.group_complete(object, hobj, options, message)
             {
@@ -221,7 +221,7 @@ impl Model {
             }
             // ALL_MSGS_AVAILABLE implies ALL_SEGMENTS_AVAILABLE, which is checked at the start of each
             // logical message.
-            let begins = going_on.is_none_or(|progress| !progress.in_message);
+            let begins = continuing.is_none_or(|progress| !progress.in_message);
             let all_segments = options & (GMO_ALL_SEGMENTS | GMO_ALL_MSGS) != 0;
             if begins && all_segments && self.segments(object, hobj, options, message, false).is_none() {
                 continue;
@@ -240,15 +240,15 @@ impl Model {
         None
     }
 
-    fn matches(&self, message: &Message, gmo: &Gmo, going_on: bool) -> bool {
+    fn matches(&self, message: &Message, gmo: &Gmo, continuing: bool) -> bool {
         let id =
             |bit: i32, wanted: &Id, has: &Id| gmo.matches & bit == 0 || *wanted == NO_ID || wanted == has;
         let md = &message.md;
         id(MO_MSG_ID, &gmo.msg_id, &md.msg_id)
             && id(MO_CORREL_ID, &gmo.correl_id, &md.correl_id)
-            && (going_on || id(MO_GROUP_ID, &gmo.group_id, &md.group_id))
-            && (going_on || gmo.matches & MO_SEQ == 0 || gmo.seq == md.seq)
-            && (going_on || gmo.matches & MO_OFFSET == 0 || gmo.offset == md.offset)
+            && (continuing || id(MO_GROUP_ID, &gmo.group_id, &md.group_id))
+            && (continuing || gmo.matches & MO_SEQ == 0 || gmo.seq == md.seq)
+            && (continuing || gmo.matches & MO_OFFSET == 0 || gmo.offset == md.offset)
             && (gmo.matches & MO_TOKEN == 0 || gmo.token == message.serial)
     }
 
@@ -319,7 +319,7 @@ impl Model {
             assembled: found.len() > 1,
             data,
         };
-        let seen = Seen::Got(Box::new(got));
+        let seen = Output::Got(Box::new(got));
         let truncated = length > buffer;
         if truncated && options & GMO_ACCEPT_TRUNCATED == 0 {
             // The cursor does not move, except that BROWSE_FIRST resets it to the start of the queue, as IBM
@@ -366,13 +366,13 @@ impl Model {
         let logical = options & GMO_LOGICAL_ORDER != 0;
         self.unlock(hobj);
         let until = self.now + self.settings.mark_ms;
-        let key = self.key(object, first);
+        let key = self.sort_key(object, first);
         let Some(handle) = self.handles.get_mut(&hobj) else { return };
         if options & GMO_BROWSE_UNDER_CURSOR == 0 {
-            let going_on = logical
+            let continuing = logical
                 && options & GMO_BROWSE_FIRST == 0
                 && handle.browsing.as_ref().is_some_and(Progress::unfinished);
-            if !going_on {
+            if !continuing {
                 handle.logical_cursor = Some(key);
             }
             handle.cursor = Some(key);
@@ -443,7 +443,7 @@ impl Model {
             }
             let grouped = md.flags & (MF_IN_GROUP | MF_SEGMENT) != 0;
             if handle.getting.is_some() || logical || grouped {
-                handle.begin_unit(synced);
+                handle.save_group_state(synced);
                 handle.getting = Some(Progress::after(&last.md, last.data.len(), synced, logical));
             }
             if handle.options & OO_SAVE_ALL != 0 {

@@ -33,7 +33,7 @@ impl Progress {
         Self {
             group_id: md.group_id,
             seq: md.seq,
-            next_offset: md.offset + length_of(md, length),
+            next_offset: md.offset + segment_length(md, length),
             in_group,
             group_ended: in_group && last_in_group && !in_message,
             last_in_group,
@@ -44,27 +44,27 @@ impl Progress {
         }
     }
 
-    pub(crate) fn open_group(&self) -> bool {
+    pub(crate) fn has_open_group(&self) -> bool {
         self.in_group && !self.group_ended
     }
 
     pub(crate) fn unfinished(&self) -> bool {
-        self.in_message || self.open_group()
+        self.in_message || self.has_open_group()
     }
 
     /// Returns the reason code for a group or message that was left incomplete in logical order, or 0.
-    pub(crate) fn incomplete(&self) -> i32 {
+    pub(crate) fn incomplete_reason(&self) -> i32 {
         match self {
             _ if !self.logical => 0,
             _ if self.in_message => 2242,
-            _ if self.open_group() => 2241,
+            _ if self.has_open_group() => 2241,
             _ => 0,
         }
     }
 }
 
 /// Returns the length that a segment represents. For a report, this is the OriginalLength in its MQMD.
-fn length_of(md: &Md, length: usize) -> i32 {
+fn segment_length(md: &Md, length: usize) -> i32 {
     if md.msg_type == 4 && md.original_length >= 0 { md.original_length } else { length as i32 }
 }
 
@@ -122,7 +122,7 @@ impl Model {
             }
         } else {
             if let Some(progress) = unfinished {
-                warning = progress.incomplete();
+                warning = progress.incomplete_reason();
             }
             if !in_group && !segment {
                 md.group_id = NO_ID;
@@ -140,7 +140,7 @@ impl Model {
         Ok((warning, hobj.map(|_| Some(Progress::after(md, length, synced, logical)))))
     }
 
-    /// Returns the segments of a logical message in order, if all are available. With `put_together`, a
+    /// Returns the segments of a logical message in order, if all are available. With `reassemble`, a
     /// report segment is combined only with reports of the same type. See IBM's "Reports and segmented
     /// messages".
     pub(crate) fn segments(
@@ -149,9 +149,9 @@ impl Model {
         hobj: Hobj,
         options: i32,
         first: &Message,
-        put_together: bool,
+        reassemble: bool,
     ) -> Option<Vec<u64>> {
-        let kind = put_together && first.md.msg_type == 4;
+        let kind = reassemble && first.md.msg_type == 4;
         if first.md.flags & MF_SEGMENT == 0 {
             return Some(vec![first.serial]);
         }
@@ -170,7 +170,7 @@ impl Model {
             if next.md.flags & MF_LAST_SEGMENT != 0 {
                 return Some(found);
             }
-            let length = length_of(&next.md, next.data.len());
+            let length = segment_length(&next.md, next.data.len());
             if length <= 0 {
                 return None;
             }

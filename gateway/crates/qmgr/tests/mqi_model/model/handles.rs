@@ -2,7 +2,7 @@
 
 use super::{Handle, Kind, Model, Progress, State, TEMPORARY};
 use crate::calls::value::*;
-use crate::calls::{Conn, Hobj, Outcome, Seen};
+use crate::calls::{Conn, Hobj, Outcome, Output};
 
 impl Model {
     pub(crate) fn open(
@@ -83,7 +83,7 @@ impl Model {
         if let Some(connection) = self.conns.get_mut(&conn) {
             connection.handles.push(hobj);
         }
-        Ok(Outcome::ok(Seen::Opened { hobj, q, qm }))
+        Ok(Outcome::ok(Output::Opened { hobj, q, qm }))
     }
 
     pub(crate) fn close(&mut self, conn: Conn, hobj: Hobj, options: i32) -> Result<Outcome, i32> {
@@ -106,12 +106,13 @@ impl Model {
             {
                 return Err(2045);
             }
-            let in_doubt = object.messages.iter().any(|m| m.state != State::Available);
-            if !temporary && (in_doubt || options == CO_DELETE && !object.messages.is_empty()) {
+            let has_uncommitted = object.messages.iter().any(|m| m.state != State::Available);
+            if !temporary && (has_uncommitted || options == CO_DELETE && !object.messages.is_empty()) {
                 return Err(2055);
             }
         }
-        let incomplete = |progress: &Option<Progress>| progress.as_ref().map_or(0, Progress::incomplete);
+        let incomplete =
+            |progress: &Option<Progress>| progress.as_ref().map_or(0, Progress::incomplete_reason);
         let (put, got) = (incomplete(&handle.putting), incomplete(&handle.getting));
         let warning = if put != 0 { put } else { got };
         let delete = options != CO_NONE;
@@ -119,7 +120,7 @@ impl Model {
         if delete && !self.objects[index].deleted {
             self.delete(index);
         }
-        Ok(Outcome::warning(warning, Seen::Nothing))
+        Ok(Outcome::warning(warning, Output::Nothing))
     }
 
     /// Removes a handle with its lock and marks, and deletes the temporary dynamic queue that it created, if
@@ -166,7 +167,7 @@ impl Model {
             return Outcome::failed(REFUSED_IN_USE);
         }
         self.objects[index].messages.clear();
-        Outcome::ok(Seen::Nothing)
+        Outcome::ok(Output::Nothing)
     }
 
     /// Runs DELETE QLOCAL.
@@ -179,11 +180,11 @@ impl Model {
             return Outcome::failed(REFUSED_NOT_EMPTY);
         }
         self.delete(index);
-        Outcome::ok(Seen::Nothing)
+        Outcome::ok(Output::Nothing)
     }
 
     /// Ends a connection. MQDISC commits its unit of work, and a lost connection backs it out.
-    pub(crate) fn end(&mut self, conn: Conn, commit: bool) -> Outcome {
+    pub(crate) fn end_connection(&mut self, conn: Conn, commit: bool) -> Outcome {
         self.waiters.retain(|waiter| waiter.conn != conn);
         if commit {
             self.commit(conn);
@@ -195,6 +196,6 @@ impl Model {
             self.drop_handle(hobj);
         }
         self.conns.remove(&conn);
-        Outcome::ok(Seen::Nothing)
+        Outcome::ok(Output::Nothing)
     }
 }

@@ -1,11 +1,11 @@
 //! Models MQPUT, MQPUT1 and the messages that the queue manager generates itself.
 
-use super::{Context, Kind, Message, Model, Progress, Resolved, State, program_of, user_of};
+use super::{Context, Kind, Message, Model, Progress, Resolved, State, program_name, user_name};
 use crate::calls::value::*;
-use crate::calls::{Body, Conn, Data, Extension, Header, Hobj, Md, NO_ID, Outcome, Seen};
+use crate::calls::{Body, Conn, Data, Extension, Header, Hobj, Md, NO_ID, Outcome, Output};
 
 /// The field values of a message that is neither grouped nor segmented.
-const OUTSIDE: Extension = Extension { group_id: NO_ID, seq: 1, offset: 0, flags: 0, original_length: -1 };
+const UNGROUPED: Extension = Extension { group_id: NO_ID, seq: 1, offset: 0, flags: 0, original_length: -1 };
 
 impl Model {
     pub(crate) fn put(
@@ -18,8 +18,8 @@ impl Model {
         data: Vec<u8>,
     ) -> Result<Outcome, i32> {
         let handle = self.handle(hobj)?.clone();
-        let (faults, passed) = self.handle_faults(conn, &handle, options, context);
-        self.put_on((conn, Some(hobj)), &handle.resolved, md, options, (faults, passed), data)
+        let (errors, passed) = self.handle_errors(conn, &handle, options, context);
+        self.put_resolved((conn, Some(hobj)), &handle.resolved, md, options, (errors, passed), data)
     }
 
     pub(crate) fn put1(
@@ -31,32 +31,32 @@ impl Model {
         options: i32,
         data: Vec<u8>,
     ) -> Result<Outcome, i32> {
-        let mut faults = Self::put_option_faults(options);
+        let mut errors = Self::put_option_errors(options);
         if options & PMO_LOGICAL_ORDER != 0 {
-            faults.push(2046);
+            errors.push(2046);
         }
         let resolved = self.resolve(qm, name)?;
         if resolved.is_model {
             return Err(2057);
         }
-        self.put_on((conn, None), &resolved, md, options, (faults, None), data)
+        self.put_resolved((conn, None), &resolved, md, options, (errors, None), data)
     }
 
-    fn put_on(
+    fn put_resolved(
         &mut self,
         (conn, hobj): (Conn, Option<Hobj>),
         resolved: &Resolved,
         mut md: Md,
         options: i32,
-        (mut faults, passed): (Vec<i32>, Option<Context>),
+        (mut errors, passed): (Vec<i32>, Option<Context>),
         data: Vec<u8>,
     ) -> Result<Outcome, i32> {
         let synced = options & PMO_SYNCPOINT != 0;
         let reports = usize::from(resolved.remote.is_none() && md.report & RO_COA != 0);
         if synced && self.uncommitted(conn) + 1 + reports > self.settings.max_uncommitted {
-            faults.push(2024);
+            errors.push(2024);
         }
-        faults.extend(Self::md_faults(&md));
+        errors.extend(Self::md_errors(&md));
         let mut warning = if md.priority > 9 { 2049 } else { 0 };
         let first = &self.objects[resolved.path[0]].def;
         if md.priority == -1 {
@@ -66,16 +66,16 @@ impl Model {
             md.persistence = i32::from(first.persistent);
         }
         let length = data.len();
-        faults.extend(self.place_faults(resolved, &md, length));
+        errors.extend(self.destination_errors(resolved, &md, length));
         let (grouped, progress) = match self.put_progress(hobj, &mut md, options, length, synced) {
             Ok(progress) => progress,
             Err(reason) => {
-                faults.push(reason);
+                errors.push(reason);
                 (0, None)
             }
         };
-        if let Some(first) = faults.first().copied() {
-            self.also = faults;
+        if let Some(first) = errors.first().copied() {
+            self.possible_reasons = errors;
             return Err(first);
         }
         if grouped != 0 {
@@ -92,23 +92,23 @@ impl Model {
         self.resolve_reply(&mut md);
         md.backout = 0;
         let ids = (md.msg_id, md.correl_id, md.group_id, md.seq, md.offset);
-        self.place_resolved(resolved, md, data, owner)?;
+        self.route_message(resolved, md, data, owner)?;
         if let (Some(hobj), Some(progress)) = (hobj, progress)
             && let Some(handle) = self.handles.get_mut(&hobj)
         {
             let unfinished =
                 |progress: &Option<Progress>| progress.as_ref().is_some_and(Progress::unfinished);
-            handle.begin_unit(synced && (unfinished(&handle.putting) || unfinished(&progress)));
+            handle.save_group_state(synced && (unfinished(&handle.putting) || unfinished(&progress)));
             handle.putting = progress;
         }
         let (msg_id, correl_id, group_id, seq, offset) = ids;
-        Ok(Outcome::warning(warning, Seen::Put { msg_id, correl_id, group_id, seq, offset }))
+        Ok(Outcome::warning(warning, Output::Put { msg_id, correl_id, group_id, seq, offset }))
     }
 
     fn fill_context(&self, conn: Conn, md: &mut Md, options: i32, passed: Option<Context>) {
-        let origin = (6, program_of(conn), String::new());
+        let origin = (6, program_name(conn), String::new());
         let given = md.clone();
-        md.user = user_of(conn);
+        md.user = user_name(conn);
         md.identity = String::new();
         (md.put_type, md.put_name, md.origin) = origin;
         if options & PMO_NO_CONTEXT != 0 {
@@ -141,20 +141,20 @@ impl Model {
     }
 
     /// Stores a prepared message on its local queue along with any COA report, or on the transmission queue.
-    fn place_resolved(
+    fn route_message(
         &mut self,
         resolved: &Resolved,
         md: Md,
         data: Vec<u8>,
         owner: Option<Conn>,
     ) -> Result<(), i32> {
-        if let Some(reason) = self.place_faults(resolved, &md, data.len()).first() {
+        if let Some(reason) = self.destination_errors(resolved, &md, data.len()).first() {
             return Err(*reason);
         }
         match &resolved.remote {
             None => {
                 let message =
-                    self.place(resolved.object, md, Data { header: None, bytes: Body(data) }, owner);
+                    self.enqueue(resolved.object, md, Data { header: None, bytes: Body(data) }, owner);
                 if message.md.report & RO_COA != 0 {
                     self.report(&message, FB_COA, message.md.report >> 9, owner);
                 }
@@ -176,13 +176,13 @@ impl Model {
                     ..md.clone()
                 };
                 let header = Header::Transmission { q: q.clone(), qm: qm.clone(), md: Box::new(md) };
-                self.place(resolved.object, outer, Data { header: Some(header), bytes: Body(data) }, owner);
+                self.enqueue(resolved.object, outer, Data { header: Some(header), bytes: Body(data) }, owner);
             }
         }
         Ok(())
     }
 
-    fn place(&mut self, object: usize, md: Md, data: Data, owner: Option<Conn>) -> Message {
+    fn enqueue(&mut self, object: usize, md: Md, data: Data, owner: Option<Conn>) -> Message {
         self.next_serial += 1;
         let message = Message {
             serial: self.next_serial,
@@ -193,8 +193,8 @@ impl Model {
             locked_by: None,
             marked: None,
         };
-        let key = self.key(object, &message);
-        let at = self.objects[object].messages.iter().position(|other| self.key(object, other) > key);
+        let key = self.sort_key(object, &message);
+        let at = self.objects[object].messages.iter().position(|other| self.sort_key(object, other) > key);
         let messages = &mut self.objects[object].messages;
         messages.insert(at.unwrap_or(messages.len()), message.clone());
         message
@@ -239,7 +239,7 @@ impl Model {
         };
         let placed = match self.resolve(&from.reply_qm, &from.reply_q) {
             Ok(resolved) if resolved.is_model => Err(2057),
-            Ok(resolved) => self.place_resolved(&resolved, md.clone(), bytes.clone(), owner),
+            Ok(resolved) => self.route_message(&resolved, md.clone(), bytes.clone(), owner),
             Err(reason) => Err(reason),
         };
         let Err(reason) = placed else { return };
@@ -251,16 +251,16 @@ impl Model {
         let resolved = Resolved { object: dead, path: vec![dead], remote: None, is_model: false };
         let Md { group_id, seq, offset, flags, original_length, .. } = md;
         let extension = Extension { group_id, seq, offset, flags, original_length };
-        let extension = (extension != OUTSIDE).then_some(extension);
+        let extension = (extension != UNGROUPED).then_some(extension);
         let header = Header::DeadLetter { reason, q: from.reply_q.clone(), extension };
         let data = Data { header: Some(header), bytes: Body(bytes) };
-        if !self.place_faults(&resolved, &md, data.len()).is_empty() {
+        if !self.destination_errors(&resolved, &md, data.len()).is_empty() {
             return;
         }
         // A dead letter's descriptor is neither grouped nor segmented. Those fields go into an MQMDE after
         // the MQDLH.
         let outside = Md { group_id: NO_ID, seq: 1, offset: 0, flags: 0, original_length: -1, ..md };
         let md = Md { format: "MQDEAD".to_owned(), ..outside };
-        self.place(dead, md, data, owner);
+        self.enqueue(dead, md, data, owner);
     }
 }

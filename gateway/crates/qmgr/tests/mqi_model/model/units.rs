@@ -7,7 +7,7 @@ use crate::calls::{Conn, Outcome};
 impl Handle {
     /// Saves the group state before the first put or get of a group member under syncpoint, so that a backout
     /// can restore it.
-    pub(crate) fn begin_unit(&mut self, synced: bool) {
+    pub(crate) fn save_group_state(&mut self, synced: bool) {
         if synced && self.before_unit.is_none() {
             self.before_unit = Some((self.putting.clone(), self.getting.clone()));
         }
@@ -59,29 +59,29 @@ impl Model {
     /// Removes the expired messages that are available and not locked, then generates the requested reports
     /// in order of expiry. Removing them first frees queue capacity for the reports.
     pub(crate) fn expire(&mut self) {
-        let mut dead = Vec::new();
+        let mut expired = Vec::new();
         let now = self.now;
         for object in &mut self.objects {
-            let is_dead = |m: &Message| {
+            let is_expired = |m: &Message| {
                 m.state == State::Available
                     && m.locked_by.is_none()
                     && m.expires.is_some_and(|expires| expires <= now)
             };
-            dead.extend(object.messages.iter().filter(|m| is_dead(m)).cloned());
-            object.messages.retain(|m| !is_dead(m));
+            expired.extend(object.messages.iter().filter(|m| is_expired(m)).cloned());
+            object.messages.retain(|m| !is_expired(m));
         }
-        dead.sort_by_key(|m| (m.expires, m.serial));
-        for message in dead.iter().filter(|m| m.md.report & RO_EXPIRATION != 0) {
+        expired.sort_by_key(|m| (m.expires, m.serial));
+        for message in expired.iter().filter(|m| m.md.report & RO_EXPIRATION != 0) {
             self.report(message, FB_EXPIRATION, message.md.report >> 22, None);
         }
     }
 
     /// Advances the clock in steps of 100 ms, so that the resulting events have a defined order.
-    pub(crate) fn pass(&mut self, ms: u64) -> Vec<(Conn, Outcome)> {
+    pub(crate) fn advance(&mut self, ms: u64) -> Vec<(Conn, Outcome)> {
         let mut woken = Vec::new();
         for _ in 0..ms / 100 {
             self.now += 100;
-            woken.extend(self.end_waits());
+            woken.extend(self.time_out_waits());
             self.expire();
             woken.extend(self.wake());
         }
@@ -89,16 +89,16 @@ impl Model {
     }
 
     /// Completes the waiting calls that have timed out.
-    fn end_waits(&mut self) -> Vec<(Conn, Outcome)> {
+    fn time_out_waits(&mut self) -> Vec<(Conn, Outcome)> {
         let now = self.now;
-        let over = |waiter: &Waiter| waiter.deadline.is_some_and(|deadline| deadline <= now);
+        let timed_out = |waiter: &Waiter| waiter.deadline.is_some_and(|deadline| deadline <= now);
         let ended = self
             .waiters
             .iter()
-            .filter(|waiter| over(waiter))
+            .filter(|waiter| timed_out(waiter))
             .map(|waiter| (waiter.conn, Outcome::failed(2033)));
         let ended = ended.collect();
-        self.waiters.retain(|waiter| !over(waiter));
+        self.waiters.retain(|waiter| !timed_out(waiter));
         ended
     }
 
@@ -115,7 +115,7 @@ impl Model {
             let mut at = 0;
             while at < self.waiters.len() {
                 let waiter = self.waiters[at].clone();
-                let outcome = self.get_now(waiter.conn, waiter.hobj, &waiter.gmo, waiter.buffer);
+                let outcome = self.try_get(waiter.conn, waiter.hobj, &waiter.gmo, waiter.buffer);
                 match outcome {
                     Some(outcome) => {
                         self.waiters.remove(at);

@@ -5,27 +5,27 @@ use std::sync::Arc;
 
 use super::{Flush, Indexer, RUN_ROWS_FULL};
 use crate::format::checkpoint::Checkpoint;
-use crate::format::record::{self, Kind, Parsed};
+use crate::format::record::{self, Kind, ParsedRecord};
 use crate::index::row::{Row, join};
-use crate::index::saved::Unusable;
-use crate::index::{IndexedSegment, Saved, Setup, Summary};
+use crate::index::saved::UnusableIndex;
+use crate::index::{IndexConfig, IndexedSegment, SavedIndex, Summary};
 use crate::journal::{SegmentFile, visit_records};
 use crate::{Id, StoreError};
 
 /// The divisor of the memory budget for the rows that are sorted together. The remainder is for one footer,
 /// the summaries and sled.
-const BUDGET_SHARES: u64 = 8;
+const SORT_BUDGET_DIVISOR: u64 = 8;
 /// The minimum number of rows in a run. Shorter runs would cost more to merge than they save.
 const RUN_ROWS_MIN: u64 = if cfg!(test) { 7 } else { 8_192 };
 
 /// Builds the index for a checkpoint before the journal's tail is replayed, so that startup need not hold
 /// every message in memory. `deleted` lists the messages that the tail deletes.
 pub(crate) fn rebuild_at_start(
-    setup: &Setup,
+    setup: &IndexConfig,
     checkpoint: &Checkpoint,
     segments: &[Arc<SegmentFile>],
     mut deleted: HashSet<Id>,
-) -> Result<Saved, Unusable> {
+) -> Result<SavedIndex, UnusableIndex> {
     if !checkpoint.prepared.is_empty() {
         add_prepared_deletions(checkpoint, segments, &mut deleted)?;
     }
@@ -33,17 +33,17 @@ pub(crate) fn rebuild_at_start(
         deleted.contains(&Id::from_u64(row.id()))
             || row.unit().is_some_and(|unit| checkpoint.is_undecided(unit))
     };
-    let mut flush = Flush { checkpoint: checkpoint.clone(), has_room: true, ..Flush::default() };
+    let mut flush = Flush { checkpoint: checkpoint.clone(), has_disk_space: true, ..Flush::default() };
     let mut indexer = Indexer::new(setup, None);
     let mut build = || {
         flush.segments = indexer.rebuild(&mut flush, segments, needs_replay)?;
         if indexer.stat.is_failing {
-            return Err(Unusable::NotWritten);
+            return Err(UnusableIndex::NotWritten);
         }
         // Merging is left to the indexer's thread.
         let table = indexer.write_runs(&flush)?;
         indexer.write_manifest(&flush)?;
-        Saved::of_rebuilt(setup, table, checkpoint)
+        SavedIndex::from_rebuilt(setup, table, checkpoint)
     };
     build().inspect_err(|_| indexer.discard_tables())
 }
@@ -59,10 +59,10 @@ fn add_prepared_deletions(
         visit_records(segment, Some(entry.end), |place, head| {
             if head.kind == Kind::Prepare
                 && !entry.is_dead(place.record)
-                && let Some(Parsed::Prepare { kills, .. }) =
+                && let Some(ParsedRecord::Prepare { deletions, .. }) =
                     record::parse(&segment.record(place.offset)?, place)
             {
-                deleted.extend(kills);
+                deleted.extend(deletions);
             }
             Ok(())
         })?;
@@ -82,11 +82,11 @@ impl Indexer {
     ) -> Result<Vec<IndexedSegment>, StoreError> {
         self.discard_tables();
         self.stat.rebuilds += 1;
-        let run_rows = self.setup.bytes_max / BUDGET_SHARES / size_of::<Row>() as u64;
+        let run_rows = self.setup.bytes_max / SORT_BUDGET_DIVISOR / size_of::<Row>() as u64;
         let run_rows = run_rows.clamp(RUN_ROWS_MIN, RUN_ROWS_FULL) as usize;
         let mut open: BTreeSet<u64> = flush.open.iter().copied().collect();
         let (mut rows, mut can_write, mut covered) =
-            (Vec::with_capacity(run_rows + 1), flush.has_room, Vec::new());
+            (Vec::with_capacity(run_rows + 1), flush.has_disk_space, Vec::new());
         for segment in segments {
             let Some(entry) = flush.checkpoint.segment(segment.number) else { continue };
             let (number, nonce, records) = (entry.number, entry.nonce.unwrap_or_default(), entry.records);
@@ -99,17 +99,17 @@ impl Indexer {
                 if entry.is_dead(place.record) {
                     return Ok(());
                 }
-                let row = Row::of_head(segment, place, head)?;
-                let (owned, at_start) = row.keyed_for(&self.setup.owners);
+                let row = Row::from_head(segment, place, head)?;
+                let (owned, at_start) = row.keyed_copies(&self.setup.owners);
                 if let Some((owned, message)) = owned.zip(row.message()) {
                     self.unsaved_summaries.entry(owned.key()).or_insert(Summary::EMPTY).add(&message);
                     open.extend(opens_owner(&row).then_some(owned.key()));
                 }
                 rows.extend(owned.into_iter().chain(at_start));
                 if can_write && rows.len() >= run_rows {
-                    rows.sort_unstable_by_key(Row::rank);
+                    rows.sort_unstable_by_key(Row::sort_key);
                     let written = self.write_run(&rows, flush, join(number, place.record + 1));
-                    can_write = written.inspect_err(|error| self.failed(error)).is_ok();
+                    can_write = written.inspect_err(|error| self.on_failure(error)).is_ok();
                     if can_write {
                         rows.clear();
                     }
@@ -118,7 +118,7 @@ impl Indexer {
             })?;
             covered.push(indexed);
         }
-        rows.sort_unstable_by_key(Row::rank);
+        rows.sort_unstable_by_key(Row::sort_key);
         self.unsaved = Arc::new(rows);
         self.unsaved_summaries.retain(|owner, _| !open.contains(owner));
         flush.open = open.into_iter().collect();

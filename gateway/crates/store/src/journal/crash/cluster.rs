@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::coverage::Seen;
-use super::world::{Checked, World};
+use super::coverage::Coverage;
+use super::world::{CheckResult, World};
 use crate::files::Files;
 use crate::files::sim::SimFiles;
 use crate::journal::lock_directory;
@@ -14,15 +14,15 @@ use crate::mirror::{Follower, Lease, LeaseOptions, Mirror, MirroredFiles, Replic
 
 pub(super) struct Cluster {
     mirror: Arc<MemMirror>,
-    other_machine: SimFiles,
+    other_node: SimFiles,
     last_holder: u64,
 }
 
-pub(super) fn run(seed: u64) -> (Checked, Seen) {
+pub(super) fn run(seed: u64) -> (CheckResult, Coverage) {
     let mirror = Arc::new(MemMirror::new(seed, State::Live));
     mirror.set_faults(true);
     let mut world = World::new(seed);
-    world.cluster = Some(Cluster { mirror, other_machine: SimFiles::new(seed), last_holder: 0 });
+    world.cluster = Some(Cluster { mirror, other_node: SimFiles::new(seed), last_holder: 0 });
     super::run_in(world, seed)
 }
 
@@ -43,11 +43,11 @@ impl World {
         Ok(Arc::new(MirroredFiles::new(local, lock, Arc::new(lease), list)))
     }
 
-    pub(super) fn lose_machines(&mut self) {
+    pub(super) fn simulate_failover(&mut self) {
         let Some(cluster) = &mut self.cluster else { return };
         match self.random.below(3) {
             0 => self.files = SimFiles::new(self.random.below(u32::MAX).into()),
-            1 => std::mem::swap(&mut self.files, &mut cluster.other_machine),
+            1 => std::mem::swap(&mut self.files, &mut cluster.other_node),
             _ => {}
         }
         if self.random.one_in(2) {
@@ -57,9 +57,9 @@ impl World {
 }
 
 #[test]
-fn takeovers_after_crashes_in_every_file_operation_lose_nothing_acknowledged() {
-    let mut all = Seen::default();
-    for seed in 1..=super::number("STORE_CRASH_SEEDS", 60) {
+fn takeovers_lose_no_acknowledged_data() {
+    let mut all = Coverage::default();
+    for seed in 1..=super::env_number("STORE_CRASH_SEEDS", 60) {
         let (checked, seen) = run(seed);
         assert_eq!(checked, Ok(()), "seed {seed}");
         all.add(seen);

@@ -3,17 +3,17 @@
 macro_rules! counts {
     ($($name:ident),+) => {
         #[derive(Debug, Clone, Copy, Default)]
-        pub(super) struct Seen {
+        pub(super) struct Coverage {
             $(pub(super) $name: u32,)+
         }
 
-        impl Seen {
+        impl Coverage {
             pub(super) fn add(&mut self, other: Self) {
                 $(self.$name += other.$name;)+
             }
 
             /// Returns `true` if every situation has occurred.
-            pub(super) fn is_everything(&self) -> bool {
+            pub(super) fn is_complete(&self) -> bool {
                 $(self.$name > 0)&&+
             }
         }

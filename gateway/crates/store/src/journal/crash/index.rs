@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::world::{Checked, World};
-use crate::index::{STALE_INDEXES, Setup, WRONG_REBUILDS};
+use super::world::{CheckResult, World};
+use crate::index::{IndexConfig, MISMATCHED_REBUILDS, STALE_INDEXES};
 use crate::table::sim::{Content, SimFolder};
 use crate::{Id, Lookup, OwnerId, Recovered, RecoveredMessage, Store, Summary};
 
@@ -18,7 +18,7 @@ pub(super) fn owner_of(id: Id) -> OwnerId {
 
 /// The state that a user of the index keeps.
 #[derive(Default)]
-pub(super) struct Caller {
+pub(super) struct IndexClient {
     /// The index directory, or `None` in a run without an index.
     folder: Option<SimFolder>,
     older_copy: Content,
@@ -28,13 +28,13 @@ pub(super) struct Caller {
     pub(super) loading: BTreeMap<OwnerId, Option<Lookup>>,
 }
 
-impl Caller {
+impl IndexClient {
     pub(super) fn new(has_index: bool) -> Self {
         Self { folder: has_index.then(SimFolder::default), ..Self::default() }
     }
 
-    pub(super) fn setup(&self) -> Option<Setup> {
-        Some(Setup { folder: Arc::new(self.folder.clone()?), owners: 8..=10, bytes_max: 0 })
+    pub(super) fn index_config(&self) -> Option<IndexConfig> {
+        Some(IndexConfig { folder: Arc::new(self.folder.clone()?), owners: 8..=10, bytes_max: 0 })
     }
 
     /// Returns `true` if this message's location is known only to the index.
@@ -43,13 +43,13 @@ impl Caller {
     }
 
     /// Clears the in-memory state of the previous start.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn reset(&mut self) {
         self.offloaded.clear();
         self.loading.clear();
     }
 }
 
-fn summary_of<'a>(messages: impl IntoIterator<Item = &'a RecoveredMessage>) -> Summary {
+fn summarize<'a>(messages: impl IntoIterator<Item = &'a RecoveredMessage>) -> Summary {
     let mut summary = Summary::EMPTY;
     messages.into_iter().for_each(|message| summary.add(message));
     summary
@@ -73,28 +73,28 @@ impl World {
         self.caller.is_tampered |= fault < 5;
         folder.content().writes_left = None;
         STALE_INDEXES.set(0);
-        WRONG_REBUILDS.set(0);
+        MISMATCHED_REBUILDS.set(0);
     }
 
     /// Checks the summaries returned at startup against the journal, and adds their messages to `recovered`.
-    pub(super) fn expand_summaries(&mut self, recovered: &mut Recovered) -> Checked {
-        self.caller.forget();
+    pub(super) fn expand_summaries(&mut self, recovered: &mut Recovered) -> CheckResult {
+        self.caller.reset();
         let Some(mut index) = self.journal().queue_index() else { return Ok(()) };
         let (summaries, was_reused) = (index.take_summaries(), index.stat().was_reused);
-        if WRONG_REBUILDS.replace(0) > 0 {
+        if MISMATCHED_REBUILDS.replace(0) > 0 {
             return Err("an index that the start had built disagreed with the journal".to_owned());
         }
-        self.seen.index_rebuilt += u32::from(!was_reused && !summaries.is_empty());
+        self.coverage.index_rebuilt += u32::from(!was_reused && !summaries.is_empty());
         match STALE_INDEXES.replace(0) {
-            0 => self.seen.index_reused += u32::from(was_reused && !summaries.is_empty()),
-            _ if self.caller.is_tampered => self.seen.index_stale += 1,
+            0 => self.coverage.index_reused += u32::from(was_reused && !summaries.is_empty()),
+            _ if self.caller.is_tampered => self.coverage.index_stale += 1,
             _ => return Err("an index that nobody touched was out of date".to_owned()),
         }
         self.caller.is_tampered &= was_reused;
         for (owner, summary) in summaries {
             let mut messages = self.journal().entries(owner).read().map_err(|error| error.to_string())?;
             messages.retain(|message| message.id <= summary.last);
-            if summary_of(&messages) != summary {
+            if summarize(&messages) != summary {
                 return Err(format!("{owner:?} has {messages:?}, not {summary:?}"));
             }
             if recovered.messages.iter().any(|message| messages.contains(message)) {
@@ -106,7 +106,7 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn use_index(&mut self) -> Checked {
+    pub(super) fn use_index(&mut self) -> CheckResult {
         let Some(folder) = self.caller.folder.clone() else { return Ok(()) };
         let owner = OWNERS[1 + self.random.below(3) as usize];
         match self.random.below(24) {
@@ -133,16 +133,16 @@ impl World {
         if let (false, Ok(messages)) = (is_busy, self.journal().entries(owner).read())
             && let Some(mut index) = self.journal().queue_index().filter(crate::index::QueueIndex::is_ready)
         {
-            index.offloaded(owner, summary_of(&messages));
-            self.caller.offloaded.insert(owner, summary_of(&messages));
+            index.offloaded(owner, summarize(&messages));
+            self.caller.offloaded.insert(owner, summarize(&messages));
         }
     }
 
-    fn finish_load(&mut self, owner: OwnerId) -> Checked {
+    fn finish_load(&mut self, owner: OwnerId) -> CheckResult {
         let candidates = self.caller.loading.remove(&owner).flatten().and_then(Lookup::read);
         let mut messages = match candidates {
             Some(candidates) => {
-                self.seen.index_loads += 1;
+                self.coverage.index_loads += 1;
                 self.journal().queue_index().unwrap().resolve(candidates)
             }
             None => {
@@ -158,14 +158,14 @@ impl World {
             return Err(format!("{owner:?} loaded {messages:?}"));
         }
         match self.caller.offloaded.remove(&owner) {
-            Some(summary) if summary == summary_of(&messages) => {}
+            Some(summary) if summary == summarize(&messages) => {}
             summary => return Err(format!("{owner:?} loaded {messages:?}, not {summary:?}")),
         }
-        self.places.extend(messages.iter().map(|message| (message.id, message.place)));
+        self.locations.extend(messages.iter().map(|message| (message.id, message.place)));
         Ok(())
     }
 
-    pub(super) fn load_all(&mut self) -> Checked {
+    pub(super) fn load_all(&mut self) -> CheckResult {
         self.submit();
         for owner in self.caller.offloaded.keys().copied().collect::<BTreeSet<_>>() {
             let lookup = self.journal().queue_index().unwrap().load(owner);
@@ -179,7 +179,7 @@ impl World {
 /// Returns the index of a different store.
 fn foreign_index(seed: u64) -> Content {
     let mut other = World::new(seed);
-    other.caller = Caller::new(true);
+    other.caller = IndexClient::new(true);
     other.run_briefly();
     other.caller.folder.unwrap().content().clone()
 }

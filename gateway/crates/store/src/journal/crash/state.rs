@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::world::{Checked, World};
-use crate::tests::second_reader::Held;
+use super::world::{CheckResult, World};
+use crate::tests::second_reader::Contents;
 use crate::{Id, KeyedChange, Recovered, UnitId};
 
 type Changes = Vec<(Vec<u8>, Option<Vec<u8>>)>;
@@ -23,12 +23,12 @@ pub(super) struct Unit {
     pub(super) kills: Vec<Id>,
 }
 
-pub(super) fn body_of(content: u64) -> Vec<u8> {
+pub(super) fn make_body(content: u64) -> Vec<u8> {
     let length = (content.wrapping_mul(2_654_435_761) >> 7) % 6000;
     format!("{content}/").into_bytes().into_iter().cycle().take(length as usize).collect()
 }
 
-pub(super) fn state_of(recovered: &Recovered) -> State {
+pub(super) fn to_state(recovered: &Recovered) -> State {
     let pair = |c: &KeyedChange| (c.key.clone(), c.value.as_ref().map(|v| v.to_vec()));
     State {
         messages: recovered.messages.iter().map(|m| m.id).collect(),
@@ -50,34 +50,35 @@ pub(super) fn state_of(recovered: &Recovered) -> State {
 
 impl World {
     /// Checks that the second reader, which is written only from disk-format.md, found the same contents.
-    pub(super) fn agrees(&self, recovered: &Recovered, held: &Held) -> Checked {
+    pub(super) fn check_second_reader(&self, recovered: &Recovered, held: &Contents) -> CheckResult {
         let keyed = recovered.keyed.iter().map(|(key, value)| (key.clone(), value.to_vec()));
         if keyed.collect::<BTreeMap<_, _>>() != held.keyed {
             return Err(format!("the second reader has keys {:?}", held.keyed));
         }
-        let mine: BTreeSet<u64> = recovered.messages.iter().map(|m| m.id.as_u64()).collect();
-        if mine != held.messages.keys().copied().collect() {
+        let primary: BTreeSet<u64> = recovered.messages.iter().map(|m| m.id.as_u64()).collect();
+        if primary != held.messages.keys().copied().collect() {
             return Err(format!("the second reader has messages {:?}", held.messages.keys()));
         }
         let prepared: Vec<u64> = recovered.prepared.iter().map(|p| p.unit.0.as_u64()).collect();
         if prepared != held.prepared.keys().copied().collect::<Vec<_>>() {
             return Err(format!("the second reader has prepared {:?}", held.prepared.keys()));
         }
-        for (mine, theirs) in recovered.prepared.iter().zip(held.prepared.values()) {
-            let ids: BTreeSet<u64> = mine.messages.iter().map(|m| m.id.as_u64()).collect();
-            let changes = mine.changes.iter().map(|c| (c.key.clone(), c.value.as_ref().map(|v| v.to_vec())));
-            let kills: Vec<u64> = mine.kills.iter().map(|kill| kill.id.as_u64()).collect();
-            if ids != theirs.messages.keys().copied().collect()
-                || changes.collect::<Vec<_>>() != theirs.changes
-                || kills != theirs.kills
+        for (primary, secondary) in recovered.prepared.iter().zip(held.prepared.values()) {
+            let ids: BTreeSet<u64> = primary.messages.iter().map(|m| m.id.as_u64()).collect();
+            let changes =
+                primary.changes.iter().map(|c| (c.key.clone(), c.value.as_ref().map(|v| v.to_vec())));
+            let kills: Vec<u64> = primary.kills.iter().map(|kill| kill.id.as_u64()).collect();
+            if ids != secondary.messages.keys().copied().collect()
+                || changes.collect::<Vec<_>>() != secondary.changes
+                || kills != secondary.kills
             {
-                return Err(format!("the second reader has another prepared unit: {theirs:?}"));
+                return Err(format!("the second reader has another prepared unit: {secondary:?}"));
             }
         }
         let all = held.messages.iter().chain(held.prepared.values().flat_map(|p| &p.messages));
         for (id, message) in all {
             let content = self.contents.get(&Id::from_u64(*id));
-            if content.is_none_or(|content| message.body != body_of(*content)) {
+            if content.is_none_or(|content| message.body != make_body(*content)) {
                 return Err(format!("the second reader has another body of {}", Id::from_u64(*id)));
             }
         }

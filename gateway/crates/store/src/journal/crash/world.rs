@@ -6,69 +6,69 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::super::{Journal, OpenOptions, Threads};
-use super::Told;
+use super::RecordingWatch;
 use super::cluster::Cluster;
-use super::index::{Caller, OWNERS, owner_of};
-use super::coverage::Seen;
-use super::state::{State, Unit, body_of, state_of};
+use super::coverage::Coverage;
+use super::index::{IndexClient, OWNERS, owner_of};
+use super::state::{State, Unit, make_body, to_state};
 use crate::bodies::BodyFile;
 use crate::files::Files;
 use crate::files::sim::{Random, SimFiles};
 use crate::tests::second_reader;
 use crate::tests::second_reader::Source;
 use crate::{
-    Batch, Commit, Id, KeyedChange, Kill, NewMessage, Place, Position, Prepare, Recovered, Room, Store,
-    StoreError, UnitId, Watch,
+    Batch, Commit, Deletion, DiskSpace, Id, KeyedChange, Location, NewMessage, Position, Prepare, Recovered,
+    Store, StoreError, UnitId, Watch,
 };
 
 pub(super) struct World {
     pub(super) random: Random,
     pub(super) files: SimFiles,
-    told: Arc<Told>,
+    watch: Arc<RecordingWatch>,
     pub(super) journal: Option<Box<Journal>>,
     batch: Option<Batch>,
     clock_ms: u64,
     values: u32,
-    pub(super) places: BTreeMap<Id, Place>,
+    pub(super) locations: BTreeMap<Id, Location>,
     /// The seed from which each message's body is generated. A transferred message keeps its seed.
     pub(super) contents: BTreeMap<Id, u64>,
     pub(super) issued: BTreeSet<Id>,
     open: BTreeMap<UnitId, Unit>,
     state: State,
-    /// The last state that was acknowledged or recovered. `later` holds the newer states that may also
+    /// The last state that was acknowledged or recovered. `unacknowledged` holds the newer states that may also
     /// survive, each with the number of the batch that produces it.
-    pub(super) base: State,
-    later: Vec<(u64, State)>,
+    pub(super) acknowledged: State,
+    unacknowledged: Vec<(u64, State)>,
     /// Counts of the situations that the simulation has reached.
-    pub(super) seen: Seen,
-    pub(super) caller: Caller,
+    pub(super) coverage: Coverage,
+    pub(super) caller: IndexClient,
     /// The factor by which faults are made rarer, so that the index does more work between them.
-    pub(super) calmness: u32,
+    pub(super) fault_rarity: u32,
     pub(super) cluster: Option<Cluster>,
 }
 
-pub(super) type Checked = Result<(), String>;
+pub(super) type CheckResult = Result<(), String>;
 
 impl World {
     pub(super) fn new(seed: u64) -> Self {
         Self {
             random: Random::new(seed),
             files: SimFiles::new(seed ^ 0x5eed),
-            told: Arc::default(),
+            watch: Arc::default(),
             journal: None,
             batch: None,
             clock_ms: 0,
             values: 0,
-            places: BTreeMap::new(),
+            locations: BTreeMap::new(),
             contents: BTreeMap::new(),
             issued: BTreeSet::new(),
             open: BTreeMap::new(),
             state: State::default(),
-            base: State::default(),
-            later: Vec::new(),
-            seen: Seen::default(),
-            caller: Caller::default(),
-            calmness: 1,
+            acknowledged: State::default(),
+            unacknowledged: Vec::new(),
+            coverage: Coverage::default(),
+            caller: IndexClient::default(),
+            fault_rarity: 1,
             cluster: None,
         }
     }
@@ -82,61 +82,62 @@ impl World {
     }
 
     /// Opens the store, retrying after injected crashes, and compares the recovered state with the model.
-    fn up(&mut self) -> Checked {
+    fn start_store(&mut self) -> CheckResult {
         for attempt in 0.. {
-            let calm = attempt >= 5;
-            if calm {
+            let is_fault_free = attempt >= 5;
+            if is_fault_free {
                 self.files.set_failing_syncs(0);
             }
-            self.files.set_room(None);
-            self.files.set_fuse((!calm && self.random.one_in(2)).then(|| self.random.below(24)));
+            self.files.set_free_space(None);
+            self.files
+                .set_crash_after((!is_fault_free && self.random.one_in(2)).then(|| self.random.below(24)));
             if self.random.one_in(3) {
                 self.files.evict();
             }
             let files = match self.files_to_serve() {
                 Ok(files) => files,
-                Err(_) if !calm => {
-                    self.down();
+                Err(_) if !is_fault_free => {
+                    self.crash();
                     continue;
                 }
                 Err(error) => return Err(format!("the takeover failed: {error}")),
             };
             // Run the second reader first, because opening the store writes to it.
             let before = self.random.one_in(3).then(|| second_reader::read(&self.files));
-            self.told = Arc::default();
-            let watch = Arc::clone(&self.told) as Arc<dyn Watch>;
+            self.watch = Arc::default();
+            let watch = Arc::clone(&self.watch) as Arc<dyn Watch>;
             let options =
                 OpenOptions { index: false, segment_bytes: 0, cache_bytes: 0, ..OpenOptions::new("", watch) };
-            let opened = Journal::open_on(files, options, self.caller.setup(), Threads::Inline);
-            self.files.set_fuse(None);
+            let opened = Journal::open_on(files, options, self.caller.index_config(), Threads::Inline);
+            self.files.set_crash_after(None);
             match opened {
                 Ok((journal, mut recovered)) => {
                     self.journal = Some(Box::new(journal));
                     self.expand_summaries(&mut recovered)?;
                     match before {
-                        Some(Ok(held)) => self.agrees(&recovered, &held)?,
+                        Some(Ok(held)) => self.check_second_reader(&recovered, &held)?,
                         Some(Err(refusal)) => {
                             return Err(format!("the second reader refuses what was started: {refusal:?}"));
                         }
                         None => {}
                     }
                     self.compare(&recovered)?;
-                    if !self.files.is_stopped() {
+                    if !self.files.has_crashed() {
                         return Ok(());
                     }
-                    self.down();
+                    self.crash();
                 }
-                Err(StoreError::Io { .. }) if !calm => self.down(),
+                Err(StoreError::Io { .. }) if !is_fault_free => self.crash(),
                 Err(error) => return Err(format!("the start failed: {error}")),
             }
         }
         Ok(())
     }
 
-    pub(super) fn down(&mut self) {
-        self.seen.crashes += 1;
+    pub(super) fn crash(&mut self) {
+        self.coverage.crashes += 1;
         self.batch = None;
-        self.caller.forget();
+        self.caller.reset();
         self.journal = None;
         self.tamper_with_index();
         if self.random.one_in(2) {
@@ -144,26 +145,26 @@ impl World {
         } else {
             self.files.power_loss();
         }
-        self.lose_machines();
+        self.simulate_failover();
     }
 
-    fn compare(&mut self, recovered: &Recovered) -> Checked {
-        let got = state_of(recovered);
-        let base = std::mem::take(&mut self.base);
-        let later = std::mem::take(&mut self.later);
+    fn compare(&mut self, recovered: &Recovered) -> CheckResult {
+        let got = to_state(recovered);
+        let base = std::mem::take(&mut self.acknowledged);
+        let later = std::mem::take(&mut self.unacknowledged);
         if got != base && !later.iter().any(|l| l.1 == got) {
             return Err(format!("recovered {got:?}\nacknowledged {base:?}\nat most {:?}", later.last()));
         }
         self.open.clear();
         let prepared = recovered.prepared.iter().flat_map(|p| &p.messages);
         let entries = recovered.messages.iter().chain(prepared);
-        self.places = entries.map(|m| (m.id, m.place)).collect();
+        self.locations = entries.map(|m| (m.id, m.place)).collect();
         self.state = got.clone();
-        self.base = got;
+        self.acknowledged = got;
         self.read_all()
     }
 
-    fn read_all(&mut self) -> Checked {
+    fn read_all(&mut self) -> CheckResult {
         let hidden = self.state.prepared.values().chain(self.open.values()).flat_map(|u| &u.messages);
         let ids: Vec<Id> = self.state.messages.iter().chain(hidden).copied().collect();
         let entries: Result<Vec<_>, _> =
@@ -179,10 +180,10 @@ impl World {
             }
         }
         for id in ids {
-            let place = self.places[&id];
+            let place = self.locations[&id];
             let read = self.journal().body(id, place).read();
             let record = read.map_err(|error| format!("cannot read {id} at {place}: {error}"))?;
-            if record.body != body_of(self.contents[&id]) || record.envelope != id.to_string() {
+            if record.body != make_body(self.contents[&id]) || record.envelope != id.to_string() {
                 return Err(format!("message {id} at {place} is another one"));
             }
         }
@@ -196,8 +197,8 @@ impl World {
         };
         work(self, &mut batch);
         let position = batch.position().batch;
-        if self.later.last().map_or(&self.base, |l| &l.1) != &self.state {
-            self.later.push((position, self.state.clone()));
+        if self.unacknowledged.last().map_or(&self.acknowledged, |l| &l.1) != &self.state {
+            self.unacknowledged.push((position, self.state.clone()));
         }
         self.batch = Some(batch);
     }
@@ -210,9 +211,9 @@ impl World {
 
     /// Writes the second half of a body to a body file. Returns `None` if the write fails.
     fn write_file(&mut self, content: u64) -> Option<BodyFile> {
-        let body = body_of(content);
+        let body = make_body(content);
         let file = self.journal().body_files().write(&body[body.len() / 2..]).ok();
-        self.seen.files += u32::from(file.is_some());
+        self.coverage.files += u32::from(file.is_some());
         file
     }
 
@@ -235,18 +236,18 @@ impl World {
             expiry_ms: 0,
             tags: [1, 2],
             envelope: Bytes::from(id.to_string()),
-            body: Bytes::from(body_of(content)),
+            body: Bytes::from(make_body(content)),
             file,
         };
         let stored = batch.message(message);
         assert_eq!(stored.id, id);
-        self.places.insert(id, stored.place);
+        self.locations.insert(id, stored.place);
         self.contents.insert(id, content);
         id
     }
 
-    fn kill(&self, id: Id) -> Kill {
-        Kill { id, place: self.places[&id] }
+    fn deletion(&self, id: Id) -> Deletion {
+        Deletion { id, place: self.locations[&id] }
     }
 
     pub(super) fn live_ids(&self) -> impl Iterator<Item = Id> {
@@ -260,7 +261,7 @@ impl World {
     }
 
     /// Picks a random message that is not offloaded and that no unit will delete.
-    fn free_message(&mut self) -> Option<Id> {
+    fn pick_free_message(&mut self) -> Option<Id> {
         let held: BTreeSet<Id> =
             self.open.values().chain(self.state.prepared.values()).flat_map(|u| &u.kills).copied().collect();
         let free: Vec<Id> = self
@@ -274,7 +275,7 @@ impl World {
         free.get(index).copied()
     }
 
-    fn change(&mut self) -> (Vec<u8>, Option<Vec<u8>>) {
+    fn random_change(&mut self) -> (Vec<u8>, Option<Vec<u8>>) {
         self.values += 1;
         let value = (!self.random.one_in(4)).then(|| self.values.to_string().into_bytes());
         (vec![b'a' + self.random.below(4) as u8], value)
@@ -287,7 +288,7 @@ impl World {
         };
     }
 
-    fn some_unit(&mut self, batch: &mut Batch) -> UnitId {
+    fn pick_open_unit(&mut self, batch: &mut Batch) -> UnitId {
         if self.open.is_empty() || (self.open.len() < 3 && self.random.one_in(2)) {
             let unit = batch.new_unit();
             self.open.insert(unit, Unit::default());
@@ -298,14 +299,14 @@ impl World {
     }
 
     /// Removes a random open or prepared unit from the model, for the caller to commit or back out.
-    fn decide(&mut self) -> Option<(UnitId, Unit)> {
+    fn take_undecided_unit(&mut self) -> Option<(UnitId, Unit)> {
         let units: Vec<UnitId> = self.open.keys().chain(self.state.prepared.keys()).copied().collect();
         let unit = *units.get(self.random.below(units.len() as u32) as usize)?;
         let content = self.open.remove(&unit).or_else(|| self.state.prepared.remove(&unit));
         content.map(|content| (unit, content))
     }
 
-    fn act(&mut self) {
+    fn random_operation(&mut self) {
         match self.random.below(20) {
             0..4 => self.with_batch(|world, batch| {
                 let id = world.put(batch, None);
@@ -313,39 +314,39 @@ impl World {
                 world.state.messages.insert(id);
             }),
             4..7 => self.with_batch(|world, batch| {
-                let unit = world.some_unit(batch);
+                let unit = world.pick_open_unit(batch);
                 let id = world.put(batch, Some(unit));
                 world.open.get_mut(&unit).unwrap().messages.push(id);
             }),
             7 => self.with_batch(|world, batch| {
-                let unit = world.some_unit(batch);
-                let (key, value) = world.change();
+                let unit = world.pick_open_unit(batch);
+                let (key, value) = world.random_change();
                 world.open.get_mut(&unit).unwrap().changes.push((key.clone(), value.clone()));
                 batch.keyed(Some(unit), KeyedChange { key, value: value.map(Bytes::from) });
             }),
             8 => {
-                if let Some(id) = self.free_message() {
+                if let Some(id) = self.pick_free_message() {
                     self.with_batch(|world, batch| {
-                        let unit = world.some_unit(batch);
+                        let unit = world.pick_open_unit(batch);
                         world.open.get_mut(&unit).unwrap().kills.push(id);
                     });
                 }
             }
             9..12 => {
-                if let Some((unit, content)) = self.decide() {
-                    let change = self.random.one_in(2).then(|| self.change());
+                if let Some((unit, content)) = self.take_undecided_unit() {
+                    let change = self.random.one_in(2).then(|| self.random_change());
                     self.with_batch(|world, batch| world.commit(batch, unit, content, change));
                 }
             }
             12 => {
-                if let Some((unit, content)) = self.decide() {
-                    let written = content.messages.iter().map(|id| self.kill(*id)).collect();
+                if let Some((unit, content)) = self.take_undecided_unit() {
+                    let written = content.messages.iter().map(|id| self.deletion(*id)).collect();
                     self.with_batch(|_, batch| batch.back_out(unit, written));
                 }
             }
             13 => {
                 if let Some((unit, content)) = self.open.pop_first() {
-                    let kills = content.kills.iter().map(|id| self.kill(*id)).collect();
+                    let kills = content.kills.iter().map(|id| self.deletion(*id)).collect();
                     self.with_batch(|world, batch| {
                         batch.prepare(Prepare { unit, kills, note: Bytes::from_static(b"xid") });
                         world.state.prepared.insert(unit, content);
@@ -353,26 +354,26 @@ impl World {
                 }
             }
             14..17 => {
-                if let Some(id) = self.free_message() {
+                if let Some(id) = self.pick_free_message() {
                     self.with_batch(|world, batch| {
                         let mut commit = Commit::default();
-                        commit.kills.push(world.kill(id));
+                        commit.kills.push(world.deletion(id));
                         batch.commit(commit);
                         world.state.messages.remove(&id);
                     });
                 }
             }
             17 => self.with_batch(|world, batch| {
-                let (key, value) = world.change();
+                let (key, value) = world.random_change();
                 world.set((key.clone(), value.clone()));
                 batch.keyed(None, KeyedChange { key, value: value.map(Bytes::from) });
             }),
             // A transfer: atomically add a message with the old one's body, delete the old one, and update a
             // mark.
             _ => {
-                if let Some(id) = self.free_message() {
-                    let change = self.change();
-                    let place = self.places[&id];
+                if let Some(id) = self.pick_free_message() {
+                    let change = self.random_change();
+                    let place = self.locations[&id];
                     let file = self.journal().body(id, place).read().ok().and_then(|record| record.file);
                     let content = self.contents[&id];
                     self.with_batch(|world, batch| {
@@ -395,7 +396,7 @@ impl World {
     ) {
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
         for id in &content.kills {
-            commit.kills.push(self.kill(*id));
+            commit.kills.push(self.deletion(*id));
             self.state.messages.remove(id);
         }
         self.state.messages.extend(content.messages);
@@ -434,16 +435,16 @@ impl World {
     /// Runs a compaction step. The caller accepts only some of the new locations.
     fn compact(&mut self) {
         self.with_batch(|world, batch| {
-            let World { journal, places, random, seen, caller, .. } = world;
+            let World { journal, locations, random, coverage, caller, .. } = world;
             let Some(journal) = journal else { return };
             journal.compact(batch, &mut |moved| {
-                seen.moved += 1;
+                coverage.moved += 1;
                 // An offloaded message is found through the index, unless its owner is being loaded.
                 let known = match caller.is_offloaded(moved.id) {
                     true => !caller.loading.contains_key(&moved.owner),
                     false => random.one_in(2),
                 };
-                if let Some(place) = places.get_mut(&moved.id).filter(|_| known) {
+                if let Some(place) = locations.get_mut(&moved.id).filter(|_| known) {
                     *place = moved.to;
                 }
                 known
@@ -452,83 +453,83 @@ impl World {
     }
 
     /// Recovers from a failure in the same process, without a restart.
-    fn recover(&mut self) -> Checked {
+    fn recover(&mut self) -> CheckResult {
         self.batch = None;
-        self.caller.forget();
+        self.caller.reset();
         if self.cluster.is_some() {
-            self.down();
-            return self.up();
+            self.crash();
+            return self.start_store();
         }
-        self.seen.recoveries += 1;
+        self.coverage.recoveries += 1;
         if self.random.one_in(2) {
             self.files.evict();
         }
-        self.told.failed.lock().unwrap().clear();
-        *self.told.durable.lock().unwrap() = Position::default();
-        self.files.set_room(None);
-        self.files.set_fuse(self.random.one_in(3).then(|| self.random.below(24)));
+        self.watch.failed.lock().unwrap().clear();
+        *self.watch.durable.lock().unwrap() = Position::default();
+        self.files.set_free_space(None);
+        self.files.set_crash_after(self.random.one_in(3).then(|| self.random.below(24)));
         let recovered = self.journal().recover();
-        self.files.set_fuse(None);
+        self.files.set_crash_after(None);
         match recovered {
             Ok(mut recovered) => {
                 self.expand_summaries(&mut recovered)?;
                 self.compare(&recovered)?;
-                if self.files.is_stopped() {
-                    self.down();
-                    self.up()?;
+                if self.files.has_crashed() {
+                    self.crash();
+                    self.start_store()?;
                 }
                 Ok(())
             }
             // A failed recovery terminates the process.
             Err(StoreError::Io { .. }) => {
-                self.down();
-                self.up()
+                self.crash();
+                self.start_store()
             }
             Err(error) => Err(format!("the recovery failed: {error}")),
         }
     }
 
     /// Applies the watch's notifications to the model, and recovers or restarts after a failure.
-    fn settle(&mut self) -> Checked {
-        let durable = self.told.durable.lock().unwrap().batch;
-        while self.later.first().is_some_and(|l| l.0 <= durable) {
-            self.base = self.later.remove(0).1;
+    fn process_notifications(&mut self) -> CheckResult {
+        let durable = self.watch.durable.lock().unwrap().batch;
+        while self.unacknowledged.first().is_some_and(|l| l.0 <= durable) {
+            self.acknowledged = self.unacknowledged.remove(0).1;
         }
-        let failures = self.told.failed.lock().unwrap().len();
+        let failures = self.watch.failed.lock().unwrap().len();
         match failures {
-            0 if !self.files.is_stopped() => Ok(()),
-            1 if !self.files.is_stopped() && self.journal.is_some() && self.random.one_in(2) => {
+            0 if !self.files.has_crashed() => Ok(()),
+            1 if !self.files.has_crashed() && self.journal.is_some() && self.random.one_in(2) => {
                 self.recover()
             }
             0 | 1 => {
-                self.down();
-                self.up()
+                self.crash();
+                self.start_store()
             }
             _ => Err(format!("a failure was told {failures} times")),
         }
     }
 
-    pub(super) fn run(&mut self, steps: u32) -> Checked {
+    pub(super) fn run(&mut self, steps: u32) -> CheckResult {
         self.files.set_failing_syncs(self.random.below(3));
-        self.up()?;
+        self.start_store()?;
         for _ in 0..steps {
-            if self.random.one_in(12 * self.calmness) {
-                self.files.set_fuse(Some(self.random.below(8)));
+            if self.random.one_in(12 * self.fault_rarity) {
+                self.files.set_crash_after(Some(self.random.below(8)));
             }
-            if self.random.one_in(25 * self.calmness) {
+            if self.random.one_in(25 * self.fault_rarity) {
                 self.files.set_failing_syncs(1 + self.random.below(2));
             }
-            if self.random.one_in(60 * self.calmness) {
-                self.files.set_room(Some(u64::from(self.random.below(4)) * 20_000));
+            if self.random.one_in(60 * self.fault_rarity) {
+                self.files.set_free_space(Some(u64::from(self.random.below(4)) * 20_000));
             }
-            match self.random.below(if self.caller.setup().is_some() { 24 } else { 18 }) {
+            match self.random.below(if self.caller.index_config().is_some() { 24 } else { 18 }) {
                 18..22 => self.use_index()?,
                 22.. => self.checkpoint(),
                 16 | 17 => {
                     self.maintain();
                     self.compact();
                 }
-                0..9 => self.act(),
+                0..9 => self.random_operation(),
                 9 | 10 => self.submit(),
                 11 | 12 => self.journal().turn_inline(),
                 13 => {
@@ -537,54 +538,54 @@ impl World {
                 }
                 14 => match self.random.below(5) {
                     0 => self.journal().idle_inline(),
-                    1 => self.journal().look_for_room_inline(),
+                    1 => self.journal().check_disk_space_inline(),
                     2 | 3 => self.compact(),
                     _ => self.maintain(),
                 },
-                _ if self.calmness > 1 && !self.random.one_in(2) => self.use_index()?,
+                _ if self.fault_rarity > 1 && !self.random.one_in(2) => self.use_index()?,
                 _ => {
                     if self.random.one_in(3) {
                         self.submit();
                         if let Some(journal) = self.journal.take() {
                             let _ = journal.close();
                         }
-                        self.settle_without_restart();
+                        self.process_notifications_after_close();
                     }
                     if self.journal.is_none() || self.random.one_in(3) {
-                        self.down();
-                        self.up()?;
+                        self.crash();
+                        self.start_store()?;
                     }
                 }
             }
             if let Some(journal) = &self.journal {
-                self.seen.short += u32::from(journal.room() == Room::Short);
-                self.seen.recycled = self.seen.recycled.max(journal.stat().recycled as u32);
+                self.coverage.short += u32::from(journal.room() == DiskSpace::Short);
+                self.coverage.recycled = self.coverage.recycled.max(journal.stat().recycled as u32);
             }
-            self.settle()?;
+            self.process_notifications()?;
         }
         self.finish()
     }
 
-    fn settle_without_restart(&mut self) {
-        self.told.failed.lock().unwrap().clear();
+    fn process_notifications_after_close(&mut self) {
+        self.watch.failed.lock().unwrap().clear();
         // Any error is from an injected crash or sync failure. Acknowledged data must still survive.
-        let _ = self.settle();
+        let _ = self.process_notifications();
     }
 
     /// Makes everything durable, deletes it all, and checks that the disk space is reclaimed.
-    fn finish(&mut self) -> Checked {
-        self.calm();
+    fn finish(&mut self) -> CheckResult {
+        self.clear_faults();
         self.submit();
         self.journal().turn_inline();
-        self.settle()?;
-        self.calm();
+        self.process_notifications()?;
+        self.clear_faults();
         self.load_all()?;
         self.read_all()?;
-        while let Some((unit, content)) = self.decide() {
+        while let Some((unit, content)) = self.take_undecided_unit() {
             self.with_batch(|world, batch| world.commit(batch, unit, content, None));
         }
         while let Some(id) = self.state.messages.pop_first() {
-            let kill = self.kill(id);
+            let kill = self.deletion(id);
             self.with_batch(|_, batch| batch.commit(Commit { kills: vec![kill], ..Commit::default() }));
         }
         for key in std::mem::take(&mut self.state.keyed).into_keys() {
@@ -595,42 +596,49 @@ impl World {
             self.maintain();
             self.journal().turn_inline();
         }
-        self.settle()?;
-        self.down();
-        self.calm();
-        self.up()?;
+        self.process_notifications()?;
+        self.crash();
+        self.clear_faults();
+        self.start_store()?;
         let segments = self.journal().stat().segments;
-        if self.base != State::default() || segments > 1 {
-            return Err(format!("room does not come back: {segments} segments, {:?}", self.base));
+        if self.acknowledged != State::default() || segments > 1 {
+            return Err(format!("room does not come back: {segments} segments, {:?}", self.acknowledged));
         }
         Ok(())
     }
 
-    fn calm(&self) {
-        self.files.set_fuse(None);
+    fn clear_faults(&self) {
+        self.files.set_crash_after(None);
         self.files.set_failing_syncs(0);
-        self.files.set_room(None);
+        self.files.set_free_space(None);
     }
 }
 
 impl World {
     /// Runs a short workload without faults, and closes the store cleanly.
     pub(super) fn run_briefly(&mut self) {
-        let options =
-            OpenOptions { index: false, segment_bytes: 0, ..OpenOptions::new("", Arc::new(Told::default())) };
-        let opened =
-            Journal::open_on(Arc::new(self.files.clone()), options, self.caller.setup(), Threads::Inline);
+        let options = OpenOptions {
+            index: false,
+            segment_bytes: 0,
+            ..OpenOptions::new("", Arc::new(RecordingWatch::default()))
+        };
+        let opened = Journal::open_on(
+            Arc::new(self.files.clone()),
+            options,
+            self.caller.index_config(),
+            Threads::Inline,
+        );
         self.journal = opened.ok().map(|(journal, _)| Box::new(journal));
-        (0..self.random.below(12)).for_each(|_| self.act());
+        (0..self.random.below(12)).for_each(|_| self.random_operation());
         self.submit();
         self.journal.take().into_iter().for_each(|journal| drop(journal.close()));
     }
 
     /// Runs a random workload without faults, and stops when every group is claimed.
-    pub(super) fn run_until_claimed(&mut self) -> Checked {
-        self.up()?;
+    pub(super) fn run_until_claimed(&mut self) -> CheckResult {
+        self.start_store()?;
         for _ in 0..60 {
-            self.act();
+            self.random_operation();
             if self.random.one_in(3) {
                 self.submit();
                 self.journal().turn_inline();
@@ -642,15 +650,15 @@ impl World {
             if self.random.one_in(25) {
                 self.submit();
                 self.journal().turn_inline();
-                self.settle()?;
-                self.down();
-                self.up()?;
+                self.process_notifications()?;
+                self.crash();
+                self.start_store()?;
             }
         }
         self.submit();
         self.journal().turn_inline();
         self.journal().idle_inline();
-        self.settle()
+        self.process_notifications()
     }
 }
 

@@ -27,13 +27,13 @@ fn small_store() -> Rig {
         batch.message(NewMessage { unit: Some(unit), ..message(50) });
         let change = KeyedChange { key: b"of the unit".to_vec(), value: Some(Bytes::from_static(b"v")) };
         batch.keyed(Some(unit), change);
-        let kills = vec![Kill { id: first[0].id, place: first[0].place }];
+        let kills = vec![Deletion { id: first[0].id, place: first[0].place }];
         batch.prepare(Prepare { unit, kills, note: Bytes::from_static(b"note") });
     });
     rig.journal.take().unwrap().close().unwrap();
     rig.open().unwrap();
     rig.put(700);
-    rig.kill(&first[1]);
+    rig.delete(&first[1]);
     rig.write(|batch| {
         let mut commit = Commit { unit: Some(batch.new_unit()), ..Commit::default() };
         batch.message(NewMessage { unit: commit.unit, ..message(60) });
@@ -51,7 +51,7 @@ fn small_store() -> Rig {
 
 fn content(files: SimFiles) -> Result<Content, StoreError> {
     files.kill();
-    let mut rig = Rig { files, told: Arc::default(), journal: None, clock_ms: 0 };
+    let mut rig = Rig { files, watch: Arc::default(), journal: None, clock_ms: 0 };
     let recovered = rig.open()?;
     let journal = rig.journal();
     let read = |m: &crate::RecoveredMessage| match journal.body(m.id, m.place).read() {
@@ -64,7 +64,7 @@ fn content(files: SimFiles) -> Result<Content, StoreError> {
 }
 
 /// Returns `true` if `got` equals `expected`, except for bodies that are reported as damaged.
-fn is_whole(got: &Content, expected: &Content) -> bool {
+fn has_no_silent_loss(got: &Content, expected: &Content) -> bool {
     got.keyed == expected.keyed
         && got.prepared == expected.prepared
         && got.messages.len() == expected.messages.len()
@@ -86,7 +86,7 @@ fn all_files(files: &SimFiles) -> Vec<String> {
     paths
 }
 
-fn is_named(error: &StoreError) -> bool {
+fn names_damaged_file(error: &StoreError) -> bool {
     let text = error.to_string();
     matches!(error, StoreError::Damaged { .. } | StoreError::Format { .. })
         && ["checkpoint", "format", ".seg", "bodies/"]
@@ -95,10 +95,10 @@ fn is_named(error: &StoreError) -> bool {
 }
 
 #[test]
-fn every_flipped_byte_is_refused_with_its_place_or_harmless() {
+fn flipped_bytes_are_reported_or_harmless() {
     let rig = small_store();
     let expected = content(rig.files.fork(0)).unwrap();
-    let (mut refused, mut told, mut harmless) = (0, 0, 0);
+    let (mut refused, mut reported, mut harmless) = (0, 0, 0);
     for path in all_files(&rig.files) {
         let bytes = rig.files.content(&path).unwrap();
         for (at, byte) in bytes.iter().enumerate() {
@@ -110,30 +110,30 @@ fn every_flipped_byte_is_refused_with_its_place_or_harmless() {
             files.flip(&path, at, 1 << (at % 8));
             match content(files) {
                 Err(error) => {
-                    assert!(is_named(&error), "{path} at {at}: {error}");
+                    assert!(names_damaged_file(&error), "{path} at {at}: {error}");
                     refused += 1;
                 }
                 Ok(got) if got == expected => harmless += 1,
                 Ok(got) => {
-                    assert!(is_whole(&got, &expected), "{path} at {at}: {got:?}");
-                    told += 1;
+                    assert!(has_no_silent_loss(&got, &expected), "{path} at {at}: {got:?}");
+                    reported += 1;
                 }
             }
         }
     }
-    println!("refused {refused}, told when read {told}, harmless {harmless}");
-    assert!(refused > 1000 && told > 1000, "refused {refused}, told {told}");
+    println!("refused {refused}, told when read {reported}, harmless {harmless}");
+    assert!(refused > 1000 && reported > 1000, "refused {refused}, told {reported}");
 }
 
 #[test]
-fn files_that_are_missing_cut_or_doubled_are_refused_or_harmless() {
+fn missing_or_resized_files_lose_nothing_silently() {
     let rig = small_store();
     let expected = content(rig.files.fork(0)).unwrap();
     for path in all_files(&rig.files) {
         let bytes = rig.files.content(&path).unwrap();
         let check = |files: SimFiles, what: &str| match content(files) {
-            Err(error) => assert!(is_named(&error), "{path} {what}: {error}"),
-            Ok(got) => assert!(is_whole(&got, &expected), "{path} {what}: {got:?}"),
+            Err(error) => assert!(names_damaged_file(&error), "{path} {what}: {error}"),
+            Ok(got) => assert!(has_no_silent_loss(&got, &expected), "{path} {what}: {got:?}"),
         };
         let files = rig.files.fork(1);
         Files::remove(&files, &path).unwrap();
@@ -149,14 +149,14 @@ fn files_that_are_missing_cut_or_doubled_are_refused_or_harmless() {
                 continue;
             }
             let files = rig.files.fork(1);
-            files.cut(&path, length);
+            files.truncate(&path, length);
             check(files, &format!("cut to {length}"));
         }
     }
 }
 
 #[test]
-fn files_of_another_store_are_refused_or_harmless() {
+fn foreign_files_are_rejected_or_harmless() {
     let (rig, mut other) = (small_store(), Rig::new());
     let expected = content(rig.files.fork(0)).unwrap();
     for number in 0..9 {
@@ -171,15 +171,15 @@ fn files_of_another_store_are_refused_or_harmless() {
         let files = rig.files.fork(1);
         files.set_content(path, foreign);
         match content(files) {
-            Err(error) => assert!(is_named(&error), "{path}: {error}"),
-            Ok(got) => assert!(is_whole(&got, &expected), "{path}: {got:?}"),
+            Err(error) => assert!(names_damaged_file(&error), "{path}: {error}"),
+            Ok(got) => assert!(has_no_silent_loss(&got, &expected), "{path}: {got:?}"),
         }
     }
 }
 
 /// Simulates a partial file-by-file copy of a running store, made without a snapshot.
 #[test]
-fn a_directory_half_copied_is_refused_or_whole() {
+fn partial_copy_is_rejected_or_complete() {
     let rig = small_store();
     let expected = content(rig.files.fork(0)).unwrap();
     let paths = all_files(&rig.files);
@@ -192,10 +192,10 @@ fn a_directory_half_copied_is_refused_or_whole() {
         }
         let has_journal = Files::list(&files, "journal").unwrap().iter().any(|name| name.ends_with(".seg"));
         match content(files) {
-            Err(error) => assert!(is_named(&error), "{kept:b}: {error}"),
+            Err(error) => assert!(names_damaged_file(&error), "{kept:b}: {error}"),
             // A directory with no segments, and at most a checkpoint, counts as empty.
             Ok(got) if got.messages.is_empty() => assert!(!has_journal, "{kept:b}: {got:?}"),
-            Ok(got) => assert!(is_whole(&got, &expected), "{kept:b}: {got:?}"),
+            Ok(got) => assert!(has_no_silent_loss(&got, &expected), "{kept:b}: {got:?}"),
         }
     }
 }

@@ -8,11 +8,11 @@ use super::*;
 use crate::files::{Files, Lock};
 
 pub(super) fn open(directory: &Path) -> Result<(Journal, Recovered), StoreError> {
-    Journal::open(OpenOptions::new(directory, Arc::new(Told::default())))
+    Journal::open(OpenOptions::new(directory, Arc::new(RecordingWatch::default())))
 }
 
 #[test]
-fn a_second_process_is_refused_until_the_first_is_gone() {
+fn second_open_fails_while_locked() {
     let directory = tempfile::tempdir().unwrap();
     let first = open(directory.path()).unwrap();
     let second = open(directory.path()).map(|_| ());
@@ -23,7 +23,7 @@ fn a_second_process_is_refused_until_the_first_is_gone() {
 }
 
 #[test]
-fn a_directory_that_cannot_be_made_is_a_clear_error() {
+fn uncreatable_directory_gives_clear_error() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("file");
     std::fs::write(&file, "").unwrap();
@@ -61,21 +61,21 @@ impl Files for ReadOnly {
     fn lock(&self, path: &str) -> std::io::Result<Option<Box<dyn Lock>>> {
         Files::lock(&self.0, path)
     }
-    fn show(&self, path: &str) -> String {
+    fn display_path(&self, path: &str) -> String {
         format!("/data/{path}")
     }
 }
 
 #[test]
-fn an_unwritable_directory_is_a_clear_error() {
-    let options = OpenOptions { index: false, ..OpenOptions::new("", Arc::new(Told::default())) };
+fn unwritable_directory_gives_clear_error() {
+    let options = OpenOptions { index: false, ..OpenOptions::new("", Arc::new(RecordingWatch::default())) };
     let opened = Journal::open_inline(Arc::new(ReadOnly(SimFiles::new(1))), &options).map(|_| ());
     let error = opened.unwrap_err().to_string();
     assert_eq!(error, "cannot create /data/checkpoint.new: permission denied");
 }
 
 #[test]
-fn a_newer_format_is_refused_and_an_unreadable_one_is_damage() {
+fn rejects_newer_or_unreadable_format() {
     let directory = tempfile::tempdir().unwrap();
     drop(open(directory.path()).unwrap());
     let format = directory.path().join("format");
@@ -89,7 +89,7 @@ fn a_newer_format_is_refused_and_an_unreadable_one_is_damage() {
 }
 
 #[test]
-fn other_files_in_the_directory_are_left_alone() {
+fn unrelated_files_are_preserved() {
     let directory = tempfile::tempdir().unwrap();
     drop(open(directory.path()).unwrap());
     for name in ["endpoints.json", "admin.token", "journal/notes.txt"] {
@@ -102,22 +102,22 @@ fn other_files_in_the_directory_are_left_alone() {
 }
 
 #[test]
-fn a_creation_that_was_cut_off_is_begun_again() {
-    for fuse in 0..20 {
-        let files = SimFiles::new(u64::from(fuse));
-        files.set_fuse(Some(fuse));
-        let mut rig = Rig { files, told: Arc::default(), journal: None, clock_ms: 0 };
+fn interrupted_creation_is_retried() {
+    for crash_after in 0..20 {
+        let files = SimFiles::new(u64::from(crash_after));
+        files.set_crash_after(Some(crash_after));
+        let mut rig = Rig { files, watch: Arc::default(), journal: None, clock_ms: 0 };
         let _ = rig.open();
         rig.journal = None;
         rig.files.power_loss();
-        assert_eq!(rig.open().unwrap(), Recovered::default(), "fuse {fuse}");
+        assert_eq!(rig.open().unwrap(), Recovered::default(), "fuse {crash_after}");
         rig.put(10);
         assert_eq!(rig.reopen().unwrap().messages.len(), 1);
     }
 }
 
 #[test]
-fn the_thread_claims_after_idling() {
+fn idle_committer_writes_mark() {
     let directory = tempfile::tempdir().unwrap();
     let (mut journal, _) = open(directory.path()).unwrap();
     let groups = journal.stat().groups;
@@ -143,20 +143,20 @@ fn contents(directory: &Path) -> std::collections::BTreeMap<std::path::PathBuf, 
 }
 
 #[test]
-fn a_directory_that_is_removed_while_in_use_is_a_failure() {
+fn removing_directory_fails_open_store() {
     let parent = tempfile::tempdir().unwrap();
     let data = parent.path().join("data");
-    let told = Arc::new(Told::default());
-    let watch = Arc::clone(&told) as Arc<dyn Watch>;
+    let recorder = Arc::new(RecordingWatch::default());
+    let watch = Arc::clone(&recorder) as Arc<dyn Watch>;
     let options = OpenOptions { index: false, ..OpenOptions::new(&data, watch) };
     let (mut journal, _) = Journal::open(options).unwrap();
     journal.maintain(0);
-    assert!(told.failed.lock().unwrap().is_empty());
+    assert!(recorder.failed.lock().unwrap().is_empty());
     std::fs::remove_dir_all(&data).unwrap();
     for second in 1..4 {
         journal.maintain(second * 1000);
     }
-    let failed = told.failed.lock().unwrap().clone();
+    let failed = recorder.failed.lock().unwrap().clone();
     let [StoreError::Replaced { directory }] = &failed[..] else { panic!("{failed:?}") };
     assert_eq!(Path::new(directory), data);
     // A batch that is submitted now must not be acknowledged.
@@ -165,12 +165,12 @@ fn a_directory_that_is_removed_while_in_use_is_a_failure() {
     let position = journal.submit(batch);
     let closed = Box::new(journal).close();
     assert!(matches!(closed, Err(StoreError::Replaced { .. })), "{closed:?}");
-    assert!(*told.durable.lock().unwrap() < position);
+    assert!(*recorder.durable.lock().unwrap() < position);
     assert!(!data.exists());
 }
 
 #[test]
-fn a_stop_writes_nothing_into_the_directory_of_another_store() {
+fn close_does_not_modify_replaced_directory() {
     for maintained in [false, true] {
         let parent = tempfile::tempdir().unwrap();
         let data = parent.path().join("data");
@@ -195,7 +195,7 @@ fn a_stop_writes_nothing_into_the_directory_of_another_store() {
 
 /// Without the check, a segment roll would create its file in the other store's directory.
 #[test]
-fn no_segment_is_begun_in_the_directory_of_another_store() {
+fn no_segment_is_created_in_replaced_directory() {
     let parent = tempfile::tempdir().unwrap();
     let data = parent.path().join("data");
     let (mut old, _) = open(&data).unwrap();

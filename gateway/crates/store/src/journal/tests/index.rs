@@ -7,7 +7,8 @@ use super::*;
 use crate::{Id, Lookup, OwnerId, RecoveredMessage, Summary, UnitId};
 
 fn open(directory: &Path) -> (Box<Journal>, Recovered) {
-    let (journal, recovered) = Journal::open(OpenOptions::new(directory, Arc::new(Told::default()))).unwrap();
+    let (journal, recovered) =
+        Journal::open(OpenOptions::new(directory, Arc::new(RecordingWatch::default()))).unwrap();
     (Box::new(journal), recovered)
 }
 
@@ -27,7 +28,7 @@ fn copy(from: &Path, to: &Path) {
 
 /// Opens the store with an index for owners 1 to 9, and waits until the index is ready.
 fn open_indexed(directory: &Path) -> (Box<Journal>, Recovered) {
-    let options = OpenOptions::new(directory, Arc::new(Told::default()));
+    let options = OpenOptions::new(directory, Arc::new(RecordingWatch::default()));
     let (mut journal, recovered) = Journal::open_indexed(options, 1..=9).unwrap();
     while !journal.queue_index().unwrap().is_ready() {
         std::thread::yield_now();
@@ -56,15 +57,15 @@ fn add_and_offload(directory: &Path) -> Vec<Vec<RecoveredMessage>> {
 
 /// Opens the store, and checks that every message is either recovered or counted in a summary, and can be
 /// loaded. Returns whether sled served the startup and all loads.
-fn check_start(directory: &Path, wanted: &[Vec<RecoveredMessage>]) -> bool {
+fn check_start(directory: &Path, expected: &[Vec<RecoveredMessage>]) -> bool {
     let (mut journal, recovered) = open_indexed(directory);
     let mut index = journal.queue_index().unwrap();
     let summed: u64 = index.take_summaries().iter().map(|(_, summary)| summary.messages).sum();
-    assert_eq!(summed as usize + recovered.messages.len(), wanted.concat().len());
+    assert_eq!(summed as usize + recovered.messages.len(), expected.concat().len());
     let mut is_from_sled = index.stat().was_reused && recovered.messages.is_empty();
-    for (owner, wanted) in (1..).zip(wanted) {
+    for (owner, expected) in (1..).zip(expected) {
         match index.load(OwnerId(owner)).and_then(Lookup::read) {
-            Some(candidates) => assert_eq!(index.resolve(candidates), *wanted),
+            Some(candidates) => assert_eq!(index.resolve(candidates), *expected),
             None => is_from_sled = false,
         }
     }
@@ -72,40 +73,40 @@ fn check_start(directory: &Path, wanted: &[Vec<RecoveredMessage>]) -> bool {
 }
 
 #[test]
-fn sled_is_reused_and_rebuilt_when_it_is_missing_foreign_or_newer() {
+fn missing_foreign_or_newer_index_is_rebuilt() {
     let [directory, older, other] = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let index = directory.path().join("index");
     let first = add_and_offload(directory.path());
     copy(directory.path(), older.path());
-    let wanted = add_and_offload(directory.path());
+    let expected = add_and_offload(directory.path());
     add_and_offload(other.path());
-    assert!(check_start(directory.path(), &wanted));
+    assert!(check_start(directory.path(), &expected));
     copy(&index, &older.path().join("index"));
     assert!(!check_start(older.path(), &first), "newer");
     copy(&other.path().join("index"), &index);
-    assert!(!check_start(directory.path(), &wanted), "foreign");
+    assert!(!check_start(directory.path(), &expected), "foreign");
     std::fs::remove_dir_all(&index).unwrap();
     std::fs::write(&index, "a file in its place").unwrap();
-    assert!(!check_start(directory.path(), &wanted), "missing");
-    let wanted = add_and_offload(directory.path());
-    assert!(check_start(directory.path(), &wanted));
+    assert!(!check_start(directory.path(), &expected), "missing");
+    let expected = add_and_offload(directory.path());
+    assert!(check_start(directory.path(), &expected));
 }
 
 #[test]
-fn a_start_without_the_index_restores_no_offline_owner_into_memory() {
+fn index_rebuild_keeps_owners_offloaded() {
     let directory = tempfile::tempdir().unwrap();
-    let wanted = add_and_offload(directory.path());
+    let expected = add_and_offload(directory.path());
     std::fs::remove_dir_all(directory.path().join("index")).unwrap();
     let (mut journal, recovered) = open_indexed(directory.path());
     let mut index = journal.queue_index().unwrap();
     assert_eq!((recovered.messages.len(), index.take_summaries().len()), (0, 9));
     assert_eq!((index.stat().was_reused, index.stat().rebuilds), (false, 1));
     journal.close().unwrap();
-    assert!(check_start(directory.path(), &wanted), "the next start reuses it");
+    assert!(check_start(directory.path(), &expected), "the next start reuses it");
 }
 
 #[test]
-fn an_older_index_does_not_hide_a_message_that_a_prepared_unit_deletes() {
+fn stale_index_preserves_prepared_deletions() {
     let [directory, older] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let index = directory.path().join("index");
     let held = add_and_offload(directory.path())[0][0];
@@ -113,7 +114,7 @@ fn an_older_index_does_not_hide_a_message_that_a_prepared_unit_deletes() {
     let (mut journal, _) = open_indexed(directory.path());
     journal.queue_index().unwrap().load(held.owner);
     let mut batch = journal.begin();
-    let (unit, kills) = (batch.new_unit(), vec![Kill { id: held.id, place: held.place }]);
+    let (unit, kills) = (batch.new_unit(), vec![Deletion { id: held.id, place: held.place }]);
     batch.prepare(crate::Prepare { unit, kills: kills.clone(), note: Bytes::new() });
     journal.submit(batch);
     journal.close().unwrap();
@@ -122,10 +123,10 @@ fn an_older_index_does_not_hide_a_message_that_a_prepared_unit_deletes() {
 }
 
 #[test]
-fn damage_to_any_of_sleds_files_loses_nothing() {
+fn damaged_sled_files_lose_nothing() {
     let [original, directory] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     add_and_offload(original.path());
-    let wanted = add_and_offload(original.path());
+    let expected = add_and_offload(original.path());
     let mut random = crate::files::sim::Random::new(1);
     for _ in 0..24 {
         copy(original.path(), directory.path());
@@ -144,12 +145,12 @@ fn damage_to_any_of_sleds_files_loses_nothing() {
             _ => bytes[at..].iter_mut().take(300).for_each(|byte| *byte = 0xFF),
         }
         std::fs::write(file, bytes).unwrap();
-        check_start(directory.path(), &wanted);
+        check_start(directory.path(), &expected);
     }
 }
 
 #[test]
-fn cold_entries_are_kept_until_the_next_start() {
+fn cold_index_is_cleared_on_restart() {
     let directory = tempfile::tempdir().unwrap();
     let (journal, _) = open(directory.path());
     let cold = journal.cold_index().unwrap();
@@ -171,30 +172,30 @@ fn cold_entries_are_kept_until_the_next_start() {
 
 /// Covers interleaved owners, written and unwritten batches, and committed and open units.
 #[test]
-fn the_entries_of_an_owner_are_read_from_the_journal() {
+fn reads_owner_entries_from_journal() {
     let mut rig = Rig::new();
     let of = |owner: u64, unit| NewMessage { owner: OwnerId(owner), unit, ..message(3000) };
-    let mut wanted = Vec::new();
+    let mut expected = Vec::new();
     for number in 0..60 {
         let stored = rig.write(|batch| batch.message(of(number % 3, None)));
         if number % 3 == 1 {
-            wanted.push(stored);
+            expected.push(stored);
         }
     }
-    let dead = wanted.remove(4);
-    rig.kill(&dead);
-    let real = rig.submit(|batch| {
+    let dead = expected.remove(4);
+    rig.delete(&dead);
+    let committed = rig.submit(|batch| {
         batch.message(of(1, Some(UnitId(Id::new(1, 999)))));
         let unit = batch.new_unit();
         let stored = batch.message(of(1, Some(unit)));
         batch.commit(Commit { unit: Some(unit), ..Commit::default() });
         stored
     });
-    wanted.push(real);
+    expected.push(committed);
     let entries = rig.journal().entries(OwnerId(1)).read().unwrap();
     let ids = |entries: &[RecoveredMessage]| entries.iter().map(|e| e.id).collect::<Vec<_>>();
-    assert_eq!(ids(&entries), wanted.iter().map(|w| w.id).collect::<Vec<_>>());
-    assert!(entries.iter().zip(&wanted).all(|(entry, wanted)| entry.place == wanted.place));
+    assert_eq!(ids(&entries), expected.iter().map(|w| w.id).collect::<Vec<_>>());
+    assert!(entries.iter().zip(&expected).all(|(entry, expected)| entry.place == expected.place));
     rig.journal().turn_inline();
     assert_eq!(rig.journal().entries(OwnerId(1)).read().unwrap(), entries, "when it is on disk too");
 }

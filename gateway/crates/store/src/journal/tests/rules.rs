@@ -3,11 +3,11 @@
 
 use super::super::shared::Job;
 use super::*;
-use crate::layout::Spot;
-use crate::{KeyedChange, Place};
+use crate::layout::JournalOffset;
+use crate::{KeyedChange, Location};
 
 #[test]
-fn each_group_begins_at_a_4_kib_boundary_and_claims_what_was_synced_before_it() {
+fn groups_are_aligned_and_claim_synced_data() {
     let mut rig = Rig::new();
     for _ in 0..4 {
         rig.put(5000);
@@ -15,13 +15,13 @@ fn each_group_begins_at_a_4_kib_boundary_and_claims_what_was_synced_before_it() 
     let groups: Vec<_> = rig.headers(1).into_iter().filter(|h| h.kind == GroupKind::Records).collect();
     assert_eq!(groups.len(), 4);
     for pair in groups.windows(2) {
-        assert_eq!(pair[1].spot, pair[0].end());
+        assert_eq!(pair[1].position, pair[0].end());
         assert_eq!(pair[1].claim, pair[0].end());
     }
 }
 
 #[test]
-fn what_waits_is_written_once_and_synced_once() {
+fn pending_batches_share_one_write_and_sync() {
     let mut rig = Rig::new();
     for _ in 0..3 {
         rig.submit(|batch| batch.message(message(100)));
@@ -35,7 +35,7 @@ fn what_waits_is_written_once_and_synced_once() {
 }
 
 #[test]
-fn a_mark_claims_after_idling_but_only_once() {
+fn idle_mark_is_written_only_once() {
     let mut rig = Rig::new();
     rig.put(10);
     let end = rig.headers(1).last().unwrap().end();
@@ -50,7 +50,7 @@ fn a_mark_claims_after_idling_but_only_once() {
 }
 
 #[test]
-fn no_mark_is_placed_where_a_batch_is_being_laid_out() {
+fn open_batch_prevents_mark() {
     let mut rig = Rig::new();
     rig.put(10);
     let mut batch = rig.journal().begin();
@@ -64,7 +64,7 @@ fn no_mark_is_placed_where_a_batch_is_being_laid_out() {
 }
 
 #[test]
-fn an_empty_batch_that_is_open_does_not_keep_a_mark_away() {
+fn empty_open_batch_allows_mark() {
     let mut rig = Rig::new();
     rig.put(10);
     let mut batch = rig.journal().begin();
@@ -77,7 +77,7 @@ fn an_empty_batch_that_is_open_does_not_keep_a_mark_away() {
 }
 
 #[test]
-fn a_group_goes_into_a_new_segment_only_when_the_old_one_is_synced_claimed_and_sealed() {
+fn old_segment_is_sealed_before_roll() {
     let mut rig = Rig::new();
     rig.put(30_000);
     rig.files.take_log();
@@ -101,7 +101,7 @@ fn a_group_goes_into_a_new_segment_only_when_the_old_one_is_synced_claimed_and_s
 }
 
 #[test]
-fn a_batch_rolls_over_and_comes_back_whole() {
+fn batch_spanning_segments_is_recovered() {
     let mut rig = Rig::new();
     let stored: Vec<Stored> = rig.write(|batch| (0..40).map(|_| batch.message(message(7000))).collect());
     assert!(stored.last().unwrap().place.segment > 4);
@@ -113,7 +113,7 @@ fn a_batch_rolls_over_and_comes_back_whole() {
 }
 
 #[test]
-fn a_record_larger_than_a_segment_has_one_of_its_own() {
+fn oversized_record_gets_own_segment() {
     let mut rig = Rig::new();
     rig.put(10);
     let large = rig.put(1_000_000);
@@ -124,7 +124,7 @@ fn a_record_larger_than_a_segment_has_one_of_its_own() {
 }
 
 #[test]
-fn a_start_goes_on_in_a_new_segment_under_a_new_number() {
+fn restart_continues_in_new_segment() {
     let mut rig = Rig::new();
     rig.put(10);
     let end = rig.headers(1).last().unwrap().end();
@@ -151,7 +151,7 @@ fn a_start_goes_on_in_a_new_segment_under_a_new_number() {
     assert_eq!(log[first + expected.len()..], ["rename journal/spare-1"]);
     let headers = rig.headers(2);
     // No group claims the put, so the start group continues from before it and contains a copy.
-    let from = Spot { segment: 1, offset: end.offset - 4096 };
+    let from = JournalOffset { segment: 1, offset: end.offset - 4096 };
     assert_eq!(headers[0].kind, GroupKind::Start { from });
     assert_eq!((headers[0].start, headers[0].records), (2, 1));
     assert!(is_mark(&headers[1]));
@@ -159,7 +159,7 @@ fn a_start_goes_on_in_a_new_segment_under_a_new_number() {
 }
 
 #[test]
-fn the_checkpoint_is_synced_again_before_a_start_trusts_it() {
+fn startup_syncs_checkpoint_first() {
     let mut rig = Rig::new();
     rig.files.take_log();
     rig.reopen().unwrap();
@@ -168,7 +168,7 @@ fn the_checkpoint_is_synced_again_before_a_start_trusts_it() {
 }
 
 #[test]
-fn a_crash_loop_does_not_pile_up_segments() {
+fn crash_loop_does_not_accumulate_segments() {
     let mut rig = Rig::new();
     rig.put(10);
     for _ in 0..20 {
@@ -189,24 +189,24 @@ fn five_puts(claimed: bool) -> (Rig, Vec<Stored>) {
 }
 
 #[test]
-fn a_truncated_tail_is_no_damage() {
+fn truncated_tail_is_not_damage() {
     for cut in [1, 100, 3000] {
         let (mut rig, stored) = five_puts(false);
         let end = stored[4].place.offset as usize + 72 + 8 + 3000;
-        rig.files.cut("journal/00000001.seg", end - cut);
+        rig.files.truncate("journal/00000001.seg", end - cut);
         assert_eq!(rig.reopen().unwrap().messages.len(), 4);
     }
 }
 
 #[test]
-fn a_flipped_byte_in_the_last_group_is_its_tail_while_nothing_claims_it() {
+fn corrupt_unclaimed_group_is_torn_tail() {
     let (mut rig, stored) = five_puts(false);
     rig.files.flip("journal/00000001.seg", stored[4].place.offset as usize + 500, 1);
     assert_eq!(rig.reopen().unwrap().messages.len(), 4);
 }
 
 #[test]
-fn a_flipped_byte_in_claimed_data_is_damage_that_names_segment_and_place() {
+fn corrupt_claimed_group_is_reported_with_location() {
     for (claimed, number) in [(true, 4), (true, 0), (false, 0), (false, 3)] {
         let (mut rig, stored) = five_puts(claimed);
         let place = stored[number].place;
@@ -219,7 +219,7 @@ fn a_flipped_byte_in_claimed_data_is_damage_that_names_segment_and_place() {
 }
 
 #[test]
-fn a_flipped_byte_before_a_start_group_is_damage_by_its_word() {
+fn corruption_before_start_group_is_damage() {
     let (mut rig, stored) = five_puts(true);
     let before = rig.files.content("checkpoint").unwrap();
     rig.reopen().unwrap();
@@ -234,7 +234,7 @@ fn a_flipped_byte_before_a_start_group_is_damage_by_its_word() {
 }
 
 #[test]
-fn what_lies_between_a_cut_and_its_start_group_is_void_for_ever() {
+fn discarded_tail_never_reappears() {
     let (mut rig, stored) = five_puts(false);
     let before = rig.files.content("checkpoint").unwrap();
     rig.files.flip("journal/00000001.seg", stored[4].place.offset as usize + 500, 1);
@@ -248,14 +248,14 @@ fn what_lies_between_a_cut_and_its_start_group_is_void_for_ever() {
 }
 
 #[test]
-fn a_start_group_that_is_torn_and_not_claimed_never_was() {
+fn torn_unclaimed_start_group_is_ignored() {
     let mut rig = Rig::new();
     rig.put(10);
     rig.journal().idle_inline();
     rig.journal = None;
     rig.files.kill();
     // Allow the checkpoint's two syncs and the segment's creation, then crash while writing the start group.
-    rig.files.set_fuse(Some(3));
+    rig.files.set_crash_after(Some(3));
     assert!(matches!(rig.open(), Err(StoreError::Io { .. })));
     rig.files.power_loss();
     let recovered = rig.open().unwrap();
@@ -264,7 +264,7 @@ fn a_start_group_that_is_torn_and_not_claimed_never_was() {
 }
 
 #[test]
-fn a_body_cannot_forge_a_group() {
+fn body_cannot_forge_group_header() {
     let mut rig = Rig::new();
     // Put a forged header with an excessive claim at every block boundary inside the body.
     let mut body = vec![b'x'; 20_000];
@@ -273,14 +273,14 @@ fn a_body_cannot_forge_a_group() {
         let header = GroupHeader {
             kind: GroupKind::Mark,
             start: 1,
-            spot: Spot { segment: 1, offset: at as u32 },
+            position: JournalOffset { segment: 1, offset: at as u32 },
             nonce: 12345,
             previous: 0,
             payload_checksum: 0,
             payload_length: 0,
             first_record: 0,
             records: 0,
-            claim: Spot { segment: 1, offset: 60_000 },
+            claim: JournalOffset { segment: 1, offset: 60_000 },
         };
         body[at - begin..at - begin + 80].copy_from_slice(&header.encode());
     }
@@ -293,7 +293,7 @@ fn a_body_cannot_forge_a_group() {
 }
 
 #[test]
-fn a_checkpoint_that_is_missing_or_does_not_verify_is_damage() {
+fn missing_or_corrupt_checkpoint_is_damage() {
     let mut rig = Rig::new();
     rig.put(10);
     let good = rig.files.content("checkpoint").unwrap();
@@ -310,7 +310,7 @@ fn a_checkpoint_that_is_missing_or_does_not_verify_is_damage() {
 }
 
 #[test]
-fn a_listed_segment_that_is_missing_is_damage() {
+fn missing_listed_segment_is_damage() {
     let (mut rig, _) = five_puts(true);
     rig.reopen().unwrap();
     rig.journal = None;
@@ -320,7 +320,7 @@ fn a_listed_segment_that_is_missing_is_damage() {
 }
 
 #[test]
-fn a_segment_below_p_that_is_not_listed_is_a_leftover() {
+fn unlisted_segment_before_checkpoint_is_removed() {
     let mut rig = Rig::new();
     let old = rig.files.content("journal/00000001.seg").unwrap();
     rig.put(10);
@@ -332,7 +332,7 @@ fn a_segment_below_p_that_is_not_listed_is_a_leftover() {
 }
 
 #[test]
-fn a_segment_without_a_valid_footer_is_scanned() {
+fn segment_without_valid_footer_is_scanned() {
     for flip in [false, true] {
         let mut rig = Rig::new();
         for number in 0..30 {
@@ -355,13 +355,13 @@ fn a_segment_without_a_valid_footer_is_scanned() {
 }
 
 #[test]
-fn the_wholly_dead_go_with_a_durable_checkpoint_and_readers_read_on() {
+fn dead_segments_are_removed_after_durable_checkpoint() {
     let mut rig = Rig::new();
     let stored: Vec<Stored> = (0..10).map(|_| rig.put(20_000)).collect();
     let handle = rig.journal().body(stored[0].id, stored[0].place);
     let segments = rig.segments().len();
     for one in &stored[..8] {
-        rig.kill(one);
+        rig.delete(one);
     }
     assert!(rig.segments().len() >= segments, "nothing goes before a checkpoint");
     rig.files.take_log();
@@ -376,14 +376,14 @@ fn the_wholly_dead_go_with_a_durable_checkpoint_and_readers_read_on() {
 }
 
 #[test]
-fn an_acknowledgement_pins_no_segment() {
+fn deletion_survives_checkpoint_and_restart() {
     let mut rig = Rig::new();
     let old = rig.put(10);
     while rig.put(20_000).place.segment == 1 {}
     // The deletion is written to a later segment than the message, and the same commit holds a live key.
     rig.write(|batch| {
         let mut commit = Commit::default();
-        commit.kill(old.id, old.place);
+        commit.delete(old.id, old.place);
         commit.set("mark", "1");
         batch.commit(commit);
     });
@@ -394,7 +394,7 @@ fn an_acknowledgement_pins_no_segment() {
 }
 
 #[test]
-fn a_checkpoint_is_taken_a_minute_after_the_first_record_that_none_covers() {
+fn checkpoint_is_due_one_minute_after_write() {
     let mut rig = Rig::new();
     let at_start = rig.journal().stat().checkpoints;
     rig.put(10);
@@ -407,15 +407,15 @@ fn a_checkpoint_is_taken_a_minute_after_the_first_record_that_none_covers() {
 }
 
 #[test]
-fn a_checkpoint_that_has_no_room_is_given_up_and_the_next_one_made() {
+fn checkpoints_resume_after_full_disk() {
     let mut rig = Rig::new();
     let stored: Vec<Stored> = (0..6).map(|_| rig.put(30_000)).collect();
-    stored.iter().for_each(|one| rig.kill(one));
+    stored.iter().for_each(|one| rig.delete(one));
     let checkpoints = rig.journal().stat().checkpoints;
     rig.fill_disk();
     rig.checkpoint();
     assert_eq!(rig.journal().stat().checkpoints, checkpoints);
-    rig.files.set_room(None);
+    rig.files.set_free_space(None);
     rig.put(10);
     rig.checkpoint();
     assert!(rig.journal().stat().checkpoints > checkpoints);
@@ -423,23 +423,23 @@ fn a_checkpoint_that_has_no_room_is_given_up_and_the_next_one_made() {
 }
 
 #[test]
-fn after_a_failed_write_nothing_is_acknowledged() {
+fn nothing_is_acknowledged_after_failed_write() {
     let mut rig = Rig::new();
     rig.put(10);
-    rig.files.set_fuse(Some(0));
+    rig.files.set_crash_after(Some(0));
     rig.put(10);
     rig.files.kill();
     rig.put(10);
     rig.journal().idle_inline();
     rig.journal().maintain(1_000_000);
-    assert_eq!(rig.told.failed.lock().unwrap().len(), 1);
+    assert_eq!(rig.watch.failed.lock().unwrap().len(), 1);
     assert_eq!((rig.journal().durable().batch, rig.journal().in_flight()), (1, 2));
     let closed = rig.journal.take().unwrap().close();
     assert!(matches!(closed, Err(StoreError::Io { action: "write", .. })), "{closed:?}");
 }
 
 #[test]
-fn a_clean_stop_seals_claims_and_leaves_nothing_to_replay() {
+fn clean_close_leaves_nothing_to_replay() {
     let mut rig = Rig::new();
     rig.put(10);
     rig.journal.take().unwrap().close().unwrap();
@@ -453,7 +453,7 @@ fn a_clean_stop_seals_claims_and_leaves_nothing_to_replay() {
 /// Covers a race: the core reads the next group's offset for a checkpoint, and the committer goes idle before
 /// it receives the checkpoint. It must not write a mark at that offset.
 #[test]
-fn a_checkpoint_is_not_lost_to_a_mark() {
+fn idle_mark_does_not_invalidate_checkpoint() {
     for idle_first in [true, false] {
         let mut rig = Rig::new();
         rig.put(10);
@@ -463,10 +463,10 @@ fn a_checkpoint_is_not_lost_to_a_mark() {
         let taken = rig.journal().take_checkpoint();
         let position = taken.checkpoint.position;
         rig.journal().idle_inline();
-        assert_eq!(rig.journal().shared.head.spot(), position, "what the checkpoint says still holds");
+        assert_eq!(rig.journal().shared.head.next_offset(), position, "what the checkpoint says still holds");
         rig.journal().shared.push(Job::Checkpoint(taken));
         rig.put(20);
-        rig.journal().settle_checkpoint();
+        rig.journal().finish_checkpoint();
         assert_eq!(rig.journal().stat().checkpoints, 2);
         rig.put(10);
         rig.journal().idle_inline();
@@ -477,7 +477,7 @@ fn a_checkpoint_is_not_lost_to_a_mark() {
 
 /// Covers the race between a mark and the final checkpoint, while an earlier checkpoint is still in progress.
 #[test]
-fn the_checkpoint_of_a_clean_close_is_not_lost_to_a_mark() {
+fn idle_mark_does_not_invalidate_final_checkpoint() {
     let mut rig = Rig::new();
     rig.put(10);
     let first = rig.journal().take_checkpoint();
@@ -487,14 +487,14 @@ fn the_checkpoint_of_a_clean_close_is_not_lost_to_a_mark() {
     rig.journal().idle_inline();
     rig.journal().shared.push(Job::Close(last));
     rig.journal().turn_inline();
-    rig.journal().settle_checkpoint();
+    rig.journal().finish_checkpoint();
     assert_eq!(rig.journal().stat().checkpoints, 2);
     assert_eq!(rig.reopen().unwrap().messages.len(), 1);
 }
 
 /// A slow reader must not keep a batch in memory after the batch is on disk.
 #[test]
-fn a_handle_reads_the_batch_while_it_is_there_and_the_segment_after_that() {
+fn body_handle_outlives_batch_and_segment() {
     let mut rig = Rig::new();
     // Two of these unwritten batches belong to segments that do not exist yet.
     let stored: Vec<Stored> = (0..3).map(|_| rig.submit(|batch| batch.message(message(40_000)))).collect();
@@ -508,7 +508,7 @@ fn a_handle_reads_the_batch_while_it_is_there_and_the_segment_after_that() {
     rig.journal().turn_inline();
     rig.journal().maintain(0);
     assert!(batches.iter().all(|batch| batch.upgrade().is_none()), "the handles hold no batch");
-    stored.iter().for_each(|stored| rig.kill(stored));
+    stored.iter().for_each(|stored| rig.delete(stored));
     rig.put(40_000);
     rig.checkpoint();
     assert!(!rig.segments().contains(&"00000002.seg".to_owned()));
@@ -519,7 +519,7 @@ fn a_handle_reads_the_batch_while_it_is_there_and_the_segment_after_that() {
 }
 
 #[test]
-fn a_short_record_is_read_from_the_systems_cache_and_verified() {
+fn short_record_is_read_from_page_cache() {
     let mut rig = Rig::new();
     let stored = [10, 5_000, 70_000].map(|bytes| rig.write(|batch| batch.message(message(bytes))));
     rig.reopen().unwrap();
@@ -531,7 +531,7 @@ fn a_short_record_is_read_from_the_systems_cache_and_verified() {
 }
 
 #[test]
-fn units_cut_off_by_a_crash_get_dead_bits() {
+fn crash_discards_open_units() {
     let mut rig = Rig::new();
     let unit = rig.write(|batch| {
         let unit = batch.new_unit();
@@ -550,7 +550,7 @@ fn units_cut_off_by_a_crash_get_dead_bits() {
 }
 
 #[test]
-fn an_open_unit_lives_on_behind_a_checkpoint() {
+fn open_unit_survives_checkpoint() {
     let mut rig = Rig::new();
     let unit = rig.write(|batch| {
         let unit = batch.new_unit();
@@ -564,40 +564,40 @@ fn an_open_unit_lives_on_behind_a_checkpoint() {
 }
 
 #[test]
-fn a_body_that_was_damaged_is_reported_when_it_is_read() {
+fn damaged_body_is_reported_on_read() {
     let (mut rig, stored) = five_puts(true);
     rig.checkpoint();
     rig.reopen().unwrap();
-    let Place { segment, offset, .. } = stored[2].place;
+    let Location { segment, offset, .. } = stored[2].place;
     rig.files.flip(&format!("journal/{segment:08}.seg"), offset as usize + 1000, 4);
     let read = rig.journal().body(stored[2].id, stored[2].place).read();
     assert!(matches!(read, Err(StoreError::Damaged { .. })), "{read:?}");
 }
 
 #[test]
-fn a_crash_between_any_two_file_operations_keeps_what_was_acknowledged() {
-    let run = |fuse: u32| -> bool {
+fn acknowledged_data_survives_every_crash_point() {
+    let run = |crash_after: u32| -> bool {
         let mut rig = Rig::new();
         let first = rig.put(20_000);
-        rig.files.set_fuse(Some(fuse));
+        rig.files.set_crash_after(Some(crash_after));
         let mut acknowledged = 1;
         for _ in 0..4 {
             rig.put(20_000);
         }
         rig.checkpoint();
-        acknowledged = acknowledged.max(rig.told.durable.lock().unwrap().batch as usize);
-        let reached = !rig.files.is_stopped();
+        acknowledged = acknowledged.max(rig.watch.durable.lock().unwrap().batch as usize);
+        let reached = !rig.files.has_crashed();
         rig.journal = None;
         rig.files.power_loss();
         for again in 0..30 {
             let files = rig.files.fork(u64::from(again));
-            let mut next = Rig { files, told: Arc::default(), journal: None, clock_ms: 0 };
-            next.files.set_fuse(Some(again));
+            let mut next = Rig { files, watch: Arc::default(), journal: None, clock_ms: 0 };
+            next.files.set_crash_after(Some(again));
             let _ = next.open();
             next.journal = None;
             next.files.power_loss();
             let recovered = next.open().unwrap();
-            assert!(recovered.messages.len() >= acknowledged, "fuse {fuse}, then {again}");
+            assert!(recovered.messages.len() >= acknowledged, "fuse {crash_after}, then {again}");
             let entry = recovered.messages[0];
             assert_eq!(entry.id, first.id);
             assert_eq!(next.journal().body(entry.id, entry.place).read().unwrap().body.len(), 20_000);

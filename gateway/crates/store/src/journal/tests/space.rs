@@ -5,14 +5,14 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::*;
-use crate::Room;
+use crate::DiskSpace;
 
 /// The preallocation step of a segment of the default size. `SMALL_STEP` is the step of a [`Rig`].
 const STEP: u64 = 4 << 20;
 const SMALL_STEP: usize = 32 << 10;
 
 #[test]
-fn a_start_reserves_one_step_which_grows_by_steps_and_is_given_back() {
+fn segment_is_preallocated_then_truncated_on_close() {
     let directory = tempfile::tempdir().unwrap();
     let (mut journal, _) = directory::open(directory.path()).unwrap();
     let path = directory.path().join("journal/00000001.seg");
@@ -35,11 +35,11 @@ fn a_start_reserves_one_step_which_grows_by_steps_and_is_given_back() {
 }
 
 #[test]
-fn twenty_five_kills_leave_at_most_one_step_each() {
+fn each_crash_leaves_one_preallocation_step() {
     let directory = tempfile::tempdir().unwrap();
     let segment_bytes = 1 << 20;
     for kills in 0..=25 {
-        let watch = Arc::new(Told::default());
+        let watch = Arc::new(RecordingWatch::default());
         let options = OpenOptions { segment_bytes, ..OpenOptions::new(directory.path(), watch) };
         let (mut journal, recovered) = Journal::open(options).unwrap();
         assert_eq!(recovered.messages.len(), kills);
@@ -61,57 +61,57 @@ fn twenty_five_kills_leave_at_most_one_step_each() {
 }
 
 #[test]
-fn a_start_works_with_less_than_a_segment_free() {
+fn startup_needs_less_than_one_segment() {
     let mut rig = Rig::new();
     rig.put(10);
     rig.fill_disk();
     // Leave space for one step and the checkpoint.
-    rig.files.set_room(Some(SMALL_STEP as u64 + 8192));
+    rig.files.set_free_space(Some(SMALL_STEP as u64 + 8192));
     let recovered = rig.reopen().unwrap();
     let entry = recovered.messages[0];
     assert_eq!(rig.journal().body(entry.id, entry.place).read().unwrap().body.len(), 10);
     // A small store can be drained, and a clean close needs space only for the checkpoint.
-    rig.kill(&Stored { id: entry.id, order: entry.order, place: entry.place });
+    rig.delete(&Stored { id: entry.id, order: entry.order, place: entry.place });
     rig.journal.take().unwrap().close().unwrap();
-    rig.files.set_room(None);
+    rig.files.set_free_space(None);
     assert_eq!(rig.open().unwrap(), Recovered::default());
 }
 
 #[test]
-fn a_start_without_room_for_a_step_fails_clearly_and_leaves_nothing_behind() {
+fn startup_without_space_fails_cleanly() {
     let mut rig = Rig::new();
     rig.put(10);
     rig.fill_disk();
-    rig.files.set_room(Some(SMALL_STEP as u64 - 1));
+    rig.files.set_free_space(Some(SMALL_STEP as u64 - 1));
     for _ in 0..3 {
         let Err(StoreError::Io { action: "create", path, .. }) = rig.reopen() else { panic!("no error") };
         assert_eq!(path, "journal/00000002.seg");
         assert_eq!(rig.segments(), ["00000001.seg"]);
     }
-    rig.files.set_room(None);
+    rig.files.set_free_space(None);
     assert_eq!(rig.reopen().unwrap().messages.len(), 1);
 }
 
 #[test]
-fn without_any_room_a_write_fails_clearly_and_loses_nothing_acknowledged() {
+fn write_without_space_fails_without_loss() {
     for bytes in [10, 50_000] {
         let mut rig = Rig::new();
         rig.put(bytes);
         rig.fill_disk();
         let mut puts = 1;
-        while rig.told.failed.lock().unwrap().is_empty() {
+        while rig.watch.failed.lock().unwrap().is_empty() {
             rig.put(30_000);
             puts += 1;
             assert!(puts < 10, "no failure");
         }
-        let failed = rig.told.failed.lock().unwrap().clone();
+        let failed = rig.watch.failed.lock().unwrap().clone();
         let [StoreError::Io { action, path, error }] = &failed[..] else { panic!("{failed:?}") };
         assert!(["reserve space in", "create"].contains(action), "{action}");
         assert!(path.starts_with("journal/0000000"), "{path}");
         assert!(error.contains("no storage space"), "{error}");
         let durable = rig.journal().durable().batch;
         assert_eq!(durable, puts - 1);
-        rig.files.set_room(None);
+        rig.files.set_free_space(None);
         assert_eq!(rig.reopen().unwrap().messages.len() as u64, durable);
     }
 }
@@ -119,56 +119,56 @@ fn without_any_room_a_write_fails_clearly_and_loses_nothing_acknowledged() {
 /// Intake pauses, draining continues from the reserve, and intake resumes automatically
 /// (store.md#a-full-or-failing-disk).
 #[test]
-fn a_full_disk_pauses_intake_and_gives_the_reserve_to_those_who_drain() {
+fn full_disk_pauses_intake_but_allows_draining() {
     let mut rig = Rig::new();
     let stored: Vec<Stored> = (0..20).map(|_| rig.put(20_000)).collect();
-    rig.files.set_room(Some(0));
-    assert_eq!(rig.journal().room(), Room::Enough, "nothing has been asked for yet");
+    rig.files.set_free_space(Some(0));
+    assert_eq!(rig.journal().room(), DiskSpace::Enough, "nothing has been asked for yet");
     let mut drained = 0;
     for one in &stored {
         // Each deletion takes a whole block, so the reserve is soon needed.
-        rig.kill(one);
+        rig.delete(one);
         drained += 1;
         rig.checkpoint();
-        if rig.journal().room() == Room::Short {
+        if rig.journal().room() == DiskSpace::Short {
             break;
         }
     }
-    assert_eq!(rig.journal().room(), Room::Short);
+    assert_eq!(rig.journal().room(), DiskSpace::Short);
     for one in &stored[drained..] {
-        rig.kill(one);
+        rig.delete(one);
         rig.checkpoint();
     }
-    assert!(rig.told.failed.lock().unwrap().is_empty(), "{:?}", rig.told.failed.lock().unwrap());
+    assert!(rig.watch.failed.lock().unwrap().is_empty(), "{:?}", rig.watch.failed.lock().unwrap());
     assert_eq!(rig.journal().stat().messages, 0);
-    assert!(rig.told.turns.load(Ordering::Relaxed) > 0, "the core is told that it may look");
+    assert!(rig.watch.turns.load(Ordering::Relaxed) > 0, "the core is told that it may look");
     // Draining has freed more than enough space to refill the reserve.
-    rig.look_for_room();
-    assert_eq!(rig.journal().room(), Room::Enough);
+    rig.check_disk_space();
+    assert_eq!(rig.journal().room(), DiskSpace::Enough);
     rig.put(20_000);
     assert_eq!(rig.reopen().unwrap().messages.len(), 1);
 }
 
 #[test]
-fn a_start_on_a_full_disk_uses_the_reserve_and_takes_nothing_in() {
+fn startup_on_full_disk_uses_reserve() {
     let mut rig = Rig::new();
     let stored = rig.put(10);
-    rig.files.set_room(Some(0));
+    rig.files.set_free_space(Some(0));
     rig.reopen().unwrap();
-    assert_eq!(rig.journal().room(), Room::Short);
-    rig.kill(&stored);
-    assert!(rig.told.failed.lock().unwrap().is_empty());
-    rig.look_for_room();
-    assert_eq!(rig.journal().room(), Room::Short, "still");
-    rig.files.set_room(None);
-    rig.look_for_room();
-    assert_eq!(rig.journal().room(), Room::Enough);
+    assert_eq!(rig.journal().room(), DiskSpace::Short);
+    rig.delete(&stored);
+    assert!(rig.watch.failed.lock().unwrap().is_empty());
+    rig.check_disk_space();
+    assert_eq!(rig.journal().room(), DiskSpace::Short, "still");
+    rig.files.set_free_space(None);
+    rig.check_disk_space();
+    assert_eq!(rig.journal().room(), DiskSpace::Enough);
     assert_eq!(rig.reopen().unwrap(), Recovered::default());
 }
 
 /// A step is preallocated before the group that needs it is written. A mark never needs a new step.
 #[test]
-fn a_segment_grows_only_when_a_group_needs_it() {
+fn segment_grows_only_when_needed() {
     let mut rig = Rig::new();
     assert_eq!(rig.files.content("journal/00000001.seg").unwrap().len(), SMALL_STEP);
     rig.put(10);
@@ -184,7 +184,7 @@ fn a_segment_grows_only_when_a_group_needs_it() {
 }
 
 #[test]
-fn a_segment_of_any_length_is_taken() {
+fn accepts_segment_of_any_length() {
     let mut rig = Rig::new();
     rig.put(10);
     rig.journal().idle_inline();
@@ -196,7 +196,7 @@ fn a_segment_of_any_length_is_taken() {
         content.resize(length, 0);
         files.set_content("journal/00000001.seg", content);
         files.kill();
-        let mut other = Rig { files, told: Arc::default(), journal: None, clock_ms: 0 };
+        let mut other = Rig { files, watch: Arc::default(), journal: None, clock_ms: 0 };
         assert_eq!(other.open().unwrap().messages.len(), 1, "{length}");
         assert_eq!(other.reopen().unwrap().messages.len(), 1, "{length}");
     }

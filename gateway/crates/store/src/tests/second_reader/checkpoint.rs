@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::raw::{Cursor, crc32};
-use super::segments::Spot;
+use super::segments::JournalOffset;
 
 const MAGIC: &[u8] = b"MQECKPT2";
 /// The magic of version 1, whose segment list has no random bits.
@@ -14,17 +14,17 @@ pub(super) struct Checkpoint {
     pub(super) start: u32,
     pub(super) bits: u64,
     /// The checkpoint's position, called P in disk-format.md.
-    pub(super) position: Spot,
+    pub(super) position: JournalOffset,
     /// The checksum of the group that ends at `position`.
-    pub(super) before: u32,
+    pub(super) previous_checksum: u32,
     /// The listed segments, sorted by number and without duplicates.
-    pub(super) segments: Vec<Listed>,
+    pub(super) segments: Vec<ListedSegment>,
     pub(super) open: BTreeSet<u64>,
     pub(super) prepared: BTreeSet<u64>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Listed {
+pub(super) struct ListedSegment {
     pub(super) number: u32,
     pub(super) end: u32,
     pub(super) records: u32,
@@ -33,7 +33,7 @@ pub(super) struct Listed {
     dead: Vec<u8>,
 }
 
-impl Listed {
+impl ListedSegment {
     /// Returns `true` if the record's dead bit is set, or the record is beyond the bitmap.
     pub(super) fn is_dead(&self, number: usize) -> bool {
         self.dead.get(number / 8).is_none_or(|byte| byte >> (number % 8) & 1 == 1)
@@ -46,21 +46,21 @@ impl Listed {
 /// whole number of blocks, is tolerated because one valid copy is enough.
 pub(super) fn read(file: &[u8]) -> Result<Checkpoint, &'static str> {
     let (first, second) = file.split_at(file.len() / 2);
-    let (has_bits, rest) = match (copy(first), copy(second)) {
+    let (has_bits, rest) = match (verify_copy(first), verify_copy(second)) {
         (Some(first), Some(second)) if first != second => return Err("its two copies differ"),
         (None, None) => return Err("no copy in it verifies"),
         (Some(rest), _) | (None, Some(rest)) => rest,
     };
-    let mut cursor = Cursor::over(rest);
-    let checkpoint = content(&mut cursor, has_bits).ok_or("a list in it is longer than the rest")?;
+    let mut cursor = Cursor::new(rest);
+    let checkpoint = parse_content(&mut cursor, has_bits).ok_or("a list in it is longer than the rest")?;
     if !cursor.rest.is_empty() {
         return Err("something follows behind its lists");
     }
     check(checkpoint)
 }
 
-fn copy(half: &[u8]) -> Option<(bool, &[u8])> {
-    let mut cursor = Cursor::over(half);
+fn verify_copy(half: &[u8]) -> Option<(bool, &[u8])> {
+    let mut cursor = Cursor::new(half);
     let magic = cursor.take(8)?;
     if magic != MAGIC && magic != MAGIC_1 {
         return None;
@@ -70,10 +70,10 @@ fn copy(half: &[u8]) -> Option<(bool, &[u8])> {
     Some((magic == MAGIC, rest))
 }
 
-fn content(cursor: &mut Cursor<'_>, has_bits: bool) -> Option<Checkpoint> {
+fn parse_content(cursor: &mut Cursor<'_>, has_bits: bool) -> Option<Checkpoint> {
     let (start, bits) = (cursor.u32()?, cursor.u64()?);
-    let position = Spot { segment: cursor.u32()?, offset: cursor.u32()? };
-    let before = cursor.u32()?;
+    let position = JournalOffset { segment: cursor.u32()?, offset: cursor.u32()? };
+    let previous_checksum = cursor.u32()?;
     // Skip the id counters, which only a writer needs.
     cursor.take(16)?;
     let mut segments = Vec::new();
@@ -81,14 +81,14 @@ fn content(cursor: &mut Cursor<'_>, has_bits: bool) -> Option<Checkpoint> {
         let (number, end, records) = (cursor.u32()?, cursor.u32()?, cursor.u32()?);
         let bits = if has_bits { Some(cursor.u64()?) } else { None };
         let dead = cursor.take_u32(records.div_ceil(8))?.to_vec();
-        segments.push(Listed { number, end, records, bits, dead });
+        segments.push(ListedSegment { number, end, records, bits, dead });
     }
-    let [open, prepared] = [units(cursor)?, units(cursor)?];
+    let [open, prepared] = [parse_units(cursor)?, parse_units(cursor)?];
     segments.sort_by_key(|listed| listed.number);
-    Some(Checkpoint { start, bits, position, before, segments, open, prepared })
+    Some(Checkpoint { start, bits, position, previous_checksum, segments, open, prepared })
 }
 
-fn units(cursor: &mut Cursor<'_>) -> Option<BTreeSet<u64>> {
+fn parse_units(cursor: &mut Cursor<'_>) -> Option<BTreeSet<u64>> {
     let count = cursor.u32()?;
     Some(cursor.ids(count)?.into_iter().collect())
 }
@@ -98,7 +98,9 @@ fn check(checkpoint: Checkpoint) -> Result<Checkpoint, &'static str> {
     if checkpoint.segments.windows(2).any(|pair| matches!(pair, [a, b] if a.number == b.number)) {
         return Err("it lists a segment twice");
     }
-    let beyond = |listed: &Listed| Spot { segment: listed.number, offset: listed.end } > checkpoint.position;
+    let beyond = |listed: &ListedSegment| {
+        JournalOffset { segment: listed.number, offset: listed.end } > checkpoint.position
+    };
     if checkpoint.segments.iter().any(beyond) {
         return Err("it lists a segment beyond its position");
     }

@@ -34,7 +34,7 @@ pub(super) struct Cursor<'a> {
 }
 
 impl<'a> Cursor<'a> {
-    pub(super) fn over(rest: &'a [u8]) -> Self {
+    pub(super) fn new(rest: &'a [u8]) -> Self {
         Self { rest }
     }
 
@@ -63,7 +63,7 @@ impl<'a> Cursor<'a> {
     /// Reads `count` ids. The length is checked before anything is allocated.
     pub(super) fn ids(&mut self, count: u32) -> Option<Vec<u64>> {
         let bytes = usize::try_from(count).ok()?.checked_mul(8)?;
-        let mut ids = Cursor::over(self.take(bytes)?);
+        let mut ids = Cursor::new(self.take(bytes)?);
         std::iter::repeat_with(|| ids.u64()).take_while(Option::is_some).collect()
     }
 }

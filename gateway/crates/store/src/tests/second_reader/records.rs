@@ -37,7 +37,7 @@ pub(super) enum Content<'a> {
         changes: Vec<Record<'a>>,
     },
     BackOut,
-    Prepare(Promise<'a>),
+    Prepare(PrepareRecord<'a>),
     Moved {
         copies: Vec<Record<'a>>,
     },
@@ -55,19 +55,19 @@ pub(super) struct MessageRecord<'a> {
     pub(super) envelope: &'a [u8],
     /// The part of the body that is stored in the record.
     pub(super) body: &'a [u8],
-    pub(super) in_file: Option<InFile>,
+    pub(super) in_file: Option<BodyFileRef>,
 }
 
 /// A reference to the body file that holds the tail of a body.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct InFile {
+pub(super) struct BodyFileRef {
     pub(super) number: u64,
     pub(super) length: u64,
     pub(super) checksum: u32,
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Promise<'a> {
+pub(super) struct PrepareRecord<'a> {
     pub(super) kills: Vec<u64>,
     pub(super) note: &'a [u8],
 }
@@ -97,14 +97,14 @@ impl<'a> Record<'a> {
 }
 
 /// Parses all records of a payload that begins at `offset` in its segment.
-pub(super) fn all(payload: &[u8], offset: u32) -> Result<Vec<Record<'_>>, Fault> {
-    sequence(&mut Cursor::over(payload), offset, None, ANY)
+pub(super) fn parse_all(payload: &[u8], offset: u32) -> Result<Vec<Record<'_>>, Fault> {
+    parse_sequence(&mut Cursor::new(payload), offset, None, ANY)
 }
 
 /// Parses exactly one record, which must fill `bytes`.
-pub(super) fn one(bytes: &[u8], offset: u32) -> Result<Record<'_>, Fault> {
-    let mut cursor = Cursor::over(bytes);
-    let record = next(&mut cursor, offset, ANY)?;
+pub(super) fn parse_one(bytes: &[u8], offset: u32) -> Result<Record<'_>, Fault> {
+    let mut cursor = Cursor::new(bytes);
+    let record = parse_next(&mut cursor, offset, ANY)?;
     match cursor.rest {
         [] => Ok(record),
         _ => fault(offset, "the record is shorter than the place for it"),
@@ -112,7 +112,7 @@ pub(super) fn one(bytes: &[u8], offset: u32) -> Result<Record<'_>, Fault> {
 }
 
 /// Parses records up to the end of the cursor. If `count` is given, their number must match it.
-fn sequence<'a>(
+fn parse_sequence<'a>(
     cursor: &mut Cursor<'a>,
     offset: u32,
     count: Option<u32>,
@@ -122,7 +122,7 @@ fn sequence<'a>(
     let mut records = Vec::new();
     let mut at = offset;
     while !cursor.rest.is_empty() {
-        records.push(next(cursor, at, allowed)?);
+        records.push(parse_next(cursor, at, allowed)?);
         let passed = u32::try_from(whole - cursor.rest.len()).unwrap_or(u32::MAX);
         at = offset.saturating_add(passed);
     }
@@ -134,13 +134,13 @@ fn sequence<'a>(
     }
 }
 
-fn next<'a>(cursor: &mut Cursor<'a>, offset: u32, allowed: &[u8]) -> Result<Record<'a>, Fault> {
+fn parse_next<'a>(cursor: &mut Cursor<'a>, offset: u32, allowed: &[u8]) -> Result<Record<'a>, Fault> {
     let mut ahead = *cursor;
     let bytes = ahead.u32().and_then(|length| cursor.take_u32(length));
     let Some(bytes) = bytes.filter(|bytes| bytes.len() >= 24) else {
         return fault(offset, "the length of a record is impossible");
     };
-    let mut head = Cursor::over(bytes);
+    let mut head = Cursor::new(bytes);
     let checksum = head.take(4).and_then(|_| head.u32());
     if checksum != Some(crc32(head.rest)) {
         return fault(offset, "the checksum of a record is wrong");
@@ -169,7 +169,7 @@ fn parse<'a>(kind: u8, mut cursor: Cursor<'a>, offset: u32) -> Option<Result<Rec
         return Some(fault(offset, "a record with flags that are not known"));
     }
     let content = match kind {
-        MESSAGE => Content::Message(message(cursor, flags, priority, count)?),
+        MESSAGE => Content::Message(parse_message(cursor, flags, priority, count)?),
         KEYED => {
             let key = cursor.take_u32(count)?;
             Content::Keyed { key, value: (flags == 1).then_some(cursor.rest) }
@@ -178,7 +178,7 @@ fn parse<'a>(kind: u8, mut cursor: Cursor<'a>, offset: u32) -> Option<Result<Rec
             let (changes, _zero) = (cursor.u32()?, cursor.u32()?);
             let kills = cursor.ids(count)?;
             let at = offset.saturating_add(32).saturating_add(count.saturating_mul(8));
-            match sequence(&mut cursor, at, Some(changes), WITHIN_COMMIT) {
+            match parse_sequence(&mut cursor, at, Some(changes), WITHIN_COMMIT) {
                 Ok(changes) if changes.iter().any(|change| change.unit != 0) => {
                     return Some(fault(offset, "a change within a commit has a unit"));
                 }
@@ -191,14 +191,14 @@ fn parse<'a>(kind: u8, mut cursor: Cursor<'a>, offset: u32) -> Option<Result<Rec
             let (length, _zero) = (cursor.u32()?, cursor.u32()?);
             let kills = cursor.ids(count)?;
             let note = cursor.take_u32(length).filter(|_| cursor.rest.is_empty())?;
-            Content::Prepare(Promise { kills, note })
+            Content::Prepare(PrepareRecord { kills, note })
         }
         MOVED => {
             cursor.u64()?;
             let places = usize::try_from(count).ok()?.checked_mul(16)?;
             cursor.take(places)?;
             let at = offset.saturating_add(32).saturating_add(count.saturating_mul(16));
-            match sequence(&mut cursor, at, Some(count), WITHIN_MOVED) {
+            match parse_sequence(&mut cursor, at, Some(count), WITHIN_MOVED) {
                 Ok(copies) => Content::Moved { copies },
                 Err(error) => return Some(Err(error)),
             }
@@ -208,7 +208,12 @@ fn parse<'a>(kind: u8, mut cursor: Cursor<'a>, offset: u32) -> Option<Result<Rec
     Some(Ok(Record { offset, unit, content }))
 }
 
-fn message<'a>(mut cursor: Cursor<'a>, flags: u8, priority: u8, count: u32) -> Option<MessageRecord<'a>> {
+fn parse_message<'a>(
+    mut cursor: Cursor<'a>,
+    flags: u8,
+    priority: u8,
+    count: u32,
+) -> Option<MessageRecord<'a>> {
     let (id, owner, order, expiry_ms) = (cursor.u64()?, cursor.u64()?, cursor.u64()?, cursor.u64()?);
     let tags = [cursor.u64()?, cursor.u64()?];
     let envelope = cursor.take_u32(count)?;
@@ -217,7 +222,7 @@ fn message<'a>(mut cursor: Cursor<'a>, flags: u8, priority: u8, count: u32) -> O
     } else {
         let body = cursor.take(cursor.rest.len().checked_sub(24)?)?;
         let (number, length, checksum) = (cursor.u64()?, cursor.u64()?, cursor.u32()?);
-        (body, Some(InFile { number, length, checksum }))
+        (body, Some(BodyFileRef { number, length, checksum }))
     };
     let persistent = flags & 1 == 1;
     Some(MessageRecord { id, owner, order, priority, persistent, expiry_ms, tags, envelope, body, in_file })

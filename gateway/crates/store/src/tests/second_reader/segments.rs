@@ -12,7 +12,7 @@ const BLOCK: u32 = 4096;
 const TRAILER: usize = 40;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Spot {
+pub(super) struct JournalOffset {
     pub(super) segment: u32,
     pub(super) offset: u32,
 }
@@ -20,17 +20,17 @@ pub(super) struct Spot {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Header {
     start: u32,
-    pub(super) spot: Spot,
+    pub(super) spot: JournalOffset,
     kind: u32,
     bits: u64,
     /// The checksum of the previous group.
-    pub(super) before: u32,
+    pub(super) previous_checksum: u32,
     payload_checksum: u32,
     length: u32,
     pub(super) first_record: u32,
     pub(super) records: u32,
-    pub(super) claim: Spot,
-    goes_on_from: Spot,
+    pub(super) claim: JournalOffset,
+    continues_from: JournalOffset,
     /// This header's checksum, by which the next group refers to it.
     pub(super) checksum: u32,
 }
@@ -49,26 +49,27 @@ impl Header {
     }
 
     /// Parses the header at `spot`, if its checksum is correct and it names that location.
-    fn read(file: &[u8], spot: Spot) -> Option<Self> {
+    fn read(file: &[u8], spot: JournalOffset) -> Option<Self> {
         let bytes = file.get(usize::try_from(spot.offset).ok()?..)?;
         let covered = bytes.get(..76)?;
-        let mut cursor = Cursor::over(bytes);
+        let mut cursor = Cursor::new(bytes);
         if cursor.take(8)? != b"MQEGRP01" {
             return None;
         }
-        let a_spot = |cursor: &mut Cursor<'_>| Some(Spot { segment: cursor.u32()?, offset: cursor.u32()? });
+        let a_spot =
+            |cursor: &mut Cursor<'_>| Some(JournalOffset { segment: cursor.u32()?, offset: cursor.u32()? });
         let header = Self {
             start: cursor.u32()?,
             spot: a_spot(&mut cursor)?,
             kind: cursor.u32()?,
             bits: cursor.u64()?,
-            before: cursor.u32()?,
+            previous_checksum: cursor.u32()?,
             payload_checksum: cursor.u32()?,
             length: cursor.u32()?,
             first_record: cursor.u32()?,
             records: cursor.u32()?,
             claim: a_spot(&mut cursor)?,
-            goes_on_from: a_spot(&mut cursor)?,
+            continues_from: a_spot(&mut cursor)?,
             checksum: {
                 cursor.take(8)?;
                 cursor.u32()?
@@ -84,7 +85,7 @@ pub(super) struct Group<'a> {
     pub(super) header: Header,
     pub(super) payload: &'a [u8],
     /// The offset at which the next group begins.
-    pub(super) next: Spot,
+    pub(super) next: JournalOffset,
 }
 
 #[derive(Debug)]
@@ -98,8 +99,9 @@ impl Segments {
     pub(super) fn new(files: BTreeMap<u32, Vec<u8>>, start: (u32, u64)) -> Self {
         let mut starts = BTreeSet::from([start]);
         // Interpretation: a stale header, which names another segment, does not identify a start.
-        let first =
-            |(segment, file): (&u32, &Vec<u8>)| Header::read(file, Spot { segment: *segment, offset: 0 });
+        let first = |(segment, file): (&u32, &Vec<u8>)| {
+            Header::read(file, JournalOffset { segment: *segment, offset: 0 })
+        };
         starts.extend(files.iter().filter_map(first).map(|header| (header.start, header.bits)));
         Self { files, starts }
     }
@@ -110,57 +112,63 @@ impl Segments {
 
     /// Returns the random bits in a segment's first header.
     pub(super) fn first_bits(&self, number: u32) -> Option<u64> {
-        Header::read(self.file(number)?, Spot { segment: number, offset: 0 }).map(|header| header.bits)
+        Header::read(self.file(number)?, JournalOffset { segment: number, offset: 0 })
+            .map(|header| header.bits)
     }
 
-    fn counts(&self, spot: Spot) -> Option<Header> {
+    fn valid_header(&self, spot: JournalOffset) -> Option<Header> {
         let header = Header::read(self.file(spot.segment)?, spot)?;
         self.starts.contains(&(header.start, header.bits)).then_some(header)
     }
 
-    pub(super) fn verifies(&self, spot: Spot) -> Option<Group<'_>> {
-        let header = self.counts(spot)?;
-        let mut cursor = Cursor::over(self.file(spot.segment)?);
+    pub(super) fn verified_group(&self, spot: JournalOffset) -> Option<Group<'_>> {
+        let header = self.valid_header(spot)?;
+        let mut cursor = Cursor::new(self.file(spot.segment)?);
         cursor.take_u32(spot.offset)?;
         cursor.take_u32(HEADER_BYTES)?;
         let payload = cursor.take_u32(header.length).filter(|it| crc32(it) == header.payload_checksum)?;
         // A group whose end offset overflows is invalid.
         let end = spot.offset.checked_add(HEADER_BYTES)?.checked_add(header.length)?;
-        let next = Spot { segment: spot.segment, offset: end.checked_next_multiple_of(BLOCK)? };
+        let next = JournalOffset { segment: spot.segment, offset: end.checked_next_multiple_of(BLOCK)? };
         Some(Group { header, payload, next })
     }
 
     /// Finds the highest segment above `above`, and at most `highest`, that begins with a verified start
     /// group. Returns the group's offset and the offset from which it continues.
-    pub(super) fn highest_start_group(&self, above: u32, highest: u32) -> Option<(Spot, Spot)> {
-        self.between(above, highest).rev().find_map(|spot| {
-            let header = self.verifies(spot)?.header;
-            header.is_start_group().then_some((spot, header.goes_on_from))
+    pub(super) fn highest_start_group(
+        &self,
+        above: u32,
+        highest: u32,
+    ) -> Option<(JournalOffset, JournalOffset)> {
+        self.segment_starts(above, highest).rev().find_map(|spot| {
+            let header = self.verified_group(spot)?.header;
+            header.is_start_group().then_some((spot, header.continues_from))
         })
     }
 
     /// Finds the segment above `above`, and at most `highest`, in which the journal continues after the group
     /// with the checksum `before`. The payload of its first group is not verified.
-    pub(super) fn rolled_over(&self, above: u32, highest: u32, before: u32) -> Option<Spot> {
-        let follows = |header: Header| !header.is_start_group() && header.before == before;
-        self.between(above, highest).find(|spot| self.counts(*spot).is_some_and(follows))
+    pub(super) fn next_segment(&self, above: u32, highest: u32, before: u32) -> Option<JournalOffset> {
+        let follows = |header: Header| !header.is_start_group() && header.previous_checksum == before;
+        self.segment_starts(above, highest).find(|spot| self.valid_header(*spot).is_some_and(follows))
     }
 
     /// Returns the first offset of each segment above `above` and at most `highest`.
-    fn between(&self, above: u32, highest: u32) -> impl DoubleEndedIterator<Item = Spot> {
+    fn segment_starts(&self, above: u32, highest: u32) -> impl DoubleEndedIterator<Item = JournalOffset> {
         // `BTreeMap::range` panics if the bounds are reversed.
         let range = (Bound::Excluded(above), Bound::Included(highest.max(above)));
-        self.files.range(range).map(|(segment, _)| Spot { segment: *segment, offset: 0 })
+        self.files.range(range).map(|(segment, _)| JournalOffset { segment: *segment, offset: 0 })
     }
 
     /// Returns every valid header at a block boundary at or after `end`.
-    pub(super) fn counting_from(&self, end: Spot) -> impl Iterator<Item = Header> {
+    pub(super) fn valid_headers_from(&self, end: JournalOffset) -> impl Iterator<Item = Header> {
         self.files.range(end.segment..).flat_map(move |(segment, file)| {
             let segment = *segment;
             let first = if segment == end.segment { end.offset.div_ceil(BLOCK) } else { 0 };
-            let behind = u32::try_from(file.len()).unwrap_or(u32::MAX).div_ceil(BLOCK);
-            (first..behind)
-                .filter_map(move |block| self.counts(Spot { segment, offset: block.checked_mul(BLOCK)? }))
+            let end_block = u32::try_from(file.len()).unwrap_or(u32::MAX).div_ceil(BLOCK);
+            (first..end_block).filter_map(move |block| {
+                self.valid_header(JournalOffset { segment, offset: block.checked_mul(BLOCK)? })
+            })
         })
     }
 
@@ -168,7 +176,7 @@ impl Segments {
     pub(super) fn footer(&self, number: u32) -> Option<Footer<'_>> {
         let file = self.file(number)?;
         let (before, trailer) = file.split_at_checked(file.len().checked_sub(TRAILER)?)?;
-        let mut cursor = Cursor::over(trailer);
+        let mut cursor = Cursor::new(trailer);
         if cursor.take(8)? != b"MQEFOOT1" || cursor.u32()? != number {
             return None;
         }
@@ -180,7 +188,7 @@ impl Segments {
             return None;
         }
         // Interpretation: a footer is invalid if its number of lines differs from the trailer's count.
-        let mut cursor = Cursor::over(lines);
+        let mut cursor = Cursor::new(lines);
         let mut lines = Vec::new();
         while !cursor.rest.is_empty() {
             let (offset, length) = (cursor.u32()?, cursor.u32()?);
@@ -212,7 +220,7 @@ impl Footer<'_> {
         let end = line.offset.checked_add(line.length).filter(|end| *end <= self.begin);
         let place = end.and_then(|end| Some(usize::try_from(line.offset).ok()?..usize::try_from(end).ok()?));
         let bytes = place.and_then(|place| file.get(place)).ok_or("a record reaches into the footer")?;
-        let record = records::one(bytes, line.offset).map_err(|fault| fault.what)?;
+        let record = records::parse_one(bytes, line.offset).map_err(|fault| fault.what)?;
         if bytes.get(8..).is_none_or(|rest| !rest.starts_with(line.bytes)) {
             return Err("a record is not what its line in the footer says".to_owned());
         }

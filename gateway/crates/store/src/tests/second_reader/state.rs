@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::checkpoint::Checkpoint;
-use super::records::{Content, MessageRecord, Promise, Record};
+use super::records::{Content, MessageRecord, PrepareRecord, Record};
 
 #[derive(Debug, Default)]
 pub(super) struct State<'a> {
@@ -13,9 +13,9 @@ pub(super) struct State<'a> {
     /// The undecided units, by id.
     pub(super) units: BTreeMap<u64, Unit<'a>>,
     /// The ids of all messages read so far, to detect duplicates.
-    read: BTreeSet<u64>,
+    seen_ids: BTreeSet<u64>,
     /// The keys of the committed changes that the checkpoint lists as live.
-    listed: BTreeSet<&'a [u8]>,
+    listed_keys: BTreeSet<&'a [u8]>,
 }
 
 #[derive(Debug, Default)]
@@ -24,12 +24,12 @@ pub(super) struct Unit<'a> {
     /// The key changes, in the order in which they were written.
     pub(super) changes: Vec<(&'a [u8], Option<&'a [u8]>)>,
     /// The prepare record, once the unit is prepared.
-    pub(super) promise: Option<Promise<'a>>,
+    pub(super) prepare: Option<PrepareRecord<'a>>,
 }
 
 impl<'a> State<'a> {
     /// Adds a record that the checkpoint lists as live.
-    pub(super) fn take_listed(
+    pub(super) fn add_listed(
         &mut self,
         record: Record<'a>,
         checkpoint: &Checkpoint,
@@ -38,19 +38,19 @@ impl<'a> State<'a> {
         let undecided = record.unit != 0 && (prepared || checkpoint.open.contains(&record.unit));
         let unit = if undecided { record.unit } else { 0 };
         match record.content {
-            Content::Message(message) => self.message(message, unit),
+            Content::Message(message) => self.add_message(message, unit),
             Content::Keyed { key, value } => {
                 // Interpretation: a key has at most one live committed record, because two could not be
                 // ordered.
-                if !undecided && !self.listed.insert(key) {
+                if !undecided && !self.listed_keys.insert(key) {
                     return Err("the checkpoint lets two values of one key live");
                 }
-                self.change(key, value, unit);
+                self.add_change(key, value, unit);
                 Ok(())
             }
-            Content::Prepare(promise) if undecided && prepared => {
+            Content::Prepare(prepare) if undecided && prepared => {
                 let unit = self.units.entry(unit).or_default();
-                match unit.promise.replace(promise) {
+                match unit.prepare.replace(prepare) {
                     None => Ok(()),
                     Some(_) => Err("the checkpoint lets two prepare records of one unit live"),
                 }
@@ -68,7 +68,7 @@ impl<'a> State<'a> {
     /// Checks that each prepared unit has a live prepare record. Interpretation: a missing one is damage,
     /// because the unit's pending deletions are lost.
     pub(super) fn check_prepared(&self, checkpoint: &Checkpoint) -> Result<(), &'static str> {
-        let is_there = |id| self.units.get(id).is_some_and(|unit| unit.promise.is_some());
+        let is_there = |id| self.units.get(id).is_some_and(|unit| unit.prepare.is_some());
         if checkpoint.prepared.iter().all(is_there) {
             Ok(())
         } else {
@@ -80,20 +80,20 @@ impl<'a> State<'a> {
     pub(super) fn apply(&mut self, record: Record<'a>) -> Result<(), &'static str> {
         let unit = record.unit;
         match record.content {
-            Content::Message(message) => self.message(message, unit)?,
-            Content::Keyed { key, value } => self.change(key, value, unit),
+            Content::Message(message) => self.add_message(message, unit)?,
+            Content::Keyed { key, value } => self.add_change(key, value, unit),
             Content::Commit { kills, changes } => {
                 let work = self.units.remove(&unit).unwrap_or_default();
                 self.messages.extend(work.messages.into_iter().map(|message| (message.id, message)));
                 for (key, value) in work.changes {
-                    self.change(key, value, 0);
+                    self.add_change(key, value, 0);
                 }
                 for id in &kills {
                     self.messages.remove(id);
                 }
                 for change in changes {
                     if let Content::Keyed { key, value } = change.content {
-                        self.change(key, value, 0);
+                        self.add_change(key, value, 0);
                     }
                 }
             }
@@ -101,15 +101,15 @@ impl<'a> State<'a> {
                 self.units.remove(&unit);
             }
             Content::Prepare(_) if unit == 0 => return Err("a prepare record without a unit"),
-            Content::Prepare(promise) => self.units.entry(unit).or_default().promise = Some(promise),
+            Content::Prepare(prepare) => self.units.entry(unit).or_default().prepare = Some(prepare),
             Content::Moved { .. } => {}
         }
         Ok(())
     }
 
-    fn message(&mut self, message: MessageRecord<'a>, unit: u64) -> Result<(), &'static str> {
+    fn add_message(&mut self, message: MessageRecord<'a>, unit: u64) -> Result<(), &'static str> {
         // Interpretation: a duplicate id is damage, because the format gives it no meaning.
-        if !self.read.insert(message.id) {
+        if !self.seen_ids.insert(message.id) {
             return Err("a message of this id was there before");
         }
         if unit == 0 {
@@ -120,7 +120,7 @@ impl<'a> State<'a> {
         Ok(())
     }
 
-    fn change(&mut self, key: &'a [u8], value: Option<&'a [u8]>, unit: u64) {
+    fn add_change(&mut self, key: &'a [u8], value: Option<&'a [u8]>, unit: u64) {
         if unit != 0 {
             self.units.entry(unit).or_default().changes.push((key, value));
         } else if let Some(value) = value {

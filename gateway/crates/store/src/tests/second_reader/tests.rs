@@ -3,10 +3,10 @@
 
 mod writer;
 
-use super::{Held, Message, Refusal, raw, read};
+use super::{Contents, Message, ReadError, raw, read};
 use writer::{
-    BLOCK, Checkpoint, Directory, Journal, back_out, commit, message, message_in_file, moved, path, prepare,
-    remove, set,
+    BLOCK, Checkpoint, Directory, JournalWriter, back_out, commit, message, message_in_file, moved, path,
+    prepare, remove, set,
 };
 
 fn expected(id: u64, body: &[u8]) -> (u64, Message) {
@@ -27,10 +27,10 @@ fn expected(id: u64, body: &[u8]) -> (u64, Message) {
 /// `key=value`.
 #[track_caller]
 fn check(store: &Directory, wanted: &str) {
-    assert_eq!(short(&read(store).unwrap()), wanted);
+    assert_eq!(summarize(&read(store).unwrap()), wanted);
 }
 
-fn short(held: &Held) -> String {
+fn summarize(held: &Contents) -> String {
     let text = String::from_utf8_lossy;
     let messages = held.messages.iter().map(|(id, message)| format!("{id}={}", text(&message.body)));
     let keyed = held.keyed.iter().map(|(key, value)| format!("{}={}", text(key), text(value)));
@@ -40,7 +40,7 @@ fn short(held: &Held) -> String {
 #[track_caller]
 fn check_damaged(store: &Directory, wanted_path: &str, wanted_offset: usize) {
     match read(store) {
-        Err(Refusal::Damaged { path, offset, what }) => {
+        Err(ReadError::Damaged { path, offset, what }) => {
             assert_eq!((path.as_str(), offset), (wanted_path, wanted_offset as u64), "{what}");
         }
         other => panic!("not damaged: {other:?}"),
@@ -48,17 +48,17 @@ fn check_damaged(store: &Directory, wanted_path: &str, wanted_offset: usize) {
 }
 
 /// Returns a writer for the first start of a new store.
-fn first() -> Journal {
-    Journal::new(1, 1, (0, 0), 0, &[])
+fn first_start() -> JournalWriter {
+    JournalWriter::new(1, 1, (0, 0), 0, &[])
 }
 
 #[test]
-fn checksum_is_the_one_of_the_document() {
+fn checksum_matches_documented_value() {
     assert_eq!(raw::crc32(b"123456789"), 0xCBF4_3926);
 }
 
 #[test]
-fn not_a_store_yet() {
+fn directory_without_format_is_empty_or_damaged() {
     let mut store = Directory::default();
     check(&store, "");
     store.0.insert("lock".to_owned(), Vec::new());
@@ -69,37 +69,37 @@ fn not_a_store_yet() {
 }
 
 #[test]
-fn empty_store() {
+fn reads_empty_store() {
     let mut store = Directory::default();
     store.0.insert("format".to_owned(), b"2\n".to_vec());
     check_damaged(&store, "checkpoint", 0);
     store.0.insert("checkpoint".to_owned(), writer::new_checkpoint());
     check(&store, "");
-    check(&first().store(None), "");
+    check(&first_start().store(None), "");
 }
 
 #[test]
-fn versions() {
+fn accepts_only_known_versions() {
     for (text, wanted) in [
         ("1\n", Ok(())),
         ("2\n", Ok(())),
-        ("3\n", Err(Refusal::Version(3))),
-        ("0\n", Err(Refusal::Version(0))),
-        ("2", Err(Refusal::NotAStore)),
-        ("02\n", Err(Refusal::NotAStore)),
-        ("+2\n", Err(Refusal::NotAStore)),
-        ("", Err(Refusal::NotAStore)),
-        ("4294967296\n", Err(Refusal::NotAStore)),
+        ("3\n", Err(ReadError::Version(3))),
+        ("0\n", Err(ReadError::Version(0))),
+        ("2", Err(ReadError::NotAStore)),
+        ("02\n", Err(ReadError::NotAStore)),
+        ("+2\n", Err(ReadError::NotAStore)),
+        ("", Err(ReadError::NotAStore)),
+        ("4294967296\n", Err(ReadError::NotAStore)),
     ] {
-        let mut store = first().store(None);
+        let mut store = first_start().store(None);
         store.0.insert("format".to_owned(), text.into());
         assert_eq!(read(&store).map(|_| ()), wanted, "{text:?}");
     }
 }
 
 #[test]
-fn one_group_with_everything() {
-    let mut journal = first();
+fn applies_records_and_units_in_order() {
+    let mut journal = first_start();
     journal.group(&[
         message(1, 0, b"one"),
         message(2, 0, b"two"),
@@ -148,8 +148,8 @@ fn one_group_with_everything() {
 }
 
 #[test]
-fn a_message_that_is_not_persistent() {
-    let mut journal = first();
+fn reads_non_persistent_message() {
+    let mut journal = first_start();
     let mut record = message(1, 0, b"");
     record[9] = 0;
     let sum = raw::crc32(&record[8..]);
@@ -159,12 +159,12 @@ fn a_message_that_is_not_persistent() {
 }
 
 #[test]
-fn a_unit_over_groups_segments_and_a_checkpoint() {
-    let mut journal = first();
+fn unit_spans_groups_segments_and_checkpoint() {
+    let mut journal = first_start();
     journal.group(&[message(1, 7, b"one"), set("a", "list", 7), message(2, 8, b"two")]);
     let records = journal.number();
     let mut checkpoint = journal.checkpoint();
-    checkpoint.segments = vec![(1, journal.at().1, records, vec![])];
+    checkpoint.segments = vec![(1, journal.next_offset().1, records, vec![])];
     checkpoint.open = vec![7, 8];
     journal.group(&[message(3, 7, b"three"), set("a", "journal", 7)]);
     // Units that are never decided are discarded.
@@ -180,11 +180,11 @@ fn a_unit_over_groups_segments_and_a_checkpoint() {
 }
 
 #[test]
-fn rolled_segment_with_footer() {
-    let mut journal = first();
+fn reads_sealed_segment_through_footer() {
+    let mut journal = first_start();
     journal.group(&[message(1, 0, b"one"), message(2, 0, b"two")]);
     journal.group(&[commit(0, &[], &[set("a", "1", 0), set("b", "1", 0)]), set("a", "2", 0)]);
-    let (end, records) = (journal.at().1, journal.number());
+    let (end, records) = (journal.next_offset().1, journal.number());
     assert_eq!(records, 6);
     journal.roll(3);
     journal.group(&[message(3, 0, b"three"), commit(0, &[2], &[])]);
@@ -193,7 +193,8 @@ fn rolled_segment_with_footer() {
 
     // The checkpoint marks the commits, the deleted message and the first value of `a` as dead.
     let mut checkpoint = journal.checkpoint();
-    checkpoint.segments = vec![(1, end + 4096, records, vec![1, 2, 3]), (3, journal.at().1, 2, vec![1])];
+    checkpoint.segments =
+        vec![(1, end + 4096, records, vec![1, 2, 3]), (3, journal.next_offset().1, 2, vec![1])];
     journal.group(&[set("b", "2", 0)]);
     let store = journal.store(Some(&checkpoint));
     check(&store, "1=one 3=three a=2 b=2");
@@ -227,18 +228,18 @@ fn rolled_segment_with_footer() {
     missing.0.remove(&path(1));
     check_damaged(&missing, &path(1), 0);
     let mut leftover = store;
-    leftover.0.insert(path(2), first().files[&1].clone());
+    leftover.0.insert(path(2), first_start().files[&1].clone());
     check(&leftover, "1=one 3=three a=2 b=2");
 }
 
 #[test]
-fn what_a_list_must_not_say() {
-    let mut journal = first();
+fn rejects_inconsistent_checkpoint_lists() {
+    let mut journal = first_start();
     journal.group(&[set("a", "1", 0), set("a", "2", 0), commit(0, &[], &[]), message(1, 3, b"x")]);
     journal.group(&[prepare(3, &[], b"")]);
     let listed = |dead: &[u32], prepared: &[u64], records| {
         let mut checkpoint = journal.checkpoint();
-        checkpoint.segments = vec![(1, journal.at().1, records, dead.to_vec())];
+        checkpoint.segments = vec![(1, journal.next_offset().1, records, dead.to_vec())];
         checkpoint.prepared = prepared.to_vec();
         journal.store(Some(&checkpoint))
     };
@@ -255,19 +256,19 @@ fn what_a_list_must_not_say() {
 }
 
 #[test]
-fn start_group_with_copies() {
-    let mut old = first();
+fn start_group_replaces_unclaimed_tail() {
+    let mut old = first_start();
     old.group(&[message(1, 0, b"one"), message(2, 5, b"two")]);
     old.mark();
-    let goes_on = old.at();
-    let before = old.before;
+    let continues_from = old.next_offset();
+    let before = old.previous_checksum;
     // The start group copies these unclaimed records, except those of the open unit.
     old.group(&[message(3, 0, b"three"), message(4, 5, b"four"), set("a", "1", 0)]);
     old.group(&[message(5, 0, b"void")]);
     old.roll(2);
     old.group(&[message(6, 0, b"void, too")]);
     let copies = [message(3, 0, b"three"), set("a", "1", 0)];
-    let mut new = Journal::new(2, 4, goes_on, before, &copies);
+    let mut new = JournalWriter::new(2, 4, continues_from, before, &copies);
     new.files.extend(old.files.clone());
     check(&new.store(None), "1=one 3=three a=1");
     new.mark();
@@ -276,8 +277,13 @@ fn start_group_with_copies() {
     check(&store, "3=three 7=seven a=1");
 
     // A third start, which continues from the end of the second start's first group.
-    let last =
-        Journal::new(3, 9, (4, 4096), new.files[&4][76..80].try_into().map(u32::from_le_bytes).unwrap(), &[]);
+    let last = JournalWriter::new(
+        3,
+        9,
+        (4, 4096),
+        new.files[&4][76..80].try_into().map(u32::from_le_bytes).unwrap(),
+        &[],
+    );
     let mut third = store.clone();
     third.0.insert(path(9), last.files[&9].clone());
     check(&third, "1=one 3=three a=1");
@@ -294,24 +300,24 @@ fn start_group_with_copies() {
     check_damaged(&cut, &path(1), 2 * BLOCK);
     // A start group must name the checksum of the group that precedes it.
     let mut wrong = store.clone();
-    wrong.0.insert(path(4), Journal::new(2, 4, goes_on, before ^ 1, &copies).files[&4].clone());
+    wrong.0.insert(path(4), JournalWriter::new(2, 4, continues_from, before ^ 1, &copies).files[&4].clone());
     check_damaged(&wrong, &path(4), 0);
     // A start group must not continue from before the checkpoint, or from itself.
     let mut early = new.store(Some(&old.checkpoint()));
     check_damaged(&early, &path(4), 0);
     early.0.insert("checkpoint".to_owned(), writer::new_checkpoint());
-    early.0.insert(path(4), Journal::new(2, 4, (4, 0), before, &copies).files[&4].clone());
+    early.0.insert(path(4), JournalWriter::new(2, 4, (4, 0), before, &copies).files[&4].clone());
     check_damaged(&early, &path(4), 0);
 }
 
 #[test]
-fn a_piece_that_rolls_before_its_limit() {
-    let mut old = first();
+fn follows_segment_roll_before_start_group() {
+    let mut old = first_start();
     old.group(&[message(1, 0, b"one")]);
     old.roll(3);
     old.group(&[message(2, 0, b"two")]);
-    let (goes_on, before) = (old.at(), old.before);
-    let mut new = Journal::new(2, 5, goes_on, before, &[]);
+    let (continues_from, before) = (old.next_offset(), old.previous_checksum);
+    let mut new = JournalWriter::new(2, 5, continues_from, before, &[]);
     new.files.extend(old.files);
     let store = new.store(None);
     check(&store, "1=one 2=two");
@@ -324,10 +330,10 @@ fn a_piece_that_rolls_before_its_limit() {
 }
 
 #[test]
-fn torn_tail() {
-    let mut journal = first();
+fn ignores_torn_tail() {
+    let mut journal = first_start();
     journal.group(&[message(1, 0, b"one")]);
-    let whole = journal.store(None);
+    let intact = journal.store(None);
     journal.group(&[message(2, 0, &[b'2'; 6000])]);
     let store = journal.store(None);
     let length = store.0[&path(1)].len();
@@ -336,7 +342,7 @@ fn torn_tail() {
         let mut torn = store.clone();
         torn.segment(1).truncate(cut);
         let written = cut >= 2 * BLOCK + 80 + message(2, 0, &[0; 6000]).len();
-        let wanted = if written { &store } else { &whole };
+        let wanted = if written { &store } else { &intact };
         assert_eq!(read(&torn), read(wanted), "cut at {cut}");
     }
     // Part of the group is missing. A valid group follows, but does not claim the damaged one.
@@ -355,8 +361,8 @@ fn torn_tail() {
 }
 
 #[test]
-fn a_claim_makes_damage() {
-    let mut journal = first();
+fn corrupt_claimed_group_is_damage() {
+    let mut journal = first_start();
     let at = journal.group(&[message(1, 0, b"one")]);
     assert_eq!(at, (1, 4096));
     journal.mark();
@@ -383,7 +389,7 @@ fn a_claim_makes_damage() {
 
 /// Builds a small store with two starts, sealed segments, a checkpoint, a prepared unit and a body file.
 fn small_store() -> Directory {
-    let mut old = first();
+    let mut old = first_start();
     old.group(&[message(1, 0, b"one"), set("a", "1", 0), message(2, 5, b"two"), set("b", "1", 5)]);
     old.group(&[message(3, 0, b"three"), commit(0, &[], &[set("c", "1", 0), set("d", "1", 0)])]);
     old.roll(2);
@@ -393,7 +399,8 @@ fn small_store() -> Directory {
     checkpoint.prepared = vec![5];
     old.group(&[set("a", "2", 0), message(5, 0, b"five")]);
     old.mark();
-    let mut new = Journal::new(2, 4, old.at(), old.before, &[message(6, 0, b"six")]);
+    let mut new =
+        JournalWriter::new(2, 4, old.next_offset(), old.previous_checksum, &[message(6, 0, b"six")]);
     new.files.extend(old.files);
     new.group(&[commit(0, &[3], &[remove("d", 0)])]);
     new.roll(5);
@@ -405,27 +412,27 @@ fn small_store() -> Directory {
 }
 
 /// Selects the bytes to corrupt: all those near non-zero data, and one in 16 in long runs of zeros.
-fn worth_a_flip(bytes: &[u8], at: usize) -> bool {
+fn is_sampled(bytes: &[u8], at: usize) -> bool {
     at.is_multiple_of(16)
         || bytes[at.saturating_sub(8)..bytes.len().min(at + 8)].iter().any(|byte| *byte != 0)
 }
 
 #[test]
-fn one_flipped_bit() {
+fn flipped_bit_is_rejected_or_harmless() {
     let store = small_store();
     check(&store, "1=one 4=four and more 5=five 6=six 7=seven a=2 c=1");
-    let whole = read(&store).unwrap();
-    assert_eq!(whole.prepared[&5].changes, [(b"b".to_vec(), Some(b"1".to_vec()))]);
-    let (mut refused, mut less) = (0, Vec::new());
+    let intact = read(&store).unwrap();
+    assert_eq!(intact.prepared[&5].changes, [(b"b".to_vec(), Some(b"1".to_vec()))]);
+    let (mut refused, mut silent_losses) = (0, Vec::new());
     for (path, bytes) in &store.0 {
         let mut flipped = store.clone();
-        for at in (0..bytes.len()).filter(|at| worth_a_flip(bytes, *at)) {
+        for at in (0..bytes.len()).filter(|at| is_sampled(bytes, *at)) {
             for bit in 0..8 {
                 flipped.0.get_mut(path).unwrap()[at] ^= 1 << bit;
                 match read(&flipped) {
                     Err(_) => refused += 1,
-                    Ok(held) if held == whole => {}
-                    Ok(held) => less.push((path.clone(), at, bit, short(&held))),
+                    Ok(held) if held == intact => {}
+                    Ok(held) => silent_losses.push((path.clone(), at, bit, summarize(&held))),
                 }
                 flipped.0.get_mut(path).unwrap()[at] ^= 1 << bit;
             }
@@ -433,16 +440,16 @@ fn one_flipped_bit() {
     }
     assert!(refused > 5000, "{refused}");
     // Every group is claimed and each start is identified more than once, so no flip may lose data silently.
-    assert_eq!(less, []);
+    assert_eq!(silent_losses, []);
 }
 
 #[test]
-fn one_file_cut_or_gone() {
+fn truncated_or_missing_file_is_rejected_or_harmless() {
     let store = small_store();
-    let whole = read(&store).unwrap();
+    let intact = read(&store).unwrap();
     for (path, bytes) in store.0.iter().filter(|(path, _)| *path != "lock") {
         // Truncating or removing the newest segment is undetectable, because nothing else claims its content.
-        let may_be_less = *path == writer::path(5);
+        let may_lose_data = *path == writer::path(5);
         let check_cut = |cut: Option<usize>| {
             let mut changed = store.clone();
             match cut {
@@ -451,19 +458,19 @@ fn one_file_cut_or_gone() {
             }
             match read(&changed) {
                 Err(_) => {}
-                Ok(held) if may_be_less => assert!(held.messages.len() >= whole.messages.len() - 1),
-                Ok(held) => assert_eq!(held, whole, "{path} cut at {cut:?}"),
+                Ok(held) if may_lose_data => assert!(held.messages.len() >= intact.messages.len() - 1),
+                Ok(held) => assert_eq!(held, intact, "{path} cut at {cut:?}"),
             }
         };
         check_cut(None);
-        let cuts = (0..bytes.len()).filter(|at| worth_a_flip(bytes, *at));
+        let cuts = (0..bytes.len()).filter(|at| is_sampled(bytes, *at));
         cuts.for_each(|cut| check_cut(Some(cut)));
     }
 }
 
 #[test]
-fn the_last_group_while_nothing_claims_it() {
-    let mut journal = first();
+fn loss_of_unclaimed_group_is_undetected() {
+    let mut journal = first_start();
     journal.group(&[message(1, 0, b"one")]);
     journal.group(&[message(2, 0, b"two")]);
     let mut store = journal.store(None);
@@ -484,8 +491,8 @@ fn the_last_group_while_nothing_claims_it() {
 /// damaged, the format reads as a shorter journal, regardless of any marks. A writer must therefore
 /// acknowledge nothing before the start's first checkpoint.
 #[test]
-fn the_only_header_that_names_a_start() {
-    let mut journal = first();
+fn damaged_first_header_is_undetected_without_checkpoint() {
+    let mut journal = first_start();
     journal.group(&[message(1, 0, b"one")]);
     journal.mark();
     let mut store = journal.store(None);
@@ -493,21 +500,21 @@ fn the_only_header_that_names_a_start() {
     store.segment(1)[75] ^= 1;
     check(&store, "");
     // If a checkpoint names the start, the damage is detected.
-    let checkpoint = Checkpoint { position: (0, 0), before: 0, ..journal.checkpoint() };
-    store.0.insert("checkpoint".to_owned(), checkpoint.file());
+    let checkpoint = Checkpoint { position: (0, 0), previous_checksum: 0, ..journal.checkpoint() };
+    store.0.insert("checkpoint".to_owned(), checkpoint.encode());
     check_damaged(&store, &path(0), 0);
 }
 
 #[test]
-fn recycled_file_with_old_groups_behind() {
+fn ignores_stale_groups_in_recycled_segment() {
     // Segment 1 is recycled as segment 3. Its old groups and footer remain after the new data.
-    let mut journal = first();
+    let mut journal = first_start();
     journal.group(&[message(1, 0, b"one")]);
     journal.group(&[message(2, 0, b"two")]);
     journal.roll(2);
     journal.group(&[set("a", "1", 0)]);
     let mut checkpoint = journal.checkpoint();
-    checkpoint.segments = vec![(2, journal.at().1, 1, vec![])];
+    checkpoint.segments = vec![(2, journal.next_offset().1, 1, vec![])];
     let mut old = journal.files.remove(&1).unwrap();
     journal.roll(3);
     let untouched = {
@@ -524,8 +531,8 @@ fn recycled_file_with_old_groups_behind() {
     check(&store, "3=three a=1");
     // The result is the same when the segment is listed, because the old footer names another segment.
     let mut checkpoint = journal.checkpoint();
-    checkpoint.segments = vec![(3, journal.at().1, 1, vec![])];
-    store.0.insert("checkpoint".to_owned(), checkpoint.file());
+    checkpoint.segments = vec![(3, journal.next_offset().1, 1, vec![])];
+    store.0.insert("checkpoint".to_owned(), checkpoint.encode());
     check(&store, "3=three");
     // Files that are not segments are ignored.
     store.0.insert("journal/spare-1".to_owned(), b"anything".to_vec());
@@ -535,23 +542,23 @@ fn recycled_file_with_old_groups_behind() {
 }
 
 #[test]
-fn moved_records() {
-    let mut journal = first();
+fn reads_moved_records() {
+    let mut journal = first_start();
     let originals = [message(1, 0, b"one"), set("a", "1", 0), set("b", "1", 6), prepare(6, &[1], b"")];
     journal.group(&originals);
     let places = [0, 1, 2, 3].map(|number: u32| [1, 4096, number]);
     journal.roll(2);
     let copies: Vec<_> = places.into_iter().zip(originals).collect();
     journal.group(&[message(2, 0, b"two"), moved(&copies)]);
-    let end = journal.at().1;
+    let end = journal.next_offset().1;
     journal.group(&[commit(0, &[1], &[])]);
     // After the checkpoint, moved records have no effect.
     let store = journal.store(None);
     check(&store, "2=two a=1");
     assert_eq!(read(&store).unwrap().prepared[&6].changes.len(), 1);
     // Before the checkpoint, the copies are listed and the segment of the originals is not.
-    let mut checkpoint = Checkpoint { position: (2, end), before: 0, ..journal.checkpoint() };
-    checkpoint.before = u32::from_le_bytes(journal.files[&2][76..80].try_into().unwrap());
+    let mut checkpoint = Checkpoint { position: (2, end), previous_checksum: 0, ..journal.checkpoint() };
+    checkpoint.previous_checksum = u32::from_le_bytes(journal.files[&2][76..80].try_into().unwrap());
     checkpoint.segments = vec![(2, end, 6, vec![1])];
     checkpoint.prepared = vec![6];
     let mut store = journal.store(Some(&checkpoint));
@@ -570,8 +577,8 @@ fn moved_records() {
 }
 
 #[test]
-fn body_in_a_file() {
-    let mut journal = first();
+fn reads_and_verifies_body_files() {
+    let mut journal = first_start();
     let end = b"the end";
     journal.group(&[
         message_in_file(1, 0, b"begin, ", 5, end),
@@ -594,8 +601,8 @@ fn body_in_a_file() {
 }
 
 #[test]
-fn checkpoint_copies() {
-    let mut journal = first();
+fn one_valid_checkpoint_copy_suffices() {
+    let mut journal = first_start();
     journal.group(&[message(1, 0, b"one")]);
     let good = writer::new_checkpoint();
     let half = good.len() / 2;
@@ -618,7 +625,7 @@ fn checkpoint_copies() {
     check_file(changed(&[half + 20]), Some("1=one"));
     check_file(changed(&[20, half + 20]), None);
     check_file(changed(&[half - 1]), Some("1=one"));
-    let other = journal.checkpoint().file();
+    let other = journal.checkpoint().encode();
     check_file([&good[..half], &other[half..]].concat(), None);
     for length in 0..2 * (16 + 52) {
         check_file(good[..length].to_vec(), None);
@@ -626,7 +633,7 @@ fn checkpoint_copies() {
 }
 
 #[test]
-fn records_that_are_nonsense_do_not_panic() {
+fn malformed_records_do_not_panic() {
     // Corrupt and truncate each sample at every offset, both with and without a corrected checksum.
     let samples = [
         message(1, 0, b"body"),
@@ -641,29 +648,29 @@ fn records_that_are_nonsense_do_not_panic() {
             for value in [0, 1, 6, 7, 0x7F, 0xFF] {
                 let mut record = sample.clone();
                 record[at] = value;
-                check_any(&record);
+                parse_and_apply(&record);
                 let sum = raw::crc32(&record[8..]);
                 record[4..8].copy_from_slice(&sum.to_le_bytes());
-                check_any(&record);
+                parse_and_apply(&record);
             }
-            check_any(&sample[..at]);
+            parse_and_apply(&sample[..at]);
         }
     }
 }
 
-fn check_any(record: &[u8]) {
-    let _ = super::records::all(record, u32::MAX - 50);
-    if let Ok(record) = super::records::one(record, 4096) {
+fn parse_and_apply(record: &[u8]) {
+    let _ = super::records::parse_all(record, u32::MAX - 50);
+    if let Ok(record) = super::records::parse_one(record, 4096) {
         let mut state = super::State::default();
         let _ = state.apply(record);
     }
 }
 
 #[test]
-fn records_within_records_end() {
+fn rejects_deeply_nested_records() {
     let mut record = moved(&[]);
     for _ in 0..2000 {
         record = moved(&[([0; 3], record)]);
     }
-    assert!(super::records::one(&record, 0).is_err());
+    assert!(super::records::parse_one(&record, 0).is_err());
 }

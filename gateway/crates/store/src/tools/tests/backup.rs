@@ -7,26 +7,26 @@ use super::super::{backup, check, restore, stat};
 use super::*;
 use crate::files::sim::SimFiles;
 
-fn restored(rig: &Rig, from: &Path, name: &str) -> Result<Holds, StoreError> {
+fn restore_and_load(rig: &Rig, from: &Path, name: &str) -> Result<StoreContents, StoreError> {
     let to = rig.path(name);
     restore(from, &to)?;
-    holds(&to)
+    load_contents(&to)
 }
 
 #[test]
-fn of_a_stopped_store_everything_comes_back() {
+fn backup_of_stopped_store_restores_everything() {
     for killed in [false, true] {
         let mut rig = Rig::new();
-        rig.work();
-        rig.put_long();
+        rig.run_workload();
+        rig.put_with_body_file();
         rig.checkpoint();
-        rig.work();
-        rig.end(killed);
-        let expected = holds(&rig.data()).unwrap();
+        rig.run_workload();
+        rig.stop(killed);
+        let expected = load_contents(&rig.data()).unwrap();
         let to = rig.path("backup");
         let report = backup(&rig.data(), &to, false, 1_000).unwrap();
         assert_eq!((report.time_ms, report.files_kept), (1_000, 0));
-        assert_eq!(restored(&rig, &to, "again").unwrap(), expected);
+        assert_eq!(restore_and_load(&rig, &to, "again").unwrap(), expected);
         let (_journal, _, recovered) = open(&rig.path("again")).unwrap();
         assert!(recovered.restored, "the first start must take a new identity");
         // The backup passes a check, and reports its creation time.
@@ -39,47 +39,47 @@ fn of_a_stopped_store_everything_comes_back() {
 fn snapshot(rig: &mut Rig) -> Snapshot {
     let ticket = rig.journal.as_mut().unwrap().snapshot();
     let data = rig.data();
-    let waiting = std::thread::spawn(move || Snapshot::of(ticket, &data, 5));
+    let waiting = std::thread::spawn(move || Snapshot::from_ticket(ticket, &data, 5));
     rig.maintain_until("the point", |_| waiting.is_finished());
     waiting.join().unwrap().unwrap()
 }
 
 /// Returns the store's current contents. This restarts the store.
-fn now(rig: &mut Rig) -> Holds {
+fn current_contents(rig: &mut Rig) -> StoreContents {
     rig.kill();
-    let holds = holds(&rig.data()).unwrap();
+    let contents = load_contents(&rig.data()).unwrap();
     rig.open();
-    holds
+    contents
 }
 
 #[test]
-fn of_a_running_store_its_point_comes_back_whatever_follows() {
+fn snapshot_is_unaffected_by_later_writes() {
     let mut rig = Rig::new();
-    rig.work();
-    rig.put_long();
-    let expected = now(&mut rig);
+    rig.run_workload();
+    rig.put_with_body_file();
+    let expected = current_contents(&mut rig);
     let snapshot = snapshot(&mut rig);
     // Delete every message in the snapshot, including the one with a body file, before the copy runs.
     let dead: Vec<Stored> = rig.live.drain(..).collect();
     rig.turn(|batch| {
         let mut commit = Commit::default();
-        dead.iter().for_each(|stored| commit.kill(stored.id, stored.place));
+        dead.iter().for_each(|stored| commit.delete(stored.id, stored.place));
         batch.commit(commit);
     });
-    rig.work();
+    rig.run_workload();
     rig.checkpoint();
     rig.put(1);
     rig.checkpoint();
     let to = rig.path("backup");
     snapshot.copy_to(&to, false).unwrap();
-    assert_eq!(restored(&rig, &to, "again").unwrap(), expected);
+    assert_eq!(restore_and_load(&rig, &to, "again").unwrap(), expected);
 }
 
 #[test]
-fn an_incremental_one_copies_what_is_new() {
+fn incremental_backup_copies_only_new_files() {
     let mut rig = Rig::new();
-    rig.work();
-    rig.put_long();
+    rig.run_workload();
+    rig.put_with_body_file();
     let to = rig.path("backup");
     let first = snapshot(&mut rig).copy_to(&to, true).unwrap();
     assert_eq!((first.files_kept, first.removed), (0, 0));
@@ -90,11 +90,11 @@ fn an_incremental_one_copies_what_is_new() {
         "a sealed segment and the body: {second:?}"
     );
     assert!(second.removed >= 2, "the old checkpoint, and the segment that was not full: {second:?}");
-    let expected = now(&mut rig);
-    assert_eq!(restored(&rig, &to, "again").unwrap(), expected);
+    let expected = current_contents(&mut rig);
+    assert_eq!(restore_and_load(&rig, &to, "again").unwrap(), expected);
     // Only files in the new manifest remain.
     let list = Manifest::load(&to).unwrap().unwrap();
-    let mut named: Vec<_> = list.files.iter().map(|file| to.join(&file.stored)).collect();
+    let mut named: Vec<_> = list.files.iter().map(|file| to.join(&file.backup_path)).collect();
     named.push(to.join(manifest::NAME));
     for directory in [to.clone(), to.join("journal"), to.join("bodies")] {
         for entry in std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
@@ -118,15 +118,15 @@ fn dump(files: &SimFiles, to: &Path) {
 }
 
 #[test]
-fn cut_off_anywhere_the_earlier_one_holds_or_the_new_one() {
+fn incremental_backup_is_atomic() {
     let mut rig = Rig::new();
-    rig.work();
-    let old = now(&mut rig);
+    rig.run_workload();
+    let old = current_contents(&mut rig);
     let disk = SimFiles::new(1);
     snapshot(&mut rig).copy_into(&disk, None).unwrap();
-    rig.work();
-    rig.put_long();
-    let new = now(&mut rig);
+    rig.run_workload();
+    rig.put_with_body_file();
+    let new = current_contents(&mut rig);
     let second = snapshot(&mut rig);
     let target = rig.path("backup");
     dump(&disk, &target);
@@ -135,14 +135,14 @@ fn cut_off_anywhere_the_earlier_one_holds_or_the_new_one() {
     for operations in 0.. {
         for seed in 0..3 {
             let disk = disk.fork(seed + 10);
-            disk.set_fuse(Some(operations));
+            disk.set_crash_after(Some(operations));
             let outcome = second.copy_into(&disk, Some(&earlier));
-            let done = !disk.is_stopped();
-            disk.set_fuse(None);
+            let done = !disk.has_crashed();
+            disk.set_crash_after(None);
             disk.power_loss();
             std::fs::remove_dir_all(&target).unwrap();
             dump(&disk, &target);
-            let found = restored(&rig, &target, "again").unwrap();
+            let found = restore_and_load(&rig, &target, "again").unwrap();
             std::fs::remove_dir_all(rig.path("again")).unwrap();
             olds += usize::from(found == old);
             news += usize::from(found == new);
@@ -156,21 +156,21 @@ fn cut_off_anywhere_the_earlier_one_holds_or_the_new_one() {
 }
 
 #[test]
-fn the_first_one_that_is_cut_off_is_refused() {
+fn interrupted_first_backup_is_rejected() {
     let mut rig = Rig::new();
-    rig.work();
+    rig.run_workload();
     let snapshot = snapshot(&mut rig);
-    let expected = now(&mut rig);
+    let expected = current_contents(&mut rig);
     for operations in 0.. {
         let disk = SimFiles::new(operations.into());
-        disk.set_fuse(Some(operations));
+        disk.set_crash_after(Some(operations));
         let outcome = snapshot.copy_into(&disk, None);
-        let done = !disk.is_stopped();
-        disk.set_fuse(None);
+        let done = !disk.has_crashed();
+        disk.set_crash_after(None);
         disk.power_loss();
         let target = rig.path(&format!("backup {operations}"));
         dump(&disk, &target);
-        match restored(&rig, &target, &format!("again {operations}")) {
+        match restore_and_load(&rig, &target, &format!("again {operations}")) {
             Ok(found) => assert_eq!(found, expected),
             Err(error) => {
                 assert!(outcome.is_err() && error.to_string().contains("unfinished"), "{error}");
@@ -190,29 +190,29 @@ fn the_first_one_that_is_cut_off_is_refused() {
 }
 
 #[test]
-fn a_restore_that_is_cut_off_is_no_store() {
+fn interrupted_restore_cannot_be_opened() {
     let mut rig = Rig::new();
-    rig.work();
-    rig.put_long();
+    rig.run_workload();
+    rig.put_with_body_file();
     rig.close();
-    let expected = holds(&rig.data()).unwrap();
+    let expected = load_contents(&rig.data()).unwrap();
     let from = rig.path("backup");
     backup(&rig.data(), &from, false, 1).unwrap();
     let source = super::super::source::Source::new(&from).unwrap();
     for power_is_lost in [false, true] {
         for operations in 0.. {
             let disk = SimFiles::new(operations.into());
-            disk.set_fuse(Some(operations));
+            disk.set_crash_after(Some(operations));
             let outcome = write(&source, source.manifest().unwrap(), &disk);
-            let done = !disk.is_stopped();
-            disk.set_fuse(None);
+            let done = !disk.has_crashed();
+            disk.set_crash_after(None);
             if power_is_lost {
                 disk.power_loss();
             }
             let target = rig.path(&format!("again {operations} {power_is_lost}"));
             dump(&disk, &target);
             let has_files = target.read_dir().unwrap().any(|entry| entry.unwrap().path().is_file());
-            match holds(&target) {
+            match load_contents(&target) {
                 Ok(found) if has_files => assert_eq!(found, expected, "{operations}"),
                 // The restore was interrupted before it created any file.
                 Ok(_) => assert!(operations < 10 && outcome.is_err()),
@@ -236,16 +236,16 @@ fn a_restore_that_is_cut_off_is_no_store() {
 }
 
 #[test]
-fn a_changed_byte_of_a_backup_is_found_before_anything_is_written() {
+fn restore_detects_corruption_before_writing() {
     let mut rig = Rig::new();
-    rig.work();
-    rig.put_long();
+    rig.run_workload();
+    rig.put_with_body_file();
     rig.close();
     let to = rig.path("backup");
     backup(&rig.data(), &to, false, 1).unwrap();
     let list = Manifest::load(&to).unwrap().unwrap();
     for file in &list.files {
-        let path = to.join(&file.stored);
+        let path = to.join(&file.backup_path);
         let bytes = std::fs::read(&path).unwrap();
         flip(&path, bytes.len() / 2);
         let error = restore(&to, &rig.path("again")).unwrap_err();
@@ -260,9 +260,9 @@ fn a_changed_byte_of_a_backup_is_found_before_anything_is_written() {
 }
 
 #[test]
-fn damage_is_not_copied() {
+fn backup_of_damaged_store_fails() {
     let mut rig = Rig::new();
-    rig.work();
+    rig.run_workload();
     let snapshot = snapshot(&mut rig);
     let place = rig.victim().place;
     let segment = rig.data().join(super::super::segment::path_of(place.segment));
@@ -276,9 +276,9 @@ fn damage_is_not_copied() {
 }
 
 #[test]
-fn targets_that_are_refused() {
+fn rejects_invalid_sources_and_targets() {
     let mut rig = Rig::new();
-    rig.work();
+    rig.run_workload();
     let busy = backup(&rig.data(), &rig.path("busy"), false, 1).unwrap_err();
     assert!(matches!(busy, StoreError::InUse { .. }), "{busy}");
     rig.close();

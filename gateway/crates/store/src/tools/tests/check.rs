@@ -5,21 +5,21 @@ use super::*;
 
 fn sample(killed: bool) -> Rig {
     let mut rig = Rig::new();
-    rig.work();
-    rig.put_long();
+    rig.run_workload();
+    rig.put_with_body_file();
     rig.checkpoint();
-    rig.work();
-    rig.end(killed);
+    rig.run_workload();
+    rig.stop(killed);
     rig
 }
 
 #[test]
-fn a_healthy_store_has_no_findings() {
+fn healthy_store_has_no_findings() {
     for killed in [false, true] {
         let rig = sample(killed);
         let report = check(&rig.data()).unwrap();
         assert_eq!(report.findings, []);
-        let expected = holds(&rig.data()).unwrap();
+        let expected = load_contents(&rig.data()).unwrap();
         let messages = expected.messages.len() + expected.prepared.iter().map(|p| p.1.len()).sum::<usize>();
         assert_eq!((report.messages, report.keys), (messages as u64, expected.keyed.len() as u64));
         assert_eq!(report.bodies, 1);
@@ -37,16 +37,16 @@ fn a_healthy_store_has_no_findings() {
 /// `check` must find every flip that would affect startup or a read. Other flips must leave the contents
 /// unchanged.
 #[test]
-fn a_flipped_byte_is_found_or_changes_nothing() {
+fn flipped_byte_is_found_or_harmless() {
     for killed in [false, true] {
         let mut rig = Rig::new();
-        rig.work();
-        rig.put_long();
+        rig.run_workload();
+        rig.put_with_body_file();
         rig.checkpoint();
-        rig.work();
+        rig.run_workload();
         rig.put(1);
-        rig.end(killed);
-        let expected = holds(&rig.data()).unwrap();
+        rig.stop(killed);
+        let expected = load_contents(&rig.data()).unwrap();
         let last = *rig.live.last().unwrap();
         let newest = segments(&rig.data()).pop().unwrap();
         let mut files = segments(&rig.data());
@@ -71,7 +71,7 @@ fn a_flipped_byte_is_found_or_changes_nothing() {
                 } else {
                     harmless += 1;
                     let place = format!("{} at {at}: {report:?}", path.display());
-                    match holds(&rig.data()) {
+                    match load_contents(&rig.data()) {
                         Ok(now) if now == expected => {}
                         // Damage to the last group is undetectable while nothing claims it
                         // (store.md#how-it-is-tested).
@@ -92,7 +92,7 @@ fn a_flipped_byte_is_found_or_changes_nothing() {
 }
 
 #[test]
-fn what_is_damaged_is_named_with_whom_it_affects() {
+fn finding_lists_affected_messages_and_owners() {
     let rig = sample(false);
     let data = rig.data();
     // Damage a sealed segment, whose footer identifies the lost record.
@@ -116,7 +116,7 @@ fn what_is_damaged_is_named_with_whom_it_affects() {
 }
 
 #[test]
-fn stray_files_and_permissions() {
+fn reports_stray_and_read_only_files() {
     use std::os::unix::fs::PermissionsExt;
     let rig = sample(false);
     let data = rig.data();
@@ -135,7 +135,7 @@ fn stray_files_and_permissions() {
 }
 
 #[test]
-fn what_is_no_store() {
+fn rejects_missing_locked_or_newer_store() {
     let folder = tempfile::tempdir().unwrap();
     let report = check(folder.path()).unwrap();
     assert!(report.is_damaged() && report.findings[0].what.contains("not a data directory"));
@@ -150,7 +150,7 @@ fn what_is_no_store() {
 
 /// Counting such records one by one would take minutes, and overflow.
 #[test]
-fn a_valid_header_that_claims_billions_of_records_is_reported() {
+fn huge_record_count_is_reported() {
     let rig = sample(false);
     let path = &segments(&rig.data())[0];
     let mut bytes = std::fs::read(path).unwrap();

@@ -1,19 +1,19 @@
 //! Tests of the queries that inspect a data directory without starting the store.
 
 use super::*;
-use crate::tools::{backup, is_data_directory, is_in_use, value_of};
+use crate::tools::{backup, is_data_directory, is_in_use, read_key};
 
 #[test]
-fn a_data_directory_is_known_and_whether_it_is_used() {
+fn detects_data_directory_and_lock() {
     let mut rig = Rig::new();
     let data = rig.data();
     assert!(is_data_directory(&data) && is_in_use(&data).unwrap());
     rig.turn(|batch| batch.commit(Commit { changes: vec![set("name", "QM1")], ..Commit::default() }));
-    assert!(matches!(value_of(&data, b"name"), Err(StoreError::InUse { .. })));
+    assert!(matches!(read_key(&data, b"name"), Err(StoreError::InUse { .. })));
     rig.kill();
     assert!(!is_in_use(&data).unwrap());
-    assert_eq!(value_of(&data, b"name").unwrap().as_deref(), Some(&b"QM1"[..]));
-    assert_eq!(value_of(&data, b"other").unwrap(), None);
+    assert_eq!(read_key(&data, b"name").unwrap().as_deref(), Some(&b"QM1"[..]));
+    assert_eq!(read_key(&data, b"other").unwrap(), None);
     let copy = rig.path("backup");
     backup(&data, &copy, false, 1).unwrap();
     assert!(!is_data_directory(&copy) && !is_data_directory(rig.folder.path()));

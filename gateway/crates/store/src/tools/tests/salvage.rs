@@ -6,64 +6,64 @@ use super::*;
 
 fn sample() -> Rig {
     let mut rig = Rig::new();
-    rig.work();
-    rig.put_long();
+    rig.run_workload();
+    rig.put_with_body_file();
     rig.checkpoint();
-    rig.work();
+    rig.run_workload();
     rig
 }
 
 /// Runs a salvage, and returns its report and the contents of the new store.
-fn saved(rig: &Rig) -> (SalvageReport, Holds) {
+fn salvage_and_load(rig: &Rig) -> (SalvageReport, StoreContents) {
     let to = rig.path("saved");
     let report = salvage(&rig.data(), &to).unwrap();
-    let holds = holds(&to).unwrap();
+    let contents = load_contents(&to).unwrap();
     let (_journal, _, recovered) = open(&to).unwrap();
     assert!(recovered.restored);
-    let all = holds.messages.len() + holds.prepared.iter().map(|p| p.1.len()).sum::<usize>();
+    let all = contents.messages.len() + contents.prepared.iter().map(|p| p.1.len()).sum::<usize>();
     assert_eq!(report.saved.len(), all);
     let list = std::fs::read_to_string(to.join("salvage.json")).unwrap();
     assert!(list.contains("\"saved\": [") && list.contains("\"doubtful\": ["));
-    (report, holds)
+    (report, contents)
 }
 
 /// Returns `true` if the contents are equal except for message ids.
-fn same(a: &Holds, b: &Holds) -> bool {
+fn eq_ignoring_ids(a: &StoreContents, b: &StoreContents) -> bool {
     (&a.keyed, &a.messages, &a.prepared) == (&b.keyed, &b.messages, &b.prepared)
 }
 
 #[test]
-fn of_a_whole_store_everything_is_saved_under_new_ids() {
+fn intact_store_is_saved_with_new_ids() {
     let mut rig = sample();
     rig.kill();
-    let expected = holds(&rig.data()).unwrap();
-    let (report, found) = saved(&rig);
-    assert!(same(&found, &expected));
+    let expected = load_contents(&rig.data()).unwrap();
+    let (report, found) = salvage_and_load(&rig);
+    assert!(eq_ignoring_ids(&found, &expected));
     assert!(report.lost.is_empty() && report.doubtful.is_empty(), "{report:?}");
     assert!(found.ids.iter().min() > expected.ids.iter().max());
     assert!(!rig.path("saved.unfinished").exists());
 }
 
 #[test]
-fn without_a_checkpoint_nothing_is_lost() {
+fn missing_checkpoint_loses_nothing() {
     let mut rig = sample();
     rig.kill();
-    let expected = holds(&rig.data()).unwrap();
+    let expected = load_contents(&rig.data()).unwrap();
     std::fs::remove_file(rig.data().join("checkpoint")).unwrap();
-    let (report, found) = saved(&rig);
-    assert!(same(&found, &expected));
+    let (report, found) = salvage_and_load(&rig);
+    assert!(eq_ignoring_ids(&found, &expected));
     assert!(report.lost.is_empty() && report.doubtful.is_empty(), "{report:?}");
     assert!(report.notes[0].contains("checkpoint"));
 }
 
 #[test]
-fn of_a_missing_segment_the_rest_is_saved() {
+fn missing_segment_loses_only_its_messages() {
     let mut rig = sample();
     rig.close();
-    let expected = holds(&rig.data()).unwrap();
+    let expected = load_contents(&rig.data()).unwrap();
     let number = rig.victim().place.segment;
     std::fs::remove_file(rig.data().join(path_of(number))).unwrap();
-    let (report, found) = saved(&rig);
+    let (report, found) = salvage_and_load(&rig);
     let mut rest = expected.messages.clone();
     let gone: Vec<u64> = rig.live.iter().filter(|s| s.place.segment == number).map(|s| s.order).collect();
     assert!(gone.len() > 3);
@@ -74,11 +74,11 @@ fn of_a_missing_segment_the_rest_is_saved() {
 }
 
 #[test]
-fn of_a_destroyed_middle_the_rest_is_saved_and_the_lost_are_named() {
+fn damaged_range_is_skipped_and_reported() {
     for footer in [true, false] {
         let mut rig = sample();
         rig.close();
-        let expected = holds(&rig.data()).unwrap();
+        let expected = load_contents(&rig.data()).unwrap();
         let number = rig.victim().place.segment;
         let path = rig.data().join(path_of(number));
         let original = std::fs::read(&path).unwrap();
@@ -90,7 +90,7 @@ fn of_a_destroyed_middle_the_rest_is_saved_and_the_lost_are_named() {
             bytes[end - 10] ^= 1;
         }
         std::fs::write(&path, &bytes).unwrap();
-        let (report, found) = saved(&rig);
+        let (report, found) = salvage_and_load(&rig);
         let lost: Vec<u64> =
             expected.messages.keys().filter(|o| !found.messages.contains_key(o)).copied().collect();
         assert!(lost.len() > 1);
@@ -99,7 +99,7 @@ fn of_a_destroyed_middle_the_rest_is_saved_and_the_lost_are_named() {
         // With a footer to locate the records, only those that overlap the damage are lost.
         let touched = |s: &Stored| {
             let begin = s.place.offset as usize;
-            let length = u32::from_le_bytes(rig_record(&original, begin)) as usize;
+            let length = u32::from_le_bytes(record_length_bytes(&original, begin)) as usize;
             s.place.segment == number && begin < destroyed.end && begin + length > destroyed.start
         };
         let gone: Vec<u64> =
@@ -115,19 +115,19 @@ fn of_a_destroyed_middle_the_rest_is_saved_and_the_lost_are_named() {
 }
 
 /// Returns the length field of the record at offset `at`.
-fn rig_record(segment: &[u8], at: usize) -> [u8; 4] {
+fn record_length_bytes(segment: &[u8], at: usize) -> [u8; 4] {
     segment[at..at + 4].try_into().unwrap()
 }
 
 #[test]
-fn what_may_have_ended_is_saved_as_doubtful() {
+fn possibly_deleted_messages_are_doubtful() {
     let mut rig = sample();
     // After the checkpoint, put and delete a message. The deletion record is then corrupted.
     rig.put(2);
     let [kept, ended] = [rig.live[rig.live.len() - 2], rig.live[rig.live.len() - 1]];
     let key = rig.turn(|batch| {
         let mut commit = Commit::default();
-        commit.kill(ended.id, ended.place);
+        commit.delete(ended.id, ended.place);
         commit.set("last", "with the end");
         batch.commit(commit);
         batch.ops().len()
@@ -135,7 +135,7 @@ fn what_may_have_ended_is_saved_as_doubtful() {
     assert_eq!(key, 1);
     rig.put(1);
     rig.kill();
-    let expected = holds(&rig.data()).unwrap();
+    let expected = load_contents(&rig.data()).unwrap();
     let needle = b"with the end";
     let find = |path: &PathBuf| {
         let bytes = std::fs::read(path).unwrap();
@@ -143,8 +143,8 @@ fn what_may_have_ended_is_saved_as_doubtful() {
     };
     let (path, at) = segments(&rig.data()).iter().find_map(|path| Some((path.clone(), find(path)?))).unwrap();
     flip(&path, at);
-    assert!(holds(&rig.data()).is_err(), "a start stops at it");
-    let (report, found) = saved(&rig);
+    assert!(load_contents(&rig.data()).is_err(), "a start stops at it");
+    let (report, found) = salvage_and_load(&rig);
     assert_eq!(report.lost.len(), 1, "{:?}", report.lost);
     assert!(found.messages.contains_key(&ended.order) && !expected.messages.contains_key(&ended.order));
     let doubtful: Vec<u64> = report.doubtful.iter().map(|doubt| doubt.id.as_u64()).collect();
@@ -161,7 +161,7 @@ fn what_may_have_ended_is_saved_as_doubtful() {
 }
 
 #[test]
-fn a_body_that_looks_like_a_record_is_none() {
+fn body_is_not_mistaken_for_records() {
     let mut rig = Rig::new();
     rig.put(3);
     // A message whose body contains encoded records for a key that was never set.
@@ -181,7 +181,7 @@ fn a_body_that_looks_like_a_record_is_none() {
     let offset = stored.place.offset as usize;
     flip(&path, offset);
     flip(&path, offset + 1);
-    let (report, found) = saved(&rig);
+    let (report, found) = salvage_and_load(&rig);
     assert!(found.keyed.is_empty());
     assert_eq!(report.lost.len(), 1);
     // The next record is found, because only it gives the correct record count.
@@ -191,30 +191,30 @@ fn a_body_that_looks_like_a_record_is_none() {
 }
 
 #[test]
-fn what_was_moved_is_where_it_lies_now() {
+fn tools_handle_compacted_store() {
     let mut rig = Rig::new();
-    rig.work();
+    rig.run_workload();
     rig.churn();
     rig.put(3);
     rig.kill();
-    let expected = holds(&rig.data()).unwrap();
+    let expected = load_contents(&rig.data()).unwrap();
     assert_eq!(check(&rig.data()).unwrap().findings, []);
     let to = rig.path("backup");
     backup(&rig.data(), &to, false, 1).unwrap();
     restore(&to, &rig.path("again")).unwrap();
-    assert_eq!(holds(&rig.path("again")).unwrap(), expected);
-    let (report, found) = saved(&rig);
-    assert!(same(&found, &expected));
+    assert_eq!(load_contents(&rig.path("again")).unwrap(), expected);
+    let (report, found) = salvage_and_load(&rig);
+    assert!(eq_ignoring_ids(&found, &expected));
     assert!(report.lost.is_empty() && report.doubtful.is_empty(), "{report:?}");
-    whatever_was_dropped(&rig, &expected);
+    check_all_segment_removals(&rig, &expected);
 }
 
 /// Salvages without the checkpoint, and checks that nothing is lost. Messages whose deletion was in a removed
 /// segment may reappear, but must be reported as doubtful.
-fn without_a_list(rig: &Rig, expected: &Holds) {
+fn check_salvage_without_checkpoint(rig: &Rig, expected: &StoreContents) {
     let _ = std::fs::remove_dir_all(rig.path("saved"));
     let _ = std::fs::remove_file(rig.data().join("checkpoint"));
-    let (report, found) = saved(rig);
+    let (report, found) = salvage_and_load(rig);
     let doubtful: Vec<u64> = report.doubtful.iter().map(|doubt| doubt.id.as_u64()).collect();
     for (order, content) in &expected.messages {
         let held = found.messages.get(order);
@@ -242,20 +242,22 @@ fn without_a_list(rig: &Rig, expected: &Holds) {
 }
 
 /// Returns the segments without live records, which are the only ones that a running store may remove.
-fn droppable(rig: &Rig) -> Vec<PathBuf> {
+fn removable_segments(rig: &Rig) -> Vec<PathBuf> {
     let source = super::super::source::Source::new(&rig.data()).unwrap();
     let survey = super::super::survey::survey(&source, Default::default()).unwrap();
-    let live: std::collections::HashSet<u32> = survey.contents.places().into_keys().collect();
-    let newest = *survey.parts.keys().last().unwrap();
-    let dead = survey.parts.keys().filter(|number| **number < newest && !live.contains(number));
+    let live: std::collections::HashSet<u32> = survey.contents.live_records().into_keys().collect();
+    let newest = *survey.segments.keys().last().unwrap();
+    let dead = survey.segments.keys().filter(|number| **number < newest && !live.contains(number));
     dead.map(|number| rig.data().join(path_of(*number))).collect()
 }
 
 /// Salvages without the checkpoint for every subset of the removable segments. Returns the number of segments
 /// that were varied.
-fn whatever_was_dropped(rig: &Rig, expected: &Holds) -> usize {
-    let mut files: Vec<(PathBuf, Vec<u8>)> =
-        droppable(rig).into_iter().map(|path| (path.clone(), std::fs::read(path).unwrap())).collect();
+fn check_all_segment_removals(rig: &Rig, expected: &StoreContents) -> usize {
+    let mut files: Vec<(PathBuf, Vec<u8>)> = removable_segments(rig)
+        .into_iter()
+        .map(|path| (path.clone(), std::fs::read(path).unwrap()))
+        .collect();
     // Each additional segment doubles the running time.
     files.truncate(5);
     for dropped in 0..1_u32 << files.len() {
@@ -266,7 +268,7 @@ fn whatever_was_dropped(rig: &Rig, expected: &Holds) -> usize {
                 std::fs::remove_file(path).unwrap();
             }
         }
-        without_a_list(rig, expected);
+        check_salvage_without_checkpoint(rig, expected);
         for (path, bytes) in &files {
             std::fs::write(path, bytes).unwrap();
         }
@@ -275,9 +277,9 @@ fn whatever_was_dropped(rig: &Rig, expected: &Holds) -> usize {
 }
 
 #[test]
-fn without_a_list_whatever_was_dropped() {
+fn units_survive_missing_checkpoint_and_segments() {
     let mut rig = Rig::new();
-    rig.work();
+    rig.run_workload();
     // Create units that commit or back out in a later segment than they begin in, and one that commits after
     // a restart.
     let begin = |rig: &mut Rig, name: &str, prepared: bool| {
@@ -297,7 +299,7 @@ fn without_a_list_whatever_was_dropped() {
     let end = |rig: &mut Rig, (unit, stored): (UnitId, Stored), commits: bool| {
         rig.turn(|batch| match commits {
             true => batch.commit(Commit { unit: Some(unit), ..Commit::default() }),
-            false => batch.back_out(unit, vec![Kill { id: stored.id, place: stored.place }]),
+            false => batch.back_out(unit, vec![Deletion { id: stored.id, place: stored.place }]),
         });
     };
     // Fills segments with messages that are deleted immediately.
@@ -308,7 +310,7 @@ fn without_a_list_whatever_was_dropped() {
             let killed: Vec<Stored> = rig.live.drain(from..).collect();
             rig.turn(|batch| {
                 let mut commit = Commit::default();
-                killed.iter().for_each(|stored| commit.kill(stored.id, stored.place));
+                killed.iter().for_each(|stored| commit.delete(stored.id, stored.place));
                 commit.set("filled", "again");
                 batch.commit(commit);
             });
@@ -331,25 +333,25 @@ fn without_a_list_whatever_was_dropped() {
     fill(&mut rig);
     rig.put(2);
     rig.kill();
-    let expected = holds(&rig.data()).unwrap();
-    assert!(whatever_was_dropped(&rig, &expected) > 3);
+    let expected = load_contents(&rig.data()).unwrap();
+    assert!(check_all_segment_removals(&rig, &expected) > 3);
 }
 
 #[test]
-fn an_empty_store_is_saved_too() {
+fn salvages_empty_store() {
     let mut rig = Rig::new();
     rig.close();
-    let (report, found) = saved(&rig);
+    let (report, found) = salvage_and_load(&rig);
     assert!(found.messages.is_empty() && report.lost.is_empty(), "{report:?}");
 }
 
 #[test]
-fn one_that_is_cut_off_is_no_store() {
+fn interrupted_salvage_cannot_be_opened() {
     let rig = Rig::new();
     let part = rig.path("to.unfinished");
-    let mut store = super::super::rebuild::Rebuild::new(&part, 3).unwrap();
+    let mut store = super::super::rebuild::StoreBuilder::new(&part, 3).unwrap();
     for n in 0..3 {
-        store.message(message(n, None)).unwrap();
+        store.add_message(message(n, None)).unwrap();
     }
     // All data is written, but the final steps of the salvage are omitted.
     store.finish().unwrap();
@@ -359,7 +361,7 @@ fn one_that_is_cut_off_is_no_store() {
 }
 
 #[test]
-fn what_is_in_the_way_is_not_touched() {
+fn rejects_locked_source_and_occupied_target() {
     let mut rig = sample();
     assert!(matches!(salvage(&rig.data(), &rig.path("to")), Err(StoreError::InUse { .. })));
     rig.close();

@@ -9,7 +9,7 @@ pub(super) const BLOCK: usize = 4096;
 const BITS: u64 = 0x1122_3344_5566_7788;
 
 /// A journal offset: a segment number and an offset in that segment.
-pub(super) type At = (u32, u32);
+pub(super) type JournalOffset = (u32, u32);
 
 /// A directory in memory.
 #[derive(Debug, Clone, Default)]
@@ -129,24 +129,37 @@ fn flattened(record: &[u8]) -> Vec<(usize, &[u8])> {
 
 /// Writes the journal of one start.
 #[derive(Debug, Clone)]
-pub(super) struct Journal {
+pub(super) struct JournalWriter {
     pub(super) start: u32,
     pub(super) segment: u32,
     /// The checksum of the previous group.
-    pub(super) before: u32,
-    pub(super) claim: At,
+    pub(super) previous_checksum: u32,
+    pub(super) claim: JournalOffset,
     number: u32,
     lines: Vec<u8>,
     pub(super) files: BTreeMap<u32, Vec<u8>>,
 }
 
-impl Journal {
+impl JournalWriter {
     /// Begins a start in `segment` by writing its start group.
-    pub(super) fn new(start: u32, segment: u32, goes_on: At, before: u32, copies: &[Vec<u8>]) -> Self {
+    pub(super) fn new(
+        start: u32,
+        segment: u32,
+        continues_from: JournalOffset,
+        previous_checksum: u32,
+        copies: &[Vec<u8>],
+    ) -> Self {
         let files = BTreeMap::from([(segment, Vec::new())]);
-        let mut journal =
-            Self { start, segment, before, claim: goes_on, number: 0, lines: Vec::new(), files };
-        journal.raw_group(2, copies, goes_on);
+        let mut journal = Self {
+            start,
+            segment,
+            previous_checksum,
+            claim: continues_from,
+            number: 0,
+            lines: Vec::new(),
+            files,
+        };
+        journal.raw_group(2, copies, continues_from);
         journal
     }
 
@@ -154,7 +167,7 @@ impl Journal {
         BITS + u64::from(self.start)
     }
 
-    pub(super) fn at(&self) -> At {
+    pub(super) fn next_offset(&self) -> JournalOffset {
         (self.segment, u32::try_from(self.files[&self.segment].len()).unwrap())
     }
 
@@ -164,17 +177,17 @@ impl Journal {
     }
 
     /// Appends a group and returns its offset. The next group will claim everything before this one.
-    pub(super) fn group(&mut self, records: &[Vec<u8>]) -> At {
+    pub(super) fn group(&mut self, records: &[Vec<u8>]) -> JournalOffset {
         self.raw_group(0, records, (0, 0))
     }
 
     pub(super) fn mark(&mut self) {
-        self.claim = self.at();
+        self.claim = self.next_offset();
         self.raw_group(1, &[], (0, 0));
     }
 
-    fn raw_group(&mut self, kind: u32, records: &[Vec<u8>], goes_on: At) -> At {
-        let at = self.at();
+    fn raw_group(&mut self, kind: u32, records: &[Vec<u8>], continues_from: JournalOffset) -> JournalOffset {
+        let at = self.next_offset();
         let payload = records.concat();
         let mut offset = at.1 + 80;
         let mut held = 0;
@@ -192,10 +205,10 @@ impl Journal {
         header.extend(u32s(&[self.start, at.0, at.1, kind]));
         header.extend(self.bits().to_le_bytes());
         let length = u32::try_from(payload.len()).unwrap();
-        header.extend(u32s(&[self.before, crc32(&payload), length, self.number, held]));
-        header.extend(u32s(&[self.claim.0, self.claim.1, goes_on.0, goes_on.1, 0, 0]));
-        self.before = crc32(&header);
-        header.extend(self.before.to_le_bytes());
+        header.extend(u32s(&[self.previous_checksum, crc32(&payload), length, self.number, held]));
+        header.extend(u32s(&[self.claim.0, self.claim.1, continues_from.0, continues_from.1, 0, 0]));
+        self.previous_checksum = crc32(&header);
+        header.extend(self.previous_checksum.to_le_bytes());
         let file = self.files.get_mut(&at.0).unwrap();
         file.extend(header);
         file.extend(payload);
@@ -208,7 +221,7 @@ impl Journal {
     /// Seals the current segment and continues in `segment`.
     pub(super) fn roll(&mut self, segment: u32) {
         self.mark();
-        let (number, end) = self.at();
+        let (number, end) = self.next_offset();
         let lines = std::mem::take(&mut self.lines);
         let mut trailer = b"MQEFOOT1".to_vec();
         let length = u32::try_from(lines.len()).unwrap();
@@ -225,7 +238,7 @@ impl Journal {
     /// Returns a directory with these segments and the given checkpoint, or else the checkpoint of a new
     /// store.
     pub(super) fn store(&self, checkpoint: Option<&Checkpoint>) -> Directory {
-        let checkpoint = checkpoint.map_or_else(new_checkpoint, Checkpoint::file);
+        let checkpoint = checkpoint.map_or_else(new_checkpoint, Checkpoint::encode);
         let mut directory = Directory::default();
         directory.0.insert("format".to_owned(), b"2\n".to_vec());
         directory.0.insert("lock".to_owned(), Vec::new());
@@ -239,8 +252,8 @@ impl Journal {
         Checkpoint {
             start: self.start,
             bits: self.bits(),
-            position: self.at(),
-            before: self.before,
+            position: self.next_offset(),
+            previous_checksum: self.previous_checksum,
             ..Checkpoint::default()
         }
     }
@@ -252,8 +265,8 @@ impl Journal {
 pub(super) struct Checkpoint {
     pub(super) start: u32,
     pub(super) bits: u64,
-    pub(super) position: At,
-    pub(super) before: u32,
+    pub(super) position: JournalOffset,
+    pub(super) previous_checksum: u32,
     /// For each segment: its number, end offset, record count and the numbers of its dead records.
     pub(super) segments: Vec<(u32, u32, u32, Vec<u32>)>,
     pub(super) open: Vec<u64>,
@@ -261,14 +274,14 @@ pub(super) struct Checkpoint {
 }
 
 pub(super) fn new_checkpoint() -> Vec<u8> {
-    Checkpoint::default().file()
+    Checkpoint::default().encode()
 }
 
 impl Checkpoint {
-    pub(super) fn file(&self) -> Vec<u8> {
+    pub(super) fn encode(&self) -> Vec<u8> {
         let mut rest = u32s(&[self.start]);
         rest.extend(u64s(&[self.bits]));
-        rest.extend(u32s(&[self.position.0, self.position.1, self.before]));
+        rest.extend(u32s(&[self.position.0, self.position.1, self.previous_checksum]));
         rest.extend(u64s(&[1, 1]));
         rest.extend(u32s(&[u32::try_from(self.segments.len()).unwrap()]));
         for (number, end, records, dead) in &self.segments {

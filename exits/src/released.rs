@@ -1,0 +1,21 @@
+//! Released names of items that have been renamed. They keep working, but are hidden from the documentation.
+
+use mq_wire::QMgrName;
+
+use crate::ReceiveExit;
+use crate::channel::{ChannelExits, EndedByExit};
+use crate::testing::Harness;
+
+impl ChannelExits {
+    #[doc(hidden)]
+    pub async fn partner_is(&self, partner: QMgrName) -> Result<(), EndedByExit> {
+        self.set_partner(partner).await
+    }
+}
+
+impl<E: ReceiveExit> Harness<E> {
+    #[doc(hidden)]
+    pub fn of_gateway(exit: E, data: &str, names: &[QMgrName]) -> Self {
+        Self::with_gateway(exit, data, names)
+    }
+}

@@ -1,0 +1,161 @@
+//! Released names of items that have been renamed. They keep working, but are hidden from the documentation.
+
+use bytes::Bytes;
+use mq_wire::Mqmd;
+
+use crate::DeviceMessage;
+use crate::device_end::Device;
+
+pub(crate) mod device_end {
+    pub use crate::device_end::CloseReason as EndWhy;
+}
+
+pub(crate) mod peer {
+    pub use crate::peer::DeliveryState as Passage;
+}
+
+impl Device {
+    #[doc(hidden)]
+    pub fn is_off(&self) -> bool {
+        self.is_disconnected()
+    }
+}
+
+impl DeviceMessage {
+    #[doc(hidden)]
+    pub fn with_properties_apart(self) -> Self {
+        self.with_extracted_properties()
+    }
+
+    #[doc(hidden)]
+    pub fn joined(&self, md: Mqmd) -> (Mqmd, Bytes) {
+        self.to_mq_with_descriptor(md)
+    }
+}
+
+#[cfg(feature = "gateway")]
+pub(crate) mod area {
+    use std::collections::BTreeSet;
+    use std::time::Instant;
+
+    use store::{Batch, Commit, Deletion, DiskSpace, Id, UnitId};
+
+    use crate::area::{AccessState, Area, AreaEffect, Classes, MoveView, OnboardError, TraceKey};
+    pub use crate::area::{
+        AccessState as Standing, PendingReport as Owed, PutConflict as PutGone, TraceEntry as Traced,
+        TraceEventKind as Happened, TraceKey as Sought,
+    };
+    use crate::outbox::Outbox;
+    use crate::{DecodeError, DeviceName, Now};
+
+    impl Area {
+        #[doc(hidden)]
+        pub fn owed(&self) -> usize {
+            self.pending_report_count()
+        }
+
+        #[doc(hidden)]
+        pub fn standing(&self, device: &DeviceName) -> Result<(u32, AccessState), OnboardError> {
+            self.access_state(device)
+        }
+
+        #[doc(hidden)]
+        pub fn set_room(&mut self, disk_space: DiskSpace) {
+            self.set_disk_space(disk_space)
+        }
+
+        #[doc(hidden)]
+        pub fn lost(&mut self, number: u32, out: &mut Vec<AreaEffect>) {
+            self.load_failed(number, out)
+        }
+
+        #[doc(hidden)]
+        pub fn id_sought(&self, key: TraceKey) -> Option<Id> {
+            self.resolve_trace_key(key)
+        }
+
+        #[doc(hidden)]
+        pub fn history_reach(&self) -> (u64, usize) {
+            self.history_coverage()
+        }
+
+        #[doc(hidden)]
+        pub fn unit_is_real(&mut self, now: Now, unit: UnitId, batch: &mut Batch, out: &mut Vec<AreaEffect>) {
+            self.on_commit(now, unit, batch, out)
+        }
+
+        #[doc(hidden)]
+        pub fn troubled_moves(&self) -> impl Iterator<Item = (DeviceName, MoveView)> {
+            self.stalled_moves()
+        }
+
+        #[doc(hidden)]
+        pub fn paid(&mut self, id: Id, commit: &mut Commit) -> bool {
+            self.report_sent(id, commit)
+        }
+
+        #[doc(hidden)]
+        pub fn unpaid(&mut self, id: Id, now: Instant) {
+            self.report_failed(id, now)
+        }
+
+        #[doc(hidden)]
+        pub fn park_again(
+            &mut self,
+            now: Now,
+            device: &DeviceName,
+            batch: &mut Batch,
+        ) -> Result<u64, OnboardError> {
+            self.park_redrive(now, device, batch)
+        }
+
+        #[doc(hidden)]
+        pub fn export_standing(&self, number: u32) -> Vec<u8> {
+            self.export_access_state(number)
+        }
+
+        #[doc(hidden)]
+        pub fn import_standing(
+            &mut self,
+            number: u32,
+            bytes: &[u8],
+            commit: &mut Commit,
+        ) -> Result<(), DecodeError> {
+            self.import_access_state(number, bytes, commit)
+        }
+
+        #[doc(hidden)]
+        pub fn unit_dropped(&mut self, unit: UnitId) -> Vec<Deletion> {
+            self.on_rollback(unit)
+        }
+
+        #[doc(hidden)]
+        pub fn fanning_out(&self, class: &str) -> usize {
+            self.pending_fan_outs(class)
+        }
+    }
+
+    impl Classes {
+        #[doc(hidden)]
+        pub fn addressed(&self, address: &DeviceName) -> Option<usize> {
+            self.index_of_address(address)
+        }
+    }
+
+    impl Outbox {
+        #[doc(hidden)]
+        pub fn holds(&self, device: &DeviceName) -> bool {
+            self.has_entries_for(device)
+        }
+
+        #[doc(hidden)]
+        pub fn end(&mut self, target: &str, number: u64, ids: &[Id], commit: &mut Commit) -> bool {
+            self.complete_batch(target, number, ids, commit)
+        }
+
+        #[doc(hidden)]
+        pub fn unit_is_real(&mut self, unit: UnitId) -> BTreeSet<String> {
+            self.on_commit(unit)
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Released names of items that have been renamed. They keep working, but are hidden from the documentation.
+
+use mq_wire::pcf::Message;
+
+use crate::pcf::{CommandError, Responses};
+use crate::{Amq, Command, DisplayedObject, Namespace, ObjectKind, Outcome, Session};
+
+pub use crate::{
+    LocatedCommand as Located, Namespace as Space, Runnable as Runs, SourcePosition as Place,
+    SyntaxErrorKind as Mistake,
+};
+
+pub(crate) mod pcf {
+    pub use crate::pcf::{
+        CommandError as Wrong, Responses as Answers, definition_from_response as definition_in,
+        reject_malformed as unreadable,
+    };
+}
+
+impl Command {
+    #[doc(hidden)]
+    pub fn done(&self) -> Option<Amq> {
+        self.success_message()
+    }
+}
+
+impl ObjectKind {
+    #[doc(hidden)]
+    pub fn space(self) -> Namespace {
+        self.namespace()
+    }
+}
+
+impl Responses {
+    #[doc(hidden)]
+    pub fn found(&mut self, objects: &[DisplayedObject]) -> Vec<Message> {
+        self.push_objects(objects)
+    }
+
+    #[doc(hidden)]
+    pub fn end(self, outcome: &Outcome) -> Vec<Message> {
+        self.finish(outcome)
+    }
+
+    #[doc(hidden)]
+    pub fn refused(self, error: CommandError) -> Vec<Message> {
+        self.reject(error)
+    }
+}
+
+impl Session {
+    #[doc(hidden)]
+    pub fn is_hopeless(&self) -> bool {
+        self.is_not_mqsc()
+    }
+
+    #[doc(hidden)]
+    pub fn answered(&mut self, failed: bool) {
+        self.record_result(failed)
+    }
+}
