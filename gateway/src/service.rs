@@ -1,26 +1,13 @@
 //! The service lifecycle: opens and recovers the store, applies scripts, starts the listeners, prints `ready`
 //! and shuts down cleanly.
 
-mod backend;
-pub(crate) mod backup_target;
-mod command_server;
-mod dead_letters;
-mod dry_run;
-mod execute;
-mod health;
-mod initiator;
+pub(crate) mod api;
 mod listeners;
-mod messages;
-mod move_messages;
 mod node;
+pub(crate) mod objects;
 mod offline;
-mod operations;
-mod programs;
 mod reload;
 mod retire;
-pub(crate) mod routes;
-mod runners;
-pub(crate) mod scripts;
 mod signals;
 mod sockets;
 mod sources;
@@ -29,18 +16,17 @@ mod state_factory;
 mod systemd;
 #[cfg(test)]
 mod tests;
-mod trigger;
 
 use crate::core::Identity;
-use backend::Backend;
-use command_server::CommandServer;
-use dry_run::RouteContext;
-use health::HealthMonitor;
+use api::backend::Backend;
+use api::dry_run::RouteContext;
+use api::health::HealthMonitor;
 use node::Term;
+use objects::command_server::CommandServer;
+pub(crate) use objects::scripts::read as read_script_file;
 pub(crate) use offline::Offline;
 pub(crate) use reload::Invocation;
 use reload::Reloader;
-pub(crate) use scripts::read as read_script_file;
 use signals::{SignalRequest, Signals};
 pub(crate) use sockets::Sockets;
 use sources::SourceTasks;
@@ -520,7 +506,7 @@ impl Service {
         // stop them.
         let started = self.core.send(Lane::Control, Command::StartWithQueueManager).await;
         started.map_err(|_| anyhow::anyhow!("the core stopped"))?;
-        scripts::apply(&self.core, &config.queue_manager).await?;
+        objects::scripts::apply(&self.core, &config.queue_manager).await?;
         let directory = &config.store.directory;
         startup::before_serving(&self.core, directory).await?;
         let token = admin::ensure_token(directory)?;

@@ -6,8 +6,9 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use anyhow::Context;
 use tokio::net::TcpListener;
 
-use super::backend::Backend;
-use super::{Service, Sockets, routes};
+use super::api::backend::Backend;
+use super::api::routes;
+use super::{Service, Sockets};
 use crate::admin::{self, Access, AdminBackend, AdminBounds, AdminSocket};
 use crate::mq::MqServer;
 use crate::net::{self, DESCRIPTORS};

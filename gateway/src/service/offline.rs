@@ -12,8 +12,9 @@ use store::{Journal, OpenOptions, Recovered, StoreError};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
-use super::dry_run::RouteContext;
-use super::{CoreParts, close, execute, start_chain, start_core};
+use super::api::dry_run::RouteContext;
+use super::objects::execute;
+use super::{CoreParts, close, start_chain, start_core};
 use crate::audit::Actor;
 use crate::core::{Command, Core, Lane, Stopped};
 use crate::report::{MqscAnswer, MqscRequest, RequestError, RouteReport};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::backend::Backend;
+use super::api::backend::Backend;
 use crate::admin::{AdminBackend, Problem};
 use crate::audit::{Actor, Entry, action_and_details};
 use crate::clock;

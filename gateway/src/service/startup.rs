@@ -8,7 +8,7 @@ use anyhow::Context;
 use serde_json::json;
 use store::tools::REPLAY_FILE;
 
-use super::messages;
+use super::api::messages;
 use crate::audit::{Actor, Entry, replay};
 use crate::core::{Command, Core, CoreHandle, Lane};
 use crate::system;

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use std::path::Path;
 
 use crate::admin::openapi;
-use crate::service::routes;
+use crate::service::api::routes;
 
 const NOTICE: &str = "<!-- Generated: MQE_UPDATE=1 cargo test -p mqe-gateway --lib references -->";
 

@@ -112,7 +112,7 @@ fn session(args: RunmqscArgs) -> anyhow::Result<u8> {
     let mut is_yaml = matches!(input, Input::Terminal(_)).then_some(false);
     while !session.has_ended() {
         let Some(line) = input.line(session.is_open())? else { break };
-        is_yaml = is_yaml.or_else(|| crate::service::scripts::starts_yaml(&line));
+        is_yaml = is_yaml.or_else(|| crate::service::objects::scripts::starts_yaml(&line));
         if is_yaml == Some(true) {
             target.close()?;
             anyhow::bail!("{} is YAML, not MQSC; move the script to its own file", input.name());

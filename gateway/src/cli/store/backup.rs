@@ -20,7 +20,7 @@ use crate::cli::{PROGRAM, destructive, owner};
 use crate::clock;
 use crate::core::Identity;
 use crate::report::{BackupReport, BackupRequest, LastBackup};
-use crate::service::backup_target;
+use crate::service::api::backup_target;
 
 #[derive(Debug, Args)]
 pub(super) struct BackupArgs {

@@ -296,7 +296,7 @@ async fn startup_scripts_and_replay_wait_for_disk() {
     let mut config = Config::default().queue_manager;
     config.mqsc = vec![folder.join("start.mqsc")];
     std::fs::write(&config.mqsc[0], "DEFINE QLOCAL(NEW)").unwrap();
-    after_sync(&running, "a script", scripts::apply(core, &config)).await.unwrap();
+    after_sync(&running, "a script", objects::scripts::apply(core, &config)).await.unwrap();
 
     put_for_device(&running).await;
     crate::audit::replay::replace(folder, &[Operation::RevokeDevice { device: "DEV1".to_owned() }]).unwrap();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::backend::Backend;
-use super::{dead_letters, execute, messages, operations};
+use super::{dead_letters, messages, operations};
 use crate::admin::{
     AdminBackend, ApiBuilder, Nothing, OPERATION_BYTES_MAX, OfDevice, OfMessage, RequestContext, audited,
     audited_read,
@@ -18,6 +18,7 @@ use crate::report::{
     DeviceIdentity, HealthReport, IndexReport, MessageContent, MessageQuery, MessageReport, MqscRequest,
     Operation, OperationReport, Page, Problem,
 };
+use crate::service::objects::execute;
 
 /// The maximum size of a request without parameters.
 const EMPTY_BYTES_MAX: usize = 1_024;

@@ -12,7 +12,7 @@ use crate::report::{ClearedOutbox, Operation, OperationReport, RequestError, Sou
 use crate::source::{DesiredState, SourceControl, SourceKind};
 
 /// Performs an operation. An error includes a suggested fix.
-pub(super) async fn operate(
+pub(in crate::service) async fn operate(
     backend: &Backend,
     operation: Operation,
 ) -> Result<OperationReport, RequestError> {
@@ -51,7 +51,7 @@ pub(super) async fn operate(
 }
 
 /// Returns the predicted result of an operation, or the reason it would be refused. Changes nothing.
-pub(super) async fn predict(
+pub(in crate::service) async fn predict(
     backend: &Backend,
     operation: Operation,
 ) -> Result<OperationReport, RequestError> {

@@ -13,7 +13,7 @@ const LOCK_OWNER: LockOwner = LockOwner(3);
 const LIMITS: BatchLimits = BatchLimits { messages_max: 256, bytes_max: 4 << 20 };
 
 /// Moves all available messages. Stops if the target queue refuses a batch; earlier batches stay moved.
-pub(super) async fn move_messages(
+pub(in crate::service) async fn move_messages(
     core: &CoreHandle,
     from: Name,
     to: Name,

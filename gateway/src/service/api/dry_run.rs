@@ -16,7 +16,7 @@ use crate::source::{Addressing, resolve_delivery};
 
 /// The context that is needed to explain a route.
 #[derive(Debug)]
-pub(super) struct RouteContext {
+pub(in crate::service) struct RouteContext {
     core: CoreHandle,
     chain: Arc<Chain>,
     names: Arc<[QMgrName]>,
@@ -29,7 +29,7 @@ pub(super) struct RouteContext {
 }
 
 impl RouteContext {
-    pub(super) fn new(config: &Config, core: CoreHandle, chain: Arc<Chain>) -> Self {
+    pub(in crate::service) fn new(config: &Config, core: CoreHandle, chain: Arc<Chain>) -> Self {
         Self {
             core,
             chain,
@@ -46,7 +46,11 @@ impl RouteContext {
     }
 
     /// Describes each routing step, and the message's final destination.
-    pub(super) async fn explain(&self, queue: &str, q_mgr: &str) -> Result<RouteReport, RequestError> {
+    pub(in crate::service) async fn explain(
+        &self,
+        queue: &str,
+        q_mgr: &str,
+    ) -> Result<RouteReport, RequestError> {
         let queue = QName::new(queue).map_err(|error| format!("invalid queue name {queue:?}: {error}"))?;
         let q_mgr = match q_mgr.trim() {
             "" => QMgrName::BLANK,

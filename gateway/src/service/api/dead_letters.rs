@@ -23,7 +23,7 @@ const REQUEST_BYTES_MAX: usize = 16 << 10;
 /// The maximum number of report lines that a re-drive returns, not counting the totals.
 const REPORT_LINES_MAX: usize = 200;
 
-pub(super) fn routes(api: &mut ApiBuilder) {
+pub(in crate::service) fn routes(api: &mut ApiBuilder) {
     api.get("/dead-letters", "dead-letters", "List dead letters", list);
     api.get("/dead-letters/{id}", "dead-letter", "Get a dead letter and its content", show);
     api.post("/re-drive", "re-drive", "Put dead letters to their destinations", REQUEST_BYTES_MAX, re_drive);

@@ -14,10 +14,7 @@ use tokio::sync::Mutex;
 use super::backup_target;
 use super::dry_run::RouteContext;
 use super::health::HealthMonitor;
-use super::listeners::OpenListeners;
-use super::node::NodeState;
-use super::reload::Reloader;
-use super::{execute, messages, operations, startup, trigger};
+use super::{messages, operations, trigger};
 use crate::admin::{AdminBackend, BackupError, Operators, Problem, last_backup};
 use crate::audit::{Actor, Audit};
 use crate::clock;
@@ -30,33 +27,38 @@ use crate::report::{
     MqscRequest, NodeRole, Operation, OperationReport, Page, ParkedReport, RouteReport, SourceReport,
     StatusReport, StoreReport, TraceReport, TriggerReport,
 };
+use crate::service::listeners::OpenListeners;
+use crate::service::node::NodeState;
+use crate::service::objects::execute;
+use crate::service::reload::Reloader;
+use crate::service::startup;
 use crate::source::{self, Sources};
 use crate::supervisor::Supervisor;
 
 /// The service's implementation of `AdminBackend`.
-pub(super) struct Backend {
-    pub(super) core: CoreHandle,
+pub(in crate::service) struct Backend {
+    pub(in crate::service) core: CoreHandle,
     /// True from the `ready` line until shutdown begins.
-    pub(super) serving: Arc<AtomicBool>,
+    pub(in crate::service) serving: Arc<AtomicBool>,
     /// Set if the store is mirrored.
-    pub(super) node: Option<Arc<NodeState>>,
-    pub(super) listeners: Listeners,
-    pub(super) listening: Arc<OpenListeners>,
-    pub(super) devices: Arc<ConnectionCount>,
-    pub(super) sources: Arc<Sources>,
-    pub(super) health: HealthMonitor,
-    pub(super) mq_server: Arc<MqServer>,
-    pub(super) tasks: Supervisor,
-    pub(super) chain: Arc<Chain>,
-    pub(super) directory: PathBuf,
+    pub(in crate::service) node: Option<Arc<NodeState>>,
+    pub(in crate::service) listeners: Listeners,
+    pub(in crate::service) listening: Arc<OpenListeners>,
+    pub(in crate::service) devices: Arc<ConnectionCount>,
+    pub(in crate::service) sources: Arc<Sources>,
+    pub(in crate::service) health: HealthMonitor,
+    pub(in crate::service) mq_server: Arc<MqServer>,
+    pub(in crate::service) tasks: Supervisor,
+    pub(in crate::service) chain: Arc<Chain>,
+    pub(in crate::service) directory: PathBuf,
     /// The store's origin id, which identifies its own backups.
-    pub(super) origin: Vec<u8>,
+    pub(in crate::service) origin: Vec<u8>,
     /// Held while a backup is being made.
-    pub(super) backup: Arc<Mutex<()>>,
-    pub(super) gateway: String,
-    pub(super) routing: RouteContext,
-    pub(super) reloader: Arc<Reloader>,
-    pub(super) started: std::time::Instant,
+    pub(in crate::service) backup: Arc<Mutex<()>>,
+    pub(in crate::service) gateway: String,
+    pub(in crate::service) routing: RouteContext,
+    pub(in crate::service) reloader: Arc<Reloader>,
+    pub(in crate::service) started: std::time::Instant,
 }
 
 impl Backend {

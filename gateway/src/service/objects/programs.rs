@@ -25,23 +25,23 @@ use crate::core::ConnectionCount;
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Starts and monitors the programs of SERVICE objects.
-pub(super) struct Programs {
-    pub(super) environment: Arc<ProgramEnvironment>,
+pub(in crate::service) struct Programs {
+    pub(in crate::service) environment: Arc<ProgramEnvironment>,
     /// The number of running programs that stop with the queue manager. Shutdown waits for them.
-    pub(super) count: Arc<ConnectionCount>,
-    pub(super) tasks: crate::supervisor::Supervisor,
+    pub(in crate::service) count: Arc<ConnectionCount>,
+    pub(in crate::service) tasks: crate::supervisor::Supervisor,
     /// Cancelled when the queue manager begins to shut down.
-    pub(super) quiesce: CancellationToken,
+    pub(in crate::service) quiesce: CancellationToken,
     /// Cancelled when the queue manager must stop immediately.
-    pub(super) stop: CancellationToken,
+    pub(in crate::service) stop: CancellationToken,
     /// Receives the name of each SERVTYPE(SERVER) service whose program has exited.
-    pub(super) exited: mpsc::UnboundedSender<Name>,
+    pub(in crate::service) exited: mpsc::UnboundedSender<Name>,
 }
 
 impl Programs {
     /// Starts a service's program. For SERVTYPE(SERVER), returns its process id and a token that stops it.
     /// For SERVTYPE(COMMAND), returns `None`, because those programs are not tracked.
-    pub(super) fn start(
+    pub(in crate::service) fn start(
         &self,
         name: Name,
         attributes: &Attributes,
@@ -159,7 +159,7 @@ impl Program {
 
 /// The values of the inserts, and the environment variables for programs.
 #[derive(Debug)]
-pub(super) struct ProgramEnvironment {
+pub(in crate::service) struct ProgramEnvironment {
     q_mgr: String,
     data: PathBuf,
     /// The path of the gateway's executable.
@@ -171,7 +171,7 @@ pub(super) struct ProgramEnvironment {
 }
 
 impl ProgramEnvironment {
-    pub(super) fn new(
+    pub(in crate::service) fn new(
         q_mgr: &str,
         data: &Path,
         mq: SocketAddr,

@@ -86,7 +86,7 @@ pub(crate) async fn run(
 
 /// Validates the `allow-partners` list when it is defined, so that an error does not first appear when a
 /// partner is refused.
-pub(super) fn validate_exit_data(command: &MqscCommand) -> Option<SyntaxErrorKind> {
+pub(in crate::service) fn validate_exit_data(command: &MqscCommand) -> Option<SyntaxErrorKind> {
     let (MqscCommand::Define(Define { attributes, .. }) | MqscCommand::Alter(Alter { attributes, .. })) =
         command
     else {
@@ -102,7 +102,7 @@ pub(super) fn validate_exit_data(command: &MqscCommand) -> Option<SyntaxErrorKin
 }
 
 /// Runs a DISPLAY, and returns a page of objects as attribute values by name.
-pub(super) async fn display(
+pub(in crate::service) async fn display(
     core: &CoreHandle,
     request: MqscRequest,
 ) -> Result<Page<BTreeMap<String, String>>, Problem> {
@@ -162,7 +162,7 @@ pub(crate) async fn execute(
 }
 
 /// Like `execute`, but without an audit entry or a certificate reload.
-pub(super) async fn apply(
+pub(in crate::service) async fn apply(
     core: &CoreHandle,
     command: MqscCommand,
     user: Option<UserId>,

@@ -28,7 +28,10 @@ const PAGE_MESSAGES_MAX: usize = 1_000;
 /// The number of bytes read after which a page ends. Listing a message reads and verifies its whole record.
 const PAGE_BYTES_MAX: u64 = 64 << 20;
 
-pub(super) async fn devices(core: &CoreHandle, query: DeviceQuery) -> Result<Page<DeviceReport>, Problem> {
+pub(in crate::service) async fn devices(
+    core: &CoreHandle,
+    query: DeviceQuery,
+) -> Result<Page<DeviceReport>, Problem> {
     // Patterns are matched against MQ names, so map the pattern in the same way as a device id.
     let query = DeviceQuery { name: query.name.map(|pattern| pattern.replace(['-', ':'], "_")), ..query };
     let list = Box::new(Listing::new(query, clock::now().wall_ms).map_err(Problem::malformed)?);
@@ -36,12 +39,12 @@ pub(super) async fn devices(core: &CoreHandle, query: DeviceQuery) -> Result<Pag
     Ok(core.ask_with_retry(ask).await?.page())
 }
 
-pub(super) async fn device(core: &CoreHandle, name: &str) -> Result<DeviceDiagnosis, Problem> {
+pub(in crate::service) async fn device(core: &CoreHandle, name: &str) -> Result<DeviceDiagnosis, Problem> {
     let device = device_name(name)?;
     core.query(move |core| core.diagnose(&device)).await?
 }
 
-pub(super) async fn messages(
+pub(in crate::service) async fn messages(
     core: &CoreHandle,
     holder: MessageOwner,
     query: MessageQuery,
@@ -68,7 +71,7 @@ pub(super) async fn messages(
     Ok(Page { items, next: None })
 }
 
-pub(super) async fn message(
+pub(in crate::service) async fn message(
     core: &CoreHandle,
     holder: MessageOwner,
     id: &str,
@@ -95,7 +98,7 @@ pub(super) async fn message(
     })
 }
 
-pub(super) async fn remove(
+pub(in crate::service) async fn remove(
     core: &CoreHandle,
     device: &str,
     name: String,
@@ -111,7 +114,7 @@ pub(super) async fn remove(
     .await
 }
 
-pub(super) async fn trace(
+pub(in crate::service) async fn trace(
     core: &CoreHandle,
     name: &str,
 ) -> Result<(TraceReport, BTreeMap<String, u64>), Problem> {
@@ -194,7 +197,7 @@ fn event(TraceEntry { at_ms, id, device, happened: kind }: TraceEntry) -> TraceE
     TraceEvent { at_ms, event: event.to_owned(), id, device, reason: reason.map(u16::from) }
 }
 
-pub(super) fn device_name(name: &str) -> Result<DeviceName, Problem> {
+pub(in crate::service) fn device_name(name: &str) -> Result<DeviceName, Problem> {
     DeviceId::new(name)
         .map(|id| id.name())
         .map_err(|error| Problem::malformed(format!("invalid device name {name:?}: {error}")))

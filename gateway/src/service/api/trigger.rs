@@ -8,7 +8,7 @@ use crate::core::Command;
 use crate::report::{Problem, TriggerConditionReport, TriggerPastReport, TriggerReport};
 
 /// Explains whether the next message on a queue would fire its trigger.
-pub(super) async fn explain(backend: &Backend, queue: &str) -> Result<TriggerReport, Problem> {
+pub(in crate::service) async fn explain(backend: &Backend, queue: &str) -> Result<TriggerReport, Problem> {
     let name = QName::new(queue).map_err(|error| format!("invalid queue name {queue:?}: {error}"))?;
     let ask = |answer| Command::ExplainTrigger { queue: name, answer };
     let explained = backend.core.ask_with_retry(ask).await?;

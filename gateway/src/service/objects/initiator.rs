@@ -14,17 +14,17 @@ const APPL_NAME: &str = "runmqchi";
 const BYTES_MAX: u32 = 4096;
 
 /// A channel initiator for one initiation queue.
-pub(super) struct Initiator {
-    pub(super) core: CoreHandle,
-    pub(super) bodies: Bodies,
-    pub(super) queue: QName,
-    pub(super) stop: CancellationToken,
+pub(in crate::service) struct Initiator {
+    pub(in crate::service) core: CoreHandle,
+    pub(in crate::service) bodies: Bodies,
+    pub(in crate::service) queue: QName,
+    pub(in crate::service) stop: CancellationToken,
 }
 
 impl Initiator {
     /// Reads the queue until the initiator or the queue manager stops. Other errors may be temporary, so they
     /// are retried with backoff.
-    pub(super) async fn run(self) {
+    pub(in crate::service) async fn run(self) {
         let mut backoff = Backoff::new(APPL_NAME, &[0; 16]);
         loop {
             let Some(Err(reason)) = self.stop.run_until_cancelled(self.serve(&mut backoff)).await else {

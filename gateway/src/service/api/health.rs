@@ -22,7 +22,7 @@ const CHANNELS_MAX: usize = 200;
 const LISTED_MAX: usize = 10;
 
 #[derive(Debug)]
-pub(super) struct HealthMonitor {
+pub(in crate::service) struct HealthMonitor {
     sources: Arc<Sources>,
     certificates: Arc<Certificates>,
     /// Whether the local source is enabled.
@@ -37,7 +37,11 @@ pub(super) struct HealthMonitor {
 }
 
 impl HealthMonitor {
-    pub(super) fn new(config: &Config, sources: Arc<Sources>, certificates: Arc<Certificates>) -> Self {
+    pub(in crate::service) fn new(
+        config: &Config,
+        sources: Arc<Sources>,
+        certificates: Arc<Certificates>,
+    ) -> Self {
         Self {
             sources,
             certificates,
@@ -50,7 +54,7 @@ impl HealthMonitor {
     }
 
     /// Adds the problems found to `status`, and returns the measurements.
-    pub(super) fn check(&self, core: CoreHealth, status: &mut StatusReport) -> HealthReport {
+    pub(in crate::service) fn check(&self, core: CoreHealth, status: &mut StatusReport) -> HealthReport {
         let CoreHealth { mut channels, dead_letter_queue, outboxes, index, dropped_reports } = core;
         channels.sort_by_key(|channel| (!channel.stalled, channel.state == "INACTIVE"));
         channels.truncate(CHANNELS_MAX);
@@ -204,7 +208,10 @@ impl HealthMonitor {
     }
 
     /// Returns a problem if messages were recently refused for lack of memory.
-    pub(super) fn incoming_problem(&self, incoming: &crate::report::IncomingReport) -> Option<String> {
+    pub(in crate::service) fn incoming_problem(
+        &self,
+        incoming: &crate::report::IncomingReport,
+    ) -> Option<String> {
         self.recently_increased("incoming", incoming.refused).then(|| {
             format!(
                 "{} incoming messages were refused because the memory for them was in use: raise [limits] \

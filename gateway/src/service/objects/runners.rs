@@ -12,13 +12,13 @@ use qmgr::RunRequest;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
-use super::Service;
 use super::initiator::Initiator;
-use super::listeners::{OpenListeners, mq_tls};
 use super::programs::{ProgramEnvironment, Programs};
 use crate::core::{Command, CoreHandle, Lane};
 use crate::mq::{self, MqServer};
 use crate::net;
+use crate::service::Service;
+use crate::service::listeners::{OpenListeners, mq_tls};
 use crate::supervisor::Supervisor;
 
 /// The port of a listener with PORT(0).
@@ -34,9 +34,9 @@ pub(crate) struct ObjectRunner {
     pub(crate) tasks: Supervisor,
     pub(crate) stop: CancellationToken,
     pub(crate) running: BTreeMap<(ObjectKind, Name), RunningObject>,
-    pub(super) listening: Arc<OpenListeners>,
+    pub(in crate::service) listening: Arc<OpenListeners>,
     /// Starts the programs of SERVICE objects.
-    pub(super) programs: Programs,
+    pub(in crate::service) programs: Programs,
     /// Receives the names of services whose programs have exited.
     pub(crate) exited: mpsc::UnboundedReceiver<Name>,
 }
@@ -49,7 +49,7 @@ pub(crate) struct RunningObject {
 }
 
 impl Service {
-    pub(super) fn object_runner(
+    pub(in crate::service) fn object_runner(
         &self,
         requests: mpsc::UnboundedReceiver<RunRequest>,
         connections: Arc<Semaphore>,
