@@ -16,7 +16,7 @@ use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::report::Problem;
+use crate::schema::{Operation, Problem};
 use crate::{clock, system};
 
 #[doc(hidden)]
@@ -104,10 +104,17 @@ pub(crate) fn login_name() -> String {
 }
 
 /// Splits an operation into the action name and the details that the audit trail records.
-pub(crate) fn action_and_details(operation: &crate::report::Operation) -> (String, Value) {
+pub(crate) fn action_and_details(operation: &impl Serialize) -> (String, Value) {
     let mut details = json!(operation);
     let act = details.as_object_mut().and_then(|details| details.remove("do")).unwrap_or_default();
     (act.as_str().unwrap_or_default().to_owned(), details)
+}
+
+/// The inverse of [`action_and_details`]. Returns `None` for an action that is not an operation.
+fn parse_operation(action: &str, details: &Value) -> Option<Operation> {
+    let mut fields = details.as_object().cloned().unwrap_or_default();
+    fields.insert("do".to_owned(), action.into());
+    serde_json::from_value(fields.into()).ok()
 }
 
 impl Entry {

@@ -32,9 +32,9 @@ mod wiring;
 pub(crate) use application::Application;
 pub(crate) use channels::{ChannelCommand, NextMessages, ToChannels};
 pub(crate) use command::{
-    BatchLimits, ChannelSettings, Command, DeadLetter, Delivery, DeviceLogin, DevicePut, DevicePutBody,
-    DevicePutOptions, LockedBody, MessageKey, MqReply, MqscResult, Refused, RefusedBy, ToDevice, ToMq,
-    Transfer, TransferResult,
+    BatchLimits, Change, ChannelSettings, Command, DeadLetter, Delivery, DeviceLogin, DevicePut,
+    DevicePutBody, DevicePutOptions, LockedBody, MessageKey, MqReply, MqscResult, Refused, RefusedBy,
+    ToDevice, ToMq, Transfer, TransferResult,
 };
 pub(crate) use command_server::{DisplayPage, Exchange};
 pub(crate) use delivery::dead_letter::{dead_letter, split_xqh};
@@ -51,6 +51,7 @@ pub(crate) use event_loop::Core;
 pub(crate) use handle::{ConnectionCount, CoreHandle, DisconnectGuard};
 pub(crate) use jms::JmsCommand;
 pub(crate) use lanes::{Lane, Stopped};
+pub(crate) use operator::error::{OperationError, OperationResult};
 pub(crate) use operator::exposure::{DEVELOPER_CHANNELS, developer_warning};
 pub(crate) use operator::inspect::{InspectedMessage, Inspection, MessageOperation, MessageOwner};
 pub(crate) use operator::listing::Listing;

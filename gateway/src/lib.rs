@@ -45,6 +45,7 @@ mod net;
 mod outbox;
 mod released;
 mod remote;
+mod schema;
 mod service;
 #[allow(unreachable_pub, reason = "`config` exports a part of it")]
 mod settings;

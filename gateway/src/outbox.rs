@@ -358,7 +358,7 @@ impl OutboxTask {
         });
         core.source_connected(&self.settings.name, link.q_mgr, &link.q_mgr_id)
             .await?
-            .map_err(Interruption::Stop)?;
+            .map_err(|clash| Interruption::Stop(clash.to_string()))?;
         let Some(queue) = self.settings.sync_queue else {
             return Err(Interruption::Stop("exactly-once puts require a sync queue".to_owned()));
         };

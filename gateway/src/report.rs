@@ -1,170 +1,68 @@
-//! The request and response types of the admin API, which commands also print with `--json`.
+//! The request and response types of the admin API, for clients and for implementations of
+//! [`AdminBackend`](crate::admin::AdminBackend).
+//!
+//! `openapi.json` describes their fields. The types that are defined here are frozen: they read every response of
+//! the service, but omit the fields and operations that later releases add. The service does not use them.
 
-mod dead_letters;
-mod definitions;
-mod ha;
-mod health;
-pub(crate) mod human;
-mod index;
-mod messages;
-mod operation;
-pub(crate) mod problem;
-mod registry;
-mod store;
+use std::collections::BTreeMap;
 
+use axum::response::{IntoResponse, Response};
 use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use dead_letters::{DeadLetter, DeadLetterContent, DeadLetterQuery, ReDriveRequest};
-pub(crate) use definitions::{definition_filter, full_type_name};
-pub(crate) use ha::{FullStatus, node_problems};
-pub use ha::{HaReport, NodeReport, NodeRole};
-pub use health::{
-    CertificateHealth, ChannelHealth, HealthReport, IncomingReport, LastBackup, ListenerReport, ListenerTls,
-    StalledSource,
+use crate::schema;
+pub use crate::schema::{
+    BackupReport, BackupRequest, CertificateHealth, ChannelHealth, ChannelsReport, ClassReport,
+    ClearedOutbox, DeviceIdentity, DeviceOrder, DeviceToken, HaReport, HealthReport, HistogramReport,
+    IncomingReport, IndexReport, Intake, LastBackup, ListenerReport, ListenerTls, Listeners, MessageQuery,
+    MoveReport, MqscAnswer, MqscRequest, NodeReport, NodeRole, Page, ParkAct, QueueReport, RemoveMode,
+    RouteReport, SegmentReport, SourceAct, StalledSource, TriggerConditionReport, TriggerPastReport,
+    TriggerReport,
 };
-pub use index::IndexReport;
-pub use messages::{
-    DeviceDiagnosis, DeviceOrder, DeviceQuery, MessageContent, MessageQuery, MessageReport, Page, TraceEvent,
-    TraceReport,
-};
-pub(crate) use messages::{FullTrace, NEVER_SEEN};
-pub(crate) use operation::ADOPT;
-pub use operation::{
-    ClearedOutbox, MqscAnswer, MqscRequest, Operation, OperationReport, ParkAct, ParkedReport, RouteReport,
-    SourceAct, TriggerConditionReport, TriggerPastReport, TriggerReport,
-};
-pub use problem::Problem;
-pub(crate) use problem::RequestError;
-pub(crate) use registry::long_name_warning;
-pub use registry::{ClassReport, DeviceIdentity, DeviceToken, Intake, RemoveMode};
-pub(crate) use store::RECORD_KINDS;
-pub use store::{BackupReport, BackupRequest, HistogramReport, SegmentReport, StoreReport};
 
 /// The state of the service, as shown by `status`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct StatusReport {
-    /// Name of the queue manager.
     pub queue_manager: String,
-    /// Name of the gateway.
     pub gateway: String,
-    /// Version of the program.
     pub version: String,
-    /// Seconds since the service started.
     pub uptime_s: u64,
-    /// Listen addresses.
     pub listeners: Listeners,
-    /// Open MQ client connections.
     pub mq_connections: u64,
-    /// MQ client connections since startup.
     pub mq_connections_total: u64,
-    /// Open device connections.
     pub device_connections: u64,
-    /// Device connections since startup.
     pub device_connections_total: u64,
-    /// Queues that are open or not empty.
     pub queues: Vec<QueueReport>,
-    /// Channels to other queue managers.
     pub channels: ChannelsReport,
-    /// Sources and outboxes.
     pub sources: Vec<SourceReport>,
-    /// Totals for the device message store.
     pub area: AreaReport,
-    /// Store statistics.
     pub store: StoreReport,
-    /// Exits, in chain order.
     pub exits: Vec<ExitReport>,
-    /// Time spent applying commands in each iteration of the core's event loop, in microseconds.
     pub apply_us: HistogramReport,
-    /// Current problems, each with a suggested fix.
     pub problems: Vec<String>,
-}
-
-/// The addresses of the listeners.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Listeners {
-    /// Address for MQ clients.
-    pub mq: String,
-    /// Address for devices.
-    pub devices: String,
-    /// Address of the admin API.
-    pub admin: String,
-}
-
-/// Totals for all message channels since startup; use DISPLAY CHSTATUS for a single channel. A resent message
-/// is counted again.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-pub struct ChannelsReport {
-    /// Active message channel instances.
-    pub active: u64,
-    /// Channels in RETRYING state.
-    pub retrying: u64,
-    /// Channels in STOPPED state.
-    pub stopped: u64,
-    /// Message retry waits on receiving channels.
-    pub message_retries: u64,
-    /// Messages put on the dead-letter queue.
-    pub dead_letters: u64,
-    /// Undeliverable messages discarded because of their report options.
-    pub discarded: u64,
-    /// Undeliverable fast non-persistent messages that were dropped.
-    pub dropped: u64,
-    /// Batches backed out because of an undeliverable message.
-    pub backed_out: u64,
-}
-
-/// The state of a queue.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-pub struct QueueReport {
-    /// Queue name.
-    pub name: String,
-    /// Messages on the queue.
-    pub depth: u64,
-    /// Messages put or got by an uncommitted unit of work; included in `depth`.
-    pub uncommitted: u64,
-    /// Handles open for input.
-    pub open_input: u32,
-    /// Handles open for output.
-    pub open_output: u32,
 }
 
 /// The state of a source, which drains a transmission queue, or of the outbox to a queue manager.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct SourceReport {
-    /// Source name.
     pub name: String,
-    /// `local`, `remote` or `outbox`.
     pub kind: String,
-    /// The transmission queue.
     pub queue: String,
-    /// The queue manager most recently connected to; empty for the embedded one.
     pub queue_manager: String,
-    /// Address of that queue manager.
     pub address: String,
-    /// STARTING, RUNNING, RETRYING, STOPPING, STOPPED or PAUSED.
     pub state: String,
-    /// Time of the last state change, in Unix milliseconds.
     pub since_ms: u64,
-    /// Why the source is not running.
     pub reason: Option<String>,
-    /// Time of the next retry, in Unix milliseconds.
     pub next_try_ms: Option<u64>,
-    /// Messages transferred to devices or to the queue manager since startup.
     pub moved: u64,
-    /// Messages parked since startup.
     pub parked: u64,
-    /// Messages sent to the dead-letter queue since startup.
     pub dead_lettered: u64,
-    /// Messages discarded since startup because of their report options or a rule.
     pub discarded: u64,
-    /// Outbox messages that expired before they could be put, since startup.
     pub expired: u64,
-    /// Number of the last batch committed in the remote queue manager.
     pub batch: u64,
-    /// Messages waiting in the outbox.
     pub waiting: u64,
-    /// Bytes waiting in the outbox.
     pub waiting_bytes: u64,
 }
 
@@ -172,108 +70,369 @@ pub struct SourceReport {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AreaReport {
-    /// Device classes.
     pub classes: Vec<ClassReport>,
-    /// Known devices.
     pub devices: u64,
-    /// Devices that have messages.
     pub devices_with_messages: u64,
-    /// Approximate age of the oldest message, in seconds.
     pub oldest_age_s: u64,
-    /// Distribution of the number of messages per device.
     pub backlog: HistogramReport,
-    /// Messages that are waiting or in doubt.
     pub messages: u64,
-    /// Bytes of messages that are waiting or in doubt.
     pub bytes: u64,
-    /// Messages sent but not yet confirmed; included in `messages`.
     pub in_doubt: u64,
-    /// Message outcomes by kind since the data directory was created.
-    pub ends: std::collections::BTreeMap<String, u64>,
-    /// Approximate memory used by the message index, in bytes.
+    pub ends: BTreeMap<String, u64>,
     pub index_bytes: u64,
-    /// Index size above which idle devices are evicted from memory (`index_bytes_max` in the `store`
-    /// section).
     pub index_bytes_max: u64,
-    /// Devices whose index is partly or fully evicted from memory.
     pub evicted_devices: u64,
-    /// Messages parked for unknown devices.
     pub parked: u64,
-    /// Bytes of parked messages.
     pub parked_bytes: u64,
-    /// Deleted messages with a pending report or dead letter.
     pub owed: u64,
-    /// Device puts waiting to be committed in their queue manager before they are acknowledged.
     pub puts_waiting: u64,
-    /// Device index evictions since startup.
     pub evictions: u64,
-    /// Device indexes loaded back into memory since startup.
     pub loads: u64,
-    /// Loads that rebuilt the index from the journal.
     pub rebuilds: u64,
 }
 
 /// The state of a device.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct DeviceReport {
-    /// Device name.
     pub name: String,
-    /// The device's class.
     pub class: Option<String>,
-    /// `enabled`, `disabled`, `disabled-refusing`, `draining` or `removing`.
     pub state: String,
-    /// Whether delivery is paused.
     pub paused: bool,
-    /// `none`, `token`, `rotating` (the new token has not been used yet) or `revoked`.
     pub credential: String,
-    /// Present if the device is moving or has moved to another gateway.
     pub moving: Option<MoveReport>,
-    /// Whether the device is connected.
     pub connected: bool,
-    /// Time the device was last connected, in Unix milliseconds.
     pub last_seen_ms: Option<u64>,
-    /// Approximate arrival time of the oldest message, in Unix milliseconds.
     pub oldest_ms: Option<u64>,
-    /// Messages waiting for delivery.
     pub waiting: u64,
-    /// Messages sent but not yet confirmed.
     pub in_doubt: u64,
-    /// Bytes of messages that are waiting or in doubt.
     pub bytes: u64,
-    /// The current incarnation of the device's local store.
     pub incarnation: u32,
-    /// Message outcomes and puts by kind since the device was created.
-    pub counters: std::collections::BTreeMap<String, u64>,
-}
-
-/// The state of a device's move between gateways.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-pub struct MoveReport {
-    /// `leaving`, `frozen`, `abandoning` or `moved` at the old gateway; `arriving` or `returning` at the new
-    /// one.
-    pub state: String,
-    /// The other gateway.
-    pub gateway: String,
-    /// Why the move or message forwarding is blocked.
-    pub trouble: Option<String>,
+    pub counters: BTreeMap<String, u64>,
 }
 
 /// Statistics for one exit in the chain.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ExitReport {
-    /// Exit name.
     pub name: String,
-    /// Messages processed.
     pub calls: u64,
-    /// Messages refused.
     pub refused: u64,
-    /// Failures, including panics and timeouts.
     pub failures: u64,
-    /// Calls that timed out; included in `failures`.
     pub late: u64,
-    /// Mean call duration, in microseconds.
     pub mean_us: u64,
-    /// Maximum call duration, in microseconds.
     pub max_us: u64,
+}
+
+/// Store statistics. Counters cover the time since the store was last opened, unless noted otherwise.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct StoreReport {
+    pub directory: String,
+    pub start: u32,
+    pub messages: u64,
+    pub keys: u64,
+    pub live_bytes: u64,
+    pub segments: u64,
+    pub disk_bytes: u64,
+    pub body_files: u64,
+    pub body_bytes: u64,
+    pub groups: u64,
+    pub syncs: u64,
+    pub records: u64,
+    pub bytes_by_kind: BTreeMap<String, u64>,
+    pub written_bytes: u64,
+    pub moved_bytes: u64,
+    pub moved_share: f64,
+    pub compacted: u64,
+    pub recycled: u64,
+    pub checkpoints: u64,
+    pub group_bytes: HistogramReport,
+    pub sync_us: HistogramReport,
+    pub wait_us: HistogramReport,
+    pub index_rebuilds: u64,
+    pub memory_bytes: u64,
+    pub short_of_room: bool,
+    pub recoveries: u64,
+    pub recovered: Option<String>,
+    pub damaged: Vec<String>,
+    pub live_share_lowest: f64,
+    pub live_share_average: f64,
+    pub by_segment: Vec<SegmentReport>,
+}
+
+/// Filters, sort order and pagination for a device list.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct DeviceQuery {
+    pub name: Option<String>,
+    pub class: Option<String>,
+    pub connected: Option<bool>,
+    pub waiting: bool,
+    pub older_than_s: Option<u64>,
+    pub unseen_for_s: Option<u64>,
+    pub sort: DeviceOrder,
+    pub limit: Option<usize>,
+    pub after: Option<String>,
+}
+
+/// A device, with the reasons why it is not receiving messages.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct DeviceDiagnosis {
+    #[serde(flatten)]
+    pub device: DeviceReport,
+    pub why: Vec<String>,
+}
+
+/// A message for a device.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct MessageReport {
+    pub id: String,
+    pub uid: String,
+    pub state: String,
+    pub arrived_ms: Option<u64>,
+    pub expiry_ms: Option<u64>,
+    pub priority: u8,
+    pub deliveries: u8,
+    pub bytes: u32,
+    pub queue: Option<String>,
+    pub message_id: Option<String>,
+    pub unreadable: Option<String>,
+}
+
+/// A message with its descriptor fields, properties and data.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct MessageContent {
+    #[serde(flatten)]
+    pub message: MessageReport,
+    pub correlation_id: String,
+    pub user: String,
+    pub application: String,
+    pub origin_qmgr: String,
+    pub reply_to: String,
+    pub reply_to_qmgr: String,
+    pub persistent: bool,
+    pub format: String,
+    pub encoding: i32,
+    pub ccsid: i32,
+    pub properties: serde_json::Map<String, serde_json::Value>,
+    pub payload_base64: String,
+}
+
+/// The delivery history of a message.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct TraceReport {
+    pub events: Vec<TraceEvent>,
+    pub held_for: Option<String>,
+    pub history_since_ms: u64,
+    pub history_events_max: usize,
+}
+
+/// An event in a message's history.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct TraceEvent {
+    pub at_ms: u64,
+    pub event: String,
+    pub id: Option<String>,
+    pub device: Option<String>,
+    pub reason: Option<u16>,
+}
+
+/// An administrative operation. Each is recorded in the audit trail, with secrets omitted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "do", rename_all = "kebab-case", deny_unknown_fields)]
+pub enum Operation {
+    Source {
+        name: Option<String>,
+        act: SourceAct,
+        #[serde(default)]
+        new_queue_manager: bool,
+        #[serde(default)]
+        outbox: Option<ClearedOutbox>,
+    },
+    DropEntry {
+        source: String,
+        entry: String,
+    },
+    Park {
+        act: ParkAct,
+        device: Option<String>,
+    },
+    Reload {
+        #[serde(default)]
+        remove: Option<RemoveMode>,
+        #[serde(default)]
+        dry_run: bool,
+    },
+    ReloadExits,
+    ResolveChannel {
+        channel: String,
+        commit: Option<bool>,
+        force: bool,
+        dry_run: bool,
+    },
+    PurgeDevice {
+        device: String,
+    },
+    RemoveMessage {
+        device: String,
+        id: String,
+        #[serde(default)]
+        force: bool,
+    },
+    AddDevice {
+        device: String,
+    },
+    EnrolDevices {
+        devices: Vec<DeviceToken>,
+    },
+    RotateTokens {
+        devices: Vec<DeviceToken>,
+        #[serde(default)]
+        at_once: bool,
+    },
+    RevokeDevice {
+        device: String,
+    },
+    DisableDevice {
+        device: String,
+        #[serde(default)]
+        intake: Intake,
+    },
+    EnableDevice {
+        device: String,
+    },
+    PauseDevice {
+        device: String,
+    },
+    ResumeDevice {
+        device: String,
+    },
+    RemoveDevice {
+        device: String,
+        #[serde(default)]
+        mode: RemoveMode,
+        #[serde(default)]
+        force: bool,
+    },
+    MoveDevice {
+        device: String,
+        to: String,
+    },
+    AbandonMove {
+        device: String,
+    },
+    ResetDevice {
+        device: String,
+    },
+}
+
+/// The result of an operation.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct OperationReport {
+    pub done: Vec<String>,
+}
+
+/// The messages parked for one unknown device.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ParkedReport {
+    pub device: String,
+    pub messages: u64,
+    pub bytes: u64,
+    pub oldest_ms: u64,
+}
+
+impl From<store::Stat> for StoreReport {
+    fn from(stat: store::Stat) -> Self {
+        convert(&schema::StoreReport::from(stat))
+    }
+}
+
+/// An error response (RFC 9457).
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, thiserror::Error)]
+#[error("{detail}")]
+pub struct Problem {
+    pub status: u16,
+    pub title: String,
+    pub detail: String,
+}
+
+/// Converts the message of a request that the service understood but refused.
+impl From<String> for Problem {
+    fn from(detail: String) -> Self {
+        schema::Problem::refused(detail).frozen()
+    }
+}
+
+impl IntoResponse for Problem {
+    fn into_response(self) -> Response {
+        self.current().into_response()
+    }
+}
+
+impl Problem {
+    /// Converts to the service's type. This type has no field for an MQ reason code, so the code is taken from
+    /// text such as `2085 (MQRC_UNKNOWN_OBJECT_NAME)`.
+    pub(crate) fn current(self) -> schema::Problem {
+        let Self { status, title, detail } = self;
+        let reason =
+            detail.split_once(" (MQRC_").and_then(|(before, _)| before.rsplit(' ').next()?.parse().ok());
+        schema::Problem { status, title, detail, reason }
+    }
+}
+
+impl schema::Problem {
+    pub(crate) fn frozen(self) -> Problem {
+        Problem { status: self.status, title: self.title, detail: self.detail }
+    }
+}
+
+/// Converts between a frozen report and the service's report of the same name, which has the same fields and
+/// defaults for the newer ones.
+pub(crate) fn convert<T: DeserializeOwned + Default>(report: &impl Serialize) -> T {
+    serde_json::to_value(report).and_then(serde_json::from_value).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use schemars::schema_for;
+    use serde_json::Value;
+
+    use super::*;
+
+    /// Asserts that everything in the schema `frozen`, except descriptions, is also in `current`.
+    fn assert_contained(frozen: &Value, current: &Value, path: &str) {
+        match frozen {
+            Value::Object(fields) => {
+                for (key, value) in
+                    fields.iter().filter(|(key, _)| !["description", "default"].contains(&key.as_str()))
+                {
+                    assert_contained(value, &current[key], &format!("{path}/{key}"));
+                }
+            }
+            Value::Array(items) => {
+                for (index, item) in items.iter().enumerate() {
+                    assert_contained(item, &current[index], &format!("{path}/{index}"));
+                }
+            }
+            _ => assert_eq!(frozen, current, "{path}"),
+        }
+    }
+
+    #[test]
+    fn service_types_keep_every_released_field() {
+        macro_rules! check {
+            ($($name:ident),+) => {$(
+                let (frozen, current) = (schema_for!($name), schema_for!(schema::$name));
+                assert_contained(frozen.as_value(), current.as_value(), stringify!($name));
+            )+};
+        }
+        check!(StatusReport, DeviceQuery, DeviceDiagnosis, MessageContent, TraceReport, ParkedReport);
+        check!(Operation, OperationReport, Problem);
+    }
+
+    #[test]
+    fn reports_convert_in_both_directions() {
+        let store = StoreReport::from(store::Stat { keys: 3, ..store::Stat::default() });
+        let status: schema::StatusReport = convert(&StatusReport { store, ..StatusReport::default() });
+        assert_eq!(status.store.keys, 3);
+    }
 }

@@ -61,7 +61,7 @@ use crate::core::{
 use crate::device::{self, DeviceServer};
 use crate::mq::{self, MqServer};
 use crate::net::{self, Certificates, DESCRIPTORS};
-use crate::report::Listeners;
+use crate::schema::Listeners;
 use crate::settings::{Config, SourceSection};
 use crate::supervisor::Supervisor;
 use crate::users::Users;
@@ -508,7 +508,7 @@ impl Service {
         started.map_err(|_| anyhow::anyhow!("the core stopped"))?;
         objects::scripts::apply(&self.core, &config.queue_manager).await?;
         let directory = &config.store.directory;
-        startup::before_serving(&self.core, directory).await?;
+        startup::before_serving(&self.backend, directory).await?;
         let token = admin::ensure_token(directory)?;
         admin::write_endpoints(directory, &self.endpoints())?;
         if let Some(command_server) = self.command_server.take() {
@@ -548,7 +548,7 @@ impl Service {
 
     /// Returns the admin API's backend and the task supervisor, for the simulation.
     #[cfg(test)]
-    pub(crate) fn controls(&self) -> (Arc<dyn admin::AdminBackend>, Supervisor) {
+    pub(crate) fn controls(&self) -> (Arc<Backend>, Supervisor) {
         (self.backend.clone(), self.tasks.clone())
     }
 

@@ -10,13 +10,13 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use serde_json::Value;
 
-use super::api::RequestContext;
+use super::OPERATOR_HEADER;
 use super::operators::{Operators, Role};
-use super::routes::Shared;
+use super::router::Shared;
 use super::socket::LocalPeer;
 use super::token::same_token;
-use super::{OPERATOR_HEADER, Problem};
 use crate::audit::{Actor, Entry};
+use crate::schema::Problem;
 use crate::system;
 
 const VIA: &str = "admin-api";
@@ -32,23 +32,6 @@ pub(super) struct Bearer {
     pub(super) role: Role,
     /// The interface that the request arrived through, for the audit trail.
     via: &'static str,
-}
-
-impl RequestContext {
-    pub(super) fn new(shared: &Shared, request: &Request) -> Self {
-        let role = request.extensions().get::<Bearer>().map_or(Role::ReadOnly, |bearer| bearer.role);
-        Self { backend: Arc::clone(&shared.backend), who: request_actor(request), role }
-    }
-
-    /// Refuses a read-only operator, and records the attempt.
-    pub(super) fn require_admin(&self, action: &str) -> Result<(), Problem> {
-        if self.role == Role::Admin {
-            return Ok(());
-        }
-        let why = "this token is read-only, and the request needs the admin role";
-        self.backend.audit().record_access(&Entry::new(self.who.clone(), action, Value::Null).refused(why));
-        Err(Problem::new(StatusCode::FORBIDDEN, why))
-    }
 }
 
 pub(super) async fn check_token(
@@ -108,7 +91,7 @@ pub(super) async fn identify_among(
     operators.find(guess).map(|(name, role)| Bearer { name: Some(name.to_owned()), role, via })
 }
 
-fn request_actor(request: &Request) -> Actor {
+pub(super) fn request_actor(request: &Request) -> Actor {
     let name = request.headers().get(OPERATOR_HEADER).and_then(|name| name.to_str().ok());
     let bearer = request.extensions().get::<Bearer>();
     let local = request.extensions().get().map(|LocalPeer(user)| match user {

@@ -1,60 +1,55 @@
 //! Builds a router and its OpenAPI description together from the handlers' types, so that the two always
-//! match. The routes themselves are declared in `routes`.
+//! match. The service declares its routes in `service/api/routes.rs`.
 
+use std::pin::Pin;
 use std::sync::Arc;
 
 use axum::extract::{DefaultBodyLimit, FromRequest, FromRequestParts, Path, Query, Request, State};
-use axum::routing::{MethodRouter, get, post};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
 use axum::{Json, Router};
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, SchemaGenerator};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::operators::Role;
-use super::routes::{MQSC, Shared};
-use super::{API, AdminBackend, OPERATOR_HEADER, Problem};
-use crate::audit::Actor;
-use crate::report::problem;
+use super::params::MQSC;
+use super::router::{Shared, public_routes};
+use super::{API, AdminService, OPERATOR_HEADER, RequestContext};
+use crate::schema::{Problem, problem};
 
-/// The context of a request, which is passed to a handler along with its arguments.
-pub(crate) struct RequestContext {
-    pub(crate) backend: Arc<dyn AdminBackend>,
-    pub(super) who: Actor,
-    pub(super) role: Role,
+type ResponseFuture = Pin<Box<dyn Future<Output = Result<Response, Problem>> + Send>>;
+
+/// A route whose handler's types are erased, so that axum's generic code is compiled only once.
+struct Route<S> {
+    path: String,
+    /// The maximum size of the body of a POST, or `None` for a GET.
+    body_bytes_max: Option<usize>,
+    handler: Arc<dyn Fn(RequestContext<S>, Request) -> ResponseFuture + Send + Sync>,
 }
 
-/// No parameters.
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Nothing {}
-
-/// A builder for the router and its OpenAPI document.
-pub(crate) struct ApiBuilder {
-    router: Router<Arc<Shared>>,
+/// Collects the routes of the service `S`.
+pub(crate) struct ApiBuilder<S> {
+    routes: Vec<Route<S>>,
     paths: Value,
     schemas: SchemaGenerator,
 }
 
-impl ApiBuilder {
-    pub(super) fn new() -> Self {
+impl<S: AdminService> ApiBuilder<S> {
+    /// Returns a builder with the routes that `declare` adds.
+    pub(super) fn new(declare: fn(&mut Self)) -> Self {
         let mut settings = SchemaSettings::draft2020_12();
         settings.definitions_path = "/components/schemas".into();
-        Self { router: Router::new(), paths: json!({}), schemas: settings.into_generator() }
-    }
-
-    /// Adds an unversioned GET route that returns text and needs no token.
-    pub(super) fn get_public(
-        &mut self,
-        path: &str,
-        summary: &str,
-        kind: &str,
-        route: MethodRouter<Arc<Shared>>,
-    ) {
-        let mut operation = operation(path.trim_matches('/'), summary, kind, json!({ "type": "string" }));
-        operation["security"] = json!([]);
-        self.add("get", path, operation, route);
+        let mut api = Self { routes: Vec::new(), paths: json!({}), schemas: settings.into_generator() };
+        for route in public_routes() {
+            let id = route.path.trim_matches('/');
+            let mut operation = operation(id, route.summary, route.content_type, json!({ "type": "string" }));
+            operation["security"] = json!([]);
+            api.paths[route.path]["get"] = operation;
+        }
+        declare(&mut api);
+        api
     }
 
     /// Adds a read-only GET route with path parameters `P` and query parameters `Q`.
@@ -63,7 +58,7 @@ impl ApiBuilder {
         path: &str,
         id: &str,
         summary: &str,
-        handler: fn(RequestContext, P, Q) -> F,
+        handler: fn(RequestContext<S>, P, Q) -> F,
     ) where
         P: DeserializeOwned + JsonSchema + Send + 'static,
         Q: DeserializeOwned + JsonSchema + Send + 'static,
@@ -74,18 +69,16 @@ impl ApiBuilder {
         let mut operation = operation(id, summary, "application/json", response_schema);
         operation["parameters"] =
             [self.parameters::<P>("path"), self.parameters::<Q>("query")].concat().into();
-        let route = get(move |State(shared): State<Arc<Shared>>, request: Request| async move {
-            let context = RequestContext::new(&shared, &request);
-            let (mut parts, _) = request.into_parts();
-            let path = Path::from_request_parts(&mut parts, &()).await;
-            let Path(path) =
-                path.map_err(|rejection| Problem::new(rejection.status(), rejection.body_text()))?;
-            let query = Query::try_from_uri(&parts.uri);
-            let Query(query) =
-                query.map_err(|rejection| Problem::new(rejection.status(), rejection.body_text()))?;
-            handler(context, path, query).await.map(Json)
+        self.add(path, None, operation, move |context, request| {
+            Box::pin(async move {
+                let (mut parts, _) = request.into_parts();
+                let path = Path::from_request_parts(&mut parts, &()).await;
+                let Path(path) = path.map_err(|error| Problem::new(error.status(), error.body_text()))?;
+                let query = Query::try_from_uri(&parts.uri);
+                let Query(query) = query.map_err(|error| Problem::new(error.status(), error.body_text()))?;
+                Ok(Json(handler(context, path, query).await?).into_response())
+            })
         });
-        self.add("get", &format!("{API}{path}"), operation, route);
     }
 
     /// Adds a POST route that requires the admin role. The handler runs to completion, and is audited, even
@@ -96,7 +89,7 @@ impl ApiBuilder {
         id: &'static str,
         summary: &str,
         bytes_max: usize,
-        handler: fn(RequestContext, B) -> F,
+        handler: fn(RequestContext<S>, B) -> F,
     ) where
         B: DeserializeOwned + JsonSchema + Send + 'static,
         A: Serialize + JsonSchema + Send + 'static,
@@ -109,22 +102,35 @@ impl ApiBuilder {
             "required": true,
             "content": { "application/json": { "schema": self.schemas.subschema_for::<B>() } },
         });
-        // The MQSC handler checks the role itself, because the required role depends on the command.
         let needs_admin = (path != MQSC).then_some(id);
-        let route = post(move |State(shared): State<Arc<Shared>>, request: Request| async move {
-            let context = RequestContext::new(&shared, &request);
-            needs_admin.map_or(Ok(()), |act| context.require_admin(act))?;
-            let body = Json::from_request(request, &()).await;
-            let Json(body) =
-                body.map_err(|rejection| Problem::new(rejection.status(), rejection.body_text()))?;
-            let done = shared.tracker.spawn(handler(context, body)).await;
-            done.map_err(|error| Problem::unavailable(error.to_string()))?.map(Json)
+        self.add(path, Some(bytes_max), operation, move |context, request| {
+            Box::pin(async move {
+                needs_admin.map_or(Ok(()), |action| context.require_admin(action))?;
+                let body = Json::from_request(request, &()).await;
+                let Json(body) = body.map_err(|error| Problem::new(error.status(), error.body_text()))?;
+                let task = context.tracker.clone().spawn(handler(context, body));
+                Ok(Json(task.await.map_err(Problem::unavailable)??).into_response())
+            })
         });
-        self.add("post", &format!("{API}{path}"), operation, route.layer(DefaultBodyLimit::max(bytes_max)));
     }
 
-    /// Returns the router and the OpenAPI document.
-    pub(super) fn finish(mut self) -> (Router<Arc<Shared>>, Value) {
+    /// Returns a router that passes `backend` to the handlers.
+    pub(super) fn router(&self, backend: &Arc<S>) -> Router<Arc<Shared>> {
+        self.routes.iter().fold(Router::new(), |router, route| {
+            let (backend, handler) = (Arc::clone(backend), Arc::clone(&route.handler));
+            let handle = move |State(shared): State<Arc<Shared>>, request: Request| {
+                handler(RequestContext::new(backend, &shared, &request), request)
+            };
+            let method = match route.body_bytes_max {
+                Some(bytes_max) => post(handle).layer(DefaultBodyLimit::max(bytes_max)),
+                None => get(handle),
+            };
+            router.route(&route.path, method)
+        })
+    }
+
+    /// Returns the OpenAPI document.
+    pub(super) fn into_openapi(mut self) -> Value {
         let description = format!(
             "Within {API}, fields, routes and operations are only ever added; clients should ignore \
              unknown ones. The {OPERATOR_HEADER} header is recorded in the audit trail as a claimed name."
@@ -133,9 +139,9 @@ impl ApiBuilder {
         let problem = json!({
             "description": "400, 413, 415, 422: malformed request. 401: missing or invalid token. 403: the token is read-only. \
                  404: not found. 409: refused. 503: retry the request; an operation may already have been applied.",
-            "content": { problem::CONTENT_TYPE: { "schema": self.schemas.subschema_for::<problem::Body>() } },
+            "content": { problem::CONTENT_TYPE: { "schema": self.schemas.subschema_for::<Problem>() } },
         });
-        let document = json!({
+        json!({
             "openapi": "3.1.0",
             "info": { "title": "mqe-gateway admin API", "version": "1", "description": description },
             "security": [{ "token": [] }],
@@ -145,13 +151,19 @@ impl ApiBuilder {
                 "responses": { "Problem": problem },
                 "securitySchemes": { "token": token },
             },
-        });
-        (self.router, document)
+        })
     }
 
-    fn add(&mut self, method: &str, path: &str, operation: Value, route: MethodRouter<Arc<Shared>>) {
-        self.paths[path][method] = operation;
-        self.router = std::mem::take(&mut self.router).route(path, route);
+    fn add(
+        &mut self,
+        path: &str,
+        body_bytes_max: Option<usize>,
+        operation: Value,
+        handler: impl Fn(RequestContext<S>, Request) -> ResponseFuture + Send + Sync + 'static,
+    ) {
+        let path = format!("{API}{path}");
+        self.paths[&path][if body_bytes_max.is_some() { "post" } else { "get" }] = operation;
+        self.routes.push(Route { path, body_bytes_max, handler: Arc::new(handler) });
     }
 
     /// Returns one OpenAPI parameter for each field of `T`.
@@ -166,6 +178,12 @@ impl ApiBuilder {
         };
         schema["properties"].as_object().into_iter().flatten().map(parameter).collect()
     }
+}
+
+/// Returns the OpenAPI document of the routes that `declare` adds.
+#[cfg(test)]
+pub(crate) fn openapi<S: AdminService>(declare: fn(&mut ApiBuilder<S>)) -> Value {
+    ApiBuilder::new(declare).into_openapi()
 }
 
 fn operation(id: &str, summary: &str, kind: &str, response_schema: Value) -> Value {

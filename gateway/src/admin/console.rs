@@ -25,12 +25,12 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use super::Problem;
 use super::access::identify;
-use super::routes::Shared;
+use super::router::Shared;
 use super::token::same_token;
 use crate::audit::{Actor, Entry};
-use crate::report::HaReport;
+use crate::schema::HaReport;
+use crate::schema::Problem;
 use action::Step;
 use api_client::ApiClient;
 use history::History;
@@ -82,7 +82,8 @@ struct AuthenticatedRequest {
 pub(super) fn router(
     shared: &Arc<Shared>,
     api: Router,
-    (port, is_tls): (u16, bool),
+    port: u16,
+    is_tls: bool,
     stop: CancellationToken,
 ) -> Router {
     let history = Arc::new(History::default());

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::report::Listeners;
+use crate::schema::Listeners;
 
 /// The contents of the endpoints file, which commands use to find the service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use store::tools::LAST_BACKUP_FILE;
 
-use crate::report::LastBackup;
+use crate::schema::LastBackup;
 use crate::users::rewrite;
 
 /// Reads the record. A damaged record is treated as missing, which raises the backup alert until the next
@@ -13,7 +13,7 @@ pub(crate) fn read(directory: &Path) -> Option<LastBackup> {
     let text = user_input::read(&directory.join(LAST_BACKUP_FILE), user_input::Kind::ACCOUNTS).ok()?;
     serde_json::from_str(&text)
         .ok()
-        .filter(|last: &LastBackup| crate::report::human::time(last.time_ms).is_some())
+        .filter(|last: &LastBackup| crate::schema::human::time(last.time_ms).is_some())
 }
 
 /// Replaces the record durably.

@@ -12,7 +12,7 @@ use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, 
 use prometheus_client::metrics::MetricType::{self as Kind, Counter, Gauge};
 use prometheus_client::registry::{Registry, Unit};
 
-use crate::report::{
+use crate::schema::{
     CertificateHealth, ChannelHealth, ClassReport, ExitReport, HaReport, HealthReport, HistogramReport,
     NodeRole, SourceReport, StatusReport,
 };

@@ -22,9 +22,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::access::check_token;
-use super::routes::{ExtraRoutes, Shared, monitoring_router, router};
+use super::router::{Shared, monitoring_router, router};
 use super::socket::LocalPeer;
-use super::{AdminBackend, AdminSocket, Problem, console};
+use super::{AdminService, AdminSocket, ApiBuilder, console};
+use crate::schema::Problem;
 use crate::settings::Admin;
 
 /// The maximum number of header fields in a request.
@@ -61,35 +62,6 @@ impl From<&Admin> for AdminBounds {
     }
 }
 
-/// Serves the admin API with the default limits until `stop` is cancelled.
-pub async fn serve(
-    listener: TcpListener,
-    token: String,
-    backend: Arc<dyn AdminBackend>,
-    stop: CancellationToken,
-) -> io::Result<()> {
-    serve_bounded(listener, token, backend, AdminBounds::from(&Admin::default()), stop).await
-}
-
-/// Serves the admin API until `stop` is cancelled, then finishes the requests in progress.
-pub async fn serve_bounded(
-    listener: TcpListener,
-    token: String,
-    backend: Arc<dyn AdminBackend>,
-    bounds: AdminBounds,
-    stop: CancellationToken,
-) -> io::Result<()> {
-    serve_with(
-        listener,
-        Access { token, operators: None, tls: None, socket: None, console: false },
-        (backend, |_| {}),
-        bounds,
-        stop,
-    )
-    .await;
-    Ok(())
-}
-
 /// The credentials that the admin listener accepts, and the interfaces that it offers.
 pub(crate) struct Access {
     pub(crate) token: String,
@@ -101,47 +73,50 @@ pub(crate) struct Access {
     pub(crate) console: bool,
 }
 
-/// Like [`serve_bounded`], but with configurable access and the backend's additional routes.
-pub(crate) async fn serve_with(
+/// Serves the routes that `declare` adds until `stop` is cancelled, then finishes the requests in progress.
+pub(crate) async fn serve_api<S: AdminService>(
     listener: TcpListener,
     Access { token, operators, tls, socket, console }: Access,
-    (backend, extra_routes): (Arc<dyn AdminBackend>, ExtraRoutes),
+    backend: Arc<S>,
+    declare: fn(&mut ApiBuilder<S>),
     AdminBounds { connections_max, request_time_max }: AdminBounds,
     stop: CancellationToken,
 ) {
-    let tracker = TaskTracker::new();
+    let (builder, tracker) = (ApiBuilder::new(declare), TaskTracker::new());
+    let declared = builder.router(&backend);
     let shared = Arc::new(Shared { tracker: tracker.clone(), token, operators, backend, request_time_max });
-    let api = router(&shared, extra_routes);
+    let api = router(&shared, declared, builder.into_openapi());
     let mut routes = api.clone().layer(from_fn_with_state(Arc::clone(&shared), check_token));
     let local = accept_locally(socket, routes.clone(), tracker.clone(), stop.clone());
     if console {
         let port = listener.local_addr().map_or(0, |address| address.port());
-        routes = routes.merge(console::router(&shared, api, (port, tls.is_some()), stop.clone()));
+        routes = routes.merge(console::router(&shared, api, port, tls.is_some(), stop.clone()));
     }
-    tokio::join!(accept(listener, routes, tls, (connections_max, tracker), stop), local);
+    tokio::join!(accept(listener, routes, tls, connections_max, tracker, stop), local);
 }
 
 /// Serves health checks and metrics, without TLS or a token.
 pub(crate) async fn serve_monitoring(
     listener: TcpListener,
-    backend: Arc<dyn AdminBackend>,
+    backend: Arc<dyn AdminService>,
     AdminBounds { connections_max, request_time_max }: AdminBounds,
     stop: CancellationToken,
 ) {
     let (tracker, token) = (TaskTracker::new(), String::new());
     let shared = Shared { tracker: tracker.clone(), token, operators: None, backend, request_time_max };
-    accept(listener, monitoring_router(Arc::new(shared)), None, (connections_max, tracker), stop).await;
+    accept(listener, monitoring_router(Arc::new(shared)), None, connections_max, tracker, stop).await;
 }
 
 pub(super) async fn accept(
     listener: TcpListener,
     router: Router,
     tls: Option<Acceptor>,
-    bounds: (usize, TaskTracker),
+    connections_max: usize,
+    tracker: TaskTracker,
     stop: CancellationToken,
 ) {
     let serve = |(stream, peer)| serve_socket(stream, peer, tls.clone(), router.clone(), stop.clone());
-    accept_loop(|| listener.accept(), serve, bounds, &stop).await;
+    accept_loop(|| listener.accept(), serve, connections_max, tracker, &stop).await;
 }
 
 /// Serves the admin socket, if there is one.
@@ -156,13 +131,14 @@ pub(super) async fn accept_locally(
         let peer = LocalPeer(stream.peer_cred().ok().map(|user| user.uid()));
         serve_connection(stream, peer, router.clone(), stop.clone())
     };
-    accept_loop(|| socket.listener.accept(), serve, (LOCAL_CONNECTIONS_MAX, tracker), &stop).await;
+    accept_loop(|| socket.listener.accept(), serve, LOCAL_CONNECTIONS_MAX, tracker, &stop).await;
 }
 
 async fn accept_loop<C, A, S>(
     accept: impl Fn() -> A,
     serve: impl Fn(C) -> S,
-    (connections_max, tracker): (usize, TaskTracker),
+    connections_max: usize,
+    tracker: TaskTracker,
     stop: &CancellationToken,
 ) where
     A: Future<Output = io::Result<C>>,

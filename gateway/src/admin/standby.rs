@@ -14,8 +14,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::access::{bearer_token, identify_among};
-use super::{API, AdminSocket, Problem, console, metrics, serve};
-use crate::report::HaReport;
+use super::{API, AdminSocket, console, metrics, serve};
+use crate::schema::{HaReport, Problem};
 
 /// The configuration and state of a standby's admin listener.
 pub(crate) struct StandbyAdmin {
@@ -33,7 +33,8 @@ impl StandbyAdmin {
     /// Serves the admin listener and the admin socket until `stop` is cancelled.
     pub(crate) async fn serve(
         self: Arc<Self>,
-        (listener, socket): (TcpListener, Option<AdminSocket>),
+        listener: TcpListener,
+        socket: Option<AdminSocket>,
         tls: Option<Acceptor>,
         stop: CancellationToken,
     ) {
@@ -42,10 +43,10 @@ impl StandbyAdmin {
             let admin = Arc::clone(&self);
             router = router.merge(console::standby_router(move || (admin.report)()));
         }
-        let bounds = (self.connections_max, TaskTracker::new());
+        let connections_max = self.connections_max;
         let router = router.with_state(self);
         let local = serve::accept_locally(socket, router.clone(), TaskTracker::new(), stop.clone());
-        tokio::join!(serve::accept(listener, router, tls, bounds, stop), local);
+        tokio::join!(serve::accept(listener, router, tls, connections_max, TaskTracker::new(), stop), local);
     }
 
     async fn is_authenticated(&self, headers: &HeaderMap) -> bool {
@@ -55,8 +56,16 @@ impl StandbyAdmin {
 
     /// Serves health checks and metrics until `stop` is cancelled.
     pub(crate) async fn serve_monitoring(self: Arc<Self>, listener: TcpListener, stop: CancellationToken) {
-        let bounds = (self.connections_max, TaskTracker::new());
-        serve::accept(listener, monitoring().with_state(self), None, bounds, stop).await;
+        let connections_max = self.connections_max;
+        serve::accept(
+            listener,
+            monitoring().with_state(self),
+            None,
+            connections_max,
+            TaskTracker::new(),
+            stop,
+        )
+        .await;
     }
 }
 

@@ -9,7 +9,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 
-use super::*;
+use super::{AdminBackend, AdminBounds, Audit, BackupError, adapter, async_trait, openapi, serve_bounded};
+use crate::audit::Actor;
+use crate::report::*;
 
 const TOKEN: &str = "0123456789abcdef";
 
@@ -70,7 +72,7 @@ impl AdminBackend for FakeBackend {
     async fn device(&self, name: &str) -> Result<DeviceDiagnosis, Problem> {
         let device = DeviceReport { name: "DEV1".to_owned(), waiting: 3, ..Default::default() };
         let found = (name == device.name).then(|| DeviceDiagnosis { device, why: Vec::new() });
-        found.ok_or_else(|| Problem::not_found(format!("there is no device {name}")))
+        found.ok_or_else(|| crate::schema::Problem::not_found(format!("there is no device {name}")).frozen())
     }
     async fn messages(&self, _: &str, _: MessageQuery) -> Result<Page<MessageReport>, Problem> {
         Ok(Page { items: Vec::new(), next: None })
@@ -284,7 +286,7 @@ async fn shutdown_ignores_idle_connections() {
 async fn routes_and_authentication_match_openapi() {
     let server = TestServer::start(FakeBackend::default(), bounds()).await;
     let token = format!("Authorization: Bearer {TOKEN}\r\n");
-    for (path, methods) in openapi(|_| {})["paths"].as_object().unwrap() {
+    for (path, methods) in openapi(adapter::routes)["paths"].as_object().unwrap() {
         for (method, operation) in methods.as_object().unwrap() {
             let request = format!("{} {}", method.to_uppercase(), path.replace(['{', '}'], ""));
             let refused = server.request(&request, "").await.starts_with("HTTP/1.1 401 ");
@@ -296,7 +298,7 @@ async fn routes_and_authentication_match_openapi() {
             );
             assert!(
                 response.starts_with("HTTP/1.1 200 ")
-                    || response.contains(crate::report::problem::CONTENT_TYPE),
+                    || response.contains(crate::schema::problem::CONTENT_TYPE),
                 "{request}: {response}"
             );
         }

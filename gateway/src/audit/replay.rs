@@ -18,7 +18,7 @@ use store::tools::REPLAY_FILE;
 use user_input::Kind;
 
 use super::{ACTIONS_FILE, ROTATED_FILES};
-use crate::report::{Intake, LastBackup, Operation};
+use crate::schema::{DeviceChange, Intake, LastBackup, Operation, Replay};
 
 /// The action that a restore records first in the audit trail of the new data directory.
 pub(crate) const RESTORE: &str = "restore";
@@ -99,6 +99,7 @@ struct DeviceChanges {
     /// Whether the last `pause` or `resume` was a pause, if there was one.
     is_paused: Option<bool>,
     is_added: bool,
+    is_moved: bool,
 }
 
 impl History {
@@ -213,13 +214,19 @@ impl History {
         let pending: Vec<_> = self.pending.iter().map(super::action_and_details).collect();
         let later =
             self.actions.iter().filter(|line| line.time >= since).map(|line| (&line.act, &line.details));
-        let acts = later.chain(pending.iter().map(|(act, details)| (act, details)));
-        for (act, details) in acts.filter(|(_, details)| details["dry_run"] != true) {
-            let listed = details["devices"].as_array().into_iter().flatten().chain([details]);
-            for name in listed.filter_map(|device| device["device"].as_str()) {
-                devices.entry(mq_name(name)).or_default().apply(act, details);
+        for (act, details) in later.chain(pending.iter().map(|(act, details)| (act, details))) {
+            match super::parse_operation(act, details).as_ref().map(Operation::replay) {
+                Some(Replay::Ignored) => {}
+                Some(Replay::NotRepeated(arguments)) => {
+                    plan.not_repeated.push(format!("{act} {}", arguments.join(" ")));
+                }
+                Some(Replay::Devices(names, change)) => {
+                    for name in names {
+                        devices.entry(mq_name(name)).or_default().apply(change);
+                    }
+                }
+                None => plan.apply(act, details),
             }
-            plan.apply(act, details);
         }
         for (name, device) in devices {
             device.add_to(name, &mut plan);
@@ -254,6 +261,7 @@ fn mq_name(device: &str) -> String {
 }
 
 impl Plan {
+    /// Applies an action that is not an [`Operation`].
     fn apply(&mut self, act: &str, details: &Value) {
         let text = |key: &str| details[key].as_str().unwrap_or_default().to_owned();
         match act {
@@ -272,50 +280,47 @@ impl Plan {
                 self.added_operators.remove(&text("operator"));
                 self.removed_operators.insert(text("operator"));
             }
-            "purge-device" | "remove-message" | "park" | "drop-entry" | "resolve-channel" => {
-                let words = ["act", "device", "source", "channel", "id", "entry"].map(text);
-                let words = words.iter().map(String::as_str).filter(|word| !word.is_empty());
-                self.not_repeated.push(Vec::from_iter([act].into_iter().chain(words)).join(" "));
-            }
-            "move-device" if text("to") != crate::report::ADOPT => {
-                self.moved.insert(mq_name(&text("device")));
-            }
-            "move-device" | "abandon-move" => drop(self.moved.remove(&mq_name(&text("device")))),
             "mqsc" if matches!(text("command").split([' ', '(']).nth(1), Some("CHLAUTH" | "AUTHREC")) => {
                 self.rights.push(text("command"));
             }
             "mqsc" => self.definitions.push(text("command")),
+            "list-messages" | "read-message" => {}
+            // A later release may have recorded an operation that this one cannot parse.
+            _ if details.get("device").or(details.get("devices")).is_some() => {
+                self.warnings.push(format!(
+                    "the audit trail has an unknown form of {act}, which is not repeated: {details}"
+                ));
+            }
             _ => {}
         }
     }
 }
 
 impl DeviceChanges {
-    fn apply(&mut self, act: &str, details: &Value) {
-        match act {
-            "revoke-device" => (self.is_locked_out, self.has_new_token) = (true, false),
-            "rotate-tokens" => {
-                self.is_locked_out |= details["at_once"] == true;
+    fn apply(&mut self, change: DeviceChange) {
+        match change {
+            DeviceChange::Revoked => (self.is_locked_out, self.has_new_token) = (true, false),
+            DeviceChange::Rotated { at_once } => {
+                self.is_locked_out |= at_once;
                 self.has_new_token = true;
             }
-            "remove-device" => (self.is_removed, self.access, self.is_paused) = (true, None, None),
-            "enrol-devices" | "add-device" if self.is_removed => {
+            DeviceChange::Removed => (self.is_removed, self.access, self.is_paused) = (true, None, None),
+            DeviceChange::Enrolled | DeviceChange::Added if self.is_removed => {
                 (self.is_removed, self.is_locked_out, self.has_new_token) = (false, true, true);
             }
-            "enrol-devices" => (self.is_enrolled, self.has_new_token) = (true, true),
-            "add-device" => self.is_added = true,
-            "pause-device" | "resume-device" => self.is_paused = Some(act == "pause-device"),
-            "disable-device" => {
-                self.access = Some(Some(Intake::deserialize(&details["intake"]).unwrap_or_default()));
-            }
+            DeviceChange::Enrolled => (self.is_enrolled, self.has_new_token) = (true, true),
+            DeviceChange::Added => self.is_added = true,
+            DeviceChange::Paused(is_paused) => self.is_paused = Some(is_paused),
+            DeviceChange::Disabled(intake) => self.access = Some(Some(intake)),
             // Enabling a device also cancels a removal in progress.
-            "enable-device" => (self.is_removed, self.access) = (false, Some(None)),
-            _ => {}
+            DeviceChange::Enabled => (self.is_removed, self.access) = (false, Some(None)),
+            DeviceChange::Moved(is_moved) => self.is_moved = is_moved,
         }
     }
 
     fn add_to(self, name: String, plan: &mut Plan) {
         let device = || name.clone();
+        plan.moved.extend(self.is_moved.then(device));
         // A removal is replayed as a revocation, which destroys no messages.
         if self.is_removed {
             return plan.operations.push(Operation::RevokeDevice { device: name });
@@ -324,7 +329,7 @@ impl DeviceChanges {
         // through onboarding.
         let is_restricted =
             self.is_locked_out || matches!(self.access, Some(Some(_))) || self.is_paused == Some(true);
-        if is_restricted || self.is_added && !plan.moved.contains(&name) {
+        if is_restricted || self.is_added && !self.is_moved {
             plan.operations.push(Operation::AddDevice { device: device() });
         }
         plan.operations.extend(self.is_locked_out.then(|| Operation::RevokeDevice { device: device() }));
@@ -411,7 +416,13 @@ mod tests {
     fn plan(lines: &[(i64, &str, &str, &str)]) -> Plan {
         let mut history = History::default();
         for (second, act, outcome, device) in lines {
-            let (time, details) = (Timestamp::from_second(*second).unwrap(), json!({ "device": device }));
+            let time = Timestamp::from_second(*second).unwrap();
+            let details = match *act {
+                "enrol-devices" | "rotate-tokens" => {
+                    json!({ "devices": [{ "device": device, "token_sha256": "********" }] })
+                }
+                _ => json!({ "device": device }),
+            };
             history.add(Line {
                 time,
                 act: (*act).to_owned(),
@@ -446,6 +457,20 @@ mod tests {
             (14, "revoke-device", "unknown", "UNKNOWN"),
         ]);
         assert_eq!(revoked(&plan), ["ACROSS", "CRASHED", "UNKNOWN"]);
+    }
+
+    #[test]
+    fn warns_about_unknown_device_operations() {
+        let plan = plan(&[(11, "quarantine-device", "done", "SHOP"), (12, "read-message", "done", "SHOP")]);
+        assert!(matches!(&plan.warnings[..], [warning] if warning.contains("quarantine-device")), "{plan:?}");
+    }
+
+    #[test]
+    fn adoption_keeps_its_recorded_form() {
+        let adopt = Operation::MoveDevice { device: "SHOP".to_owned(), to: crate::schema::MoveTarget::Adopt };
+        let (act, details) = crate::audit::action_and_details(&adopt);
+        assert_eq!(details, json!({ "device": "SHOP", "to": "@here" }));
+        assert_eq!(crate::audit::parse_operation(&act, &details), Some(adopt));
     }
 
     #[test]

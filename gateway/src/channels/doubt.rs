@@ -5,12 +5,12 @@
 //! it follows the partner's outcome. Any other action must be forced.
 
 use mq_wire::{ChannelName, QMgrName};
-use mqsc::Name;
+use mqsc::{Name, Refusal};
 use qmgr::{InDoubtReport, PingPlan};
 
-use super::{ChannelServer, outbound};
+use super::{ChannelError, ChannelServer, outbound};
 use crate::core::{ChannelCommand, Command, Lane};
-use crate::report::RequestError;
+use crate::schema::Problem;
 
 /// An operator's request to resolve an in-doubt batch.
 #[derive(Debug, Clone, Copy)]
@@ -24,23 +24,40 @@ pub(crate) struct ResolveRequest {
     pub(crate) dry_run: bool,
 }
 
+/// The reason why the partner's outcome is not known.
+#[derive(Debug, thiserror::Error)]
+enum QueryError {
+    #[error(transparent)]
+    Channel(#[from] ChannelError),
+    #[error("CONNAME reaches {reached}, but only {expected} knows the outcome of the batch")]
+    OtherPartner { reached: QMgrName, expected: QMgrName },
+}
+
+/// The reason why a request does not decide the batch.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum Undecided {
+    #[error("compare the channel status at both ends, then specify --commit or --backout with --force")]
+    NoChoice,
+    #[error("the requested action contradicts the partner; omit it, or add --force")]
+    Contradicted,
+    #[error("compare the channel status at both ends, then add --force")]
+    Unconfirmed,
+}
+
 /// Resolves an in-doubt batch, and returns lines that describe its state and the action taken. An error
 /// explains what to do instead.
-pub(crate) async fn resolve(
-    server: &ChannelServer,
-    request: ResolveRequest,
-) -> Result<Vec<String>, RequestError> {
+pub(crate) async fn resolve(server: &ChannelServer, request: ResolveRequest) -> Result<Vec<String>, Problem> {
     let core = server.core.live_connection().await?;
     let name = Name::from(request.channel);
     let ask = |answer| Command::MessageChannel(ChannelCommand::Plan { name, answer });
     let found = core.ask(Lane::Control, ask).await?;
-    let (plan, Some(doubt)) = found.map_err(|refusal| refusal.to_string())? else {
-        return Err(format!("channel {name} has no in-doubt batch to resolve").into());
+    let (plan, Some(doubt)) = found.map_err(refused)? else {
+        return Err(Problem::refused(format!("channel {name} has no in-doubt batch to resolve")));
     };
     let partner_outcome = query_partner(server, request.channel, &plan, &doubt).await;
     let mut lines = explain(name, &doubt, &partner_outcome);
-    let commit =
-        decide(request, partner_outcome.ok()).map_err(|why| format!("{}\n{why}", lines.join("\n")))?;
+    let commit = decide(request, partner_outcome.ok())
+        .map_err(|error| Problem::refused(format!("{}\n{error}", lines.join("\n"))))?;
     let what = if commit { "deleted locally" } else { "returned to the transmission queue for resending" };
     if request.dry_run {
         lines.push(format!("dry run: the messages would be {what}"));
@@ -48,11 +65,16 @@ pub(crate) async fn resolve(
     }
     let (outcome, after_durable) =
         super::ask_core(&core, |answer| ChannelCommand::Resolve { name, doubt, commit, answer }).await?;
-    outcome.map_err(|refusal| refusal.to_string())?;
+    outcome.map_err(refused)?;
     core.durable(Some(after_durable)).await?;
     lines.push(format!("the messages were {what}"));
     tracing::warn!(channel = %name, commit, "in-doubt batch resolved by an operator");
     Ok(lines)
+}
+
+fn refused(refusal: Refusal) -> Problem {
+    let reason = if let Refusal::Reason { reason, .. } = &refusal { Some(*reason) } else { None };
+    Problem::refused(refusal).with_reason(reason)
 }
 
 /// Returns whether the partner committed the batch, or the reason it could not be queried.
@@ -61,16 +83,16 @@ async fn query_partner(
     channel: ChannelName,
     plan: &PingPlan,
     doubt: &InDoubtReport,
-) -> Result<bool, String> {
+) -> Result<bool, QueryError> {
     let asked = outbound::query_batch(server, channel, &plan.attributes, doubt.batch).await;
-    let (partner, committed): (QMgrName, bool) = asked.map_err(|error| error.to_string())?;
+    let (partner, committed): (QMgrName, bool) = asked?;
     if partner == doubt.partner {
         return Ok(committed);
     }
-    Err(format!("CONNAME reaches {partner}, but only {} knows the outcome of the batch", doubt.partner))
+    Err(QueryError::OtherPartner { reached: partner, expected: doubt.partner })
 }
 
-fn explain(name: Name, doubt: &InDoubtReport, partner_outcome: &Result<bool, String>) -> Vec<String> {
+fn explain(name: Name, doubt: &InDoubtReport, partner_outcome: &Result<bool, QueryError>) -> Vec<String> {
     let InDoubtReport { partner, batch, messages } = doubt;
     let mut lines = vec![format!(
         "{name}: a batch of {messages} messages is in doubt with {partner}: unit of work {}, last \
@@ -96,19 +118,14 @@ fn explain(name: Name, doubt: &InDoubtReport, partner_outcome: &Result<bool, Str
 
 /// Returns whether to commit. The operator's choice applies only if it matches the partner's outcome or is
 /// forced.
-fn decide(request: ResolveRequest, partner_outcome: Option<bool>) -> Result<bool, String> {
+fn decide(request: ResolveRequest, partner_outcome: Option<bool>) -> Result<bool, Undecided> {
     match (request.commit, partner_outcome) {
         (None, Some(partner_outcome)) => Ok(partner_outcome),
-        (None, None) => {
-            Err("compare the channel status at both ends, then specify --commit or --backout with --force"
-                .to_owned())
-        }
+        (None, None) => Err(Undecided::NoChoice),
         (Some(wanted), Some(partner_outcome)) if wanted == partner_outcome => Ok(wanted),
         (Some(wanted), _) if request.force => Ok(wanted),
-        (Some(_), Some(_)) => {
-            Err("the requested action contradicts the partner; omit it, or add --force".to_owned())
-        }
-        (Some(_), None) => Err("compare the channel status at both ends, then add --force".to_owned()),
+        (Some(_), Some(_)) => Err(Undecided::Contradicted),
+        (Some(_), None) => Err(Undecided::Unconfirmed),
     }
 }
 

@@ -8,7 +8,7 @@ use clap::Args;
 
 use super::http::{OperationError, ServiceArgs};
 use super::response::{self, ResultArgs};
-use crate::report::{Operation, OperationReport};
+use crate::schema::{Operation, OperationReport};
 
 /// The maximum number of predicted effects shown in a confirmation prompt.
 const SHOWN_LINES_MAX: usize = 20;

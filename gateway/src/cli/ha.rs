@@ -20,7 +20,7 @@ use super::{PROGRAM, owner};
 use crate::audit::{Actor, Audit, Entry};
 use crate::clock;
 use crate::ha::{self, accounts};
-use crate::report::NodeRole;
+use crate::schema::NodeRole;
 use crate::settings::Config;
 
 #[derive(Debug, Args)]

@@ -21,10 +21,11 @@ use ureq::unversioned::resolver::DefaultResolver;
 use self::transport::{AdminTls, Link};
 use super::location::LocationArgs;
 use crate::admin::{
-    API, MQ_UPGRADE, OPERATOR_HEADER, Problem, TOKEN_FILE, connect_to_socket, read_endpoints, read_token,
+    API, MQ_UPGRADE, OPERATOR_HEADER, TOKEN_FILE, connect_to_socket, read_endpoints, read_token,
 };
 use crate::audit::login_name;
-use crate::report::{MqscAnswer, MqscRequest, Operation, OperationReport};
+use crate::schema::Problem;
+use crate::schema::{MqscAnswer, MqscRequest, Operation, OperationReport};
 use crate::settings::{Admin, Section};
 
 /// The timeout for connecting to one address.

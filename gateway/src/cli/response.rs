@@ -7,7 +7,7 @@ use clap::Args;
 use serde::de::DeserializeOwned;
 
 use super::http::ServiceArgs;
-use crate::report::Operation;
+use crate::schema::Operation;
 
 /// The options of a command that performs an operation.
 #[derive(Debug, Args)]

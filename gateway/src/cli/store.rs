@@ -25,7 +25,7 @@ use super::location::LocationArgs;
 use super::{AlreadyReported, owner};
 use crate::audit::replay::History;
 use crate::cli::response::parse;
-use crate::report::IndexReport;
+use crate::schema::IndexReport;
 use crate::users;
 
 #[derive(Debug, Args)]

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-pub(super) use crate::report::human::{age, bytes, date_time, time, time_and_age};
+pub(super) use crate::schema::human::{age, bytes, date_time, time, time_and_age};
 use user_input::escape;
 
 /// Formats `rows` below a heading. Columns that contain only numbers are right-aligned.

@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 use super::command::{LockedBody, MqscResult};
 use super::event_loop::{Core, Turn, reply};
 use crate::clock;
-use crate::report::{ChannelsReport, StatusReport};
+use crate::schema::{ChannelsReport, StatusReport};
 
 /// A command from a channel task, or from the task that starts channels.
 #[derive(Debug)]

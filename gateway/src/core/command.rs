@@ -19,10 +19,12 @@ use super::command_server::{DisplayPage, Exchange};
 use super::delivery::outbox::OutboxCommand;
 use super::delivery::remote::{PreparedOutcome, RemoteBatch, RemoteState};
 use super::delivery::reports::PendingReportRecord;
+use super::event_loop::Turn;
 use super::storage::bodies::Records;
 use super::storage::offload::LoadResult;
 use super::storage::read_first::ReadRecord;
-use crate::report::{Operation, OperationReport, StatusReport};
+use super::{Core, OperationResult};
+use crate::schema::StatusReport;
 
 /// A command to the core.
 #[derive(Debug)]
@@ -106,10 +108,7 @@ pub(crate) enum Command {
     /// A command from an outbox task.
     Outbox { command: OutboxCommand },
     /// Applies a new configuration.
-    Reconfigure {
-        new: Box<super::Reconfiguration>,
-        answer: oneshot::Sender<(Result<Vec<String>, String>, Position)>,
-    },
+    Reconfigure { new: Box<super::Reconfiguration>, answer: oneshot::Sender<(OperationResult, Position)> },
     /// Runs a script's commands, and stops after the first outcome for which `ends` returns `true`.
     Script {
         commands: Vec<mqsc::Command>,
@@ -152,7 +151,7 @@ pub(crate) enum Command {
     /// Records that the service has run since this time, and returns all such periods.
     RecordUptime { started_ms: u64, answer: oneshot::Sender<super::Uptime> },
     /// Runs an operator's operation on devices. It is complete once the returned position is durable.
-    Operate { operation: Operation, answer: oneshot::Sender<Result<(OperationReport, Position), String>> },
+    Operate { change: Change, answer: oneshot::Sender<(OperationResult, Position)> },
     /// Explains what the next message on a queue would trigger.
     ExplainTrigger { queue: QName, answer: oneshot::Sender<Result<TriggerExplanation, Reason>> },
     /// Begins shutdown: ends waiting gets and long polls, and refuses new work.
@@ -402,10 +401,29 @@ pub(crate) struct BatchLimits {
 }
 
 /// A function that reads the core's state and sends the result to its caller.
-pub(crate) struct Query(pub(super) Box<dyn FnOnce(&super::Core) + Send + Sync>);
+pub(crate) struct Query(pub(super) Box<dyn FnOnce(&Core) + Send + Sync>);
 
 impl std::fmt::Debug for Query {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Query")
+    }
+}
+
+/// A function that performs an operator's operation on the core's state.
+pub(crate) struct Change(pub(super) Box<ChangeFn>);
+
+type ChangeFn = dyn FnOnce(&mut Core, &mut Turn) -> OperationResult + Send + Sync;
+
+impl Change {
+    pub(crate) fn new(
+        change: impl FnOnce(&mut Core, &mut Turn) -> OperationResult + Send + Sync + 'static,
+    ) -> Self {
+        Self(Box::new(change))
+    }
+}
+
+impl std::fmt::Debug for Change {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Change")
     }
 }

@@ -147,7 +147,7 @@ impl Core {
             {
                 new_token = Some(token);
             }
-            self.route_device_message(device, body, &mut msg_id, (unit, &mut commit), turn)
+            self.route_device_message(device, body, &mut msg_id, unit, &mut commit, turn)
         });
         if let (Err(reason), Some(letter)) = (outcome, terms.dead_letter.take())
             && !(can_wait && is_temporary(reason))
@@ -241,7 +241,8 @@ impl Core {
         device: DeviceName,
         body: DevicePutBody,
         msg_id: &mut MsgId,
-        (unit, commit): (UnitId, &mut Commit),
+        unit: UnitId,
+        commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<Option<Id>, Reason> {
         let user = self.authorise_put(device, &body)?;

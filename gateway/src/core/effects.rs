@@ -25,7 +25,7 @@ impl Core {
             Effect::Answer { conn, call, needs: None, reply: Reply::Got(got) } => {
                 if let Some(out) = self.mq.get(conn) {
                     let body = |id, place| batch.body(id).unwrap_or_else(|| self.store.body(id, place));
-                    let records = Records::locate((got.id, got.place), &got.parts, body);
+                    let records = Records::locate(got.id, got.place, &got.parts, body);
                     let reply = MqReply::Got(got.clone(), records);
                     let _ = out.send(ToMq { call: *call, after_durable: None, reply });
                 }
@@ -77,7 +77,7 @@ impl Core {
                 let reply = match reply {
                     Reply::Got(got) => {
                         let body = |id, place| self.store.body(id, place);
-                        let records = Records::locate((got.id, got.place), &got.parts, body);
+                        let records = Records::locate(got.id, got.place, &got.parts, body);
                         MqReply::Got(got, records)
                     }
                     reply => MqReply::Plain(reply),

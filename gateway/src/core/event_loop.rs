@@ -122,7 +122,7 @@ pub(super) type PendingOutboxReply =
 
 /// The output of a turn: the open batch, and the responses to send when it is submitted.
 #[derive(Debug)]
-pub(super) struct Turn {
+pub(crate) struct Turn {
     pub(super) now: Moment,
     pub(super) batch: Batch,
     pub(super) mq: Vec<Effect>,
@@ -651,9 +651,8 @@ impl Core {
                 reply(answer, self.uptime.clone());
             }
             Command::Inspect(inspection) => self.inspect(inspection, turn),
-            Command::Operate { operation, answer } => {
-                let outcome = self.operate(&operation, turn);
-                reply(answer, outcome.map(|report| (report, self.position(turn))));
+            Command::Operate { change, answer } => {
+                reply(answer, (self.operate(change, turn), self.position(turn)))
             }
             Command::Reconfigure { new, answer } => {
                 reply(answer, (self.reconfigure(*new, turn), self.position(turn)));

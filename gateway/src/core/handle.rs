@@ -15,13 +15,13 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use super::command::{ChannelSettings, Command, Query};
-use super::delivery::outbox::OutboxCommand;
+use super::delivery::outbox::{NameClash, OutboxCommand};
 use super::event_loop::{Core, reply};
 use super::lanes::{Lane, LaneSender, Stopped};
 use super::storage::durable::{Durable, NotDurable};
 use super::watch;
 use crate::audit::Audit;
-use crate::report::{Problem, RequestError};
+use crate::schema::Problem;
 
 /// The shared state of one generation of the core.
 #[derive(Debug)]
@@ -167,7 +167,7 @@ impl CoreHandle {
         source: &str,
         q_mgr: QMgrName,
         q_mgr_id: &str,
-    ) -> Result<Result<(), String>, Stopped> {
+    ) -> Result<Result<(), NameClash>, Stopped> {
         self.confirm_lease().await?;
         let (source, q_mgr_id) = (source.to_owned(), q_mgr_id.to_owned());
         let connected = |answer| OutboxCommand::Connected { source, q_mgr, q_mgr_id, answer };
@@ -285,21 +285,16 @@ impl Drop for ConnectionCountGuard {
     }
 }
 
-impl From<Stopped> for RequestError {
-    fn from(_: Stopped) -> Self {
-        Self::Unavailable("the service is stopping or its journal failed; retry the request".to_owned())
-    }
-}
-
-impl From<NotDurable> for RequestError {
-    fn from(_: NotDurable) -> Self {
-        let why = "the journal failed, and the change may or may not have been stored; retry the request";
-        Self::Unavailable(why.to_owned())
-    }
-}
-
 impl From<Stopped> for Problem {
-    fn from(stopped: Stopped) -> Self {
-        RequestError::from(stopped).into()
+    fn from(_: Stopped) -> Self {
+        Self::unavailable("the service is stopping or its journal failed; retry the request")
+    }
+}
+
+impl From<NotDurable> for Problem {
+    fn from(_: NotDurable) -> Self {
+        Self::unavailable(
+            "the journal failed, and the change may or may not have been stored; retry the request",
+        )
     }
 }

@@ -1,6 +1,7 @@
 //! The core's implementation of operator queries and operations.
 
 pub(super) mod diagnose;
+pub(super) mod error;
 pub(super) mod exposure;
 pub(super) mod inspect;
 pub(super) mod listing;

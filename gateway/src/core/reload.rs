@@ -10,7 +10,8 @@ use store::DiskSpace;
 use super::event_loop::{Core, Turn};
 use super::storage::recovery::StateFactory;
 use crate::core::DeviceRights;
-use crate::report::RemoveMode;
+use crate::core::{OperationError, OperationResult};
+use crate::schema::RemoveMode;
 
 /// The new configuration to apply.
 #[derive(Debug)]
@@ -30,35 +31,29 @@ pub(crate) struct Reconfiguration {
 impl Core {
     /// Applies a configuration. Returns a sentence for each device added or removed, or for each problem that
     /// prevents the reload.
-    pub(super) fn reconfigure(
-        &mut self,
-        new: Reconfiguration,
-        turn: &mut Turn,
-    ) -> Result<Vec<String>, String> {
+    pub(super) fn reconfigure(&mut self, new: Reconfiguration, turn: &mut Turn) -> OperationResult {
         let to_add: Vec<_> = new.listed.iter().filter(|device| self.area.device(device).is_none()).collect();
         let to_remove: Vec<_> = new
             .listed_before
             .difference(&new.listed)
             .filter(|device| self.is_removed_if_unlisted(device))
             .collect();
-        let mut problems: Vec<String> = to_remove
+        let mut problems: Vec<OperationError> = to_remove
             .iter()
             .filter_map(|device| self.check_unlisted_removal(device, new.remove).err())
             .collect();
         problems.extend(self.check_class_changes(&new.rules.classes).err());
         for device in new.listed.difference(&new.listed_before) {
             if self.area.device(device).is_some_and(|view| view.standing.access.is_retiring()) {
-                problems.push(format!(
-                    "device {device} is listed but is being removed; `devices enable` cancels the removal"
-                ));
+                problems.push(OperationError::ListedWhileRemoving(*device));
             }
         }
         problems.extend(to_add.iter().filter_map(|device| self.check_device_name(device).err()));
         if let Some(device) = to_add.first().filter(|_| self.store.room() == DiskSpace::Short) {
-            problems.push(OnboardError::NoRoom { device: **device }.to_string());
+            problems.push(OnboardError::NoRoom { device: **device }.into());
         }
         if !problems.is_empty() {
-            return Err(problems.join("\n"));
+            return Err(OperationError::Several(problems));
         }
         if new.dry_run {
             let added = to_add.iter().map(|device| Ok(format!("device {device} would be added")));
@@ -84,25 +79,24 @@ impl Core {
         Ok(done)
     }
 
-    fn check_unlisted_removal(&self, device: &DeviceName, remove: Option<RemoveMode>) -> Result<(), String> {
-        let mode = remove.ok_or_else(|| {
-            format!("device {device} is no longer listed; use `reload --remove MODE` to remove it")
-        })?;
-        self.area.may_retire(device, mode.into(), false).map(drop).map_err(|refusal| refusal.to_string())
+    fn check_unlisted_removal(
+        &self,
+        device: &DeviceName,
+        remove: Option<RemoveMode>,
+    ) -> Result<(), OperationError> {
+        let mode = remove.ok_or(OperationError::Unlisted(*device))?;
+        self.area.may_retire(device, mode.into(), false)?;
+        Ok(())
     }
 
     /// Refuses class changes while a message is being copied to a class, because the message is for the
     /// current members.
-    fn check_class_changes(&self, new: &Classes) -> Result<(), String> {
+    fn check_class_changes(&self, new: &Classes) -> Result<(), OperationError> {
         let old = self.area.classes();
         let [before, after] =
             [old, new].map(|classes| classes.named.iter().map(|class| (&class.name, &class.pattern)));
         match old.named.iter().find(|class| self.area.pending_fan_outs(&class.name) > 0) {
-            Some(class) if before.ne(after) => Err(format!(
-                "a message to class {} is being copied; change class names and patterns after `status` \
-                 shows that copying has finished",
-                class.name
-            )),
+            Some(class) if before.ne(after) => Err(OperationError::FanOutInProgress(class.name.clone())),
             _ => Ok(()),
         }
     }

@@ -539,7 +539,7 @@ fn large_device_scan_runs_in_steps() {
     harness.core.submit(turn);
     let (answer, mut status) = oneshot::channel();
     harness.turn(Command::Status { answer });
-    let query = crate::report::DeviceQuery { limit: Some(10_000), ..Default::default() };
+    let query = crate::schema::DeviceQuery { limit: Some(10_000), ..Default::default() };
     let list = Box::new(super::Listing::new(query, 0).unwrap());
     let (answer, mut devices) = oneshot::channel();
     harness.turn(Command::Inspect(super::Inspection::Devices { list, answer }));

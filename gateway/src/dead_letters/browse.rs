@@ -6,7 +6,7 @@ use mq_wire::{GetOptions, MatchOptions, Mqdlh, Mqgmo, Mqmd, Mqod, MsgId, OpenOpt
 use super::handler::{format_put_time, name_and_meaning, remedy};
 use super::rule::Letter;
 use crate::message_dump::{Message, text};
-use crate::report::{DeadLetter, DeadLetterContent, Page};
+use crate::schema::{DeadLetter, DeadLetterContent, Page};
 
 /// The maximum number of bytes of a dead letter that are read for display.
 const CONTENT_BYTES_MAX: u32 = 64 << 10;

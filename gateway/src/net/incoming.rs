@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 use crate::clock;
-use crate::report::IncomingReport;
+use crate::schema::IncomingReport;
 
 /// Messages up to this length are charged but never wait, because they need little more memory than one read.
 const SHORT_BYTES_MAX: usize = 128 * 1024;

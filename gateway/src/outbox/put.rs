@@ -10,7 +10,7 @@ use super::OpenConnection;
 use crate::clock;
 use crate::core::{DeadLetter, FALLBACK_EXPIRY, LocalOutcome};
 use crate::remote::{LinkError, Refusal, RemoteSettings, is_temporary, qmgr_now};
-use crate::report::SourceReport;
+use crate::schema::SourceReport;
 use crate::settings::MessageContext;
 
 /// The result of putting an entry.

@@ -1,11 +1,11 @@
 //! The service's side of the admin API: its routes, and the queries and operations behind them.
 
-pub(super) mod backend;
+pub(crate) mod backend;
 pub(crate) mod backup_target;
 mod dead_letters;
 pub(super) mod dry_run;
 pub(super) mod health;
-pub(super) mod messages;
+pub(crate) mod messages;
 pub(super) mod operations;
 pub(crate) mod routes;
 mod trigger;

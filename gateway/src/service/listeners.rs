@@ -9,10 +9,10 @@ use tokio::net::TcpListener;
 use super::api::backend::Backend;
 use super::api::routes;
 use super::{Service, Sockets};
-use crate::admin::{self, Access, AdminBackend, AdminBounds, AdminSocket};
+use crate::admin::{self, Access, AdminBounds, AdminSocket};
 use crate::mq::MqServer;
 use crate::net::{self, DESCRIPTORS};
-use crate::report::{ListenerReport, ListenerTls};
+use crate::schema::{ListenerReport, ListenerTls};
 use crate::settings::Config;
 
 /// The list of open listeners.
@@ -90,18 +90,27 @@ impl Service {
         if self.backend.node.is_some() {
             self.backend.reloader.compare_with_file(config);
         }
-        let backend: Arc<dyn AdminBackend> = Arc::<Backend>::clone(&self.backend);
         let bounds = admin_bounds(config);
         if let Some(listener) = listen_for_monitoring(config)? {
             listening.add("monitoring", listener.local_addr()?, ListenerTls::Off);
-            let serve =
-                admin::serve_monitoring(listener, Arc::clone(&backend), bounds, self.admin_stop.clone());
+            let serve = admin::serve_monitoring(
+                listener,
+                Arc::<Backend>::clone(&self.backend),
+                bounds,
+                self.admin_stop.clone(),
+            );
             self.tasks.spawn("monitoring listener", serve);
         }
         let (operators, tls) = (Some(directory.clone()), self.certificates.admin.clone());
         let access = Access { token, operators, tls, socket: socket.ok(), console: config.admin.console };
-        let serve =
-            admin::serve_with(listener, access, (backend, routes::routes), bounds, self.admin_stop.clone());
+        let serve = admin::serve_api(
+            listener,
+            access,
+            Arc::clone(&self.backend),
+            routes::routes,
+            bounds,
+            self.admin_stop.clone(),
+        );
         self.tasks.spawn("admin listener", serve);
         Ok(())
     }

@@ -189,7 +189,7 @@ async fn refuse_clients(
     let Sockets { mq, devices, mqtt, http, admin: listener } = sockets;
     if let Some(listener) = listener {
         let socket = listeners::open_admin_socket(directory).ok();
-        tasks.spawn(admin.serve((listener, socket), certificates.admin.clone(), stop.clone()));
+        tasks.spawn(admin.serve(listener, socket, certificates.admin.clone(), stop.clone()));
     }
     tasks.spawn(Arc::clone(&certificates).poll(stop.clone()));
     systemd::ready();

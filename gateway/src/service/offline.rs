@@ -17,7 +17,7 @@ use super::objects::execute;
 use super::{CoreParts, close, start_chain, start_core};
 use crate::audit::Actor;
 use crate::core::{Command, Core, Lane, Stopped};
-use crate::report::{MqscAnswer, MqscRequest, RequestError, RouteReport};
+use crate::schema::{MqscAnswer, MqscRequest, Problem, RouteReport};
 use crate::settings::Config;
 
 /// Returns a function that opens the journal with the index of the devices' queues, on the mirror if there is
@@ -68,7 +68,7 @@ impl Offline {
     }
 
     /// Executes an MQSC command. Blocks.
-    pub(crate) fn mqsc(&self, request: &MqscRequest) -> Result<MqscAnswer, RequestError> {
+    pub(crate) fn mqsc(&self, request: &MqscRequest) -> Result<MqscAnswer, Problem> {
         self.runtime.block_on(execute::run(&self.parts.core, &Arc::default(), request, Actor::this_process()))
     }
 

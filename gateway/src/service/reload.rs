@@ -17,7 +17,7 @@ use crate::core::{Command, CoreHandle, DeviceRights, Lane, Reconfiguration};
 use crate::device;
 use crate::net::Certificates;
 use crate::remote::RemoteSettings;
-use crate::report::{Problem, RemoveMode, RequestError};
+use crate::schema::{Problem, RemoveMode};
 use crate::settings::{Config, Overrides};
 
 /// The arguments and exit registry with which the service was started.
@@ -59,18 +59,14 @@ impl Reloader {
         &self,
         remove: Option<RemoveMode>,
         dry_run: bool,
-    ) -> Result<Vec<String>, RequestError> {
+    ) -> Result<Vec<String>, Problem> {
         let scope = if dry_run { ReloadScope::DryRun } else { ReloadScope::Changes };
-        self.apply(remove, scope).await.map_err(request_error)
+        self.apply(remove, scope).await.map_err(to_problem)
     }
 
     /// Handles SIGHUP by reloading the configuration and restarting the exits.
     pub(super) async fn on_sighup(&self) {
-        let outcome = self
-            .apply(None, ReloadScope::ChangesAndExits)
-            .await
-            .map_err(request_error)
-            .map_err(Problem::from);
+        let outcome = self.apply(None, ReloadScope::ChangesAndExits).await.map_err(to_problem);
         let entry = Entry::new(Actor::named("signal", "SIGHUP"), "reload", serde_json::Value::Null);
         self.core.audit().record_unsynced(entry.with_outcome_and_result(&outcome)).await;
         match outcome {
@@ -187,7 +183,7 @@ impl Reloader {
         new: &ConfigStateFactory,
         remove: Option<RemoveMode>,
         dry_run: bool,
-    ) -> Result<Vec<String>, RequestError> {
+    ) -> Result<Vec<String>, Problem> {
         let listed = |config: &Config| {
             config.devices.listed.iter().filter_map(|name| DeviceName::try_from(*name).ok()).collect()
         };
@@ -216,8 +212,8 @@ impl Reloader {
 
 /// Converts a reload error. An error that is not from the core is a refusal, because it occurs before the
 /// configuration changes.
-fn request_error(error: anyhow::Error) -> RequestError {
-    error.downcast().unwrap_or_else(|error| RequestError::Refused(format!("{error:#}")))
+fn to_problem(error: anyhow::Error) -> Problem {
+    error.downcast().unwrap_or_else(|error| Problem::refused(format!("{error:#}")))
 }
 
 /// Returns the enrolment keys of all classes. An inherited key is listed only once.

@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::api::backend::Backend;
-use crate::admin::{AdminBackend, Problem};
+use super::api::messages;
+use crate::admin::AdminService;
 use crate::audit::{Actor, Entry, action_and_details};
 use crate::clock;
 use crate::core::{Command, Lane, Uptime};
-use crate::report::{DeviceQuery, DeviceReport, Operation, RemoveMode};
+use crate::schema::{DeviceQuery, DeviceReport, Operation, Problem, RemoveMode};
 use crate::settings::Config;
 
 /// The maximum interval between checks.
@@ -47,7 +48,7 @@ async fn retire_unseen(
     let is_due = |device: &DeviceReport| is_due(device, backend, config, &uptime);
     let mut query = DeviceQuery { unseen_for_s: Some(shortest_s), ..DeviceQuery::default() };
     loop {
-        let page = backend.devices(query.clone()).await?;
+        let page = messages::devices(&backend.core, query.clone()).await?;
         for listed in page.items.iter().filter(|device| is_due(device)) {
             // Check again, because the device may have connected while earlier devices were being removed.
             if backend.device(&listed.name).await.is_ok_and(|now| is_due(&now.device)) {
@@ -88,7 +89,7 @@ async fn retire(backend: &Backend, device: String) {
         Operation::RemoveDevice { device: device.clone(), mode: RemoveMode::Return, force: false };
     let (act, details) = action_and_details(&operation);
     let entry = Entry::new(Actor::named("gateway", "retirement"), &act, details);
-    match backend.audit().perform(entry, backend.try_operate(operation)).await {
+    match backend.audit().perform(entry, backend.operate(operation)).await {
         Ok(_) => tracing::info!(device, "retired a device that was not seen for retire_after_seconds"),
         Err(error) if error.is_unavailable() => {
             tracing::warn!(device, %error, "the device may not have been retired");

@@ -7,7 +7,7 @@ use anyhow::Context;
 use tokio::net::TcpListener;
 
 use crate::net;
-use crate::report::Listeners;
+use crate::schema::Listeners;
 use crate::settings::Config;
 
 /// The service's listening sockets.

@@ -8,14 +8,16 @@ use anyhow::Context;
 use serde_json::json;
 use store::tools::REPLAY_FILE;
 
-use super::api::messages;
+use super::api::backend::Backend;
+use super::api::operations;
 use crate::audit::{Actor, Entry, replay};
-use crate::core::{Command, Core, CoreHandle, Lane};
+use crate::core::Core;
+use crate::schema::Problem;
 use crate::system;
 
-pub(super) async fn before_serving(core: &CoreHandle, directory: &Path) -> anyhow::Result<()> {
-    apply_replay(core, directory).await?;
-    if let Some(warning) = core.query(Core::developer_warning).await? {
+pub(super) async fn before_serving(backend: &Backend, directory: &Path) -> anyhow::Result<()> {
+    apply_replay(backend, directory).await?;
+    if let Some(warning) = backend.core.query(Core::developer_warning).await? {
         tracing::warn!("{warning}");
     }
     Ok(())
@@ -35,22 +37,21 @@ pub(super) fn replay_problem(directory: &Path) -> Option<String> {
 
 /// Applies the operations of `store replay`. Only the operations of devices with a failure stay in the file,
 /// so that a later start does not revoke a token that was issued to another device in the meantime.
-async fn apply_replay(core: &CoreHandle, directory: &Path) -> anyhow::Result<()> {
+async fn apply_replay(backend: &Backend, directory: &Path) -> anyhow::Result<()> {
     let Some(mut operations) = replay::pending(directory)? else { return Ok(()) };
-    let (mut after_durable, mut failed) = (None, BTreeSet::new());
+    let (mut last, mut failed) = (None, BTreeSet::new());
     for operation in &operations {
         let (act, details) = crate::audit::action_and_details(operation);
         let entry = Entry::new(Actor::named("data-directory", REPLAY_FILE), &act, details);
-        let operate = |answer| Command::Operate { operation: operation.clone(), answer };
-        match core.ask(Lane::Control, operate).await? {
-            Ok((report, position)) => {
-                after_durable = Some(position);
-                core.audit().record_unsynced(entry.with_result(json!(report))).await;
+        match operations::apply(backend, operation.clone()).await {
+            Ok(applied) => {
+                backend.core.audit().record_unsynced(entry.with_result(json!(applied.report))).await;
+                last = Some(applied);
             }
-            Err(why) => {
+            Err(problem) if problem.is_unavailable() => return Err(problem.into()),
+            Err(Problem { detail: why, .. }) => {
                 let device = replay::target_device(operation);
-                let status =
-                    messages::device(core, device).await.map_or_else(|problem| problem.status, |_| 200);
+                let status = backend.device(device).await.map_or_else(|problem| problem.status, |_| 200);
                 if !replay::was_unnecessary(operation, status) {
                     tracing::error!(act, device, why, "an operation of `store replay` was not applied");
                     failed.insert(device.to_owned());
@@ -58,7 +59,9 @@ async fn apply_replay(core: &CoreHandle, directory: &Path) -> anyhow::Result<()>
             }
         }
     }
-    core.durable(after_durable).await.ok().context("the journal failed")?;
+    if let Some(last) = last {
+        last.durable().await.ok().context("the journal failed")?;
+    }
     operations.retain(|operation| failed.contains(replay::target_device(operation)));
     let directory = directory.to_owned();
     system::blocking(move || replay::replace(&directory, &operations)).await?

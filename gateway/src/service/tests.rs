@@ -23,9 +23,9 @@ use mq_wire::{
 use store::DiskSpace;
 
 use super::*;
-use crate::admin::AdminBackend;
+use crate::admin::AdminService;
 use crate::core::tests::faulty::{Disk, FaultyStore};
-use crate::report::StatusReport;
+use crate::schema::StatusReport;
 
 /// A generous timeout for events that must happen.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -47,21 +47,22 @@ impl TestService {
     async fn start_with(change: impl FnOnce(&mut Config, &Path)) -> Self {
         let (notifier, durable) = DurabilityNotifier::new();
         let (store, recovered, disk) = FaultyStore::new(Arc::clone(&notifier));
-        Self::start_on(store, recovered, disk, (notifier, durable), change).await
+        Self::start_on(store, recovered, disk, notifier, durable, change).await
     }
 
     /// Starts a service on the disk of an earlier one.
     async fn restart(disk: Arc<Disk>, change: impl FnOnce(&mut Config, &Path)) -> Self {
         let (notifier, durable) = DurabilityNotifier::new();
         let (store, recovered) = FaultyStore::start(&disk, Arc::clone(&notifier));
-        Self::start_on(store, recovered, disk, (notifier, durable), change).await
+        Self::start_on(store, recovered, disk, notifier, durable, change).await
     }
 
     async fn start_on(
         store: FaultyStore,
         recovered: Recovered,
         disk: Arc<Disk>,
-        (notifier, durable): (Arc<DurabilityNotifier>, Durable),
+        notifier: Arc<DurabilityNotifier>,
+        durable: Durable,
         change: impl FnOnce(&mut Config, &Path),
     ) -> Self {
         let folder = tempfile::tempdir().unwrap();
@@ -114,7 +115,7 @@ impl TestService {
     }
 
     async fn status(&self) -> StatusReport {
-        self.service.backend.status().await
+        self.service.backend.status_and_health().await.unwrap().0
     }
 
     async fn shut_down(self) {

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock;
 use crate::core::STALLED_AFTER;
-use crate::report::SourceReport;
+use crate::schema::SourceReport;
 
 /// The state that an operator has requested for a source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use super::listener::{Interruption, SourceMessage};
 use crate::core::{
     Command, CoreHandle, Delivery, Lane, OutboxCommand, Transfer, has_same_tail, write_body_file,
 };
-use crate::report::ExitReport;
+use crate::schema::ExitReport;
 
 /// The exit chain of a source, with its addressing settings.
 #[derive(Debug)]

@@ -247,7 +247,7 @@ impl TransmissionQueue for RemoteQueue {
         });
         core.source_connected(&self.settings.name, link.q_mgr, &link.q_mgr_id)
             .await?
-            .map_err(Interruption::Stop)?;
+            .map_err(|clash| Interruption::Stop(clash.to_string()))?;
         let options = OpenOptions::INPUT_EXCLUSIVE | OpenOptions::BROWSE;
         let queue = match link.open(self.settings.queue, options).await {
             Ok(queue) => queue,

@@ -11,7 +11,8 @@ const LAYERS: &[&[&str]] = &[
     &["device", "channels", "remote"],
     &["core", "admin", "ha"],
     &["net", "audit", "users", "telemetry", "supervisor"],
-    &["settings", "report", "clock", "system", "words", "message_dump"],
+    &["report"],
+    &["settings", "schema", "clock", "system", "command_line", "message_dump"],
 ];
 
 fn layer(module: &str) -> Option<usize> {
@@ -27,7 +28,7 @@ pub(super) fn module_layers(files: &[File]) -> Vec<String> {
             continue;
         };
         let segments: Vec<&str> = path.split('/').collect();
-        if matches!(segments[0], "lib" | "main") || segments.contains(&"tests") {
+        if matches!(segments[0], "lib" | "main" | "released") || segments.contains(&"tests") {
             continue;
         }
         let Some(own) = layer(segments[0]) else {
@@ -40,7 +41,9 @@ pub(super) fn module_layers(files: &[File]) -> Vec<String> {
                 continue;
             };
             let module = rest.split("::").next().unwrap_or_default();
-            if module != segments[0] && layer(module).is_none_or(|other| other <= own) {
+            // Any module may re-export the former names of its own items.
+            if module != segments[0] && module != "released" && layer(module).is_none_or(|other| other <= own)
+            {
                 problems
                     .push(format!("{}:{}: {} must not use {}", file.path, used.line, segments[0], used.path));
             }

@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 
 use super::Fields;
 use super::api_client::{ApiClient, encode};
-use crate::admin::Problem;
 use crate::admin::token::new_token;
-use crate::report::SourceAct;
+use crate::schema::Problem;
+use crate::schema::SourceAct;
 
 /// A submitted form. Variants are named after the corresponding API operation, if there is one.
 #[derive(Deserialize)]
@@ -98,7 +98,7 @@ pub(super) async fn perform(form: &Fields, api: &ApiClient) -> Result<Step, Prob
     }
     let outcome = api.post(path, &body).await?;
     let notice = match outcome["text"].as_str() {
-        Some(text) if outcome["failed"] == true => return Err(text.trim().to_owned().into()),
+        Some(text) if outcome["failed"] == true => return Err(Problem::refused(text.trim())),
         Some(text) => json!({ "lines": [text.trim()] }),
         None => json!({ "lines": outcome["done"], "token": token }),
     };

@@ -11,7 +11,8 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
 use crate::admin::access::Bearer;
-use crate::admin::{API, Problem, Role};
+use crate::admin::{API, Role};
+use crate::schema::Problem;
 
 pub(super) struct ApiClient {
     service: TowerToHyperService<Router>,

@@ -9,9 +9,9 @@ use tokio::time::MissedTickBehavior;
 
 use super::chart::{self, Series};
 use super::session::lock;
-use crate::admin::AdminBackend;
+use crate::admin::AdminService;
 use crate::clock;
-use crate::report::StatusReport;
+use crate::schema::StatusReport;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum number of samples, which covers 15 minutes.
@@ -51,12 +51,12 @@ pub(super) struct History {
 
 impl History {
     /// Takes samples until the future is dropped.
-    pub(super) async fn record(self: Arc<Self>, backend: Arc<dyn AdminBackend>) {
+    pub(super) async fn record(self: Arc<Self>, backend: Arc<dyn AdminService>) {
         let mut ticks = tokio::time::interval(INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            let Ok((status, _)) = backend.try_status().await else { continue };
+            let Ok((status, _)) = backend.status_and_health().await else { continue };
             let mut samples = lock(&self.samples);
             if samples.len() == SAMPLES_MAX {
                 samples.pop_front();

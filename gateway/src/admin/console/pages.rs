@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 use super::Fields;
 use super::api_client::ApiClient;
 use super::history::History;
-use crate::admin::Problem;
 use crate::message_dump::{as_text, dump::dump};
-use crate::report::MessageContent;
+use crate::schema::MessageContent;
+use crate::schema::Problem;
 
 const PAGE_ROWS: &str = "50";
 /// The number of messages listed on a device's page. It is small so that the device's history is visible

@@ -9,9 +9,9 @@ use serde_json::Value;
 
 use super::Fields;
 use super::api_client::encode;
-use crate::admin::Problem;
 use crate::clock;
-use crate::report::human;
+use crate::schema::Problem;
+use crate::schema::human;
 
 macro_rules! templates {
     ($($name:literal),*) => {

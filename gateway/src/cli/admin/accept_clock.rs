@@ -7,7 +7,7 @@ use clap::Args;
 use crate::cli::destructive::{self, ConfirmArgs};
 use crate::cli::http::ServiceArgs;
 use crate::cli::response;
-use crate::report::{HealthReport, OperationReport};
+use crate::schema::{HealthReport, OperationReport};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway accept-clock\n\n\

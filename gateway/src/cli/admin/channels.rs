@@ -4,7 +4,7 @@
 use clap::{Args, Subcommand};
 
 use crate::cli::response::ResultArgs;
-use crate::report::Operation;
+use crate::schema::Operation;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway channels resolve QM1.TO.QM2 --dry-run\n\n\

@@ -6,7 +6,7 @@ mod show;
 use clap::{Args, Subcommand};
 
 use crate::cli::response::ResultArgs;
-use crate::report::Operation;
+use crate::schema::Operation;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway devices list\n  mqe-gateway devices show DEV00042 --json")]

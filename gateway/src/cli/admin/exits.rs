@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 
 use crate::cli::response::{ReportArgs, ResultArgs};
 use crate::cli::table::table_of;
-use crate::report::{ExitReport, Operation};
+use crate::schema::{ExitReport, Operation};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway exits list\n  mqe-gateway exits reload")]

@@ -5,7 +5,7 @@ use clap::Args;
 use crate::cli::http::percent_encode;
 use crate::cli::response::ReportArgs;
 use crate::cli::table::{date_time, table_of};
-use crate::report::TriggerReport;
+use crate::schema::TriggerReport;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway explain-trigger ORDERS")]
@@ -50,7 +50,7 @@ fn describe(report: &TriggerReport) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::{TriggerConditionReport, TriggerPastReport};
+    use crate::schema::{TriggerConditionReport, TriggerPastReport};
 
     #[test]
     fn unmet_conditions_are_listed_first() {

@@ -13,7 +13,7 @@ use crate::cli::http::percent_encode;
 use crate::cli::response::ResultArgs;
 use crate::cli::table::{age, pairs, time, time_and_age};
 use crate::message_dump::dump::dump;
-use crate::report::{MessageContent, MessageQuery, MessageReport, Operation};
+use crate::schema::{MessageContent, MessageQuery, MessageReport, Operation};
 
 /// The maximum number of data bytes shown in text output.
 const SHOWN_BYTES_MAX: usize = 4096;

@@ -10,7 +10,7 @@ use crate::cli::destructive::DryRunArgs;
 use crate::cli::http::percent_encode;
 use crate::cli::response;
 use crate::clock;
-use crate::report::{ADOPT, DeviceReport, MoveReport, Operation, OperationReport};
+use crate::schema::{DeviceReport, MoveReport, MoveTarget, Operation, OperationReport};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -45,8 +45,8 @@ pub(in crate::cli) struct MoveArgs {
 pub(in crate::cli) fn run(args: &MoveArgs) -> anyhow::Result<()> {
     let device = args.device.clone();
     let operation = match args.to.clone() {
-        Some(to) => Operation::MoveDevice { device, to },
-        None if args.adopt => Operation::MoveDevice { device, to: ADOPT.to_owned() },
+        Some(to) => Operation::MoveDevice { device, to: MoveTarget::Peer(to) },
+        None if args.adopt => Operation::MoveDevice { device, to: MoveTarget::Adopt },
         None => Operation::AbandonMove { device },
     };
     if args.wait == 0 || args.adopt || args.output.dry_run {

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 
 use crate::cli::http::ServiceArgs;
 use crate::cli::table::Table;
-use crate::report::Page;
+use crate::schema::Page;
 
 /// The options for fetching and printing a paginated list.
 pub(in crate::cli) struct List<'a, T> {

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use crate::cli::destructive::{ConfirmArgs, DryRunArgs};
 use crate::cli::response::{self, ResultArgs};
 use crate::cli::table::{bytes, date_time, table_of};
-use crate::report::{Operation, ParkAct, ParkedReport, StatusReport};
+use crate::schema::{Operation, ParkAct, ParkedReport};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway park list\n  mqe-gateway park release DEV00042")]
@@ -76,11 +76,8 @@ pub(in crate::cli) fn run(args: &ParkArgs) -> anyhow::Result<()> {
                 return Ok(writeln!(io::stdout(), "{}", serde_json::to_string(&parked)?)?);
             }
             let mut text = list(&parked);
-            let status: StatusReport = response::parse(&service.get_json("/status")?)?;
-            if parked.iter().any(|parked| parked.device == status.gateway) {
-                let explained = status.problems.iter().filter(|problem| problem.contains("park release"));
-                text.extend(explained.map(|problem| format!("\n{}\n", user_input::escape(problem))));
-            }
+            let problems = parked.iter().filter_map(|parked| parked.problem.as_deref());
+            text.extend(problems.map(|problem| format!("\n{}\n", user_input::escape(problem))));
             return Ok(io::stdout().write_all(text.as_bytes())?);
         }
         ParkCommand::Release(change) => (change, ParkAct::Release),
@@ -110,6 +107,7 @@ mod tests {
             messages: 3,
             bytes: 2048,
             oldest_ms: 1_700_000_000_000,
+            problem: None,
         };
         let expected =
             "DEVICE  MESSAGES  BYTES    OLDEST (UTC)\nDEV1           3  2.0 KiB  2023-11-14 22:13:20\n";

@@ -19,7 +19,7 @@ use crate::cli::destructive;
 use crate::cli::http::OperationError;
 use crate::cli::response::ResultArgs;
 use crate::device::token_digest;
-use crate::report::{DeviceToken, Intake, Operation, OperationReport, RemoveMode, long_name_warning};
+use crate::schema::{DeviceToken, Intake, Operation, OperationReport, RemoveMode, long_name_warning};
 
 /// The maximum number of devices per request, which keeps a request within the admin listener's size limit.
 const REQUEST_DEVICES_MAX: usize = 100;

@@ -4,7 +4,7 @@ use clap::Args;
 
 use crate::cli::destructive::ConfirmArgs;
 use crate::cli::response::ResultArgs;
-use crate::report::{Operation, RemoveMode};
+use crate::schema::{Operation, RemoveMode};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway reload --dry-run\n  mqe-gateway reload --remove drain")]

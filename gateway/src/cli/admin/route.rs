@@ -7,7 +7,7 @@ use mqe_exits::Registry;
 
 use crate::cli::mq::runmqsc::Target;
 use crate::cli::response::ReportArgs;
-use crate::report::RouteReport;
+use crate::schema::RouteReport;
 use crate::service::Offline;
 
 #[derive(Debug, Args)]

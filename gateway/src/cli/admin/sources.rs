@@ -6,7 +6,7 @@ use crate::cli::destructive::{ConfirmArgs, DryRunArgs};
 use crate::cli::preflight;
 use crate::cli::response::ReportArgs;
 use crate::cli::table::{bytes, table_of, time};
-use crate::report::{ClearedOutbox, Operation, SourceAct, SourceReport};
+use crate::schema::{ClearedOutbox, Operation, SourceAct, SourceReport};
 
 #[derive(Debug, Args)]
 #[command(

@@ -4,8 +4,8 @@ use clap::Args;
 
 use crate::cli::response::ReportArgs;
 use crate::cli::table::{bytes, table_of};
-use crate::report::{
-    AreaReport, FullStatus, IncomingReport, LastBackup, ListenerReport, ListenerTls, Listeners, StatusReport,
+use crate::schema::{
+    AreaReport, IncomingReport, LastBackup, ListenerReport, ListenerTls, Listeners, StatusReport,
     StoreReport, human,
 };
 
@@ -23,7 +23,8 @@ pub(in crate::cli) fn run(args: &StatusArgs) -> anyhow::Result<()> {
 /// The label and text of each line of the summary.
 type Lines = Vec<(&'static str, String)>;
 
-fn format_status(FullStatus { status: r, listening, last_backup, incoming, ha }: &FullStatus) -> String {
+fn format_status(r: &StatusReport) -> String {
+    let StatusReport { listening, last_backup, incoming, ha, .. } = r;
     let roles = ha.iter().map(|ha| ("nodes", user_input::escape(&ha.to_string()).into_owned())).collect();
     // An older service that does not list its listeners does not record backups either.
     let backup =
@@ -201,7 +202,7 @@ fn duration(seconds: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::{QueueReport, SourceReport};
+    use crate::schema::{QueueReport, SourceReport};
 
     #[test]
     fn formats_status_as_text() {
@@ -219,7 +220,7 @@ mod tests {
             problems: vec!["the listener is stopped: start it".to_owned()],
             ..Default::default()
         };
-        let text = format_status(&FullStatus { status: report, ..FullStatus::default() });
+        let text = format_status(&report);
         for part in [
             "queue manager  QM1\n",
             "up 1 h 1 min\n",

@@ -8,7 +8,7 @@ use mq_wire::Reason;
 use crate::cli::http::percent_encode;
 use crate::cli::response::{self, ReportArgs};
 use crate::cli::table::{table_of, time, time_and_age};
-use crate::report::{FullTrace, TraceEvent};
+use crate::schema::{TraceEvent, TraceReport};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway trace 1-17\n  mqe-gateway trace DEV00042\n\n\
@@ -26,7 +26,8 @@ pub(in crate::cli) struct TraceArgs {
 pub(in crate::cli) fn run(args: &TraceArgs) -> anyhow::Result<()> {
     let TraceArgs { id, output: ReportArgs { service, json } } = args;
     let text = service.get_json(&format!("/trace/{}", percent_encode(id)))?;
-    let FullTrace { trace: report, events_omitted, totals } = response::parse(&text)?;
+    let report: TraceReport = response::parse(&text)?;
+    let (events_omitted, totals) = (report.events_omitted, &report.totals);
     let since = time_and_age(report.history_since_ms, crate::clock::now().wall_ms);
     let history_note = format!("the history goes back to {since}");
     let mut out = io::stdout().lock();

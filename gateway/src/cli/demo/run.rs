@@ -22,7 +22,7 @@ use mq_wire::QMgrName;
 use tokio::task::JoinHandle;
 
 use crate::clock;
-use crate::report::{RouteReport, StatusReport};
+use crate::schema::{RouteReport, StatusReport};
 use child::Service;
 pub(super) use serve::serve;
 

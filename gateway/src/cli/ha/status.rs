@@ -9,7 +9,7 @@ use store::mirror::{Head, Mirror, ReplicaError, State};
 
 use crate::cli::AlreadyReported;
 use crate::cli::table::{bytes, table_of};
-use crate::report::{NodeReport, NodeRole, node_problems};
+use crate::schema::{NodeReport, NodeRole, node_problems};
 use crate::settings::Config;
 
 /// A node's last report.

@@ -10,7 +10,7 @@ use mqsc::{Attribute, Command, Keyword, ObjectKind, Value, ValueType};
 use user_input::escape;
 
 use super::runmqsc::{Target, TargetArgs};
-use crate::report::full_type_name;
+use crate::schema::full_type_name;
 use crate::service::Offline;
 
 /// The character that replaces the leading `-` of an authority to revoke, so that clap does not parse it as

@@ -11,7 +11,7 @@ use store::tools;
 use crate::admin::{Endpoints, Stage, read_endpoints};
 use crate::cli::location::LocationArgs;
 use crate::core::Identity;
-use crate::report::Listeners;
+use crate::schema::Listeners;
 
 /// The zero-based column at which STATUS starts.
 const STATUS_COLUMN: usize = 58;
@@ -221,7 +221,7 @@ impl QueueManagerInfo {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::Listeners;
+    use crate::schema::Listeners;
 
     #[test]
     fn status_combines_lock_and_stage() {

@@ -22,8 +22,8 @@ use input::Input;
 use super::connect::{ADMIN_CHANNEL, ConnectArgs};
 use crate::cli::http::{ServiceArgs, percent_encode};
 use crate::cli::response;
-use crate::report::definition_filter;
-use crate::report::{MqscAnswer, MqscRequest, RouteReport};
+use crate::schema::definition_filter;
+use crate::schema::{MqscAnswer, MqscRequest, RouteReport};
 use crate::service::Offline;
 use crate::settings::Config;
 

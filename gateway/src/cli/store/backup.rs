@@ -19,7 +19,7 @@ use crate::cli::response::parse;
 use crate::cli::{PROGRAM, destructive, owner};
 use crate::clock;
 use crate::core::Identity;
-use crate::report::{BackupReport, BackupRequest, LastBackup};
+use crate::schema::{BackupReport, BackupRequest, LastBackup};
 use crate::service::api::backup_target;
 
 #[derive(Debug, Args)]

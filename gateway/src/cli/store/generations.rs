@@ -11,7 +11,7 @@ use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use store::tools;
 
-use crate::report::human;
+use crate::schema::human;
 
 const DIRECTORY: &str = "generations";
 /// The format of a generation's name: a UTC time that sorts as text, without colons because some file systems

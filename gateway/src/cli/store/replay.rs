@@ -9,7 +9,7 @@ use crate::audit::replay::{self, Plan};
 use crate::audit::{Actor, Audit, Entry};
 use crate::cli::http::{OperationError, ServiceArgs, percent_encode};
 use crate::cli::location::LocationArgs;
-use crate::report::Operation;
+use crate::schema::Operation;
 
 const AT_STARTUP: &str = "at the next startup, before connections are accepted";
 

@@ -15,7 +15,7 @@ use crate::admin::last_backup;
 use crate::audit::replay::{History, RESTORE};
 use crate::audit::{Actor, Audit, Entry};
 use crate::cli::owner;
-use crate::report::LastBackup;
+use crate::schema::LastBackup;
 
 #[derive(Debug, Args)]
 pub(super) struct RestoreArgs {

@@ -7,7 +7,7 @@ use store::tools::{CheckReport, Finding, RestoreReport, SalvageReport, Severity,
 use store::{Id, OwnerId, SegmentStat};
 
 use crate::cli::table::{bytes, table, time};
-use crate::report::{BackupReport, IndexReport, RECORD_KINDS, StoreReport};
+use crate::schema::{BackupReport, IndexReport, RECORD_KINDS, StoreReport};
 
 /// The maximum number of list items shown in text output. JSON output has all of them.
 const SHOWN_MAX: usize = 20;

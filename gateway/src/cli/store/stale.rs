@@ -11,7 +11,7 @@ use crate::audit::replay::History;
 use crate::cli::location::LocationArgs;
 use crate::clock;
 use crate::core::Identity;
-use crate::report::human;
+use crate::schema::human;
 
 /// The age above which a backup is reported as stale.
 const BACKUP_AGE_MAX: SignedDuration = SignedDuration::from_hours(24);

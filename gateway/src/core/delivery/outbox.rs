@@ -71,6 +71,21 @@ impl Targets {
     }
 }
 
+/// The reason why a source must stop: another queue manager has the same name as its own.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NameClash {
+    #[error(
+        "its queue manager and that of source {other} are different, but both are named {q_mgr}: replies and \
+         reports could reach the wrong one; give each its own gateway"
+    )]
+    Source { other: String, q_mgr: QMgrName },
+    #[error(
+        "its queue manager and the embedded one are both named {0}: replies and reports could reach the wrong \
+         one; set [gateway] local = false, or use another [queue_manager] name with a new data directory"
+    )]
+    Embedded(QMgrName),
+}
+
 /// A command from an outbox task.
 #[derive(Debug)]
 pub(crate) enum OutboxCommand {
@@ -79,7 +94,7 @@ pub(crate) enum OutboxCommand {
         source: String,
         q_mgr: QMgrName,
         q_mgr_id: String,
-        answer: oneshot::Sender<Result<(), String>>,
+        answer: oneshot::Sender<Result<(), NameClash>>,
     },
     /// Looks up the source that takes retried dead letters for this queue manager, if any.
     RedriveSource { q_mgr: QMgrName, answer: oneshot::Sender<Option<String>> },
@@ -145,18 +160,10 @@ impl Core {
             OutboxCommand::RedriveSource { q_mgr, answer } => reply(answer, self.redrive_source(q_mgr)),
             OutboxCommand::Connected { source, q_mgr, q_mgr_id, answer } => {
                 if let Some(other) = self.conflicting_source(&source, q_mgr, &q_mgr_id) {
-                    let why = format!(
-                        "its queue manager and that of source {other} are different, but both are named {q_mgr}: replies and \
-                         reports could reach the wrong one; give each its own gateway"
-                    );
-                    return reply(answer, Err(why));
+                    return reply(answer, Err(NameClash::Source { other: other.to_string(), q_mgr }));
                 }
-                let clash = format!(
-                    "its queue manager and the embedded one are both named {q_mgr}: replies and reports could reach the wrong \
-                     one; set [gateway] local = false, or use another [queue_manager] name with a new data directory"
-                );
                 let clashes = self.wiring.local && q_mgr == self.queue_manager.name();
-                reply(answer, if clashes { Err(clash) } else { Ok(()) });
+                reply(answer, if clashes { Err(NameClash::Embedded(q_mgr)) } else { Ok(()) });
                 if self.targets.0.get(&source) != Some(&q_mgr) {
                     commit.set([NAME, source.as_bytes()].concat(), q_mgr.0.trimmed().to_vec());
                     self.targets.0.insert(source, q_mgr);

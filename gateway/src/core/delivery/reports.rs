@@ -129,7 +129,7 @@ impl Core {
             }
             PendingReport::Displaced => ReportKind::Exception(Feedback(Reason::Q_FULL.0)),
             PendingReport::Copies => return Ok(()),
-            PendingReport::Again => return self.retry_put(device, message, (md, data), commit, turn),
+            PendingReport::Again => return self.retry_put(device, message, md, data, commit, turn),
         };
         if let (Some(source), Some(unit)) = (self.source_for(&message.origin_qmgr), commit.unit) {
             let this = message.origin_qmgr;
@@ -158,7 +158,8 @@ impl Core {
         &mut self,
         device: &DeviceName,
         message: DeviceMessage,
-        (md, body): (Mqmd, Bytes),
+        md: Mqmd,
+        body: Bytes,
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {

@@ -11,7 +11,7 @@ use store::{BodyRef, Id, Location, Position};
 use tokio::sync::oneshot;
 
 use crate::core::event_loop::{Core, Turn, reply};
-use crate::report::ADOPT;
+use crate::core::{OperationError, OperationResult};
 
 /// The maximum number of stalled moves that `status` lists.
 const PROBLEMS_MAX: usize = 10;
@@ -105,25 +105,15 @@ impl Core {
         }
     }
 
-    pub(in crate::core) fn move_device(
-        &mut self,
-        device: DeviceName,
-        to: &str,
-        turn: &mut Turn,
-    ) -> Result<Vec<String>, String> {
-        if to == ADOPT {
-            return self.adopt_device(device, turn);
-        }
-        let to = QMgrName::new(to).map_err(|error| format!("{to}: {error}"))?;
-        self.area
-            .move_device(turn.mqe_now(), &device, to, &mut turn.batch)
-            .map_err(|error| error.to_string())?;
+    pub(crate) fn move_device(&mut self, device: &str, to: &str, turn: &mut Turn) -> OperationResult {
+        let (device, to) = (self.resolve_device(device)?, parse_peer(to)?);
+        self.area.move_device(turn.mqe_now(), &device, to, &mut turn.batch)?;
         Ok(vec![format!("device {device} is being moved to gateway {to}")])
     }
 
-    fn adopt_device(&mut self, device: DeviceName, turn: &mut Turn) -> Result<Vec<String>, String> {
-        let is_known =
-            self.area.adopt(turn.mqe_now(), &device, &mut turn.batch).map_err(|error| error.to_string())?;
+    pub(crate) fn adopt_device(&mut self, device: &str, turn: &mut Turn) -> OperationResult {
+        let device = self.resolve_device(device)?;
+        let is_known = self.area.adopt(turn.mqe_now(), &device, &mut turn.batch)?;
         let mut done = vec![format!("device {device} was adopted with the messages that are here")];
         if !is_known {
             done.push(
@@ -134,14 +124,9 @@ impl Core {
         Ok(done)
     }
 
-    pub(in crate::core) fn abandon_move(
-        &mut self,
-        device: DeviceName,
-        turn: &mut Turn,
-    ) -> Result<Vec<String>, String> {
-        self.area
-            .abandon_move(turn.mqe_now(), &device, &mut turn.batch)
-            .map_err(|error| error.to_string())?;
+    pub(crate) fn abandon_move(&mut self, device: &str, turn: &mut Turn) -> OperationResult {
+        let device = self.resolve_device(device)?;
+        self.area.abandon_move(turn.mqe_now(), &device, &mut turn.batch)?;
         Ok(vec![format!("the move of device {device} is being abandoned")])
     }
 
@@ -152,4 +137,8 @@ impl Core {
             format!("device {device} ({state}) is waiting for gateway {}: {why}", view.peer)
         })
     }
+}
+
+pub(in crate::core) fn parse_peer(text: &str) -> Result<QMgrName, OperationError> {
+    QMgrName::new(text).map_err(|error| OperationError::InvalidPeer { text: text.to_owned(), error })
 }

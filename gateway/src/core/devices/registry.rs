@@ -11,16 +11,15 @@ use mqe::frame::{ErrorCode, Frame, Hello, Put};
 use mqe::{ConnId, DeviceId, DeviceName};
 use serde_json::{Value, json};
 
-use super::rights::{QueueLocation, Rules, TopicRules};
+use super::rights::{Forbidden, QueueLocation, Rules, TopicRules};
 use crate::audit::{Actor, Entry};
 use crate::core::command::{DeviceLogin, DevicePutBody};
 use crate::core::event_loop::{Core, Turn};
-use crate::report::{
+use crate::core::{OperationError, OperationResult};
+use crate::schema::{
     ClassReport, DeviceIdentity, DeviceToken, Intake, Problem, RemoveMode, long_name_warning,
 };
 
-/// A sentence for each completed action, or the reason why nothing was done.
-type ActionResult = Result<Vec<String>, String>;
 type TokenDigests = Vec<(DeviceId, TokenDigest)>;
 
 impl Core {
@@ -62,11 +61,11 @@ impl Core {
     }
 
     /// Resolves a device id or MQ name that an operator entered.
-    pub(in crate::core) fn resolve_device(&self, text: &str) -> Result<DeviceName, String> {
+    pub(crate) fn resolve_device(&self, text: &str) -> Result<DeviceName, OperationError> {
         let id = parse_id(text)?;
         match self.area.id_of(&id.name()) {
             Some(bound) if bound != id && id != id.name().into() => {
-                Err(format!("{id} has the MQ name {}, which belongs to device {bound}", id.name()))
+                Err(OperationError::NameTaken { id, owner: Box::new(bound) })
             }
             _ => Ok(id.name()),
         }
@@ -100,8 +99,8 @@ impl Core {
     }
 
     /// Binds a device to an id, and returns notes on its MQ address for the operator.
-    fn bind(&mut self, id: DeviceId, turn: &mut Turn) -> Result<String, String> {
-        self.area.bind_id(id, &mut turn.batch).map_err(error_text)?;
+    fn bind(&mut self, id: DeviceId, turn: &mut Turn) -> Result<String, OperationError> {
+        self.area.bind_id(id, &mut turn.batch)?;
         let name = id.name();
         let address = (id != name.into()).then(|| format!("; its MQ address is {}", self.mq_address(&name)));
         let warning = long_name_warning(id.as_str()).map(|warning| format!("; warning: {warning}"));
@@ -117,7 +116,7 @@ impl Core {
     ) -> Result<UserId, Reason> {
         let rules = self.rules(&device);
         let md = &body.message.descriptor;
-        let refuse = |what: &str, why: String| self.not_authorized(device, format!("{what} {why}"));
+        let refuse = |what: &str, why: Forbidden| self.not_authorized(device, format!("{what} {why}"));
         rules
             .may_put(&body.queue, self.classify_queue_manager(body.q_mgr))
             .map_err(|why| refuse("put to", why))?;
@@ -159,26 +158,26 @@ impl Core {
             .collect()
     }
 
-    pub(in crate::core) fn check_device_name(&self, device: &DeviceName) -> Result<(), String> {
+    pub(in crate::core) fn check_device_name(&self, device: &DeviceName) -> Result<(), OperationError> {
         if self.is_own_name(device) {
-            return Err(format!("{device} is a name of the gateway and cannot be used for a device"));
+            return Err(OperationError::GatewayName(*device));
         }
         Ok(())
     }
 
     /// Checks that a device can be added, and returns its name.
-    pub(in crate::core) fn check_addition(&self, text: &str) -> Result<DeviceName, String> {
+    pub(in crate::core) fn check_addition(&self, text: &str) -> Result<DeviceName, OperationError> {
         let device = self.resolve_device(text)?;
         self.check_device_name(&device)?;
         match self.area.device(&device) {
-            Some(_) => Err(error_text(OnboardError::Exists { device })),
+            Some(_) => Err(OnboardError::Exists { device }.into()),
             None => Ok(device),
         }
     }
 
-    pub(in crate::core) fn add_device(&mut self, text: &str, turn: &mut Turn) -> ActionResult {
+    pub(crate) fn add_device(&mut self, text: &str, turn: &mut Turn) -> OperationResult {
         let device = self.check_addition(text)?;
-        self.area.add_device(device, &mut turn.batch).map_err(error_text)?;
+        self.area.add_device(device, &mut turn.batch)?;
         let added = format!("device {text} is registered{}", self.bind(parse_id(text)?, turn)?);
         Ok([added].into_iter().chain(self.missing_token_warning(&device)).collect())
     }
@@ -194,59 +193,57 @@ impl Core {
 
     /// Checks a list of initial tokens. Repeating a token is not an error, so that an interrupted list can be
     /// sent again.
-    pub(in crate::core) fn check_enrolment(&self, devices: &[DeviceToken]) -> Result<TokenDigests, String> {
+    pub(in crate::core) fn check_enrolment(
+        &self,
+        devices: &[DeviceToken],
+    ) -> Result<TokenDigests, OperationError> {
         let tokens = self.read_tokens(devices)?;
         for (id, token) in &tokens {
             let device = &id.name();
             self.check_device_name(device)?;
             match self.area.access_state(device).map(|(_, standing)| standing.credential) {
                 Ok(Credential::Token(old)) if old != *token => {
-                    return Err(format!(
-                        "device {device} already has a token; use `devices rotate` to replace it"
-                    ));
+                    return Err(OperationError::HasToken(*device));
                 }
                 // Otherwise an old list could reinstate a stolen token.
                 Ok(Credential::Revoked) => {
-                    return Err(format!(
-                        "device {device} is revoked; use `devices rotate` to issue a new token"
-                    ));
+                    return Err(OperationError::Revoked(*device));
                 }
                 Ok(_) | Err(OnboardError::Unknown { .. }) => {}
-                Err(error) => return Err(error_text(error)),
+                Err(error) => return Err(error.into()),
             }
         }
         Ok(tokens)
     }
 
     /// Enrols all of the devices or none.
-    pub(in crate::core) fn enrol_devices(
-        &mut self,
-        devices: &[DeviceToken],
-        turn: &mut Turn,
-    ) -> ActionResult {
+    pub(crate) fn enrol_devices(&mut self, devices: &[DeviceToken], turn: &mut Turn) -> OperationResult {
         let tokens = self.check_enrolment(devices)?;
         for (id, _) in &tokens {
             if self.area.device(&id.name()).is_none() {
-                self.area.add_device(id.name(), &mut turn.batch).map_err(error_text)?;
+                self.area.add_device(id.name(), &mut turn.batch)?;
             }
         }
         self.set_tokens(&tokens, true, "is enrolled", turn)
     }
 
     /// Rotates the tokens of all of the devices or none.
-    pub(in crate::core) fn rotate_tokens(
+    pub(crate) fn rotate_tokens(
         &mut self,
         devices: &[DeviceToken],
         at_once: bool,
         turn: &mut Turn,
-    ) -> ActionResult {
+    ) -> OperationResult {
         self.set_tokens(&self.check_rotation(devices)?, !at_once, "has a new token", turn)
     }
 
-    pub(in crate::core) fn check_rotation(&self, devices: &[DeviceToken]) -> Result<TokenDigests, String> {
+    pub(in crate::core) fn check_rotation(
+        &self,
+        devices: &[DeviceToken],
+    ) -> Result<TokenDigests, OperationError> {
         let tokens = self.read_tokens(devices)?;
         for (id, _) in &tokens {
-            self.area.access_state(&id.name()).map_err(error_text)?;
+            self.area.access_state(&id.name())?;
         }
         Ok(tokens)
     }
@@ -256,63 +253,50 @@ impl Core {
         self.area.device(device).map_or(0, |view| view.waiting + view.in_doubt + view.arriving)
     }
 
-    pub(in crate::core) fn revoke_device(&mut self, device: &str, turn: &mut Turn) -> ActionResult {
-        self.area
-            .revoke(&self.resolve_device(device)?, &mut turn.batch, &mut turn.area)
-            .map_err(error_text)?;
+    pub(crate) fn revoke_device(&mut self, device: &str, turn: &mut Turn) -> OperationResult {
+        self.area.revoke(&self.resolve_device(device)?, &mut turn.batch, &mut turn.area)?;
         Ok(vec![format!("device {device} is revoked")])
     }
 
     /// Disables a device, or enables it if `disabled` is `None`.
-    pub(in crate::core) fn set_device_disabled(
+    pub(crate) fn set_device_disabled(
         &mut self,
         device: &str,
         disabled: Option<Intake>,
         turn: &mut Turn,
-    ) -> ActionResult {
+    ) -> OperationResult {
         let (access, what) = match disabled {
             None => (Access::Enabled, "enabled"),
             Some(Intake::Keep) => (Access::DisabledKeeping, "disabled; new messages are kept for it"),
             Some(Intake::Refuse) => (Access::DisabledRefusing, "disabled; new messages for it are refused"),
         };
-        self.area
-            .set_access(&self.resolve_device(device)?, access, &mut turn.batch, &mut turn.area)
-            .map_err(error_text)?;
+        self.area.set_access(&self.resolve_device(device)?, access, &mut turn.batch, &mut turn.area)?;
         Ok(vec![format!("device {device} is {what}")])
     }
 
-    pub(in crate::core) fn pause_device(
-        &mut self,
-        device: &str,
-        paused: bool,
-        turn: &mut Turn,
-    ) -> ActionResult {
-        self.area
-            .set_paused(
-                turn.mqe_now(),
-                &self.resolve_device(device)?,
-                paused,
-                &mut turn.batch,
-                &mut turn.area,
-            )
-            .map_err(error_text)?;
+    pub(crate) fn pause_device(&mut self, device: &str, paused: bool, turn: &mut Turn) -> OperationResult {
+        self.area.set_paused(
+            turn.mqe_now(),
+            &self.resolve_device(device)?,
+            paused,
+            &mut turn.batch,
+            &mut turn.area,
+        )?;
         let what = if paused { "paused; its messages are kept and not delivered" } else { "resumed" };
         Ok(vec![format!("device {device} is {what}")])
     }
 
-    pub(in crate::core) fn remove_device(
+    pub(crate) fn remove_device(
         &mut self,
         device: &str,
         mode: RemoveMode,
         force: bool,
         turn: &mut Turn,
-    ) -> ActionResult {
+    ) -> OperationResult {
         let device = self.resolve_device(device)?;
         let (messages, fate) = (self.held_count(&device), mode.describe_outcome());
-        let gone = self
-            .area
-            .retire(turn.mqe_now(), &device, mode.into(), force, &mut turn.batch, &mut turn.area)
-            .map_err(error_text)?;
+        let gone =
+            self.area.retire(turn.mqe_now(), &device, mode.into(), force, &mut turn.batch, &mut turn.area)?;
         self.inspector.refusals.clear_reset_needed(&device);
         Ok(vec![match (gone, messages) {
             (true, 0) => format!("device {device} is removed"),
@@ -327,13 +311,11 @@ impl Core {
         overlap: bool,
         what: &str,
         turn: &mut Turn,
-    ) -> ActionResult {
+    ) -> OperationResult {
         let mut done = Vec::new();
         for (id, token) in tokens {
             let (device, address) = (&id.name(), self.bind(*id, turn)?);
-            self.area
-                .set_token(device, *token, overlap, &mut turn.batch, &mut turn.area)
-                .map_err(error_text)?;
+            self.area.set_token(device, *token, overlap, &mut turn.batch, &mut turn.area)?;
             let rotating = self.area.device(device).is_some_and(|view| view.rotating);
             let former = if rotating { "; the old token is valid until the new one is used" } else { "" };
             done.push(format!("device {id} {what}{former}{address}"));
@@ -341,13 +323,13 @@ impl Core {
         Ok(done)
     }
 
-    fn read_tokens(&self, devices: &[DeviceToken]) -> Result<TokenDigests, String> {
+    fn read_tokens(&self, devices: &[DeviceToken]) -> Result<TokenDigests, OperationError> {
         let (mut seen, mut tokens) = (BTreeSet::new(), Vec::new());
         for DeviceToken { device, token_sha256 } in devices {
             if !seen.insert(self.resolve_device(device)?) {
-                return Err(format!("device {device} is listed twice"));
+                return Err(OperationError::ListedTwice(device.clone()));
             }
-            let invalid = || format!("device {device}: token_sha256 is not 64 or 32 hexadecimal digits");
+            let invalid = || OperationError::InvalidDigest(device.clone());
             tokens.push((parse_id(device)?, TokenDigest::from_hex(token_sha256).ok_or_else(invalid)?));
         }
         Ok(tokens)
@@ -389,10 +371,6 @@ impl From<RemoveMode> for Removal {
     }
 }
 
-fn parse_id(text: &str) -> Result<DeviceId, String> {
-    DeviceId::new(text).map_err(|error| format!("{text}: {error}"))
-}
-
-fn error_text(error: OnboardError) -> String {
-    error.to_string()
+fn parse_id(text: &str) -> Result<DeviceId, OperationError> {
+    DeviceId::new(text).map_err(|error| OperationError::InvalidDevice { text: text.to_owned(), error })
 }

@@ -88,9 +88,27 @@ impl DeviceRights {
     }
 }
 
+/// A destination that a device may not use.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{destination}: {restriction}")]
+pub(crate) struct Forbidden {
+    destination: String,
+    restriction: Restriction,
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum Restriction {
+    #[error("devices cannot use SYSTEM queues")]
+    SystemQueue,
+    #[error("a device cannot address a whole class")]
+    Class,
+    #[error("no pattern in {0} matches")]
+    NoPattern(&'static str),
+}
+
 impl Rules {
     /// Checks that a device may put to this queue.
-    pub(crate) fn may_put(&self, queue: &QName, location: QueueLocation) -> Result<(), String> {
+    pub(crate) fn may_put(&self, queue: &QName, location: QueueLocation) -> Result<(), Forbidden> {
         self.allows(&self.may_put, "may_put", &queue.to_string(), location)
     }
 
@@ -100,7 +118,7 @@ impl Rules {
         device: &DeviceName,
         queue: &QName,
         location: QueueLocation,
-    ) -> Result<(), String> {
+    ) -> Result<(), Forbidden> {
         if queue.is_blank() {
             return Ok(());
         }
@@ -120,10 +138,10 @@ impl Rules {
     fn allows(
         &self,
         patterns: &[Destinations],
-        key: &str,
+        key: &'static str,
         queue: &str,
         location: QueueLocation,
-    ) -> Result<(), String> {
+    ) -> Result<(), Forbidden> {
         let (QueueLocation::Home(q_mgr) | QueueLocation::Gateway(q_mgr) | QueueLocation::Other(q_mgr)) =
             location;
         let (q_mgr, parts) = (q_mgr.to_string(), self.split(queue));
@@ -135,18 +153,19 @@ impl Rules {
                 && pattern.q_mgr.as_ref().map_or(matches!(location, QueueLocation::Home(_)), q_mgr_matches)
         };
         let is_class = |name: &str| name.starts_with(['/', '@']);
-        let why = if queue.starts_with("SYSTEM.") {
-            "devices cannot use SYSTEM queues".to_owned()
+        let restriction = if queue.starts_with("SYSTEM.") {
+            Restriction::SystemQueue
         } else if is_class(q_mgr) || parts.is_some_and(|(_, device)| is_class(device)) {
             // Refuse this at any queue manager, because an alias or another gateway would make the copies.
-            "a device cannot address a whole class".to_owned()
+            Restriction::Class
         } else if patterns.iter().any(fits) {
             return Ok(());
         } else {
-            format!("no pattern in {key} matches")
+            Restriction::NoPattern(key)
         };
         let separator = if q_mgr.is_empty() { "" } else { "@" };
-        Err(format!("{}{separator}{}: {why}", queue.escape_debug(), q_mgr.escape_debug()))
+        let destination = format!("{}{separator}{}", queue.escape_debug(), q_mgr.escape_debug());
+        Err(Forbidden { destination, restriction })
     }
 }
 

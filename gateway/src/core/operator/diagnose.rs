@@ -8,7 +8,7 @@ use mqe::frame::{ErrorCode, Frame};
 
 use super::status::{device_report, format_time};
 use crate::core::event_loop::Core;
-use crate::report::{DeviceDiagnosis, Problem};
+use crate::schema::{DeviceDiagnosis, Problem};
 
 /// The maximum number of names whose last refusal is kept. It is bounded because a client can claim any name.
 const REFUSALS_MAX: usize = 4_096;

@@ -12,8 +12,9 @@ use tokio::sync::oneshot;
 use super::diagnose::Refusals;
 use super::listing::Listing;
 use super::scan::DeviceScan;
+use crate::core::OperationResult;
 use crate::core::event_loop::{Core, Turn, reply};
-use crate::report::Problem;
+use crate::schema::Problem;
 
 /// The maximum time to wait for an offloaded queue to load.
 const LOAD_TIME_MAX: Duration = Duration::from_secs(10);
@@ -204,12 +205,9 @@ impl Core {
         }
     }
 
-    pub(in crate::core) fn purge_device(
-        &mut self,
-        device: DeviceName,
-        turn: &mut Turn,
-    ) -> Result<Vec<String>, String> {
-        let cleared = self.area.clear(&device, &mut turn.batch).map_err(|error| error.to_string())?;
+    pub(crate) fn purge_device(&mut self, device: &str, turn: &mut Turn) -> OperationResult {
+        let device = self.resolve_device(device)?;
+        let cleared = self.area.clear(&device, &mut turn.batch)?;
         let mut done = vec![format!(
             "{} messages ({} bytes) of device {device} were purged",
             cleared.messages, cleared.bytes
@@ -269,10 +267,10 @@ impl Core {
                     "message {} is in doubt and the device may already have it; use --force to remove it anyway",
                     view.id
                 );
-                return Err(why.into());
+                return Err(Problem::refused(why));
             }
         };
-        allowed.map_err(|error| error.to_string())?;
+        allowed.map_err(Problem::refused)?;
         Ok((view, remark))
     }
 
@@ -290,9 +288,11 @@ impl Core {
             }
             _ => self.area.force(turn.mqe_now(), device, uid, &mut turn.batch),
         };
-        match ended.map_err(|error| error.to_string())? {
+        match ended.map_err(Problem::refused)? {
             true => Ok(format!("message {id} of device {device} was removed{remark}")),
-            false => Err(format!("message {id} cannot be removed now: see `devices show {device}`").into()),
+            false => Err(Problem::refused(format!(
+                "message {id} cannot be removed now: see `devices show {device}`"
+            ))),
         }
     }
 }

@@ -7,7 +7,7 @@ use mqe::DeviceName;
 use mqe::area::{DeviceView, matches};
 
 use super::status::device_report;
-use crate::report::{DeviceOrder, DeviceQuery, DeviceReport, NEVER_SEEN, Page};
+use crate::schema::{DeviceOrder, DeviceQuery, DeviceReport, NEVER_SEEN, Page, Problem};
 
 const PAGE_DEVICES: usize = 1_000;
 const PAGE_DEVICES_MAX: usize = 10_000;
@@ -27,16 +27,13 @@ pub(crate) struct Listing {
 }
 
 impl Listing {
-    pub(crate) fn new(query: DeviceQuery, now_ms: u64) -> Result<Self, String> {
+    pub(crate) fn new(query: DeviceQuery, now_ms: u64) -> Result<Self, Problem> {
         let key = |text: &str| {
             let (rank, name) = text.split_once(':')?;
             Some((rank.parse().ok()?, DeviceName::new(name).ok()?))
         };
-        let after = query
-            .after
-            .as_deref()
-            .map(|text| key(text).ok_or("invalid `after`: use the `next` value of the previous page"))
-            .transpose()?;
+        let invalid = || Problem::malformed("invalid `after`: use the `next` value of the previous page");
+        let after = query.after.as_deref().map(|text| key(text).ok_or_else(invalid)).transpose()?;
         let limit = query.limit.unwrap_or(PAGE_DEVICES).clamp(1, PAGE_DEVICES_MAX);
         Ok(Self { query, now_ms, after, limit, best: BTreeMap::new(), more: false })
     }

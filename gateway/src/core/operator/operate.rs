@@ -6,8 +6,10 @@ use mqe::area::{DeviceView, MoveView, Role};
 use qmgr::RouteOutcome;
 use store::Id;
 
+use crate::core::command::Change;
 use crate::core::event_loop::{Core, Turn};
-use crate::report::{Operation, OperationReport, ParkAct, ParkedReport};
+use crate::core::{OperationError, OperationResult};
+use crate::schema::{ParkAct, ParkedReport};
 
 /// The maximum number of parked messages that one command purges or retries.
 pub(super) const PURGE_MAX: u64 = 10_000;
@@ -19,82 +21,61 @@ impl Core {
             messages: view.messages as u64,
             bytes: view.bytes,
             oldest_ms: view.oldest_ms,
+            problem: self.is_own_name(&view.device).then(|| self.unroutable_parked_problem()).flatten(),
         };
         self.area.parked().map(report).collect()
     }
 
-    /// Applies an operation on devices. Operations that concern other tasks are handled outside the core.
-    pub(in crate::core) fn operate(
-        &mut self,
-        operation: &Operation,
-        turn: &mut Turn,
-    ) -> Result<OperationReport, String> {
-        let done = match operation {
-            Operation::AddDevice { device } => self.add_device(device, turn)?,
-            Operation::ResetDevice { device } => {
-                let device = self.resolve_device(device)?;
-                self.area.reset_device(&device, &mut turn.batch).map_err(|error| error.to_string())?;
-                self.inspector.refusals.clear_reset_needed(&device);
-                vec![format!("the next login of device {device} will be accepted with a new incarnation")]
-            }
-            Operation::EnrolDevices { devices } => self.enrol_devices(devices, turn)?,
-            Operation::RotateTokens { devices, at_once } => self.rotate_tokens(devices, *at_once, turn)?,
-            Operation::RevokeDevice { device } => self.revoke_device(device, turn)?,
-            Operation::DisableDevice { device, intake } => {
-                self.set_device_disabled(device, Some(*intake), turn)?
-            }
-            Operation::EnableDevice { device } => self.set_device_disabled(device, None, turn)?,
-            Operation::PauseDevice { device } => self.pause_device(device, true, turn)?,
-            Operation::ResumeDevice { device } => self.pause_device(device, false, turn)?,
-            Operation::RemoveDevice { device, mode, force } => {
-                self.remove_device(device, *mode, *force, turn)?
-            }
-            Operation::MoveDevice { device, to } => {
-                self.move_device(self.resolve_device(device)?, to, turn)?
-            }
-            Operation::AbandonMove { device } => self.abandon_move(self.resolve_device(device)?, turn)?,
-            Operation::PurgeDevice { device } => self.purge_device(self.resolve_device(device)?, turn)?,
-            Operation::DropEntry { source, entry } => vec![self.drop_entry(source, entry, turn)?],
-            Operation::Park { act, device } => {
-                let devices = match device {
-                    Some(device) => vec![self.resolve_device(device)?],
-                    None => self.area.parked().map(|view| view.device).collect(),
-                };
-                let mut done = Vec::new();
-                for device in devices {
-                    done.push(self.apply_park_action(*act, &device, turn)?);
-                    done.extend(self.missing_token_warning(&device));
-                }
-                done
-            }
-            Operation::Source { .. }
-            | Operation::RemoveMessage { .. }
-            | Operation::Reload { .. }
-            | Operation::ReloadExits
-            | Operation::ResolveChannel { .. } => Vec::new(),
-        };
+    /// Runs an operation, and logs its effects.
+    pub(in crate::core) fn operate(&mut self, change: Change, turn: &mut Turn) -> OperationResult {
+        let done = (change.0)(self, turn)?;
         for line in &done {
             tracing::info!(what = line, "operator action");
         }
-        Ok(OperationReport { done })
+        Ok(done)
+    }
+
+    pub(crate) fn reset_device(&mut self, device: &str, turn: &mut Turn) -> OperationResult {
+        let device = self.resolve_device(device)?;
+        self.area.reset_device(&device, &mut turn.batch)?;
+        self.inspector.refusals.clear_reset_needed(&device);
+        Ok(vec![format!("the next login of device {device} will be accepted with a new incarnation")])
+    }
+
+    /// Releases or purges the messages parked for one device, or for all.
+    pub(crate) fn change_parked(
+        &mut self,
+        act: ParkAct,
+        device: Option<&str>,
+        turn: &mut Turn,
+    ) -> OperationResult {
+        let devices = match device {
+            Some(device) => vec![self.resolve_device(device)?],
+            None => self.area.parked().map(|view| view.device).collect(),
+        };
+        let mut done = Vec::new();
+        for device in devices {
+            done.push(self.apply_park_action(act, &device, turn)?);
+            done.extend(self.missing_token_warning(&device));
+        }
+        Ok(done)
     }
 
     /// Returns the id of an outbox entry that may be dropped. Only one that cannot be read qualifies.
-    pub(super) fn damaged_entry(&self, source: &str, entry: &str) -> Result<Id, String> {
-        let id: Id = entry.parse().map_err(|error: store::IdError| format!("{entry}: {error}"))?;
+    pub(super) fn damaged_entry(&self, source: &str, entry: &str) -> Result<Id, OperationError> {
+        let id: Id =
+            entry.parse().map_err(|error| OperationError::InvalidEntry { text: entry.to_owned(), error })?;
         if self.outbox.lane(source, id).is_none() {
-            return Err(format!("the outbox for {source} has no entry {id}"));
+            return Err(OperationError::UnknownEntry { outbox: source.to_owned(), id });
         }
         if !self.process.damaged.contains_key(&id) {
-            return Err(format!(
-                "entry {id} is not known to be damaged; it will be put when its queue manager accepts it"
-            ));
+            return Err(OperationError::EntryNotDamaged(id));
         }
         Ok(id)
     }
 
     /// Deletes an unreadable outbox entry, so that the entries after it can be put.
-    fn drop_entry(&mut self, source: &str, entry: &str, turn: &mut Turn) -> Result<String, String> {
+    pub(crate) fn drop_entry(&mut self, source: &str, entry: &str, turn: &mut Turn) -> OperationResult {
         let id = self.damaged_entry(source, entry)?;
         let why = self.process.damaged.remove(&id);
         let device = self.area.awaiting(id);
@@ -104,7 +85,9 @@ impl Core {
             device.map_or_else(String::new, |device| format!("; device {device} will be notified"));
         // Keep a record of the loss in the log.
         tracing::warn!(source, %id, ?device, why, "outbox entry dropped; its message is lost");
-        Ok(format!("entry {id} of the outbox for {source} was dropped and its message is lost{notified}"))
+        Ok(vec![format!(
+            "entry {id} of the outbox for {source} was dropped and its message is lost{notified}"
+        )])
     }
 
     fn apply_park_action(
@@ -112,8 +95,8 @@ impl Core {
         act: ParkAct,
         device: &DeviceName,
         turn: &mut Turn,
-    ) -> Result<String, String> {
-        let nothing = |_| format!("nothing is parked for device {device}");
+    ) -> Result<String, OperationError> {
+        let nothing = |_| OperationError::NothingParked(*device);
         let again = act == ParkAct::Release && self.is_own_name(device);
         if act == ParkAct::Release && !again {
             let messages = self.area.park_release(device, &mut turn.batch).map_err(nothing)?;
@@ -128,7 +111,7 @@ impl Core {
             let step = step.map_err(nothing)?;
             ended += step;
             if ended == 0 {
-                return Err(format!("nothing is parked for device {device}"));
+                return Err(OperationError::NothingParked(*device));
             }
             if step == 0 || ended >= PURGE_MAX {
                 let more = if step == 0 { "" } else { "; more remain, so run the command again" };

@@ -1,88 +1,60 @@
 //! Dry runs of operations on devices and messages. They borrow the core immutably, and use the checks of the
 //! real operation.
 
-use mq_wire::QMgrName;
 use mqe::DeviceName;
 use mqe::area::{Access, Role};
 
 use super::operate::PURGE_MAX;
+use crate::core::devices::moving::parse_peer;
 use crate::core::event_loop::Core;
-use crate::report::{ADOPT, DeviceToken, Operation, ParkAct, RemoveMode};
+use crate::core::{OperationError, OperationResult};
+use crate::schema::{DeviceToken, ParkAct, RemoveMode};
 
 impl Core {
-    /// Returns a sentence for each effect that an operation would have, or why it would be refused.
-    pub(crate) fn predict(&self, operation: &Operation) -> Result<Vec<String>, String> {
-        let change = |device: &str, what: &str| {
-            let device = self.resolve_device(device)?;
-            self.area.access_state(&device).map_err(|error| error.to_string())?;
-            Ok(vec![format!("device {device} would be {what}")])
-        };
-        let each = |devices: &[DeviceToken], what: &str| {
-            devices.iter().map(|DeviceToken { device, .. }| format!("device {device} would {what}")).collect()
-        };
-        match operation {
-            Operation::RevokeDevice { device } => {
-                change(device, "revoked, and locked out until it gets a new token")
-            }
-            Operation::DisableDevice { device, .. } => change(device, "disabled"),
-            Operation::EnableDevice { device } => change(device, "enabled"),
-            Operation::PauseDevice { device } => change(device, "paused"),
-            Operation::ResumeDevice { device } => change(device, "resumed"),
-            Operation::ResetDevice { device } => {
-                change(device, "accepted with a new incarnation at its next login")
-            }
-            Operation::AddDevice { device } => {
-                self.check_addition(device).map(|_| vec![format!("device {device} would be registered")])
-            }
-            Operation::EnrolDevices { devices } => {
-                self.check_enrolment(devices).map(|_| each(devices, "be enrolled"))
-            }
-            Operation::RotateTokens { devices, at_once } => {
-                let what = if *at_once {
-                    "get a new token, and its old one would stop working"
-                } else {
-                    "get a new token"
-                };
-                self.check_rotation(devices).map(|_| each(devices, what))
-            }
-            Operation::RemoveDevice { device, mode, force } => {
-                Ok(vec![self.predict_removal(&self.resolve_device(device)?, *mode, *force)?])
-            }
-            Operation::PurgeDevice { device } => self.predict_purge(&self.resolve_device(device)?),
-            Operation::MoveDevice { device, to } => {
-                Ok(vec![self.predict_move(&self.resolve_device(device)?, to)?])
-            }
-            Operation::AbandonMove { device } => {
-                let role = self
-                    .area
-                    .may_abandon(&self.resolve_device(device)?)
-                    .map_err(|error| error.to_string())?;
-                let condition =
-                    if role == Role::Home { "" } else { ", unless the other gateway has completed it" };
-                Ok(vec![format!("the move of device {device} would be abandoned{condition}")])
-            }
-            Operation::DropEntry { source, entry } => {
-                let id = self.damaged_entry(source, entry)?;
-                Ok(vec![format!(
-                    "entry {id} of the outbox for {source} would be dropped and its message lost"
-                )])
-            }
-            Operation::Park { act, device } => self.predict_park(*act, device.as_deref()),
-            Operation::Source { .. }
-            | Operation::RemoveMessage { .. }
-            | Operation::Reload { .. }
-            | Operation::ReloadExits
-            | Operation::ResolveChannel { .. } => Ok(Vec::new()),
-        }
+    /// Predicts a change that any known device accepts. `outcome` completes the sentence "device X would be".
+    pub(crate) fn predict_change(&self, device: &str, outcome: &str) -> OperationResult {
+        let device = self.resolve_device(device)?;
+        self.area.access_state(&device)?;
+        Ok(vec![format!("device {device} would be {outcome}")])
     }
 
-    pub(in crate::core) fn predict_removal(
+    pub(crate) fn predict_addition(&self, device: &str) -> OperationResult {
+        self.check_addition(device)?;
+        Ok(vec![format!("device {device} would be registered")])
+    }
+
+    pub(crate) fn predict_enrolment(&self, devices: &[DeviceToken]) -> OperationResult {
+        self.check_enrolment(devices)?;
+        Ok(devices.iter().map(|token| format!("device {} would be enrolled", token.device)).collect())
+    }
+
+    pub(crate) fn predict_rotation(&self, devices: &[DeviceToken], at_once: bool) -> OperationResult {
+        self.check_rotation(devices)?;
+        let old = if at_once { ", and its old one would stop working" } else { "" };
+        Ok(devices
+            .iter()
+            .map(|token| format!("device {} would get a new token{old}", token.device))
+            .collect())
+    }
+
+    pub(crate) fn predict_abandonment(&self, device: &str) -> OperationResult {
+        let role = self.area.may_abandon(&self.resolve_device(device)?)?;
+        let condition = if role == Role::Home { "" } else { ", unless the other gateway has completed it" };
+        Ok(vec![format!("the move of device {device} would be abandoned{condition}")])
+    }
+
+    pub(crate) fn predict_drop(&self, source: &str, entry: &str) -> OperationResult {
+        let id = self.damaged_entry(source, entry)?;
+        Ok(vec![format!("entry {id} of the outbox for {source} would be dropped and its message lost")])
+    }
+
+    pub(crate) fn predict_removal(
         &self,
         device: &DeviceName,
         mode: RemoveMode,
         force: bool,
-    ) -> Result<String, String> {
-        let access = self.area.may_retire(device, mode.into(), force).map_err(|error| error.to_string())?;
+    ) -> Result<String, OperationError> {
+        let access = self.area.may_retire(device, mode.into(), force)?;
         let (messages, fate) = (self.held_count(device), mode.describe_outcome());
         Ok(match access {
             None => format!("device {device} would be removed"),
@@ -93,8 +65,9 @@ impl Core {
         })
     }
 
-    fn predict_purge(&self, device: &DeviceName) -> Result<Vec<String>, String> {
-        let cleared = self.area.may_clear(device).map_err(|error| error.to_string())?;
+    pub(crate) fn predict_purge(&self, device: &str) -> OperationResult {
+        let device = self.resolve_device(device)?;
+        let cleared = self.area.may_clear(&device)?;
         let purged = format!(
             "{} messages ({} bytes) of device {device} would be purged",
             cleared.messages, cleared.bytes
@@ -104,26 +77,28 @@ impl Core {
         Ok([purged].into_iter().chain(kept).collect())
     }
 
-    fn predict_move(&self, device: &DeviceName, to: &str) -> Result<String, String> {
-        let messages = self.held_count(device);
-        if to == ADOPT {
-            let is_known = self.area.may_adopt(device).map_err(|error| error.to_string())?;
-            let disabled =
-                if is_known { "" } else { ", and disabled because its token and state did not arrive" };
-            return Ok(format!(
-                "device {device} would be adopted with the {messages} messages that are here{disabled}"
-            ));
-        }
-        let to = QMgrName::new(to).map_err(|error| format!("{to}: {error}"))?;
-        Ok(match self.area.may_move(device, to).map_err(|error| error.to_string())? {
+    pub(crate) fn predict_adoption(&self, device: &str) -> OperationResult {
+        let device = self.resolve_device(device)?;
+        let (messages, is_known) = (self.held_count(&device), self.area.may_adopt(&device)?);
+        let disabled =
+            if is_known { "" } else { ", and disabled because its token and state did not arrive" };
+        Ok(vec![format!(
+            "device {device} would be adopted with the {messages} messages that are here{disabled}"
+        )])
+    }
+
+    pub(crate) fn predict_move(&self, device: &str, to: &str) -> OperationResult {
+        let (device, to) = (self.resolve_device(device)?, parse_peer(to)?);
+        let messages = self.held_count(&device);
+        Ok(vec![match self.area.may_move(&device, to)? {
             true => format!("device {device} would be moved to gateway {to} with its {messages} messages"),
             false => {
                 format!("nothing would change: the move of device {device} to gateway {to} has been ordered")
             }
-        })
+        }])
     }
 
-    fn predict_park(&self, act: ParkAct, name: Option<&str>) -> Result<Vec<String>, String> {
+    pub(crate) fn predict_park(&self, act: ParkAct, name: Option<&str>) -> OperationResult {
         let named = name.map(|name| self.resolve_device(name)).transpose()?;
         let mut lines = Vec::new();
         for parked in self.area.parked().filter(|parked| named.is_none_or(|named| named == parked.device)) {
@@ -139,7 +114,7 @@ impl Core {
             }
         }
         match named {
-            Some(device) if lines.is_empty() => Err(format!("nothing is parked for device {device}")),
+            Some(device) if lines.is_empty() => Err(OperationError::NothingParked(device)),
             _ => Ok(lines),
         }
     }

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use super::listing::Listing;
 use crate::core::event_loop::{Core, reply};
-use crate::report::{AreaReport, StatusReport};
+use crate::schema::{AreaReport, StatusReport};
 
 /// The maximum number of devices visited in one step.
 const STEP_DEVICES_MAX: usize = 1_000;

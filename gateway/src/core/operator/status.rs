@@ -7,7 +7,7 @@ use crate::core::delivery::dropped_reports::DroppedReports;
 use crate::core::event_loop::Core;
 use crate::core::storage::history::Recorder;
 use crate::core::storage::offload::OffloadStats;
-use crate::report::{
+use crate::schema::{
     AreaReport, ChannelHealth, DeviceReport, MoveReport, QueueReport, StatusReport, StoreReport,
 };
 
@@ -22,7 +22,7 @@ pub(crate) struct CoreHealth {
     /// The number of entries in each outbox, including the outboxes of sources that were removed from the
     /// configuration.
     pub(crate) outboxes: Vec<(String, u64)>,
-    pub(crate) index: crate::report::IndexReport,
+    pub(crate) index: crate::schema::IndexReport,
     pub(crate) dropped_reports: DroppedReports,
 }
 
@@ -47,9 +47,9 @@ impl Core {
         }
     }
 
-    pub(crate) fn index_report(&self) -> crate::report::IndexReport {
+    pub(crate) fn index_report(&self) -> crate::schema::IndexReport {
         let (history, dropped) = self.process.history.as_ref().map(Recorder::stats).unwrap_or_default();
-        crate::report::IndexReport {
+        crate::schema::IndexReport {
             history_events: history.events,
             history_disk_bytes: history.disk_bytes,
             history_events_dropped: dropped,

@@ -104,12 +104,13 @@ pub(crate) struct Records {
 impl Records {
     /// Looks up the records of a message with `find`.
     pub(crate) fn locate(
-        first: (Id, Location),
+        id: Id,
+        location: Location,
         parts: &[Part],
         find: impl Fn(Id, Location) -> BodyRef,
     ) -> Self {
         let rest = parts.iter().map(|part| (find(part.id, part.place), part.body_length)).collect();
-        Self { first: find(first.0, first.1), rest }
+        Self { first: find(id, location), rest }
     }
 
     /// Returns the number of data bytes that [`Records::read_up_to`] reads from a message of `all` bytes.

@@ -168,10 +168,10 @@ impl Core {
             }
             LoadResult::Scanned(load, messages) => {
                 self.loader.is_scanning = false;
-                let messages = messages.map_err(|error| error.to_string());
-                match messages.and_then(|messages| self.apply_loaded(&load, &messages, turn)) {
-                    Ok(()) => self.process.offload_stats.rebuilds += 1,
-                    Err(why) => self.on_load_failed(load.number, &why, turn),
+                match messages.map(|messages| self.apply_loaded(&load, &messages, turn)) {
+                    Ok(Ok(())) => self.process.offload_stats.rebuilds += 1,
+                    Ok(Err(error)) => self.on_load_failed(load.number, &error.to_string(), turn),
+                    Err(error) => self.on_load_failed(load.number, &error.to_string(), turn),
                 }
                 // The index may have been rebuilt meanwhile.
                 self.loader.to_look_up.append(&mut self.loader.to_scan);
@@ -184,11 +184,9 @@ impl Core {
         load: &Load,
         messages: &[RecoveredMessage],
         turn: &mut Turn,
-    ) -> Result<(), String> {
+    ) -> Result<(), mqe::area::ColdError> {
         let entries = cold_entries(messages, load.last, &load.ended);
-        self.area
-            .loaded(load.number, &entries, &mut turn.batch, &mut turn.area)
-            .map_err(|error| error.to_string())?;
+        self.area.loaded(load.number, &entries, &mut turn.batch, &mut turn.area)?;
         self.process.offload_stats.loads += 1;
         self.loader.failures.remove(&load.number);
         Ok(())

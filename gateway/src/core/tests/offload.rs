@@ -15,7 +15,7 @@ use crate::core::ToDevice;
 use crate::core::handle::CoreHandle;
 use crate::core::lanes::Lane;
 use crate::core::tests::faulty::{Disk, FaultyStore};
-use crate::report::StatusReport;
+use crate::schema::StatusReport;
 
 /// A timeout far above the time that any step here takes.
 const TIMEOUT: Duration = Duration::from_secs(60);

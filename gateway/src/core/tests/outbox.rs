@@ -51,7 +51,7 @@ impl RemoteQueueManager {
             core.durable(Some(after_durable)).await.map_err(|_| Disconnected)?;
         }
         if self.sync.0 == state.committed + 1 {
-            complete_batch(&core, self.sync.clone()).await?;
+            complete_batch(&core, self.sync.0, self.sync.1.clone()).await?;
         }
         loop {
             let (messages_max, bytes_max) = (2, 1 << 20);
@@ -74,12 +74,12 @@ impl RemoteQueueManager {
             if disconnect {
                 return Ok(());
             }
-            complete_batch(&core, self.sync.clone()).await?;
+            complete_batch(&core, self.sync.0, self.sync.1.clone()).await?;
         }
     }
 }
 
-async fn complete_batch(core: &CoreHandle, (number, ids): (u64, Vec<Id>)) -> Result<(), Disconnected> {
+async fn complete_batch(core: &CoreHandle, number: u64, ids: Vec<Id>) -> Result<(), Disconnected> {
     let source = SOURCE.to_owned();
     let end = |answer| Command::Outbox { command: OutboxCommand::End { source, number, ids, answer } };
     core.ask(Lane::Complete, end).await?;

@@ -33,7 +33,7 @@ impl RunningCore {
         Self { root, disk, serving, core: tokio::spawn(core.serve()) }
     }
 
-    async fn status(&self) -> crate::report::StatusReport {
+    async fn status(&self) -> crate::schema::StatusReport {
         self.root.ask_with_retry(|answer| Command::Status { answer }).await.unwrap()
     }
 

@@ -1,7 +1,7 @@
 //! The admin API's backend. Most requests are forwarded to the core; the remaining statistics come from the
 //! other tasks.
 
-use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,18 +14,16 @@ use tokio::sync::Mutex;
 use super::backup_target;
 use super::dry_run::RouteContext;
 use super::health::HealthMonitor;
-use super::{messages, operations, trigger};
-use crate::admin::{AdminBackend, BackupError, Operators, Problem, last_backup};
+use super::messages;
+use crate::admin::{AdminService, BackupError, Operators, last_backup};
 use crate::audit::{Actor, Audit};
 use crate::clock;
-use crate::core::{Command, ConnectionCount, Core, CoreHandle, MessageOwner, OutboxCommand};
+use crate::core::{Command, ConnectionCount, Core, CoreHandle, OutboxCommand};
 use crate::mq::{self, MqServer};
 use crate::net::{Accepted, Pipe, Stream};
-use crate::report::{
-    BackupReport, BackupRequest, DeviceDiagnosis, DeviceQuery, DeviceReport, ExitReport, HaReport,
-    HealthReport, LastBackup, Listeners, MessageContent, MessageQuery, MessageReport, MqscAnswer,
-    MqscRequest, NodeRole, Operation, OperationReport, Page, ParkedReport, RouteReport, SourceReport,
-    StatusReport, StoreReport, TraceReport, TriggerReport,
+use crate::schema::{
+    BackupReport, BackupRequest, DeviceDiagnosis, HaReport, HealthReport, LastBackup, Listeners, MqscAnswer,
+    MqscRequest, NodeRole, Problem, SourceReport, StatusReport, StoreReport,
 };
 use crate::service::listeners::OpenListeners;
 use crate::service::node::NodeState;
@@ -35,9 +33,9 @@ use crate::service::startup;
 use crate::source::{self, Sources};
 use crate::supervisor::Supervisor;
 
-/// The service's implementation of `AdminBackend`.
-pub(in crate::service) struct Backend {
-    pub(in crate::service) core: CoreHandle,
+/// The parts of the service that the admin API's handlers use.
+pub(crate) struct Backend {
+    pub(crate) core: CoreHandle,
     /// True from the `ready` line until shutdown begins.
     pub(in crate::service) serving: Arc<AtomicBool>,
     /// Set if the store is mirrored.
@@ -61,15 +59,6 @@ pub(in crate::service) struct Backend {
     pub(in crate::service) started: std::time::Instant,
 }
 
-impl Backend {
-    /// Serves an upgraded admin connection as an MQ client with every permission.
-    fn serve_operator(&self, stream: Stream, peer: std::net::SocketAddr) {
-        let pipe = Pipe::with_own_slot(stream);
-        let accepted = Accepted { pipe, peer, over_limit: None, admin: true, exposed: false, permit: None };
-        self.tasks.tracker.spawn(mq::serve(Arc::clone(&self.mq_server), accepted));
-    }
-}
-
 /// Returns a problem for each account file that has become invalid since startup.
 fn account_problems(directory: &Path) -> Vec<String> {
     let operators =
@@ -79,8 +68,8 @@ fn account_problems(directory: &Path) -> Vec<String> {
 }
 
 #[async_trait]
-impl AdminBackend for Backend {
-    fn ready(&self) -> bool {
+impl AdminService for Backend {
+    fn is_ready(&self) -> bool {
         let has_lease = self.ha().is_none_or(|ha| ha.own.role == NodeRole::Active);
         self.serving.load(Ordering::Acquire) && !self.core.is_recovering() && has_lease
     }
@@ -93,7 +82,7 @@ impl AdminBackend for Backend {
         self.core.audit().clone()
     }
 
-    async fn try_status(&self) -> Result<(StatusReport, HealthReport), Problem> {
+    async fn status_and_health(&self) -> Result<(StatusReport, HealthReport), Problem> {
         let core = self.core.ask_with_retry(|answer| Command::Status { answer }).await?;
         let mut report = StatusReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -103,7 +92,7 @@ impl AdminBackend for Backend {
             mq_connections_total: self.mq_server.count.total(),
             device_connections: self.devices.current(),
             device_connections_total: self.devices.total(),
-            sources: self.try_sources().await?,
+            sources: self.source_reports().await?,
             exits: source::exit_reports(&self.chain),
             ..core
         };
@@ -133,29 +122,28 @@ impl AdminBackend for Backend {
         };
         report.problems.extend(self.health.incoming_problem(&incoming));
         report.problems.extend(health.ha.iter().flat_map(HaReport::problems));
-        Ok((report, health))
+        let HealthReport { listening, last_backup, ha, .. } = health.clone();
+        Ok((StatusReport { listening, last_backup, ha, incoming, ..report }, health))
     }
 
-    fn serve_mq(&self, stream: tokio::net::TcpStream, peer: std::net::SocketAddr) {
-        // Ignore an error, because calls are only slower without `TCP_NODELAY`.
-        let _ = stream.set_nodelay(true);
-        self.serve_operator(Stream::Tcp(stream), peer);
+    fn serve_mq(&self, stream: Stream, peer: SocketAddr) {
+        if let Stream::Tcp(stream) = &stream {
+            // Ignore an error, because calls are only slower without `TCP_NODELAY`.
+            let _ = stream.set_nodelay(true);
+        }
+        let pipe = Pipe::with_own_slot(stream);
+        let accepted = Accepted { pipe, peer, over_limit: None, admin: true, exposed: false, permit: None };
+        self.tasks.tracker.spawn(mq::serve(Arc::clone(&self.mq_server), accepted));
     }
+}
 
-    fn serve_mq_over_tls(&self, stream: mqe_tls::Stream, peer: std::net::SocketAddr) {
-        self.serve_operator(Stream::Tls(Box::new(stream)), peer);
-    }
-
-    fn serve_mq_locally(&self, stream: tokio::net::UnixStream) {
-        self.serve_operator(Stream::Unix(stream), (std::net::Ipv4Addr::LOCALHOST, 0).into());
-    }
-
-    async fn try_store(&self) -> Result<StoreReport, Problem> {
+impl Backend {
+    pub(super) async fn store(&self) -> Result<StoreReport, Problem> {
         let report = self.core.query(Core::store_report).await?;
         Ok(StoreReport { directory: self.directory.display().to_string(), ..report })
     }
 
-    async fn backup(&self, request: BackupRequest) -> Result<BackupReport, BackupError> {
+    pub(super) async fn backup(&self, request: BackupRequest) -> Result<BackupReport, BackupError> {
         let (to, incremental) = (request.to.clone(), request.incremental);
         if !to.is_absolute() {
             return Err(BackupError::Relative { to });
@@ -188,11 +176,7 @@ impl AdminBackend for Backend {
         copied.await.unwrap_or(Err(BackupError::Stopped)).map(BackupReport::from)
     }
 
-    async fn devices(&self, query: DeviceQuery) -> Result<Page<DeviceReport>, Problem> {
-        messages::devices(&self.core, query).await
-    }
-
-    async fn device(&self, name: &str) -> Result<DeviceDiagnosis, Problem> {
+    pub(crate) async fn device(&self, name: &str) -> Result<DeviceDiagnosis, Problem> {
         let mut diagnosis = messages::device(&self.core, name).await?;
         for SourceReport { name, kind, state, reason, .. } in self.sources.reports() {
             if let Some(reason) = reason.filter(|_| kind != "outbox") {
@@ -202,19 +186,7 @@ impl AdminBackend for Backend {
         Ok(diagnosis)
     }
 
-    async fn messages(&self, device: &str, query: MessageQuery) -> Result<Page<MessageReport>, Problem> {
-        messages::messages(&self.core, MessageOwner::Device(messages::device_name(device)?), query).await
-    }
-
-    async fn message(&self, device: &str, id: &str) -> Result<MessageContent, Problem> {
-        messages::message(&self.core, MessageOwner::Device(messages::device_name(device)?), id).await
-    }
-
-    async fn trace_with_totals(&self, id: &str) -> Result<(TraceReport, BTreeMap<String, u64>), Problem> {
-        messages::trace(&self.core, id).await
-    }
-
-    async fn try_sources(&self) -> Result<Vec<SourceReport>, Problem> {
+    pub(super) async fn source_reports(&self) -> Result<Vec<SourceReport>, Problem> {
         let depths = |answer| Command::Outbox { command: OutboxCommand::Depths { answer } };
         let depths = self.core.ask_with_retry(depths).await?;
         let mut reports = self.sources.reports();
@@ -226,80 +198,7 @@ impl AdminBackend for Backend {
         Ok(reports)
     }
 
-    async fn try_parked(&self) -> Result<Vec<ParkedReport>, Problem> {
-        Ok(self.core.query(Core::parked_reports).await?)
-    }
-
-    fn exits(&self) -> Vec<ExitReport> {
-        source::exit_reports(&self.chain)
-    }
-
-    async fn try_route(&self, queue: &str, q_mgr: &str) -> Result<RouteReport, Problem> {
-        Ok(self.routing.explain(queue, q_mgr).await?)
-    }
-
-    async fn try_trigger(&self, queue: &str) -> Result<TriggerReport, Problem> {
-        trigger::explain(self, queue).await
-    }
-
-    async fn try_mqsc(&self, request: &MqscRequest, who: Actor) -> Result<MqscAnswer, Problem> {
-        Ok(execute::run(&self.core.connection(), &self.reloader.certificates, request, who).await?)
-    }
-
-    async fn try_definitions(&self, kind: &str, name: &str) -> Result<String, Problem> {
-        let (kinds, pattern) = crate::report::definition_filter(kind, name)?;
-        Ok(execute::definitions(&self.core.connection(), kinds, pattern).await?)
-    }
-
-    async fn try_operate(&self, operation: Operation) -> Result<OperationReport, Problem> {
-        Ok(operations::operate(self, operation).await?)
-    }
-
-    // The trait requires the following methods, which discard the kind of error. The listener does not call
-    // them.
-
-    async fn status(&self) -> StatusReport {
-        self.status_and_health().await.0
-    }
-
-    async fn status_and_health(&self) -> (StatusReport, HealthReport) {
-        let failed = |problem: Problem| StatusReport { problems: vec![problem.detail], ..Default::default() };
-        self.try_status().await.unwrap_or_else(|problem| (failed(problem), HealthReport::default()))
-    }
-
-    async fn store(&self) -> StoreReport {
-        self.try_store().await.unwrap_or_default()
-    }
-
-    async fn trace(&self, id: &str) -> Result<TraceReport, Problem> {
-        Ok(self.trace_with_totals(id).await?.0)
-    }
-
-    async fn sources(&self) -> Vec<SourceReport> {
-        self.try_sources().await.unwrap_or_default()
-    }
-
-    async fn parked(&self) -> Vec<ParkedReport> {
-        self.try_parked().await.unwrap_or_default()
-    }
-
-    async fn route(&self, queue: &str, q_mgr: &str) -> Result<RouteReport, String> {
-        self.try_route(queue, q_mgr).await.map_err(|problem| problem.detail)
-    }
-
-    async fn trigger(&self, queue: &str) -> Result<TriggerReport, String> {
-        self.try_trigger(queue).await.map_err(|problem| problem.detail)
-    }
-
-    async fn mqsc(&self, request: &MqscRequest, who: Actor) -> Result<MqscAnswer, String> {
-        self.try_mqsc(request, who).await.map_err(|problem| problem.detail)
-    }
-
-    async fn definitions(&self, kind: &str, name: &str) -> Result<String, String> {
-        self.try_definitions(kind, name).await.map_err(|problem| problem.detail)
-    }
-
-    async fn operate(&self, operation: Operation) -> Result<OperationReport, String> {
-        self.try_operate(operation).await.map_err(|problem| problem.detail)
+    pub(crate) async fn mqsc(&self, request: &MqscRequest, who: Actor) -> Result<MqscAnswer, Problem> {
+        execute::run(&self.core.connection(), &self.reloader.certificates, request, who).await
     }
 }

@@ -6,7 +6,7 @@ use store::StoreError;
 
 use crate::admin::last_backup;
 use crate::core::Identity;
-use crate::report::BackupRequest;
+use crate::schema::BackupRequest;
 
 /// Refuses to update a backup that belongs to another store. Otherwise, after a disk is lost, the new empty
 /// store would overwrite it.

@@ -11,9 +11,13 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::admin::{ApiBuilder, Nothing, RequestContext, audited, audited_read};
+use super::backend::Backend;
+use super::routes::Context;
+use crate::admin::params::NoParams;
+use crate::admin::{AdminService, ApiBuilder};
 use crate::dead_letters::{Browser, Settings, Table, dead_letter_queue, run_handler};
-use crate::report::{
+use crate::net::Stream;
+use crate::schema::{
     DeadLetter, DeadLetterContent, DeadLetterQuery, OperationReport, Page, Problem, ReDriveRequest,
 };
 
@@ -23,30 +27,26 @@ const REQUEST_BYTES_MAX: usize = 16 << 10;
 /// The maximum number of report lines that a re-drive returns, not counting the totals.
 const REPORT_LINES_MAX: usize = 200;
 
-pub(in crate::service) fn routes(api: &mut ApiBuilder) {
+pub(in crate::service) fn routes(api: &mut ApiBuilder<Backend>) {
     api.get("/dead-letters", "dead-letters", "List dead letters", list);
     api.get("/dead-letters/{id}", "dead-letter", "Get a dead letter and its content", show);
     api.post("/re-drive", "re-drive", "Put dead letters to their destinations", REQUEST_BYTES_MAX, re_drive);
 }
 
 #[derive(Deserialize, JsonSchema)]
-struct OfLetter {
+struct DeadLetterPath {
     /// MsgId in hexadecimal.
     id: String,
 }
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct OnQueue {
+struct DeadLetterQueueQuery {
     /// Defaults to the queue manager's DEADQ.
     queue: Option<String>,
 }
 
-async fn list(
-    context: RequestContext,
-    _: Nothing,
-    query: DeadLetterQuery,
-) -> Result<Page<DeadLetter>, Problem> {
+async fn list(context: Context, _: NoParams, query: DeadLetterQuery) -> Result<Page<DeadLetter>, Problem> {
     let mut browser = browse(&context, query.queue.as_deref()).await?;
     let limit = query.limit.unwrap_or(PAGE_LETTERS).clamp(1, PAGE_LETTERS_MAX);
     let page = browser.page(query.after.unwrap_or(0), limit).await.map_err(to_problem)?;
@@ -55,21 +55,21 @@ async fn list(
 }
 
 async fn show(
-    context: RequestContext,
-    OfLetter { id }: OfLetter,
-    on: OnQueue,
+    context: Context,
+    DeadLetterPath { id }: DeadLetterPath,
+    query: DeadLetterQueueQuery,
 ) -> Result<DeadLetterContent, Problem> {
     let read = async {
-        let mut browser = browse(&context, on.queue.as_deref()).await?;
+        let mut browser = browse(&context, query.queue.as_deref()).await?;
         let letter = browser.find(message_id(&id)?).await.map_err(to_problem)?;
         browser.close().await.map_err(to_problem)?;
         letter.ok_or_else(|| Problem::not_found(format!("no dead letter has the MsgId {id}")))
     };
-    let details = json!({ "dead_letter": id, "queue": on.queue });
-    audited_read(&context, details, read, |read| Some(&read.letter.message_id)).await
+    let details = json!({ "dead_letter": id, "queue": query.queue });
+    context.audited_read(details, read, |read| Some(&read.letter.message_id)).await
 }
 
-async fn re_drive(context: RequestContext, request: ReDriveRequest) -> Result<OperationReport, Problem> {
+async fn re_drive(context: Context, request: ReDriveRequest) -> Result<OperationReport, Problem> {
     let table = Table::for_re_drive(&request.patterns)
         .map_err(|why| Problem::malformed(format!("invalid patterns: {why}")))?;
     let only = request.id.as_deref().map(message_id).transpose()?;
@@ -82,25 +82,27 @@ async fn re_drive(context: RequestContext, request: ReDriveRequest) -> Result<Op
             let is_unknown =
                 !report.lines.is_empty() || error.downcast_ref().is_some_and(ClientError::is_broken);
             let why = format!("{error:#}");
-            return Err(if is_unknown { Problem::unavailable(why) } else { why.into() });
+            let reason = error.downcast_ref().map(ClientError::reason);
+            return Err(if is_unknown { Problem::unavailable(why) } else { Problem::refused(why) }
+                .with_reason(reason));
         }
         Ok(OperationReport { done: report.into_lines() })
     };
-    audited(&context, "re-drive", json!(request), run).await
+    context.audited("re-drive", json!(request), run).await
 }
 
-async fn browse(context: &RequestContext, queue: Option<&str>) -> Result<Browser, Problem> {
+async fn browse(context: &Context, queue: Option<&str>) -> Result<Browser, Problem> {
     let (connection, queue) = connect(context, queue).await?;
     Browser::open(connection, queue).await.map_err(to_problem)
 }
 
 /// Connects to the embedded queue manager with every permission, and resolves the dead-letter queue.
-async fn connect(context: &RequestContext, queue: Option<&str>) -> Result<(Connection, QName), Problem> {
+async fn connect(context: &Context, queue: Option<&str>) -> Result<(Connection, QName), Problem> {
     let queue = queue.map(QName::new).transpose().map_err(|error| Problem::malformed(error.to_string()))?;
     let (client, server, peer) = socket_pair()
         .await
         .map_err(|error| Problem::unavailable(format!("cannot connect to the queue manager: {error}")))?;
-    context.backend.serve_mq(server, peer);
+    context.backend.serve_mq(Stream::Tcp(server), peer);
     let channel = mq_wire::ChannelName(mq_wire::Chars::truncated("SYSTEM.ADMIN.SVRCONN"));
     let options =
         ConnectOptions { appl_name: ApplName::truncated("admin API"), ..ConnectOptions::new(channel, "", 0) };
@@ -114,7 +116,7 @@ async fn connect(context: &RequestContext, queue: Option<&str>) -> Result<(Conne
     Ok((connection, queue.ok_or_else(none)?))
 }
 
-/// Returns both ends of a loopback connection, and the client's address. `serve_mq` accepts only TCP sockets.
+/// Returns both ends of a loopback connection, and the client's address.
 async fn socket_pair() -> io::Result<(TcpStream, TcpStream, std::net::SocketAddr)> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let client = TcpStream::connect(listener.local_addr()?).await?;
@@ -135,10 +137,11 @@ fn message_id(text: &str) -> Result<MsgId, Problem> {
 }
 
 fn to_problem(error: ClientError) -> Problem {
+    let reason = error.reason();
     if error.is_broken() {
-        Problem::unavailable(error.to_string())
+        Problem::unavailable(error).with_reason(reason)
     } else {
-        Problem::from_lookup_error(error.to_string())
+        Problem::from_reason(reason, error)
     }
 }
 

@@ -10,7 +10,7 @@ use qmgr::RouteOutcome;
 
 use crate::clock;
 use crate::core::{CoreHandle, Delivery};
-use crate::report::{RequestError, RouteReport};
+use crate::schema::{Problem, RouteReport};
 use crate::settings::Config;
 use crate::source::{Addressing, resolve_delivery};
 
@@ -46,16 +46,13 @@ impl RouteContext {
     }
 
     /// Describes each routing step, and the message's final destination.
-    pub(in crate::service) async fn explain(
-        &self,
-        queue: &str,
-        q_mgr: &str,
-    ) -> Result<RouteReport, RequestError> {
-        let queue = QName::new(queue).map_err(|error| format!("invalid queue name {queue:?}: {error}"))?;
+    pub(in crate::service) async fn explain(&self, queue: &str, q_mgr: &str) -> Result<RouteReport, Problem> {
+        let queue = QName::new(queue)
+            .map_err(|error| Problem::refused(format!("invalid queue name {queue:?}: {error}")))?;
         let q_mgr = match q_mgr.trim() {
             "" => QMgrName::BLANK,
             name => QMgrName::new(name)
-                .map_err(|error| format!("invalid queue manager name {name:?}: {error}"))?,
+                .map_err(|error| Problem::refused(format!("invalid queue manager name {name:?}: {error}")))?,
         };
         let found = self.core.query(move |core| core.queue_manager.explain_route(queue, q_mgr));
         let found = found.await?;
@@ -81,7 +78,7 @@ impl RouteContext {
             ..Mqxqh::default()
         };
         let message = ExitMessage::wrap(Origin::dry_run("route", Direction::FromMq), &header, b"");
-        let passed = match self.chain.dry_run(message.clone()).await.map_err(|error| error.to_string())? {
+        let passed = match self.chain.dry_run(message.clone()).await.map_err(Problem::refused)? {
             Verdict::Pass(passed) => passed,
             Verdict::Undelivered { reason, why, .. } => {
                 steps.push(format!("The exits refuse the message: {why} ({reason})."));

@@ -9,7 +9,7 @@ use mqsc::{Name, Pattern};
 
 use crate::core::{CoreHealth, redrive_queue};
 use crate::net::{self, Certificates, DESCRIPTORS};
-use crate::report::{CertificateHealth, HealthReport, StalledSource, StatusReport};
+use crate::schema::{CertificateHealth, HealthReport, StalledSource, StatusReport};
 use crate::settings::Config;
 use crate::source::{SourceKind, Sources};
 use crate::{clock, telemetry};
@@ -210,7 +210,7 @@ impl HealthMonitor {
     /// Returns a problem if messages were recently refused for lack of memory.
     pub(in crate::service) fn incoming_problem(
         &self,
-        incoming: &crate::report::IncomingReport,
+        incoming: &crate::schema::IncomingReport,
     ) -> Option<String> {
         self.recently_increased("incoming", incoming.refused).then(|| {
             format!(

@@ -13,12 +13,12 @@ use serde_json::{Map, Value, json};
 use store::Id;
 use tokio::sync::oneshot;
 
-use crate::admin::Problem;
 use crate::core::{
     Command, CoreHandle, InspectedMessage, Inspection, Lane, Listing, MessageOperation, MessageOwner,
     Stopped, read,
 };
-use crate::report::{
+use crate::schema::Problem;
+use crate::schema::{
     DeviceDiagnosis, DeviceQuery, DeviceReport, MessageContent, MessageQuery, MessageReport, Page,
     TraceEvent, TraceReport,
 };
@@ -28,13 +28,10 @@ const PAGE_MESSAGES_MAX: usize = 1_000;
 /// The number of bytes read after which a page ends. Listing a message reads and verifies its whole record.
 const PAGE_BYTES_MAX: u64 = 64 << 20;
 
-pub(in crate::service) async fn devices(
-    core: &CoreHandle,
-    query: DeviceQuery,
-) -> Result<Page<DeviceReport>, Problem> {
+pub(crate) async fn devices(core: &CoreHandle, query: DeviceQuery) -> Result<Page<DeviceReport>, Problem> {
     // Patterns are matched against MQ names, so map the pattern in the same way as a device id.
     let query = DeviceQuery { name: query.name.map(|pattern| pattern.replace(['-', ':'], "_")), ..query };
-    let list = Box::new(Listing::new(query, clock::now().wall_ms).map_err(Problem::malformed)?);
+    let list = Box::new(Listing::new(query, clock::now().wall_ms)?);
     let ask = |answer| Command::Inspect(Inspection::Devices { list: list.clone(), answer });
     Ok(core.ask_with_retry(ask).await?.page())
 }
@@ -42,6 +39,14 @@ pub(in crate::service) async fn devices(
 pub(in crate::service) async fn device(core: &CoreHandle, name: &str) -> Result<DeviceDiagnosis, Problem> {
     let device = device_name(name)?;
     core.query(move |core| core.diagnose(&device)).await?
+}
+
+pub(crate) async fn device_messages(
+    core: &CoreHandle,
+    device: &str,
+    query: MessageQuery,
+) -> Result<Page<MessageReport>, Problem> {
+    messages(core, MessageOwner::Device(device_name(device)?), query).await
 }
 
 pub(in crate::service) async fn messages(
@@ -79,7 +84,8 @@ pub(in crate::service) async fn message(
     let mut found =
         inspect_entries(core, holder, |answer| MessageOperation::One { name: id.to_owned(), answer }).await?;
     let (report, message) = describe(found.pop().ok_or(Stopped)?).await;
-    let message = message.map_err(|why| format!("message {id} cannot be read: {why}"))?;
+    let message =
+        message.map_err(|error| Problem::refused(format!("message {id} cannot be read: {error}")))?;
     let md = &message.descriptor;
     Ok(MessageContent {
         message: report,
@@ -114,10 +120,7 @@ pub(in crate::service) async fn remove(
     .await
 }
 
-pub(in crate::service) async fn trace(
-    core: &CoreHandle,
-    name: &str,
-) -> Result<(TraceReport, BTreeMap<String, u64>), Problem> {
+pub(in crate::service) async fn trace(core: &CoreHandle, name: &str) -> Result<TraceReport, Problem> {
     let key = name.parse().ok().map(TraceKey::Id).or_else(|| Uid::from_text(name).map(TraceKey::Uid));
     // JMS prefixes a MsgId with `ID:`.
     let key = key.or_else(|| MsgId::from_hex(name.trim_start_matches("ID:")).map(TraceKey::MsgId));
@@ -137,20 +140,19 @@ pub(in crate::service) async fn trace(
         Some(key) => find_device(core, key).await?.map(|name| name.to_string()),
         None => None,
     };
-    let mut totals = BTreeMap::new();
+    let mut totals = BTreeMap::<_, u64>::new();
     for (kind, count) in found.totals {
         *totals.entry(event_name(kind).0.to_owned()).or_default() += count;
     }
-    let events = found.events.into_iter().map(event).collect();
-    Ok((
-        TraceReport {
-            events,
-            held_for,
-            history_since_ms: found.since_ms,
-            history_events_max: found.events_max,
-        },
+    let events: Vec<_> = found.events.into_iter().map(event).collect();
+    Ok(TraceReport {
+        events_omitted: totals.values().sum::<u64>().saturating_sub(events.len() as u64),
+        events,
         totals,
-    ))
+        held_for,
+        history_since_ms: found.since_ms,
+        history_events_max: found.events_max,
+    })
 }
 
 /// Finds the device that holds a message. Searches memory first, and then the queue index.
@@ -228,13 +230,12 @@ async fn inspect_durably<T>(
 /// bounds the memory used.
 async fn describe(
     InspectedMessage { view, arrived_ms, body }: InspectedMessage,
-) -> (MessageReport, Result<DeviceMessage, String>) {
-    let message = match read(body).await {
-        Ok(record) => {
-            DeviceMessage::from_envelope(&record.envelope, record.body).map_err(|error| error.to_string())
-        }
-        Err(error) => Err(error.to_string()),
-    };
+) -> (MessageReport, anyhow::Result<DeviceMessage>) {
+    let message = async {
+        let record = read(body).await?;
+        anyhow::Ok(DeviceMessage::from_envelope(&record.envelope, record.body)?)
+    }
+    .await;
     let state = match view.state {
         MessageState::Waiting => "waiting",
         MessageState::Deferred => "deferred",
@@ -252,7 +253,7 @@ async fn describe(
         bytes: view.bytes,
         queue: message.as_ref().ok().map(|message| message.queue.to_string()),
         message_id: message.as_ref().ok().map(|message| message.descriptor.msg_id.to_string()),
-        unreadable: message.as_ref().err().cloned(),
+        unreadable: message.as_ref().err().map(ToString::to_string),
     };
     (report, message)
 }

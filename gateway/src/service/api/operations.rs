@@ -1,87 +1,186 @@
-//! Operations on the service's tasks: sources, outboxes and exits. Other operations are forwarded to the
-//! core.
+//! Dispatches each [`Operation`], and its dry run, to the core or to the task that it concerns.
 
 use std::sync::Arc;
 
 use mq_wire::ChannelName;
+use store::Position;
 
 use super::backend::Backend;
-use crate::channels;
-use crate::core::{Command, Lane, OutboxCommand};
-use crate::report::{ClearedOutbox, Operation, OperationReport, RequestError, SourceAct};
+use super::messages;
+use crate::channels::{self, ResolveRequest};
+use crate::core::{Change, Command, Core, CoreHandle, Lane, OperationResult, OutboxCommand};
+use crate::schema::{ClearedOutbox, MoveTarget, Operation, OperationReport, Problem, RemoveMode, SourceAct};
 use crate::source::{DesiredState, SourceControl, SourceKind};
 
-/// Performs an operation. An error includes a suggested fix.
-pub(in crate::service) async fn operate(
-    backend: &Backend,
-    operation: Operation,
-) -> Result<OperationReport, RequestError> {
-    match operation {
-        Operation::Source { name, act, new_queue_manager, outbox } => {
-            control_source(backend, name.as_deref(), act, Recovery { new_queue_manager, outbox }, false).await
+/// A sentence for each effect of an operation.
+type Effects = Result<Vec<String>, Problem>;
+
+/// An operation that has been applied, but may not be durable yet.
+pub(in crate::service) struct Applied {
+    pub(in crate::service) report: OperationReport,
+    pending: Option<(CoreHandle, Position)>,
+}
+
+impl Applied {
+    /// Waits until this operation, and every earlier one, is durable.
+    pub(in crate::service) async fn durable(self) -> Result<OperationReport, Problem> {
+        if let Some((core, position)) = self.pending {
+            core.durable(Some(position)).await?;
         }
-        Operation::RemoveMessage { device, id, force } => {
-            let done = super::messages::remove(&backend.core, &device, id, force, false).await;
-            Ok(OperationReport { done: vec![done?] })
-        }
-        Operation::Reload { remove, dry_run } => {
-            let reloader = Arc::clone(&backend.reloader);
-            // Run in a separate task, so that the reload completes even if the client disconnects.
-            let reloaded = tokio::spawn(async move { reloader.reload(remove, dry_run).await }).await;
-            let done = reloaded.map_err(|panic| RequestError::Unavailable(panic.to_string()))??;
-            Ok(OperationReport { done })
-        }
-        Operation::ReloadExits => {
-            let done = backend.reloader.restart_exits().await.map_err(|error| format!("{error:#}"))?;
-            Ok(OperationReport { done: vec![done] })
-        }
-        Operation::ResolveChannel { channel, commit, force, dry_run } => {
-            let name = ChannelName::new(&channel).map_err(|error| format!("{channel:?}: {error}"))?;
-            let order = channels::ResolveRequest { channel: name, commit, force, dry_run };
-            channels::resolve(&backend.mq_server.channels, order).await.map(|done| OperationReport { done })
-        }
-        operation => {
-            let core = backend.core.live_connection().await?;
-            let operate = |answer| Command::Operate { operation, answer };
-            let (report, after_durable) = core.ask(Lane::Control, operate).await??;
-            core.durable(Some(after_durable)).await?;
-            Ok(report)
-        }
+        Ok(self.report)
     }
 }
 
-/// Returns the predicted result of an operation, or the reason it would be refused. Changes nothing.
-pub(in crate::service) async fn predict(
-    backend: &Backend,
-    operation: Operation,
-) -> Result<OperationReport, RequestError> {
-    let done = match operation {
+impl Backend {
+    /// Performs an operation. It is durable when this returns.
+    pub(crate) async fn operate(&self, operation: Operation) -> Result<OperationReport, Problem> {
+        apply(self, operation).await?.durable().await
+    }
+}
+
+pub(in crate::service) async fn apply(backend: &Backend, operation: Operation) -> Result<Applied, Problem> {
+    let finished = |done: Effects| Ok(Applied { report: OperationReport { done: done? }, pending: None });
+    let change = match operation {
         Operation::Source { name, act, new_queue_manager, outbox } => {
-            return control_source(
-                backend,
-                name.as_deref(),
-                act,
-                Recovery { new_queue_manager, outbox },
-                true,
-            )
-            .await;
+            let recovery = Recovery { new_queue_manager, outbox };
+            return finished(control_source(backend, name.as_deref(), act, recovery, false).await);
         }
-        Operation::Reload { remove, .. } => {
-            return operate(backend, Operation::Reload { remove, dry_run: true }).await;
-        }
-        Operation::ResolveChannel { channel, commit, force, .. } => {
-            return operate(backend, Operation::ResolveChannel { channel, commit, force, dry_run: true })
-                .await;
-        }
+        Operation::Reload { remove, dry_run } => return finished(reload(backend, remove, dry_run).await),
         Operation::ReloadExits => {
-            return Err("use a dry run of `reload` to check the exits".to_owned().into());
+            let done = backend.reloader.restart_exits().await;
+            return finished(
+                done.map(|done| vec![done]).map_err(|error| Problem::refused(format!("{error:#}"))),
+            );
+        }
+        Operation::ResolveChannel { channel, commit, force, dry_run } => {
+            return finished(resolve_channel(backend, &channel, commit, force, dry_run).await);
         }
         Operation::RemoveMessage { device, id, force } => {
-            vec![super::messages::remove(&backend.core, &device, id, force, true).await?]
+            return finished(remove_message(backend, &device, id, force, false).await);
         }
-        operation => backend.core.query(move |core| core.predict(&operation)).await??,
+        Operation::DropEntry { source, entry } => {
+            Change::new(move |core, turn| core.drop_entry(&source, &entry, turn))
+        }
+        Operation::Park { act, device } => {
+            Change::new(move |core, turn| core.change_parked(act, device.as_deref(), turn))
+        }
+        Operation::PurgeDevice { device } => Change::new(move |core, turn| core.purge_device(&device, turn)),
+        Operation::AddDevice { device } => Change::new(move |core, turn| core.add_device(&device, turn)),
+        Operation::EnrolDevices { devices } => {
+            Change::new(move |core, turn| core.enrol_devices(&devices, turn))
+        }
+        Operation::RotateTokens { devices, at_once } => {
+            Change::new(move |core, turn| core.rotate_tokens(&devices, at_once, turn))
+        }
+        Operation::RevokeDevice { device } => {
+            Change::new(move |core, turn| core.revoke_device(&device, turn))
+        }
+        Operation::DisableDevice { device, intake } => {
+            Change::new(move |core, turn| core.set_device_disabled(&device, Some(intake), turn))
+        }
+        Operation::EnableDevice { device } => {
+            Change::new(move |core, turn| core.set_device_disabled(&device, None, turn))
+        }
+        Operation::PauseDevice { device } => {
+            Change::new(move |core, turn| core.pause_device(&device, true, turn))
+        }
+        Operation::ResumeDevice { device } => {
+            Change::new(move |core, turn| core.pause_device(&device, false, turn))
+        }
+        Operation::RemoveDevice { device, mode, force } => {
+            Change::new(move |core, turn| core.remove_device(&device, mode, force, turn))
+        }
+        Operation::MoveDevice { device, to: MoveTarget::Peer(to) } => {
+            Change::new(move |core, turn| core.move_device(&device, &to, turn))
+        }
+        Operation::MoveDevice { device, to: MoveTarget::Adopt } => {
+            Change::new(move |core, turn| core.adopt_device(&device, turn))
+        }
+        Operation::AbandonMove { device } => Change::new(move |core, turn| core.abandon_move(&device, turn)),
+        Operation::ResetDevice { device } => Change::new(move |core, turn| core.reset_device(&device, turn)),
     };
-    Ok(OperationReport { done })
+    let core = backend.core.live_connection().await?;
+    let (done, position) = core.ask(Lane::Control, |answer| Command::Operate { change, answer }).await?;
+    Ok(Applied { report: OperationReport { done: done? }, pending: Some((core, position)) })
+}
+
+/// Returns the effects that an operation would have, or the reason it would be refused. Changes nothing.
+pub(super) async fn predict(backend: &Backend, operation: Operation) -> Effects {
+    type Prediction = Arc<dyn Fn(&Core) -> OperationResult + Send + Sync>;
+    let change = |device: String, outcome: &'static str| -> Prediction {
+        Arc::new(move |core| core.predict_change(&device, outcome))
+    };
+    let prediction: Prediction = match operation {
+        Operation::Source { name, act, new_queue_manager, outbox } => {
+            let recovery = Recovery { new_queue_manager, outbox };
+            return control_source(backend, name.as_deref(), act, recovery, true).await;
+        }
+        Operation::Reload { remove, .. } => return reload(backend, remove, true).await,
+        Operation::ReloadExits => {
+            return Err(Problem::refused("use a dry run of `reload` to check the exits"));
+        }
+        Operation::ResolveChannel { channel, commit, force, .. } => {
+            return resolve_channel(backend, &channel, commit, force, true).await;
+        }
+        Operation::RemoveMessage { device, id, force } => {
+            return remove_message(backend, &device, id, force, true).await;
+        }
+        Operation::DropEntry { source, entry } => Arc::new(move |core| core.predict_drop(&source, &entry)),
+        Operation::Park { act, device } => Arc::new(move |core| core.predict_park(act, device.as_deref())),
+        Operation::PurgeDevice { device } => Arc::new(move |core| core.predict_purge(&device)),
+        Operation::AddDevice { device } => Arc::new(move |core| core.predict_addition(&device)),
+        Operation::EnrolDevices { devices } => Arc::new(move |core| core.predict_enrolment(&devices)),
+        Operation::RotateTokens { devices, at_once } => {
+            Arc::new(move |core| core.predict_rotation(&devices, at_once))
+        }
+        Operation::RevokeDevice { device } => {
+            change(device, "revoked, and locked out until it gets a new token")
+        }
+        Operation::DisableDevice { device, .. } => change(device, "disabled"),
+        Operation::EnableDevice { device } => change(device, "enabled"),
+        Operation::PauseDevice { device } => change(device, "paused"),
+        Operation::ResumeDevice { device } => change(device, "resumed"),
+        Operation::RemoveDevice { device, mode, force } => Arc::new(move |core| {
+            Ok(vec![core.predict_removal(&core.resolve_device(&device)?, mode, force)?])
+        }),
+        Operation::MoveDevice { device, to: MoveTarget::Peer(to) } => {
+            Arc::new(move |core| core.predict_move(&device, &to))
+        }
+        Operation::MoveDevice { device, to: MoveTarget::Adopt } => {
+            Arc::new(move |core| core.predict_adoption(&device))
+        }
+        Operation::AbandonMove { device } => Arc::new(move |core| core.predict_abandonment(&device)),
+        Operation::ResetDevice { device } => {
+            change(device, "accepted with a new incarnation at its next login")
+        }
+    };
+    Ok(backend.core.query(move |core| prediction(core)).await??)
+}
+
+async fn reload(backend: &Backend, remove: Option<RemoveMode>, dry_run: bool) -> Effects {
+    let reloader = Arc::clone(&backend.reloader);
+    // Run in a separate task, so that the reload completes even if the client disconnects.
+    tokio::spawn(async move { reloader.reload(remove, dry_run).await }).await.map_err(Problem::unavailable)?
+}
+
+async fn resolve_channel(
+    backend: &Backend,
+    name: &str,
+    commit: Option<bool>,
+    force: bool,
+    dry_run: bool,
+) -> Effects {
+    let channel = ChannelName::new(name).map_err(|error| Problem::refused(format!("{name:?}: {error}")))?;
+    channels::resolve(&backend.mq_server.channels, ResolveRequest { channel, commit, force, dry_run }).await
+}
+
+async fn remove_message(backend: &Backend, device: &str, id: String, force: bool, dry_run: bool) -> Effects {
+    match messages::remove(&backend.core, device, id, force, dry_run).await {
+        Ok(done) => Ok(vec![done]),
+        Err(problem) if problem.is_unavailable() => Err(problem),
+        // Operations report an unknown device or message as a refusal, not as 404.
+        Err(problem) => Err(Problem::refused(problem)),
+    }
 }
 
 /// An operator's decisions about the last batches of a stopped source.
@@ -97,20 +196,19 @@ async fn control_source(
     act: SourceAct,
     recovery @ Recovery { new_queue_manager, outbox }: Recovery,
     dry_run: bool,
-) -> Result<OperationReport, RequestError> {
+) -> Effects {
     let controls: Vec<_> = backend.sources.named(name).collect();
     if controls.is_empty() {
         let known: Vec<String> = backend.sources.all().map(|control| control.name()).collect();
-        return Err(format!(
+        return Err(Problem::refused(format!(
             "unknown source {}; available sources: {}",
             name.unwrap_or_default(),
             known.join(", ")
-        )
-        .into());
+        )));
     }
     let mut done = Vec::new();
     if new_queue_manager || outbox.is_some() {
-        let name = name.ok_or_else(|| "specify a source name".to_owned())?;
+        let name = name.ok_or_else(|| Problem::refused("specify a source name"))?;
         // A cleared outbox sync message stops only the outbox, so only the outbox has to be stopped to
         // resolve it.
         let concerned =
@@ -118,11 +216,10 @@ async fn control_source(
         let runs = |control: &&Arc<SourceControl>| concerned(control.kind()) && !control.is_stopped();
         if let Some(running) = controls.iter().copied().find(runs) {
             let kind = running.kind().name();
-            return Err(format!(
+            return Err(Problem::refused(format!(
                 "source {name} ({kind}) is not stopped; --outbox and --new-queue-manager apply only to a \
                  stopped source"
-            )
-            .into());
+            )));
         }
         done = if dry_run {
             predict_recovery(backend, name, recovery).await?
@@ -144,14 +241,10 @@ async fn control_source(
         }
         done.push(line);
     }
-    Ok(OperationReport { done })
+    Ok(done)
 }
 
-async fn predict_recovery(
-    backend: &Backend,
-    name: &str,
-    recovery: Recovery,
-) -> Result<Vec<String>, RequestError> {
+async fn predict_recovery(backend: &Backend, name: &str, recovery: Recovery) -> Effects {
     let source = name.to_owned();
     let puts = backend.core.query(move |core| core.puts_in_doubt(&source).len()).await?;
     let outbox = recovery.outbox.map(|outbox| {
@@ -167,7 +260,7 @@ async fn apply_recovery(
     backend: &Backend,
     name: &str,
     Recovery { new_queue_manager, outbox }: Recovery,
-) -> Result<Vec<String>, RequestError> {
+) -> Effects {
     let core = backend.core.live_connection().await?;
     let (mut done, source) = (Vec::new(), name.to_owned());
     let mut after_durable = None;

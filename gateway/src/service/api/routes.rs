@@ -1,49 +1,56 @@
-//! Admin routes that use the service directly. Add new queries here: their route, parameters and response
-//! type need no other file, and [`CoreHandle::query`](crate::core::CoreHandle::query) reads the core's state.
+//! Declares every route of the admin API. A handler's argument and result types become its OpenAPI entry.
+//!
+//! [`CoreHandle::query`](crate::core::CoreHandle::query) reads the core's state. A new change to the service is
+//! usually an [`Operation`] and needs no route.
 
-use std::any::Any;
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
 use super::backend::Backend;
-use super::{dead_letters, messages, operations};
-use crate::admin::{
-    AdminBackend, ApiBuilder, Nothing, OPERATION_BYTES_MAX, OfDevice, OfMessage, RequestContext, audited,
-    audited_read,
+use super::{dead_letters, messages, operations, trigger};
+use crate::admin::params::{
+    BACKUP, BACKUP_BYTES_MAX, COMMAND_BYTES_MAX, DefinitionsQuery, DevicePath, MQSC, MessagePath, NoParams,
+    OPERATION_BYTES_MAX, QueueQuery, RouteQuery, TracePath,
 };
-use crate::clock;
+use crate::admin::{AdminService, ApiBuilder, RequestContext};
+use crate::audit::action_and_details;
 use crate::core::{Core, MessageOwner};
-use crate::report::{
-    DeviceIdentity, HealthReport, IndexReport, MessageContent, MessageQuery, MessageReport, MqscRequest,
-    Operation, OperationReport, Page, Problem,
+use crate::schema::{
+    BackupReport, BackupRequest, DeviceDiagnosis, DeviceIdentity, DeviceQuery, DeviceReport, ExitReport,
+    HaReport, HealthReport, IndexReport, MessageContent, MessageQuery, MessageReport, MqscAnswer,
+    MqscRequest, Operation, OperationReport, Page, ParkedReport, Problem, RouteReport, SourceReport,
+    StatusReport, StoreReport, TraceReport, TriggerReport, definition_filter,
 };
 use crate::service::objects::execute;
+use crate::{clock, source};
+
+pub(super) type Context = RequestContext<Backend>;
+type Response<T> = Result<T, Problem>;
 
 /// The maximum size of a request without parameters.
 const EMPTY_BYTES_MAX: usize = 1_024;
 
-pub(crate) fn routes(api: &mut ApiBuilder) {
+pub(crate) fn routes(api: &mut ApiBuilder<Backend>) {
+    api.get("/status", "status", "Get the service status", status);
     api.get("/health", "health", "Get the measurements behind the problems in status", health);
+    api.get("/ha", "ha", "Get the roles of the nodes; a standby answers it too", ha);
+    api.get("/sources", "sources", "List sources and outboxes", sources);
+    api.get("/exits", "exits", "List the exits", exits);
+
+    api.get("/store", "store", "Get store statistics", store);
     api.get("/store/index", "store-index", "Get what sled holds", index);
+    api.post(BACKUP, "backup", "Back up the store", BACKUP_BYTES_MAX, backup);
+
+    api.get("/devices", "devices", "List devices", devices);
+    api.get("/devices/{device}", "device", "Get a device", device);
     api.get("/devices/{device}/identity", "device-identity", "Get a device's id and MQ address", identity);
-    api.post("/clock/accept", "accept-clock", "Accept a system clock jump", EMPTY_BYTES_MAX, accept_clock);
-    // A dry run has its own route, so that an older service rejects it instead of performing the operation.
-    api.post(
-        "/operate/dry-run",
-        "predict",
-        "Predict the outcome of an operation",
-        OPERATION_BYTES_MAX,
-        predict,
-    );
-    api.get(
-        "/display",
-        "display",
-        "Run an MQSC DISPLAY and get the objects as JSON",
-        |context, Nothing {}, request: MqscRequest| async move {
-            execute::display(&backend(&context)?.core, request).await
-        },
-    );
+    api.get("/devices/{device}/messages", "messages", "List a device's messages", device_messages);
+    api.get("/devices/{device}/messages/{id}", "message", "Get a message and its content", device_message);
+    api.get("/trace/{id}", "trace", "Get the delivery history of a message", trace);
+    api.get("/route", "route", "Show how a message would be routed", route);
+
+    api.get("/park", "park", "List parked messages by device", parked);
     api.get(
         "/park/{device}/messages",
         "parked-messages",
@@ -57,66 +64,152 @@ pub(crate) fn routes(api: &mut ApiBuilder) {
         parked_message,
     );
     dead_letters::routes(api);
+
+    api.post(MQSC, "mqsc", "Run an MQSC command", COMMAND_BYTES_MAX, mqsc);
+    api.get("/display", "display", "Run an MQSC DISPLAY and get the objects as JSON", display);
+    api.get("/definitions", "definitions", "Export object definitions as MQSC", definitions);
+    api.get("/trigger", "trigger", "Explain whether a queue would trigger", explain_trigger);
+
+    api.post("/operate", "operate", "Perform an administrative operation", OPERATION_BYTES_MAX, operate);
+    // A dry run has its own route, so that an older service rejects it instead of performing the operation.
+    api.post(
+        "/operate/dry-run",
+        "predict",
+        "Predict the outcome of an operation",
+        OPERATION_BYTES_MAX,
+        predict,
+    );
+    api.post("/clock/accept", "accept-clock", "Accept a system clock jump", EMPTY_BYTES_MAX, accept_clock);
+}
+
+async fn status(context: Context, _: NoParams, _: NoParams) -> Response<StatusReport> {
+    Ok(context.backend.status_and_health().await?.0)
+}
+
+async fn health(context: Context, _: NoParams, _: NoParams) -> Response<HealthReport> {
+    Ok(context.backend.status_and_health().await?.1)
+}
+
+async fn ha(context: Context, _: NoParams, _: NoParams) -> Response<HaReport> {
+    context.backend.ha().ok_or_else(|| Problem::not_found("the configuration has no [ha] postgres"))
+}
+
+async fn sources(context: Context, _: NoParams, _: NoParams) -> Response<Vec<SourceReport>> {
+    context.backend.source_reports().await
+}
+
+async fn exits(context: Context, _: NoParams, _: NoParams) -> Response<Vec<ExitReport>> {
+    Ok(source::exit_reports(&context.backend.chain))
+}
+
+async fn store(context: Context, _: NoParams, _: NoParams) -> Response<StoreReport> {
+    context.backend.store().await
+}
+
+async fn index(context: Context, _: NoParams, _: NoParams) -> Response<IndexReport> {
+    Ok(context.backend.core.query(Core::index_report).await?)
+}
+
+async fn backup(context: Context, request: BackupRequest) -> Response<BackupReport> {
+    context.audited("backup", json!(request), async { Ok(context.backend.backup(request).await?) }).await
+}
+
+async fn devices(context: Context, _: NoParams, query: DeviceQuery) -> Response<Page<DeviceReport>> {
+    messages::devices(&context.backend.core, query).await
+}
+
+async fn device(context: Context, path: DevicePath, _: NoParams) -> Response<DeviceDiagnosis> {
+    context.backend.device(&path.device).await
+}
+
+async fn identity(context: Context, path: DevicePath, _: NoParams) -> Response<DeviceIdentity> {
+    let device = path.device;
+    context.backend.core.query(move |core| core.identity(&device)).await?
+}
+
+async fn device_messages(
+    context: Context,
+    path: DevicePath,
+    query: MessageQuery,
+) -> Response<Page<MessageReport>> {
+    let page = messages::device_messages(&context.backend.core, &path.device, query.clone()).await;
+    context.audited_list(&path, &query, page).await
+}
+
+async fn device_message(context: Context, path: MessagePath, _: NoParams) -> Response<MessageContent> {
+    let read = async {
+        let owner = MessageOwner::Device(messages::device_name(&path.device)?);
+        messages::message(&context.backend.core, owner, &path.id).await
+    };
+    let details = json!({ "device": path.device, "id": path.id });
+    context.audited_read(details, read, |read| read.message.message_id.as_ref()).await
+}
+
+async fn trace(context: Context, path: TracePath, _: NoParams) -> Response<TraceReport> {
+    messages::trace(&context.backend.core, &path.id).await
+}
+
+async fn route(context: Context, _: NoParams, to: RouteQuery) -> Response<RouteReport> {
+    context.backend.routing.explain(&to.queue, &to.q_mgr).await
+}
+
+async fn parked(context: Context, _: NoParams, _: NoParams) -> Response<Vec<ParkedReport>> {
+    Ok(context.backend.core.query(Core::parked_reports).await?)
 }
 
 async fn parked_messages(
-    context: RequestContext,
-    params: OfDevice,
+    context: Context,
+    path: DevicePath,
     query: MessageQuery,
-) -> Result<Page<MessageReport>, Problem> {
-    messages::messages(
-        &backend(&context)?.core,
-        MessageOwner::Parked(messages::device_name(&params.device)?),
-        query,
-    )
-    .await
+) -> Response<Page<MessageReport>> {
+    let owner = MessageOwner::Parked(messages::device_name(&path.device)?);
+    messages::messages(&context.backend.core, owner, query).await
 }
 
-async fn parked_message(
-    context: RequestContext,
-    params: OfMessage,
-    _: Nothing,
-) -> Result<MessageContent, Problem> {
-    let (backend, holder) =
-        (backend(&context)?, MessageOwner::Parked(messages::device_name(&params.device)?));
-    let details = json!({ "device": params.device, "id": params.id });
-    audited_read(&context, details, messages::message(&backend.core, holder, &params.id), |read| {
-        read.message.message_id.as_ref()
-    })
-    .await
+async fn parked_message(context: Context, path: MessagePath, _: NoParams) -> Response<MessageContent> {
+    let owner = MessageOwner::Parked(messages::device_name(&path.device)?);
+    let read = messages::message(&context.backend.core, owner, &path.id);
+    let details = json!({ "device": path.device, "id": path.id });
+    context.audited_read(details, read, |read| read.message.message_id.as_ref()).await
 }
 
-async fn predict(context: RequestContext, operation: Operation) -> Result<OperationReport, Problem> {
-    Ok(operations::predict(&*backend(&context)?, operation).await?)
+async fn mqsc(context: Context, request: MqscRequest) -> Response<MqscAnswer> {
+    context.authorize_mqsc(&request)?;
+    context.backend.mqsc(&request, context.who).await
 }
 
-async fn health(context: RequestContext, _: Nothing, _: Nothing) -> Result<HealthReport, Problem> {
-    Ok(backend(&context)?.try_status().await?.1)
+async fn display(
+    context: Context,
+    _: NoParams,
+    request: MqscRequest,
+) -> Response<Page<BTreeMap<String, String>>> {
+    execute::display(&context.backend.core, request).await
 }
 
-async fn index(context: RequestContext, _: Nothing, _: Nothing) -> Result<IndexReport, Problem> {
-    Ok(backend(&context)?.core.query(Core::index_report).await?)
+async fn definitions(context: Context, _: NoParams, query: DefinitionsQuery) -> Response<String> {
+    let (kinds, pattern) = definition_filter(&query.kind, &query.name).map_err(Problem::malformed)?;
+    Ok(execute::definitions(&context.backend.core.connection(), kinds, pattern).await?)
 }
 
-async fn identity(
-    context: RequestContext,
-    OfDevice { device }: OfDevice,
-    _: Nothing,
-) -> Result<DeviceIdentity, Problem> {
-    backend(&context)?.core.query(move |core| core.identity(&device)).await?
+async fn explain_trigger(context: Context, _: NoParams, query: QueueQuery) -> Response<TriggerReport> {
+    trigger::explain(&context.backend, &query.queue).await
 }
 
-async fn accept_clock(context: RequestContext, _: Nothing) -> Result<OperationReport, Problem> {
+async fn operate(context: Context, operation: Operation) -> Response<OperationReport> {
+    let (action, details) = action_and_details(&operation);
+    context.audited(&action, details, context.backend.operate(operation)).await
+}
+
+async fn predict(context: Context, operation: Operation) -> Response<OperationReport> {
+    Ok(OperationReport { done: operations::predict(&context.backend, operation).await? })
+}
+
+async fn accept_clock(context: Context, _: NoParams) -> Response<OperationReport> {
     let accept = async {
         let jump = clock::accept_jump()
-            .ok_or("the system clock has not jumped: there is nothing to accept".to_owned())?;
+            .ok_or_else(|| Problem::refused("the system clock has not jumped: there is nothing to accept"))?;
         let done = format!("accepted the system clock jump of {:+} s", jump.by_ms / 1_000);
         Ok(OperationReport { done: vec![done] })
     };
-    audited(&context, "accept-clock", Value::Null, accept).await
-}
-
-fn backend(context: &RequestContext) -> Result<Arc<Backend>, Problem> {
-    let backend: Arc<dyn Any + Send + Sync> = Arc::<dyn AdminBackend>::clone(&context.backend);
-    backend.downcast().map_err(|_| Problem::not_found("no service is attached to this listener"))
+    context.audited("accept-clock", Value::Null, accept).await
 }

@@ -5,15 +5,15 @@ use qmgr::{ConditionStatus, TriggerRecord};
 
 use super::backend::Backend;
 use crate::core::Command;
-use crate::report::{Problem, TriggerConditionReport, TriggerPastReport, TriggerReport};
+use crate::schema::{Problem, TriggerConditionReport, TriggerPastReport, TriggerReport};
 
 /// Explains whether the next message on a queue would fire its trigger.
 pub(in crate::service) async fn explain(backend: &Backend, queue: &str) -> Result<TriggerReport, Problem> {
-    let name = QName::new(queue).map_err(|error| format!("invalid queue name {queue:?}: {error}"))?;
+    let name = QName::new(queue).map_err(Problem::malformed)?;
     let ask = |answer| Command::ExplainTrigger { queue: name, answer };
     let explained = backend.core.ask_with_retry(ask).await?;
     let explained =
-        explained.map_err(|reason| Problem::from_lookup_error(format!("queue {name}: {reason}")))?;
+        explained.map_err(|reason| Problem::from_reason(reason, format!("queue {name}: {reason}")))?;
     Ok(TriggerReport {
         queue: explained.queue.to_string(),
         triggers: explained.unmet.is_none(),

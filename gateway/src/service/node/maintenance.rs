@@ -13,7 +13,7 @@ use pg_mirror::Database;
 use super::NodeState;
 use crate::admin::last_backup;
 use crate::ha::{self, accounts};
-use crate::report::NodeReport;
+use crate::schema::NodeReport;
 use crate::{admin, clock};
 
 /// The number of rounds between digest updates, which have to reread the configuration and its files.

@@ -8,7 +8,7 @@ use store::mirror::Lease;
 use super::ConfigCheck;
 use crate::ha;
 use crate::net::Certificates;
-use crate::report::{HaReport, NodeReport, NodeRole};
+use crate::schema::{HaReport, NodeReport, NodeRole};
 use crate::service::Invocation;
 use crate::settings::Config;
 

@@ -17,7 +17,7 @@ use super::move_messages::move_messages;
 use crate::audit::{Actor, Entry};
 use crate::core::{Command, CoreHandle, DisplayPage, Lane, MqscResult, Stopped};
 use crate::net::Certificates;
-use crate::report::{MqscAnswer, MqscRequest, Page, Problem, RequestError};
+use crate::schema::{MqscAnswer, MqscRequest, Page, Problem};
 
 /// The size at which a response is cut short. The client then continues from a cursor.
 const TEXT_BYTES: usize = 64 * 1024;
@@ -34,16 +34,16 @@ pub(crate) async fn run(
     certificates: &Arc<Certificates>,
     request: &MqscRequest,
     who: Actor,
-) -> Result<MqscAnswer, RequestError> {
+) -> Result<MqscAnswer, Problem> {
     let command = mqsc::read_command(&request.command).map_err(|errors| {
         let errors: Vec<_> = errors.iter().map(ToString::to_string).collect();
-        errors.join("\n")
+        Problem::refused(errors.join("\n"))
     })?;
     if let Some(error) = validate_exit_data(&command) {
         let amq = error.amq().with_letter();
         return Ok(MqscAnswer { text: format!("{amq}: {error}.\n"), failed: true, after: None });
     }
-    let after = request.after.as_deref().map(str::parse).transpose()?;
+    let after = request.after.as_deref().map(str::parse).transpose().map_err(Problem::refused)?;
     let (remark, mut text) = (not_enforced_note(core, &command), String::new());
     let outcome = if let MqscCommand::Display(display) = command {
         let mut steps = DisplaySteps::new(core, display, after);
@@ -139,7 +139,7 @@ pub(crate) async fn execute(
     let mut outcome = match apply(core, command, user).await {
         Ok(outcome) => outcome,
         Err(stopped) => {
-            core.audit().record_unsynced(entry.unknown(RequestError::from(stopped))).await;
+            core.audit().record_unsynced(entry.unknown(Problem::from(stopped))).await;
             return Err(stopped);
         }
     };

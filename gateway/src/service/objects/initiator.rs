@@ -51,8 +51,8 @@ impl Initiator {
             backoff.reset();
             match trigger_message(&md, &data) {
                 Ok(message) => self.start(message).await?,
-                Err(why) => {
-                    tracing::warn!(queue = %self.queue, why, "discarding a message that is not a trigger message");
+                Err(error) => {
+                    tracing::warn!(queue = %self.queue, why = error.to_string(), "discarding a message that is not a trigger message");
                 }
             }
         }
@@ -70,10 +70,8 @@ impl Initiator {
     }
 }
 
-fn trigger_message(md: &Mqmd, data: &Bytes) -> Result<Mqtm, String> {
-    if md.format != FormatName::TRIGGER {
-        return Err(format!("the format is {:?}, expected MQTRIG", md.format));
-    }
+fn trigger_message(md: &Mqmd, data: &Bytes) -> anyhow::Result<Mqtm> {
+    anyhow::ensure!(md.format == FormatName::TRIGGER, "the format is {:?}, expected MQTRIG", md.format);
     let mut reader = Reader::new(data, Coding::of_header(md.encoding, md.ccsid, data));
-    Mqtm::decode(&mut reader).map_err(|error| error.to_string())
+    Ok(Mqtm::decode(&mut reader)?)
 }

@@ -31,8 +31,8 @@ pub(in crate::service) async fn move_messages(
         let count = locked.len();
         let exchange = match build_exchange(locked, to.queue()).await {
             Ok(exchange) => Box::new(exchange),
-            Err(why) => {
-                tracing::error!(%from, why, "cannot move a message");
+            Err(error) => {
+                tracing::error!(%from, why = error.to_string(), "cannot move a message");
                 break refused(Reason::OBJECT_DAMAGED);
             }
         };
@@ -49,7 +49,7 @@ pub(in crate::service) async fn move_messages(
     Ok(outcome)
 }
 
-async fn build_exchange(locked: Vec<LockedBody>, queue: QName) -> Result<Exchange, String> {
+async fn build_exchange(locked: Vec<LockedBody>, queue: QName) -> anyhow::Result<Exchange> {
     let mut exchange = Exchange {
         asked_by: None,
         holder: LOCK_OWNER,
@@ -66,9 +66,8 @@ async fn build_exchange(locked: Vec<LockedBody>, queue: QName) -> Result<Exchang
     };
     for LockedBody { body, expiry_ms, .. } in locked {
         exchange.taken.push(body.id());
-        let record = read(body).await.map_err(|error| error.to_string())?;
-        let mut md = Mqmd::decode(&mut Reader::new(&record.envelope, Coding::NATIVE))
-            .map_err(|error| error.to_string())?;
+        let record = read(body).await?;
+        let mut md = Mqmd::decode(&mut Reader::new(&record.envelope, Coding::NATIVE))?;
         if expiry_ms > 0 {
             // The remaining lifetime, in tenths of a second.
             let left = expiry_ms.saturating_sub(crate::clock::now().wall_ms) / 100;

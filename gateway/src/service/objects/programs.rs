@@ -18,42 +18,55 @@ use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use crate::command_line::split_command_line;
+use crate::command_line::{SplitError, split_command_line};
 use crate::core::ConnectionCount;
 
 /// How long a program has to exit before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Starts and monitors the programs of SERVICE objects.
-pub(in crate::service) struct Programs {
-    pub(in crate::service) environment: Arc<ProgramEnvironment>,
+pub(super) struct Programs {
+    pub(super) environment: Arc<ProgramEnvironment>,
     /// The number of running programs that stop with the queue manager. Shutdown waits for them.
-    pub(in crate::service) count: Arc<ConnectionCount>,
-    pub(in crate::service) tasks: crate::supervisor::Supervisor,
+    pub(super) count: Arc<ConnectionCount>,
+    pub(super) tasks: crate::supervisor::Supervisor,
     /// Cancelled when the queue manager begins to shut down.
-    pub(in crate::service) quiesce: CancellationToken,
+    pub(super) quiesce: CancellationToken,
     /// Cancelled when the queue manager must stop immediately.
-    pub(in crate::service) stop: CancellationToken,
+    pub(super) stop: CancellationToken,
     /// Receives the name of each SERVTYPE(SERVER) service whose program has exited.
-    pub(in crate::service) exited: mpsc::UnboundedSender<Name>,
+    pub(super) exited: mpsc::UnboundedSender<Name>,
+}
+
+/// The reason why a service's program cannot be run.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ProgramError {
+    #[error("STARTCMD is blank")]
+    Blank,
+    #[error(
+        "cannot start STARTCMD {program:?}: {error} (STARTCMD must be a path; put arguments in STARTARG)"
+    )]
+    Start { program: String, error: io::Error },
+    #[error(transparent)]
+    Stop(io::Error),
+    #[error("{attribute}: {error}")]
+    Arguments { attribute: Attribute, error: SplitError },
+    #[error("{attribute} {file:?}: {error}")]
+    Output { attribute: Attribute, file: String, error: io::Error },
 }
 
 impl Programs {
     /// Starts a service's program. For SERVTYPE(SERVER), returns its process id and a token that stops it.
     /// For SERVTYPE(COMMAND), returns `None`, because those programs are not tracked.
-    pub(in crate::service) fn start(
+    pub(super) fn start(
         &self,
         name: Name,
         attributes: &Attributes,
-    ) -> Result<Option<(u32, CancellationToken)>, String> {
-        let start = (Attribute::STARTCMD, Attribute::STARTARG);
-        let command = self.environment.command(attributes, start, None)?;
-        let child = command.ok_or("STARTCMD is blank")?.spawn().map_err(|error| {
+    ) -> Result<Option<(u32, CancellationToken)>, ProgramError> {
+        let command = self.environment.command(attributes, Attribute::STARTCMD, Attribute::STARTARG, None)?;
+        let child = command.ok_or(ProgramError::Blank)?.spawn().map_err(|error| {
             let program = attributes.text(Attribute::STARTCMD).unwrap_or_default();
-            format!(
-                "cannot start STARTCMD {program:?}: {error} (STARTCMD must be a path; put arguments in \
-                 STARTARG)"
-            )
+            ProgramError::Start { program: program.to_owned(), error }
         })?;
         let process = child.id().unwrap_or_default();
         tracing::info!(service = %name, process, "service program started");
@@ -125,16 +138,20 @@ impl Program {
     /// Stops the program with STOPCMD, or with SIGTERM if there is none. Kills it if it does not exit in
     /// time.
     async fn terminate(&mut self) -> io::Result<ExitStatus> {
-        let stop = (Attribute::STOPCMD, Attribute::STOPARG);
-        let command = self.environment.command(&self.attributes, stop, Some(self.process));
+        let command = self.environment.command(
+            &self.attributes,
+            Attribute::STOPCMD,
+            Attribute::STOPARG,
+            Some(self.process),
+        );
         let started = command.and_then(|command| {
-            command.map(|mut command| command.spawn().map_err(|error| error.to_string())).transpose()
+            command.map(|mut command| command.spawn().map_err(ProgramError::Stop)).transpose()
         });
         match started {
             Ok(Some(_)) => {}
             Ok(None) => self.signal(Signal::TERM),
-            Err(why) => {
-                tracing::warn!(service = %self.name, why, "cannot start STOPCMD; sending SIGTERM to the service program");
+            Err(error) => {
+                tracing::warn!(service = %self.name, why = error.to_string(), "cannot start STOPCMD; sending SIGTERM to the service program");
                 self.signal(Signal::TERM);
             }
         }
@@ -159,7 +176,7 @@ impl Program {
 
 /// The values of the inserts, and the environment variables for programs.
 #[derive(Debug)]
-pub(in crate::service) struct ProgramEnvironment {
+pub(super) struct ProgramEnvironment {
     q_mgr: String,
     data: PathBuf,
     /// The path of the gateway's executable.
@@ -171,7 +188,7 @@ pub(in crate::service) struct ProgramEnvironment {
 }
 
 impl ProgramEnvironment {
-    pub(in crate::service) fn new(
+    pub(super) fn new(
         q_mgr: &str,
         data: &Path,
         mq: SocketAddr,
@@ -192,9 +209,10 @@ impl ProgramEnvironment {
     fn command(
         &self,
         attributes: &Attributes,
-        (program, arguments): (Attribute, Attribute),
+        program: Attribute,
+        arguments: Attribute,
         process: Option<u32>,
-    ) -> Result<Option<Command>, String> {
+    ) -> Result<Option<Command>, ProgramError> {
         let text = |attribute| attributes.text(attribute).unwrap_or_default().trim();
         let file = self.expand_inserts(text(program), process);
         if file.is_empty() {
@@ -202,7 +220,7 @@ impl ProgramEnvironment {
         }
         let mut command = self.program(&file);
         let words = split_command_line(text(arguments).as_bytes())
-            .map_err(|error| format!("{arguments}: {error}"))?;
+            .map_err(|error| ProgramError::Arguments { attribute: arguments, error })?;
         command.args(words.iter().map(|word| self.expand_inserts(&word.to_string_lossy(), process)));
         command.env("MQSERVER", &self.server).env("MQE_DATA", &self.data);
         command.stdin(Stdio::null()).process_group(0);
@@ -210,7 +228,7 @@ impl ProgramEnvironment {
             file if file.is_empty() => Ok(None),
             file => {
                 let opened = File::options().append(true).create(true).open(&file);
-                opened.map(Some).map_err(|error| format!("{attribute} {file:?}: {error}"))
+                opened.map(Some).map_err(|error| ProgramError::Output { attribute, file, error })
             }
         };
         command.stdout(output(Attribute::STDOUT)?.map_or_else(Stdio::null, Stdio::from));
@@ -272,8 +290,10 @@ mod tests {
             let mut attributes = Attributes::new();
             attributes.set(Attribute::STOPCMD, Value::Text(program.to_owned()));
             attributes.set(Attribute::STOPARG, Value::Text(arguments.to_owned()));
-            let stop = (Attribute::STOPCMD, Attribute::STOPARG);
-            let command = environment().command(&attributes, stop, Some(17)).unwrap().unwrap();
+            let command = environment()
+                .command(&attributes, Attribute::STOPCMD, Attribute::STOPARG, Some(17))
+                .unwrap()
+                .unwrap();
             let command = command.as_std();
             let line: Vec<_> = std::iter::once(command.get_program()).chain(command.get_args()).collect();
             assert_eq!(line, expected);
@@ -300,15 +320,21 @@ mod tests {
     #[test]
     fn handles_blank_and_invalid_attributes() {
         let mut attributes = Attributes::new();
-        let start = (Attribute::STARTCMD, Attribute::STARTARG);
-        assert!(environment().command(&attributes, start, None).unwrap().is_none());
+        assert!(
+            environment()
+                .command(&attributes, Attribute::STARTCMD, Attribute::STARTARG, None)
+                .unwrap()
+                .is_none()
+        );
         attributes.set(Attribute::STARTCMD, Value::Text("/bin/true".to_owned()));
         attributes.set(Attribute::STARTARG, Value::Text("> log".to_owned()));
-        let why = environment().command(&attributes, start, None).unwrap_err();
-        assert!(why.starts_with("STARTARG: '>' is a shell metacharacter"), "{why}");
+        let why =
+            environment().command(&attributes, Attribute::STARTCMD, Attribute::STARTARG, None).unwrap_err();
+        assert!(why.to_string().starts_with("STARTARG: '>' is a shell metacharacter"), "{why}");
         attributes.set(Attribute::STARTARG, Value::Text(String::new()));
         attributes.set(Attribute::STDOUT, Value::Text("/no/such/folder/out".to_owned()));
-        let why = environment().command(&attributes, start, None).unwrap_err();
-        assert!(why.starts_with("STDOUT \"/no/such/folder/out\": "), "{why}");
+        let why =
+            environment().command(&attributes, Attribute::STARTCMD, Attribute::STARTARG, None).unwrap_err();
+        assert!(why.to_string().starts_with("STDOUT \"/no/such/folder/out\": "), "{why}");
     }
 }

@@ -36,7 +36,7 @@ pub(crate) struct ObjectRunner {
     pub(crate) running: BTreeMap<(ObjectKind, Name), RunningObject>,
     pub(in crate::service) listening: Arc<OpenListeners>,
     /// Starts the programs of SERVICE objects.
-    pub(in crate::service) programs: Programs,
+    programs: Programs,
     /// Receives the names of services whose programs have exited.
     pub(crate) exited: mpsc::UnboundedReceiver<Name>,
 }
@@ -124,10 +124,10 @@ impl ObjectRunner {
         let started = match kind {
             ObjectKind::Listener => self.listen(name, &attributes).map(Some),
             ObjectKind::LocalQueue => Ok(Some(self.start_initiator(name))),
-            _ => self.programs.start(name, &attributes),
+            _ => self.programs.start(name, &attributes).map_err(Into::into),
         };
-        let running = started.unwrap_or_else(|why| {
-            tracing::error!(%kind, %name, why, "cannot start the object");
+        let running = started.unwrap_or_else(|error| {
+            tracing::error!(%kind, %name, why = error.to_string(), "cannot start the object");
             None
         });
         report_state(core, kind, name, running.as_ref().map(|(process, _)| *process)).await;
@@ -163,10 +163,10 @@ impl ObjectRunner {
     }
 
     /// Opens the socket of a listener.
-    fn listen(&self, name: Name, attributes: &Attributes) -> Result<(u32, CancellationToken), String> {
+    fn listen(&self, name: Name, attributes: &Attributes) -> anyhow::Result<(u32, CancellationToken)> {
         let address = listener_address(attributes)?;
-        let socket = net::listen("mq", address).map_err(|error| error.to_string())?;
-        net::set_backlog(&socket, attributes.int(Attribute::BACKLOG)).map_err(|error| error.to_string())?;
+        let socket = net::listen("mq", address)?;
+        net::set_backlog(&socket, attributes.int(Attribute::BACKLOG))?;
         let running = self.stop.child_token();
         let mq = Arc::clone(&self.mq);
         let serve = move |accepted| mq::serve(Arc::clone(&mq), accepted);
@@ -187,17 +187,17 @@ async fn report_state(core: &CoreHandle, kind: ObjectKind, name: Name, process: 
 }
 
 /// Parses IPADDR and PORT. The defaults are all local addresses and port 1414.
-fn listener_address(attributes: &Attributes) -> Result<SocketAddr, String> {
+fn listener_address(attributes: &Attributes) -> anyhow::Result<SocketAddr> {
     let text = attributes.text(Attribute::IPADDR).unwrap_or_default();
     let ip = match text {
         "" | "*" => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         text => text
             .parse()
-            .map_err(|_| format!("IPADDR({text}) must be a local IP address such as 127.0.0.1"))?,
+            .map_err(|_| anyhow::anyhow!("IPADDR({text}) must be a local IP address such as 127.0.0.1"))?,
     };
     let port = match attributes.int(Attribute::PORT).unwrap_or_default() {
         0 => DEFAULT_PORT,
-        port => u16::try_from(port).map_err(|_| format!("PORT({port}) is not a valid port"))?,
+        port => u16::try_from(port).map_err(|_| anyhow::anyhow!("PORT({port}) is not a valid port"))?,
     };
     Ok(SocketAddr::new(ip, port))
 }
@@ -216,8 +216,8 @@ mod tests {
             attributes.set(Attribute::PORT, Value::Int(port));
             let found = listener_address(&attributes);
             match expected {
-                Ok(address) => assert_eq!(found, Ok(address.parse().unwrap())),
-                Err(part) => assert!(found.unwrap_err().contains(part), "{ip} {port}"),
+                Ok(address) => assert_eq!(found.unwrap(), address.parse().unwrap()),
+                Err(part) => assert!(found.unwrap_err().to_string().contains(part), "{ip} {port}"),
             }
         };
         check("", 0, Ok("0.0.0.0:1414"));

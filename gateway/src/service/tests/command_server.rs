@@ -5,7 +5,7 @@ use mq_wire::{Ccsid, Coding, CompCode, CorrelId, Encoding, FormatName, MatchOpti
 
 use super::*;
 use crate::audit::Actor;
-use crate::report::MqscRequest;
+use crate::schema::MqscRequest;
 use crate::service::objects::execute;
 
 const CODING: Coding = Coding { ccsid: Ccsid::UTF_8, ..Coding::NATIVE };

@@ -10,7 +10,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use super::*;
 use crate::audit::Actor;
 use crate::core::Application;
-use crate::report::{MessageQuery, Operation};
+use crate::schema::{MessageQuery, Operation};
 
 /// An MQTT 3.1.1 CONNECT packet for DEV1, with a persistent session.
 const CONNECT: &[u8] = b"\x10\x10\0\x04MQTT\x04\0\0\0\0\x04DEV1";
@@ -86,8 +86,7 @@ async fn start_listening(set: impl FnOnce(&mut Config, SocketAddr)) -> (TestServ
 }
 
 async fn mqsc(running: &TestService, command: &str) -> String {
-    let answer =
-        running.service.backend.try_mqsc(&command.into(), Actor::named("token", "test")).await.unwrap();
+    let answer = running.service.backend.mqsc(&command.into(), Actor::named("token", "test")).await.unwrap();
     assert!(!answer.failed, "{command}: {}", answer.text);
     answer.text
 }
@@ -173,7 +172,7 @@ async fn large_publish_waits_for_delivery_record() {
     let (admin, client) = (&running.service.backend, &mut TcpStream::connect(address).await.unwrap());
     exchange(client, CONNECT).await;
     exchange(client, b"\x82\x16\0\x09\0\x11devices/DEV1/in/#\x02").await;
-    admin.try_operate(Operation::PauseDevice { device: "DEV1".to_owned() }).await.unwrap();
+    admin.operate(Operation::PauseDevice { device: "DEV1".to_owned() }).await.unwrap();
     let (od, md, pmo) = put_args("ORDERS%DEV1", "GATE1", PutOptions::NO_SYNCPOINT);
     let mut connection = Connection::connect(&running.mq()).await.unwrap();
     connection.put1(od, md, pmo, Bytes::from(vec![0; 500_000])).await.unwrap();
@@ -181,7 +180,7 @@ async fn large_publish_waits_for_delivery_record() {
 
     let resume = async {
         poll(async || running.disk.is_held()).await;
-        admin.try_operate(Operation::ResumeDevice { device: "DEV1".to_owned() }).await.unwrap();
+        admin.operate(Operation::ResumeDevice { device: "DEV1".to_owned() }).await.unwrap();
     };
     let (first, ()) = tokio::join!(biased; after_sync(&running, "PUBLISH", client.read_u8()), resume);
     assert_eq!(first.unwrap(), 0x34);
@@ -230,13 +229,18 @@ async fn operations_wait_for_the_disk() {
     let running = TestService::start().await;
     let admin = &running.service.backend;
     let operate = async |operation: Operation| {
-        after_sync(&running, &format!("{operation:?}"), admin.try_operate(operation)).await.unwrap();
+        after_sync(&running, &format!("{operation:?}"), admin.operate(operation)).await.unwrap();
     };
     let device = || "DEV1".to_owned();
     operate(Operation::AddDevice { device: device() }).await;
 
     put_for_device(&running).await;
-    let id = admin.messages(&device(), MessageQuery::default()).await.unwrap().items.remove(0).id;
+    let id = api::messages::device_messages(&admin.core, &device(), MessageQuery::default())
+        .await
+        .unwrap()
+        .items
+        .remove(0)
+        .id;
     operate(Operation::RemoveMessage { device: device(), id, force: false }).await;
 
     std::fs::write(running.folder.path().join(reload::FILE), "[devices]\nlisted = ['DEV2']\n").unwrap();
@@ -300,7 +304,9 @@ async fn startup_scripts_and_replay_wait_for_disk() {
 
     put_for_device(&running).await;
     crate::audit::replay::replace(folder, &[Operation::RevokeDevice { device: "DEV1".to_owned() }]).unwrap();
-    after_sync(&running, "a replay", startup::before_serving(core, folder)).await.unwrap();
+    after_sync(&running, "a replay", startup::before_serving(&running.service.backend, folder))
+        .await
+        .unwrap();
     running.shut_down().await;
 }
 
@@ -310,8 +316,7 @@ async fn login_refusal_waits_for_durable_disable() {
     put_for_device(&running).await;
     let (_, body) = after_sync(&running, "a refusal", async {
         let operation = Operation::DisableDevice { device: "DEV1".to_owned(), intake: Default::default() };
-        let operate = |answer| Command::Operate { operation, answer };
-        running.service.core.ask(Lane::Control, operate).await.unwrap().unwrap();
+        api::operations::apply(&running.service.backend, operation).await.unwrap();
         exchange(&mut TcpStream::connect(address).await.unwrap(), CONNECT).await
     })
     .await;

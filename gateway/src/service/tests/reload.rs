@@ -3,19 +3,13 @@
 use std::sync::Arc;
 
 use super::{TestService, put};
-use crate::report::RemoveMode;
+use crate::schema::{Problem, RemoveMode};
 
 pub(super) const FILE: &str = "reloaded.toml";
 
-async fn reload(running: &TestService, text: &str) -> Result<Vec<String>, String> {
+async fn reload(running: &TestService, text: &str) -> Result<Vec<String>, Problem> {
     std::fs::write(running.folder.path().join(FILE), text).unwrap();
-    running
-        .service
-        .backend
-        .reloader
-        .reload(Some(RemoveMode::Refuse), false)
-        .await
-        .map_err(|error| error.to_string())
+    running.service.backend.reloader.reload(Some(RemoveMode::Refuse), false).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -37,6 +31,6 @@ async fn exposed_listener_keeps_requiring_tokens() {
     Arc::make_mut(&mut current.lock().await.config).devices.listen = "0.0.0.0:7414".parse().unwrap();
     reload(&running, "[devices]\nrequire_token = true").await.unwrap();
     // The file now specifies loopback, but the exposed socket stays open.
-    assert!(reload(&running, "").await.unwrap_err().contains("without a token"));
+    assert!(reload(&running, "").await.unwrap_err().detail.contains("without a token"));
     running.shut_down().await;
 }

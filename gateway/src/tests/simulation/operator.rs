@@ -12,9 +12,12 @@ use super::history::Event;
 use super::host::Host;
 use super::run::Status;
 use super::scenario::{REMOVED_DEVICE, UNKNOWN_DEVICE, device_name};
-use crate::admin::AdminBackend;
+use crate::admin::AdminService;
 use crate::audit::Actor;
-use crate::report::{DeviceQuery, Intake, MessageQuery, Operation, ParkAct, RemoveMode, SourceAct};
+use crate::core::Core;
+use crate::schema::{DeviceQuery, Intake, MessageQuery, Operation, ParkAct, RemoveMode, SourceAct};
+use crate::service::api::backend::Backend;
+use crate::service::api::messages;
 
 pub(super) const DEAD_LETTER_QUEUE: &str = "DEV.DEAD.LETTER.QUEUE";
 const UNBLOCKED: &str = "MAXDEPTH(5000) PUT(ENABLED)";
@@ -22,7 +25,7 @@ const ACTION_EVERY_MS_MAX: u64 = 2_500;
 
 pub(super) struct Operator<'a> {
     pub(super) host: &'a Host,
-    pub(super) admin: Arc<dyn AdminBackend>,
+    pub(super) admin: Arc<Backend>,
 }
 
 impl Operator<'_> {
@@ -105,7 +108,8 @@ impl Operator<'_> {
                 Operation::PurgeDevice { device }
             }
             11 => {
-                let messages = self.admin.messages(&device, MessageQuery::default()).await;
+                let messages =
+                    messages::device_messages(&self.admin.core, &device, MessageQuery::default()).await;
                 let Some(message) = messages.ok().and_then(|mut page| page.items.pop()) else { return };
                 run.note(Event::Purge { device: Some(index) });
                 Operation::RemoveMessage { device, id: message.id, force: false }
@@ -122,9 +126,11 @@ impl Operator<'_> {
 
     async fn read_status(&self) -> Option<Status> {
         let at = self.host.run.now();
-        let (report, health) = self.admin.try_status().await.ok()?;
+        let (report, health) = self.admin.status_and_health().await.ok()?;
         let mut diagnoses = Vec::new();
-        let waiting = self.admin.devices(DeviceQuery { waiting: true, ..DeviceQuery::default() }).await;
+        let waiting =
+            messages::devices(&self.admin.core, DeviceQuery { waiting: true, ..DeviceQuery::default() })
+                .await;
         for device in waiting.into_iter().flat_map(|page| page.items) {
             let why = self.admin.device(&device.name).await.map(|diagnosis| diagnosis.why);
             diagnoses.push(format!("{}: {:?}", device.name, why.unwrap_or_default()));
@@ -146,14 +152,14 @@ impl Operator<'_> {
             }
             self.control_sources(SourceAct::Start).await;
         }
-        for parked in self.admin.parked().await {
+        for parked in self.admin.core.query(Core::parked_reports).await.unwrap_or_default() {
             if parked.device == status.report.gateway {
                 self.reload(None).await;
                 self.host.run.note(Event::PutAgain);
             }
             self.operate(Operation::Park { act: ParkAct::Release, device: Some(parked.device) }).await;
         }
-        let Ok(devices) = self.admin.devices(DeviceQuery::default()).await else { return };
+        let Ok(devices) = messages::devices(&self.admin.core, DeviceQuery::default()).await else { return };
         let unknown = device_name(UNKNOWN_DEVICE);
         if !devices.items.iter().any(|device| device.name == unknown) {
             self.operate(Operation::AddDevice { device: unknown }).await;

@@ -8,7 +8,7 @@ use super::history::{Event, History};
 use super::scenario::Scenario;
 use super::workload::Message;
 use super::world::FAULT_PERIOD;
-use crate::report::{HealthReport, StatusReport};
+use crate::schema::{HealthReport, StatusReport};
 
 #[derive(Debug)]
 pub(super) struct Run {

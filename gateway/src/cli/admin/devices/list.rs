@@ -6,7 +6,7 @@ use jiff::{Span, SpanRelativeTo};
 use crate::cli::admin::pages::List;
 use crate::cli::http::ServiceArgs;
 use crate::cli::table::age;
-use crate::report::{DeviceOrder, DeviceQuery, DeviceReport, NEVER_SEEN};
+use crate::schema::{DeviceOrder, DeviceQuery, DeviceReport, NEVER_SEEN};
 
 #[derive(Debug, Args)]
 #[command(

@@ -5,7 +5,7 @@ use super::list::{last_seen, state};
 use crate::cli::http::percent_encode;
 use crate::cli::response::{ReportArgs, parse};
 use crate::cli::table::{bytes, pairs, time_and_age};
-use crate::report::{DeviceDiagnosis, DeviceIdentity};
+use crate::schema::{DeviceDiagnosis, DeviceIdentity};
 
 pub(super) fn run(SingleDeviceArgs { device, output }: &SingleDeviceArgs) -> anyhow::Result<()> {
     let output = ReportArgs { service: output.service.clone(), json: output.json };

@@ -10,7 +10,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
 use crate::cli::http::ServiceArgs;
-use crate::report::{HealthReport, Operation};
+use crate::schema::{HealthReport, Operation};
 
 /// The maximum time from starting the service until it prints `ready`.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);

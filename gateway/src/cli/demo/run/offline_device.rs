@@ -11,7 +11,7 @@ use mq_wire::{Mqmd, Mqod, Mqpmo, Persistence};
 use super::child::Service;
 use super::{GATEWAY, WAIT_TIMEOUT};
 use crate::clock;
-use crate::report::{IndexReport, StatusReport};
+use crate::schema::{IndexReport, StatusReport};
 
 pub(super) const NAME: &str = "DEVSLEEPER";
 pub(super) const MESSAGES: u8 = 10;

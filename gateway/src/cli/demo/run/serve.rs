@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use super::GATEWAY;
 use super::child::Service;
 use crate::admin::{Operators, Role};
-use crate::report::{Intake, Operation};
+use crate::schema::{Intake, Operation};
 use crate::settings::DEFAULT_FILE;
 
 const CONFIG: &str = r#"

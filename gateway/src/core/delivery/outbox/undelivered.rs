@@ -30,6 +30,13 @@ pub(crate) enum LocalOutcome {
     Gone,
 }
 
+/// A message that could not be put, and the device that sent it.
+struct FailedPut<'a> {
+    device: Option<DeviceName>,
+    md: &'a Mqmd,
+    body: &'a bytes::Bytes,
+}
+
 impl Core {
     /// Resolves an entry that can never be put because of `reason`. An error is the reason why the entry must
     /// stay in the outbox.
@@ -103,7 +110,8 @@ impl Core {
             }
         };
         // Put the report last, because there is nothing to report if the entry has to stay.
-        self.report_exception(source, device, (&md, &body), Feedback(reason.0), commit, turn)?;
+        let failed = FailedPut { device, md: &md, body: &body };
+        self.report_exception(source, failed, Feedback(reason.0), commit, turn)?;
         Ok(outcome)
     }
 
@@ -128,8 +136,7 @@ impl Core {
     fn report_exception(
         &mut self,
         source: &str,
-        device: Option<DeviceName>,
-        (md, body): (&Mqmd, &bytes::Bytes),
+        FailedPut { device, md, body }: FailedPut<'_>,
         feedback: Feedback,
         commit: &mut Commit,
         turn: &mut Turn,

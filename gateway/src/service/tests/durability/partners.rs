@@ -4,7 +4,7 @@
 use mq_wire::ReportOptions;
 
 use super::*;
-use crate::report::SourceAct;
+use crate::schema::SourceAct;
 use crate::service::tests::remote::{add_source, depth, queue_manager, until_running};
 
 fn source_operation(act: SourceAct, new_queue_manager: bool) -> Operation {
@@ -28,12 +28,12 @@ async fn source_runs_only_from_durable_state() {
     .await;
     let (admin, core) = (&gateway.service.backend, &gateway.service.core);
     let start = async |kinds| {
-        admin.try_operate(source_operation(SourceAct::Start, false)).await.unwrap();
+        admin.operate(source_operation(SourceAct::Start, false)).await.unwrap();
         poll(async || count_in_state(&gateway, kinds, "RUNNING").await > 0).await;
     };
     let stop = async || {
         until_running(&gateway).await;
-        admin.try_operate(source_operation(SourceAct::Stop, false)).await.unwrap();
+        admin.operate(source_operation(SourceAct::Stop, false)).await.unwrap();
         poll(async || count_in_state(&gateway, BOTH, "STOPPED").await == 2).await;
     };
     after_sync(&gateway, "the first connection", start(BOTH)).await;
@@ -54,9 +54,7 @@ async fn source_runs_only_from_durable_state() {
     .await;
 
     stop().await;
-    after_sync(&gateway, "a reset", admin.try_operate(source_operation(SourceAct::Stop, true)))
-        .await
-        .unwrap();
+    after_sync(&gateway, "a reset", admin.operate(source_operation(SourceAct::Stop, true))).await.unwrap();
     gateway.shut_down().await;
     hq.shut_down().await;
 }
@@ -93,7 +91,7 @@ async fn outbox_paused_during_recovery_repeats_no_batch() {
     .await;
     // The remote commit has completed. Now lose the local record of it.
     gateway.disk.hold(true);
-    admin.try_operate(source_operation(SourceAct::Pause, false)).await.unwrap();
+    admin.operate(source_operation(SourceAct::Pause, false)).await.unwrap();
     poll(async || admin.sources.reports().iter().any(|task| task.kind == "outbox" && task.state == "PAUSED"))
         .await;
     gateway.disk.fail_next();
@@ -101,7 +99,7 @@ async fn outbox_paused_during_recovery_repeats_no_batch() {
     let waiting = async || gateway.status().await.sources.iter().map(|task| task.waiting).sum::<u64>();
     until(async || waiting().await == 1).await;
 
-    admin.try_operate(source_operation(SourceAct::Start, false)).await.unwrap();
+    admin.operate(source_operation(SourceAct::Start, false)).await.unwrap();
     until(async || waiting().await == 0).await;
     assert_eq!(depth(&hq, "DEV.QUEUE.1").await, 1);
     drop(device);
@@ -154,7 +152,7 @@ async fn sender_channel_confirms_and_resolves_durably() {
     hq.disk.hold(false);
     let resolve =
         Operation::ResolveChannel { channel: "LINK".to_owned(), commit: None, force: false, dry_run: false };
-    after_sync(&sender, "a resolution", sender.service.backend.try_operate(resolve)).await.unwrap();
+    after_sync(&sender, "a resolution", sender.service.backend.operate(resolve)).await.unwrap();
     sender.shut_down().await;
     hq.shut_down().await;
 }
@@ -182,17 +180,15 @@ async fn device_move_waits_for_both_disks() {
     let (old, new) = (start(0).await, start(1).await);
     let (old_admin, new_admin) = (&old.service.backend, &new.service.backend);
     for device in ["DEV1", "DEV2"] {
-        old_admin.try_operate(Operation::AddDevice { device: device.to_owned() }).await.unwrap();
+        old_admin.operate(Operation::AddDevice { device: device.to_owned() }).await.unwrap();
     }
     // Send the operation directly to the core, because the admin API would itself wait for the disk.
     let start_move = async |device: &str| {
-        let operation = Operation::MoveDevice { device: device.to_owned(), to: "GATE1".to_owned() };
-        old.service
-            .core
-            .ask(Lane::Control, |answer| Command::Operate { operation, answer })
-            .await
-            .unwrap()
-            .unwrap();
+        let operation = Operation::MoveDevice {
+            device: device.to_owned(),
+            to: crate::schema::MoveTarget::Peer("GATE1".to_owned()),
+        };
+        api::operations::apply(old_admin, operation).await.unwrap();
     };
     let state = async |device| Some(old_admin.device(device).await.ok()?.device.moving?.state);
     on_disk_after(&new, async {

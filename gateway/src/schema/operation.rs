@@ -9,13 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{DeviceToken, Intake, RemoveMode};
 
-/// The destination in [`Operation::MoveDevice`] that adopts the device. No gateway can have this name.
-pub(crate) const ADOPT: &str = "@here";
-
 /// An administrative operation. Each is recorded in the audit trail, with secrets omitted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "do", rename_all = "kebab-case", deny_unknown_fields)]
-pub enum Operation {
+pub(crate) enum Operation {
     /// Controls one source and its outbox, or all sources.
     Source {
         /// Source name. Defaults to all sources.
@@ -144,7 +141,8 @@ pub enum Operation {
         device: String,
         /// Name of the destination peer, or `@here` to adopt a device whose move cannot finish because the
         /// other gateway is lost.
-        to: String,
+        #[schemars(with = "String")]
+        to: MoveTarget,
     },
     /// Cancels an unfinished move.
     AbandonMove {
@@ -156,6 +154,88 @@ pub enum Operation {
         /// Device name.
         device: String,
     },
+}
+
+impl Operation {
+    /// Returns how `store replay` treats this operation when it finds it in the audit trail.
+    pub(crate) fn replay(&self) -> Replay<'_> {
+        fn listed(devices: &[DeviceToken], change: DeviceChange) -> Replay<'_> {
+            Replay::Devices(devices.iter().map(|token| token.device.as_str()).collect(), change)
+        }
+        match self {
+            Self::Source { .. } | Self::Reload { .. } | Self::ReloadExits | Self::ResetDevice { .. } => {
+                Replay::Ignored
+            }
+            Self::ResolveChannel { dry_run: true, .. } => Replay::Ignored,
+            Self::ResolveChannel { channel, .. } => Replay::NotRepeated(vec![channel]),
+            Self::DropEntry { source, entry } => Replay::NotRepeated(vec![source, entry]),
+            Self::Park { act, device } => {
+                let act = if *act == ParkAct::Release { "release" } else { "purge" };
+                Replay::NotRepeated([act].into_iter().chain(device.as_deref()).collect())
+            }
+            Self::PurgeDevice { device } => Replay::NotRepeated(vec![device]),
+            Self::RemoveMessage { device, id, .. } => Replay::NotRepeated(vec![device, id]),
+            Self::AddDevice { device } => Replay::Devices(vec![device], DeviceChange::Added),
+            Self::EnrolDevices { devices } => listed(devices, DeviceChange::Enrolled),
+            Self::RotateTokens { devices, at_once } => {
+                listed(devices, DeviceChange::Rotated { at_once: *at_once })
+            }
+            Self::RevokeDevice { device } => Replay::Devices(vec![device], DeviceChange::Revoked),
+            Self::DisableDevice { device, intake } => {
+                Replay::Devices(vec![device], DeviceChange::Disabled(*intake))
+            }
+            Self::EnableDevice { device } => Replay::Devices(vec![device], DeviceChange::Enabled),
+            Self::PauseDevice { device } => Replay::Devices(vec![device], DeviceChange::Paused(true)),
+            Self::ResumeDevice { device } => Replay::Devices(vec![device], DeviceChange::Paused(false)),
+            Self::RemoveDevice { device, .. } => Replay::Devices(vec![device], DeviceChange::Removed),
+            Self::MoveDevice { device, to: MoveTarget::Peer(_) } => {
+                Replay::Devices(vec![device], DeviceChange::Moved(true))
+            }
+            Self::MoveDevice { device, to: MoveTarget::Adopt } | Self::AbandonMove { device } => {
+                Replay::Devices(vec![device], DeviceChange::Moved(false))
+            }
+        }
+    }
+}
+
+/// The meaning of an operation for a store that was restored from an earlier backup.
+#[derive(Debug)]
+pub(crate) enum Replay<'a> {
+    /// The operation needs neither repeating nor mentioning.
+    Ignored,
+    /// The operation changed messages. It is only listed, with these arguments, because undoing it may be the
+    /// reason for the restore.
+    NotRepeated(Vec<&'a str>),
+    /// The operation changed the registration of these devices.
+    Devices(Vec<&'a str>, DeviceChange),
+}
+
+/// A change to a device's registration.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum DeviceChange {
+    Added,
+    Enrolled,
+    Rotated {
+        at_once: bool,
+    },
+    Revoked,
+    Disabled(Intake),
+    Enabled,
+    Paused(bool),
+    Removed,
+    /// Whether the device now belongs to another gateway.
+    Moved(bool),
+}
+
+/// The destination of [`Operation::MoveDevice`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum MoveTarget {
+    /// This gateway, because the other gateway of an unfinished move is lost. No gateway can have the name that
+    /// represents it in JSON.
+    #[serde(rename = "@here")]
+    Adopt,
+    #[serde(untagged)]
+    Peer(String),
 }
 
 /// An action on a source.
@@ -194,22 +274,25 @@ pub enum ParkAct {
 
 /// The result of an operation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct OperationReport {
+pub(crate) struct OperationReport {
     /// One sentence for each action taken.
-    pub done: Vec<String>,
+    pub(crate) done: Vec<String>,
 }
 
 /// The messages parked for one unknown device.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct ParkedReport {
+pub(crate) struct ParkedReport {
     /// Device name.
-    pub device: String,
+    pub(crate) device: String,
     /// Number of parked messages.
-    pub messages: u64,
+    pub(crate) messages: u64,
     /// Bytes of parked messages.
-    pub bytes: u64,
+    pub(crate) bytes: u64,
     /// Time the oldest message was parked, in Unix milliseconds.
-    pub oldest_ms: u64,
+    pub(crate) oldest_ms: u64,
+    /// Why the messages could not be delivered, if they are parked under the gateway's own name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) problem: Option<String>,
 }
 
 /// How a message put to a given queue and queue manager would be routed.

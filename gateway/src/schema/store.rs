@@ -9,69 +9,69 @@ use store::{DiskSpace, Histogram, Stat};
 
 /// Store statistics. Counters cover the time since the store was last opened, unless noted otherwise.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-pub struct StoreReport {
+pub(crate) struct StoreReport {
     /// The data directory.
-    pub directory: String,
+    pub(crate) directory: String,
     /// Start number, incremented each time the store is opened.
-    pub start: u32,
+    pub(crate) start: u32,
     /// Live messages.
-    pub messages: u64,
+    pub(crate) messages: u64,
     /// Entries in the key-value state.
-    pub keys: u64,
+    pub(crate) keys: u64,
     /// Bytes of live records.
-    pub live_bytes: u64,
+    pub(crate) live_bytes: u64,
     /// Journal segments.
-    pub segments: u64,
+    pub(crate) segments: u64,
     /// Bytes on disk, including spare segments, reserved space and body files.
-    pub disk_bytes: u64,
+    pub(crate) disk_bytes: u64,
     /// Files holding large message bodies.
-    pub body_files: u64,
+    pub(crate) body_files: u64,
     /// Bytes in body files.
-    pub body_bytes: u64,
+    pub(crate) body_bytes: u64,
     /// Group commits.
-    pub groups: u64,
+    pub(crate) groups: u64,
     /// Disk syncs.
-    pub syncs: u64,
+    pub(crate) syncs: u64,
     /// Records written.
-    pub records: u64,
+    pub(crate) records: u64,
     /// Bytes of records written, by kind.
-    pub bytes_by_kind: BTreeMap<String, u64>,
+    pub(crate) bytes_by_kind: BTreeMap<String, u64>,
     /// Bytes written to segments, padding included.
-    pub written_bytes: u64,
+    pub(crate) written_bytes: u64,
     /// Bytes of records rewritten by compaction.
-    pub moved_bytes: u64,
+    pub(crate) moved_bytes: u64,
     /// Fraction of written bytes that compaction wrote, 0 to 1.
-    pub moved_share: f64,
+    pub(crate) moved_share: f64,
     /// Segments emptied by compaction.
-    pub compacted: u64,
+    pub(crate) compacted: u64,
     /// Segments reused.
-    pub recycled: u64,
+    pub(crate) recycled: u64,
     /// Checkpoints written.
-    pub checkpoints: u64,
+    pub(crate) checkpoints: u64,
     /// Size of each journal write, in bytes.
-    pub group_bytes: HistogramReport,
+    pub(crate) group_bytes: HistogramReport,
     /// Duration of each sync, in microseconds.
-    pub sync_us: HistogramReport,
+    pub(crate) sync_us: HistogramReport,
     /// Time from submitting a batch until it is durable, in microseconds.
-    pub wait_us: HistogramReport,
+    pub(crate) wait_us: HistogramReport,
     /// Rebuilds of the sled index.
-    pub index_rebuilds: u64,
+    pub(crate) index_rebuilds: u64,
     /// Approximate memory used by the store's internal maps, in bytes.
-    pub memory_bytes: u64,
+    pub(crate) memory_bytes: u64,
     /// Whether the disk is too full to accept new messages.
-    pub short_of_room: bool,
+    pub(crate) short_of_room: bool,
     /// Recoveries from journal write failures in this process.
-    pub recoveries: u64,
+    pub(crate) recoveries: u64,
     /// Time and cause of the last recovery.
-    pub recovered: Option<String>,
+    pub(crate) recovered: Option<String>,
     /// Damaged records found by compaction.
-    pub damaged: Vec<String>,
+    pub(crate) damaged: Vec<String>,
     /// Lowest fraction of live records in any segment, 0 to 1.
-    pub live_share_lowest: f64,
+    pub(crate) live_share_lowest: f64,
     /// Fraction of live records across all segments, 0 to 1.
-    pub live_share_average: f64,
+    pub(crate) live_share_average: f64,
     /// Statistics for each segment.
-    pub by_segment: Vec<SegmentReport>,
+    pub(crate) by_segment: Vec<SegmentReport>,
 }
 
 /// Statistics for one journal segment.

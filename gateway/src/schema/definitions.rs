@@ -1,7 +1,15 @@
 //! Selects the objects to export by type and name.
 
-use mq_wire::{Chars, QName};
+use mq_wire::{Chars, NameError, QName};
 use mqsc::{Kinds, Namespace, ObjectKind, Pattern};
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FilterError {
+    #[error("unknown object type {kind:?}; expected one of {}", known.join(", "))]
+    UnknownType { kind: String, known: Vec<&'static str> },
+    #[error("invalid name {name:?}: {error}")]
+    Name { name: String, error: NameError },
+}
 
 /// Expands the abbreviations of object types that IBM MQ's control commands accept.
 pub(crate) fn full_type_name(name: &str) -> &str {
@@ -21,7 +29,7 @@ pub(crate) fn full_type_name(name: &str) -> &str {
 }
 
 /// Builds the object filter for `dmpmqcfg -t TYPE -n NAME`.
-pub(crate) fn definition_filter(kind: &str, name: &str) -> Result<(Kinds, Pattern), String> {
+pub(crate) fn definition_filter(kind: &str, name: &str) -> Result<(Kinds, Pattern), FilterError> {
     let spaces: &[(&str, &[Namespace])] = &[
         ("all", &[]),
         ("qmgr", &[Namespace::QueueManager]),
@@ -41,8 +49,10 @@ pub(crate) fn definition_filter(kind: &str, name: &str) -> Result<(Kinds, Patter
     ];
     let kind = full_type_name(kind);
     let found = spaces.iter().find(|(word, _)| word.eq_ignore_ascii_case(kind)).ok_or_else(|| {
-        let words: Vec<_> = spaces.iter().map(|(word, _)| *word).collect();
-        format!("unknown object type {kind:?}; expected one of {}", words.join(", "))
+        FilterError::UnknownType {
+            kind: kind.to_owned(),
+            known: spaces.iter().map(|(word, _)| *word).collect(),
+        }
     })?;
     let is_selected = |kind: &ObjectKind| {
         let has_definition = kind.is_defined()
@@ -55,7 +65,7 @@ pub(crate) fn definition_filter(kind: &str, name: &str) -> Result<(Kinds, Patter
     let (beginning, generic) = name.strip_suffix('*').map_or((name, false), |beginning| (beginning, true));
     let object = match beginning {
         "" => QName(Chars::truncated("")),
-        text => QName::new(text).map_err(|error| format!("invalid name {name:?}: {error}"))?,
+        text => QName::new(text).map_err(|error| FilterError::Name { name: name.to_owned(), error })?,
     };
     let pattern = if generic || name.is_empty() {
         Pattern::Generic(object.into())

@@ -13,26 +13,26 @@ pub(crate) const NEVER_SEEN: u64 = u64::MAX;
 /// Filters, sort order and pagination for a device list.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct DeviceQuery {
+pub(crate) struct DeviceQuery {
     /// Only names that match this pattern; `*` matches any characters.
-    pub name: Option<String>,
+    pub(crate) name: Option<String>,
     /// Only members of this class.
-    pub class: Option<String>,
+    pub(crate) class: Option<String>,
     /// Only connected devices if true, only offline devices if false.
-    pub connected: Option<bool>,
+    pub(crate) connected: Option<bool>,
     /// Only devices with messages that are waiting or in doubt.
-    pub waiting: bool,
+    pub(crate) waiting: bool,
     /// Only devices with a message at least this many seconds old.
-    pub older_than_s: Option<u64>,
+    pub(crate) older_than_s: Option<u64>,
     /// Only devices not seen for this many seconds, counted from their enrolment if they have never
     /// connected. The largest value selects all that have never connected. Excludes moving and moved devices.
-    pub unseen_for_s: Option<u64>,
+    pub(crate) unseen_for_s: Option<u64>,
     /// Sort order.
-    pub sort: DeviceOrder,
+    pub(crate) sort: DeviceOrder,
     /// Page size. Default 1,000, maximum 10,000.
-    pub limit: Option<usize>,
+    pub(crate) limit: Option<usize>,
     /// The `next` value of the previous page.
-    pub after: Option<String>,
+    pub(crate) after: Option<String>,
 }
 
 /// The sort order of a device list.
@@ -64,12 +64,12 @@ pub struct Page<T> {
 
 /// A device, with the reasons why it is not receiving messages.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-pub struct DeviceDiagnosis {
+pub(crate) struct DeviceDiagnosis {
     /// The state of the device.
     #[serde(flatten)]
-    pub device: DeviceReport,
+    pub(crate) device: DeviceReport,
     /// One sentence for each reason, with a suggested fix.
-    pub why: Vec<String>,
+    pub(crate) why: Vec<String>,
 }
 
 /// Filters and pagination for a device's messages, which are listed in order of arrival.
@@ -86,83 +86,75 @@ pub struct MessageQuery {
 
 /// A message for a device.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-pub struct MessageReport {
+pub(crate) struct MessageReport {
     /// The message's id in this gateway.
-    pub id: String,
+    pub(crate) id: String,
     /// The message's id as the device sees it.
-    pub uid: String,
+    pub(crate) uid: String,
     /// `waiting`, `deferred` (by the device), `in-doubt` (sent and not confirmed) or `rejected` (about to be
     /// dead-lettered).
-    pub state: String,
+    pub(crate) state: String,
     /// Approximate arrival time, in Unix milliseconds.
-    pub arrived_ms: Option<u64>,
+    pub(crate) arrived_ms: Option<u64>,
     /// Expiry time, in Unix milliseconds.
-    pub expiry_ms: Option<u64>,
+    pub(crate) expiry_ms: Option<u64>,
     /// Priority, 0 to 9. Higher priorities are delivered first.
-    pub priority: u8,
+    pub(crate) priority: u8,
     /// Delivery attempts since startup, capped at 7.
-    pub deliveries: u8,
+    pub(crate) deliveries: u8,
     /// Bytes of descriptor, properties and data.
-    pub bytes: u32,
+    pub(crate) bytes: u32,
     /// Destination queue on the device.
-    pub queue: Option<String>,
+    pub(crate) queue: Option<String>,
     /// MsgId in hexadecimal.
-    pub message_id: Option<String>,
+    pub(crate) message_id: Option<String>,
     /// The error, if the message cannot be read.
-    pub unreadable: Option<String>,
+    pub(crate) unreadable: Option<String>,
 }
 
 /// A message with its descriptor fields, properties and data.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-pub struct MessageContent {
+pub(crate) struct MessageContent {
     /// The summary shown in message lists.
     #[serde(flatten)]
-    pub message: MessageReport,
+    pub(crate) message: MessageReport,
     /// CorrelId in hexadecimal.
-    pub correlation_id: String,
+    pub(crate) correlation_id: String,
     /// The user who put the message.
-    pub user: String,
+    pub(crate) user: String,
     /// The application that put the message.
-    pub application: String,
+    pub(crate) application: String,
     /// The originating queue manager.
-    pub origin_qmgr: String,
+    pub(crate) origin_qmgr: String,
     /// Reply-to queue.
-    pub reply_to: String,
+    pub(crate) reply_to: String,
     /// Reply-to queue manager.
-    pub reply_to_qmgr: String,
+    pub(crate) reply_to_qmgr: String,
     /// Whether the descriptor marks the message as persistent.
-    pub persistent: bool,
+    pub(crate) persistent: bool,
     /// Format name of the data.
-    pub format: String,
+    pub(crate) format: String,
     /// Numeric encoding of the data.
-    pub encoding: i32,
+    pub(crate) encoding: i32,
     /// Character set of the data.
-    pub ccsid: i32,
+    pub(crate) ccsid: i32,
     /// Message properties by name.
-    pub properties: serde_json::Map<String, serde_json::Value>,
+    pub(crate) properties: serde_json::Map<String, serde_json::Value>,
     /// The complete message data in Base64.
-    pub payload_base64: String,
+    pub(crate) payload_base64: String,
 }
 
 /// The delivery history of a message.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-pub struct TraceReport {
+pub(crate) struct TraceReport {
     /// Up to 1,000 of the most recent events, oldest first.
-    pub events: Vec<TraceEvent>,
+    pub(crate) events: Vec<TraceEvent>,
     /// The device that the message is held for; looked up only if no events are recorded.
-    pub held_for: Option<String>,
+    pub(crate) held_for: Option<String>,
     /// Start of the retained history, in Unix milliseconds.
-    pub history_since_ms: u64,
+    pub(crate) history_since_ms: u64,
     /// Maximum number of events that memory holds before they are written to disk.
-    pub history_events_max: usize,
-}
-
-/// The delivery history of a message.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "TraceReport")]
-pub(crate) struct FullTrace {
-    #[serde(flatten)]
-    pub(crate) trace: TraceReport,
+    pub(crate) history_events_max: usize,
     /// Number of older events that the history has but `events` does not list.
     #[serde(default)]
     pub(crate) events_omitted: u64,
@@ -173,16 +165,16 @@ pub(crate) struct FullTrace {
 
 /// An event in a message's history.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-pub struct TraceEvent {
+pub(crate) struct TraceEvent {
     /// Time of the event, in Unix milliseconds.
-    pub at_ms: u64,
+    pub(crate) at_ms: u64,
     /// `stored`, `parked`, `withdrawn`, `sent`, `waits_again`, `discarded`, or the counter name of a final
     /// outcome, such as `delivered`, or `put_taken` and `put_refused` for a device's put.
-    pub event: String,
+    pub(crate) event: String,
     /// The message's id in this gateway, if it was stored for a device.
-    pub id: Option<String>,
+    pub(crate) id: Option<String>,
     /// The destination device, unless it has been removed.
-    pub device: Option<String>,
+    pub(crate) device: Option<String>,
     /// The reason code of a dead letter.
-    pub reason: Option<u16>,
+    pub(crate) reason: Option<u16>,
 }

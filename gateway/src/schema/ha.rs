@@ -6,7 +6,7 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{LastBackup, ListenerReport, StatusReport, human};
+use super::{LastBackup, human};
 
 /// The response to `GET /v1/ha`: this node, and the others that it knows of.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -54,26 +54,6 @@ pub enum NodeRole {
     /// The node follows the database, and refuses clients.
     #[default]
     Standby,
-}
-
-/// The state of the service, as shown by `status`.
-#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "StatusReport")]
-pub(crate) struct FullStatus {
-    #[serde(flatten)]
-    pub(crate) status: StatusReport,
-    /// Every open listener.
-    #[serde(default)]
-    pub(crate) listening: Vec<ListenerReport>,
-    /// The last successful backup, if one is known.
-    #[serde(default)]
-    pub(crate) last_backup: Option<LastBackup>,
-    /// The roles of the nodes, if the store is mirrored.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) ha: Option<HaReport>,
-    /// Memory used by messages that are being received.
-    #[serde(default)]
-    pub(crate) incoming: super::IncomingReport,
 }
 
 impl HaReport {

@@ -1,0 +1,295 @@
+//! The request and response types of the admin API, which commands also print with `--json`.
+//!
+//! Their doc comments become `openapi.json`. A `pub` type here is also released as part of [`crate::report`].
+//! Unless it is `#[non_exhaustive]`, copy it into that module and make it `pub(crate)` here before you extend it.
+
+mod dead_letters;
+mod definitions;
+mod ha;
+mod health;
+pub(crate) mod human;
+mod index;
+mod messages;
+mod operation;
+pub(crate) mod problem;
+mod registry;
+mod store;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+pub(crate) use dead_letters::{DeadLetter, DeadLetterContent, DeadLetterQuery, ReDriveRequest};
+pub(crate) use definitions::{definition_filter, full_type_name};
+pub(crate) use ha::node_problems;
+pub use ha::{HaReport, NodeReport, NodeRole};
+pub use health::{
+    CertificateHealth, ChannelHealth, HealthReport, IncomingReport, LastBackup, ListenerReport, ListenerTls,
+    StalledSource,
+};
+pub use index::IndexReport;
+pub(crate) use messages::NEVER_SEEN;
+pub(crate) use messages::{
+    DeviceDiagnosis, DeviceQuery, MessageContent, MessageReport, TraceEvent, TraceReport,
+};
+pub use messages::{DeviceOrder, MessageQuery, Page};
+pub use operation::{
+    ClearedOutbox, MqscAnswer, MqscRequest, ParkAct, RouteReport, SourceAct, TriggerConditionReport,
+    TriggerPastReport, TriggerReport,
+};
+pub(crate) use operation::{DeviceChange, MoveTarget, Replay};
+pub(crate) use operation::{Operation, OperationReport, ParkedReport};
+pub(crate) use problem::Problem;
+pub(crate) use registry::long_name_warning;
+pub use registry::{ClassReport, DeviceIdentity, DeviceToken, Intake, RemoveMode};
+pub(crate) use store::RECORD_KINDS;
+pub(crate) use store::StoreReport;
+pub use store::{BackupReport, BackupRequest, HistogramReport, SegmentReport};
+
+/// The state of the service, as shown by `status`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct StatusReport {
+    /// Name of the queue manager.
+    pub(crate) queue_manager: String,
+    /// Name of the gateway.
+    pub(crate) gateway: String,
+    /// Version of the program.
+    pub(crate) version: String,
+    /// Seconds since the service started.
+    pub(crate) uptime_s: u64,
+    /// Listen addresses.
+    pub(crate) listeners: Listeners,
+    /// Open MQ client connections.
+    pub(crate) mq_connections: u64,
+    /// MQ client connections since startup.
+    pub(crate) mq_connections_total: u64,
+    /// Open device connections.
+    pub(crate) device_connections: u64,
+    /// Device connections since startup.
+    pub(crate) device_connections_total: u64,
+    /// Queues that are open or not empty.
+    pub(crate) queues: Vec<QueueReport>,
+    /// Channels to other queue managers.
+    pub(crate) channels: ChannelsReport,
+    /// Sources and outboxes.
+    pub(crate) sources: Vec<SourceReport>,
+    /// Totals for the device message store.
+    pub(crate) area: AreaReport,
+    /// Store statistics.
+    pub(crate) store: StoreReport,
+    /// Exits, in chain order.
+    pub(crate) exits: Vec<ExitReport>,
+    /// Time spent applying commands in each iteration of the core's event loop, in microseconds.
+    pub(crate) apply_us: HistogramReport,
+    /// Current problems, each with a suggested fix.
+    pub(crate) problems: Vec<String>,
+    /// Every open listener.
+    #[serde(default)]
+    pub(crate) listening: Vec<ListenerReport>,
+    /// The last successful backup, if one is known.
+    #[serde(default)]
+    pub(crate) last_backup: Option<LastBackup>,
+    /// The roles of the nodes, if the store is mirrored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) ha: Option<HaReport>,
+    /// Memory used by messages that are being received.
+    #[serde(default)]
+    pub(crate) incoming: IncomingReport,
+}
+
+/// The addresses of the listeners.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Listeners {
+    /// Address for MQ clients.
+    pub mq: String,
+    /// Address for devices.
+    pub devices: String,
+    /// Address of the admin API.
+    pub admin: String,
+}
+
+/// Totals for all message channels since startup; use DISPLAY CHSTATUS for a single channel. A resent message
+/// is counted again.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ChannelsReport {
+    /// Active message channel instances.
+    pub active: u64,
+    /// Channels in RETRYING state.
+    pub retrying: u64,
+    /// Channels in STOPPED state.
+    pub stopped: u64,
+    /// Message retry waits on receiving channels.
+    pub message_retries: u64,
+    /// Messages put on the dead-letter queue.
+    pub dead_letters: u64,
+    /// Undeliverable messages discarded because of their report options.
+    pub discarded: u64,
+    /// Undeliverable fast non-persistent messages that were dropped.
+    pub dropped: u64,
+    /// Batches backed out because of an undeliverable message.
+    pub backed_out: u64,
+}
+
+/// The state of a queue.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct QueueReport {
+    /// Queue name.
+    pub name: String,
+    /// Messages on the queue.
+    pub depth: u64,
+    /// Messages put or got by an uncommitted unit of work; included in `depth`.
+    pub uncommitted: u64,
+    /// Handles open for input.
+    pub open_input: u32,
+    /// Handles open for output.
+    pub open_output: u32,
+}
+
+/// The state of a source, which drains a transmission queue, or of the outbox to a queue manager.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub(crate) struct SourceReport {
+    /// Source name.
+    pub(crate) name: String,
+    /// `local`, `remote` or `outbox`.
+    pub(crate) kind: String,
+    /// The transmission queue.
+    pub(crate) queue: String,
+    /// The queue manager most recently connected to; empty for the embedded one.
+    pub(crate) queue_manager: String,
+    /// Address of that queue manager.
+    pub(crate) address: String,
+    /// STARTING, RUNNING, RETRYING, STOPPING, STOPPED or PAUSED.
+    pub(crate) state: String,
+    /// Time of the last state change, in Unix milliseconds.
+    pub(crate) since_ms: u64,
+    /// Why the source is not running.
+    pub(crate) reason: Option<String>,
+    /// Time of the next retry, in Unix milliseconds.
+    pub(crate) next_try_ms: Option<u64>,
+    /// Messages transferred to devices or to the queue manager since startup.
+    pub(crate) moved: u64,
+    /// Messages parked since startup.
+    pub(crate) parked: u64,
+    /// Messages sent to the dead-letter queue since startup.
+    pub(crate) dead_lettered: u64,
+    /// Messages discarded since startup because of their report options or a rule.
+    pub(crate) discarded: u64,
+    /// Outbox messages that expired before they could be put, since startup.
+    pub(crate) expired: u64,
+    /// Number of the last batch committed in the remote queue manager.
+    pub(crate) batch: u64,
+    /// Messages waiting in the outbox.
+    pub(crate) waiting: u64,
+    /// Bytes waiting in the outbox.
+    pub(crate) waiting_bytes: u64,
+}
+
+/// Totals for the device message store.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub(crate) struct AreaReport {
+    /// Device classes.
+    pub(crate) classes: Vec<ClassReport>,
+    /// Known devices.
+    pub(crate) devices: u64,
+    /// Devices that have messages.
+    pub(crate) devices_with_messages: u64,
+    /// Approximate age of the oldest message, in seconds.
+    pub(crate) oldest_age_s: u64,
+    /// Distribution of the number of messages per device.
+    pub(crate) backlog: HistogramReport,
+    /// Messages that are waiting or in doubt.
+    pub(crate) messages: u64,
+    /// Bytes of messages that are waiting or in doubt.
+    pub(crate) bytes: u64,
+    /// Messages sent but not yet confirmed; included in `messages`.
+    pub(crate) in_doubt: u64,
+    /// Message outcomes by kind since the data directory was created.
+    pub(crate) ends: std::collections::BTreeMap<String, u64>,
+    /// Approximate memory used by the message index, in bytes.
+    pub(crate) index_bytes: u64,
+    /// Index size above which idle devices are evicted from memory (`index_bytes_max` in the `store`
+    /// section).
+    pub(crate) index_bytes_max: u64,
+    /// Devices whose index is partly or fully evicted from memory.
+    pub(crate) evicted_devices: u64,
+    /// Messages parked for unknown devices.
+    pub(crate) parked: u64,
+    /// Bytes of parked messages.
+    pub(crate) parked_bytes: u64,
+    /// Deleted messages with a pending report or dead letter.
+    pub(crate) owed: u64,
+    /// Device puts waiting to be committed in their queue manager before they are acknowledged.
+    pub(crate) puts_waiting: u64,
+    /// Device index evictions since startup.
+    pub(crate) evictions: u64,
+    /// Device indexes loaded back into memory since startup.
+    pub(crate) loads: u64,
+    /// Loads that rebuilt the index from the journal.
+    pub(crate) rebuilds: u64,
+}
+
+/// The state of a device.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct DeviceReport {
+    /// Device name.
+    pub(crate) name: String,
+    /// The device's class.
+    pub(crate) class: Option<String>,
+    /// `enabled`, `disabled`, `disabled-refusing`, `draining` or `removing`.
+    pub(crate) state: String,
+    /// Whether delivery is paused.
+    pub(crate) paused: bool,
+    /// `none`, `token`, `rotating` (the new token has not been used yet) or `revoked`.
+    pub(crate) credential: String,
+    /// Present if the device is moving or has moved to another gateway.
+    pub(crate) moving: Option<MoveReport>,
+    /// Whether the device is connected.
+    pub(crate) connected: bool,
+    /// Time the device was last connected, in Unix milliseconds.
+    pub(crate) last_seen_ms: Option<u64>,
+    /// Approximate arrival time of the oldest message, in Unix milliseconds.
+    pub(crate) oldest_ms: Option<u64>,
+    /// Messages waiting for delivery.
+    pub(crate) waiting: u64,
+    /// Messages sent but not yet confirmed.
+    pub(crate) in_doubt: u64,
+    /// Bytes of messages that are waiting or in doubt.
+    pub(crate) bytes: u64,
+    /// The current incarnation of the device's local store.
+    pub(crate) incarnation: u32,
+    /// Message outcomes and puts by kind since the device was created.
+    pub(crate) counters: std::collections::BTreeMap<String, u64>,
+}
+
+/// The state of a device's move between gateways.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct MoveReport {
+    /// `leaving`, `frozen`, `abandoning` or `moved` at the old gateway; `arriving` or `returning` at the new
+    /// one.
+    pub state: String,
+    /// The other gateway.
+    pub gateway: String,
+    /// Why the move or message forwarding is blocked.
+    pub trouble: Option<String>,
+}
+
+/// Statistics for one exit in the chain.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub(crate) struct ExitReport {
+    /// Exit name.
+    pub(crate) name: String,
+    /// Messages processed.
+    pub(crate) calls: u64,
+    /// Messages refused.
+    pub(crate) refused: u64,
+    /// Failures, including panics and timeouts.
+    pub(crate) failures: u64,
+    /// Calls that timed out; included in `failures`.
+    pub(crate) late: u64,
+    /// Mean call duration, in microseconds.
+    pub(crate) mean_us: u64,
+    /// Maximum call duration, in microseconds.
+    pub(crate) max_us: u64,
+}
