@@ -15,6 +15,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use mqe::DeviceId;
 use tracing_subscriber::EnvFilter;
@@ -187,16 +188,16 @@ fn format_error(error: &anyhow::Error) -> String {
 
 /// Parses `host:port`, or a comma-separated list of them. Only one host has to resolve, because the name of a
 /// failed node may not.
-fn address(text: &str) -> Result<String, String> {
+fn address(text: &str) -> anyhow::Result<String> {
     let addresses =
         text.split(',').map(|entry| host_and_port(entry.trim())).collect::<Result<Vec<_>, _>>()?;
     let resolved = addresses.iter().map(|address| address.to_socket_addrs().map(drop));
-    resolved.reduce(Result::or).transpose().map_err(|error| format!("{text:?}: {error}"))?;
+    resolved.reduce(Result::or).transpose().map_err(|error| anyhow!("{text:?}: {error}"))?;
     Ok(addresses.join(","))
 }
 
-fn host_and_port(text: &str) -> Result<String, String> {
-    let form = || format!("{text:?} is not host:port, as in 127.0.0.1:7414");
+fn host_and_port(text: &str) -> anyhow::Result<String> {
+    let form = || anyhow!("{text:?} is not host:port, as in 127.0.0.1:7414");
     let (host, port) =
         user_input::value::host_and_port(text).filter(|(host, _)| !host.is_empty()).ok_or_else(form)?;
     let port = port.and_then(|port| port.parse::<u16>().ok()).filter(|port| *port != 0).ok_or_else(form)?;
@@ -208,11 +209,11 @@ fn host_and_port(text: &str) -> Result<String, String> {
 }
 
 /// Parses a number of seconds, or a duration with a unit.
-fn seconds(text: &str) -> Result<Duration, String> {
+fn seconds(text: &str) -> anyhow::Result<Duration> {
     let number = text.parse().ok().and_then(|number| Duration::try_from_secs_f64(number).ok());
     number
         .or_else(|| user_input::value::duration(text, Duration::from_secs(1)))
-        .ok_or_else(|| format!("{text:?} is not a number of seconds, or a duration such as 5m"))
+        .ok_or_else(|| anyhow!("{text:?} is not a number of seconds, or a duration such as 5m"))
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use async_trait::async_trait;
 use mq_wire::Reason;
 
+use crate::options::PatternError;
 use crate::{DataOptions, Direction, ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit};
 
 /// `access-list`: restricts who may send to whom.
@@ -69,22 +70,18 @@ impl Lists {
 }
 
 /// Validates a pattern for queue, queue manager or device names.
-pub(crate) fn name_pattern(pattern: &str) -> Result<String, &'static str> {
+pub(crate) fn name_pattern(pattern: &str) -> Result<String, PatternError> {
     let fixed = pattern.replace('*', "");
     let valid = !pattern.is_empty() && fixed.len() <= 48 && fixed.bytes().all(mq_wire::is_name_byte);
-    valid
-        .then(|| pattern.to_owned())
-        .ok_or("names have 1 to 48 of A-Z a-z 0-9 . / _ %, and only * is a wildcard")
+    valid.then(|| pattern.to_owned()).ok_or(PatternError::Name)
 }
 
 /// Validates a pattern for user ids. An empty pattern matches messages without a user.
-fn user_pattern(pattern: &str) -> Result<String, &'static str> {
+fn user_pattern(pattern: &str) -> Result<String, PatternError> {
     let valid = pattern.replace('*', "").len() <= 12
         && !pattern.starts_with('\'')
         && pattern.bytes().all(|byte| byte.is_ascii_graphic() && !b"\",;?[]".contains(&byte));
-    valid
-        .then(|| pattern.to_owned())
-        .ok_or("a message's user has at most 12 ASCII characters, and only * is a wildcard")
+    valid.then(|| pattern.to_owned()).ok_or(PatternError::User)
 }
 
 /// Returns whether `name` matches `pattern`, in which `*` matches any characters.

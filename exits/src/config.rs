@@ -115,8 +115,8 @@ fn millis<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Err
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Result<ExitConfig, String> {
-        toml::from_str(text).map_err(|error| error.message().to_owned())
+    fn parse(text: &str) -> Result<ExitConfig, toml::de::Error> {
+        toml::from_str(text)
     }
 
     #[test]
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn errors_name_the_problem() {
-        let error = |text: &str| parse(text).unwrap_err();
+        let error = |text: &str| parse(text).unwrap_err().message().to_owned();
         assert!(error("name = 'x'").contains("missing field `kind`"));
         assert!(error("kind = 'a'\ntime_limit = 5").contains("unknown field `time_limit`"));
         assert!(error("kind = 'a'\ntime_limit_ms = 0").contains("not between 1 and"));

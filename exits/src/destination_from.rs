@@ -2,7 +2,8 @@
 
 use async_trait::async_trait;
 use mq_wire::{
-    DataDescription, PropertyValue, QMgrName, QName, Reason, decode_text, parse_properties, skip_properties,
+    DataDescription, NameError, PropertyValue, QMgrName, QName, Reason, decode_text, parse_properties,
+    skip_properties,
 };
 
 use crate::{DataOptions, Direction, ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit};
@@ -101,6 +102,15 @@ fn application_data(described: DataDescription, payload: &[u8]) -> Option<(DataD
     Some((data_as, payload.get(at..)?))
 }
 
+/// An invalid name in a message.
+#[derive(Debug, thiserror::Error)]
+enum DestinationError {
+    #[error("the device {name:?}: {error}")]
+    Device { name: String, error: NameError },
+    #[error("the queue {name:?}: {error}")]
+    Queue { name: String, error: NameError },
+}
+
 impl DestinationFrom {
     /// The exit's kind in the configuration.
     pub const KIND: &'static str = "destination-from";
@@ -137,13 +147,13 @@ impl DestinationFrom {
         &self,
         described: DataDescription,
         payload: &[u8],
-    ) -> Result<Option<(Option<QName>, QMgrName)>, String> {
+    ) -> Result<Option<(Option<QName>, QMgrName)>, DestinationError> {
         let Some(device) = self.device.extract(described, payload) else { return Ok(None) };
         let name = format!("{}{device}{}", self.prefix, self.suffix);
-        let device = QMgrName::new(&name).map_err(|error| format!("the device {name:?}: {error}"))?;
+        let device = QMgrName::new(&name).map_err(|error| DestinationError::Device { name, error })?;
         let Some(location) = &self.queue else { return Ok(Some((None, device))) };
         let Some(queue) = location.extract(described, payload) else { return Ok(None) };
-        let queue = QName::new(&queue).map_err(|error| format!("the queue {queue:?}: {error}"))?;
+        let queue = QName::new(&queue).map_err(|error| DestinationError::Queue { name: queue, error })?;
         Ok(Some((Some(queue), device)))
     }
 }
@@ -174,7 +184,7 @@ impl ReceiveExit for DestinationFrom {
             }
             Ok(None) if self.pass => Ok(ExitResponse::Ok),
             Ok(None) => undelivered("the message has no device name at the configured location".to_owned()),
-            Err(why) => undelivered(why),
+            Err(why) => undelivered(why.to_string()),
         }
     }
 }

@@ -11,6 +11,17 @@ pub struct DataOptions {
     pairs: Vec<(String, String)>,
 }
 
+/// The reason why a pattern can never match.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PatternError {
+    #[error("names have 1 to 48 of A-Z a-z 0-9 . / _ %, and only * is a wildcard")]
+    Name,
+    #[error("a message's user has at most 12 ASCII characters, and only * is a wildcard")]
+    User,
+    #[error("write an IP address such as 10.1.2.3 or 10.1.*")]
+    Address,
+}
+
 impl DataOptions {
     /// Parses a data string.
     pub fn parse(data: &str) -> Result<Self, ExitError> {
@@ -85,7 +96,7 @@ impl DataOptions {
     pub(crate) fn take_patterns(
         &mut self,
         option: &str,
-        check: fn(&str) -> Result<String, &'static str>,
+        check: fn(&str) -> Result<String, PatternError>,
     ) -> Result<Option<Vec<String>>, ExitError> {
         let checked = |pattern: &str| {
             let pattern = pattern.trim();
@@ -115,23 +126,23 @@ fn is_separator(c: char) -> bool {
 mod tests {
     use super::*;
 
-    fn pairs(data: &str) -> Result<Vec<(String, String)>, String> {
-        DataOptions::parse(data).map(|options| options.pairs).map_err(|error| error.to_string())
+    fn pairs(data: &str) -> Result<Vec<(String, String)>, ExitError> {
+        DataOptions::parse(data).map(|options| options.pairs)
     }
 
     #[test]
     fn parses_blanks_commas_and_quotes() {
         let pair = |option: &str, value: &str| (option.to_owned(), value.to_owned());
-        assert_eq!(pairs(""), Ok(vec![]));
+        assert_eq!(pairs("").unwrap(), vec![]);
         assert_eq!(
-            pairs(" sep=%,prefix=  text=\"a, b\" x=1=2"),
-            Ok(vec![pair("sep", "%"), pair("prefix", ""), pair("text", "a, b"), pair("x", "1=2")])
+            pairs(" sep=%,prefix=  text=\"a, b\" x=1=2").unwrap(),
+            vec![pair("sep", "%"), pair("prefix", ""), pair("text", "a, b"), pair("x", "1=2")]
         );
     }
 
     #[test]
     fn errors_name_the_option() {
-        let error = |data: &str| pairs(data).unwrap_err();
+        let error = |data: &str| pairs(data).unwrap_err().to_string();
         assert_eq!(error("sep"), "option sep of the exit's data: is not followed by = and a value");
         assert_eq!(error("fast sep=%"), "option fast of the exit's data: is not followed by = and a value");
         assert_eq!(error("a=1 a=2"), "option a of the exit's data: is given twice");

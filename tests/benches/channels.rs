@@ -48,7 +48,7 @@ fn put(app: &mut Mq, queue: &str, q_mgr: &str, md: &Mqmd, count: usize) -> f64 {
 fn drain(pair: &Pair, attributes: &str, md: &Mqmd, messages: usize) -> f64 {
     let Pair { one, two } = pair;
     for attributes in ["BATCHSZ(50) MSGEXIT(' ') SENDEXIT(' ') RCVEXIT(' ')", attributes] {
-        Pair::CHANNEL.alter((one, attributes), (two, attributes));
+        Pair::CHANNEL.alter(one, attributes, two, attributes);
     }
     let (mut sender, mut receiver) = (app(one), app(two));
     put(&mut sender, "DEV.QUEUE.1", "QM.TWO", md, messages);
@@ -75,7 +75,7 @@ fn main() {
         service.mqsc("ALTER QLOCAL(DEV.QUEUE.1) MAXDEPTH(999999999)");
         service
     });
-    Pair::CHANNEL.define((&one, one.mq()), (&two, two.mq()), "");
+    Pair::CHANNEL.define(&one, one.mq(), &two, two.mq(), "");
     one.mqsc("ALTER QLOCAL(QM.TWO) MAXDEPTH(999999999)");
     let mut sender = app(&one);
     let mut pair = Pair { one, two };

@@ -36,7 +36,8 @@ pub struct StressResult {
 pub fn run(
     gateway: &str,
     device_sim: &str,
-    (protocol, devices): (&str, u64),
+    protocol: &str,
+    devices: u64,
     seed: u64,
     results: &Path,
 ) -> StressResult {

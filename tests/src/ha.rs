@@ -50,13 +50,14 @@ impl Node {
     /// `config` is the rest of the configuration. Keys in its `[ha]` section replace those set here.
     pub fn new(service: Service, cluster: &Cluster, name: &str, config: &str) -> Self {
         let replication = if cluster.size() == 1 { "external" } else { "synchronous" };
-        Self::with_database(service, (&cluster.connection(), replication), name, config)
+        Self::with_database(service, &cluster.connection(), replication, name, config)
     }
 
     /// Like `new`, but for any database, given its connection string and the value of `replication`.
     pub fn with_database(
         service: Service,
-        (connection, replication): (&str, &str),
+        connection: &str,
+        replication: &str,
         name: &str,
         config: &str,
     ) -> Self {

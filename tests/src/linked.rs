@@ -58,7 +58,7 @@ impl Pair {
         let [mut one, mut two] = ["QM.ONE", "QM.TWO"].map(|name| queue_manager(program, name));
         one.restart();
         two.restart();
-        Self::CHANNEL.define((&one, one.mq()), (&two, two.mq()), "");
+        Self::CHANNEL.define(&one, one.mq(), &two, two.mq(), "");
         Self { one, two }
     }
 
@@ -66,7 +66,7 @@ impl Pair {
     #[track_caller]
     pub fn restart_channel_with(&self, sender: &str, receiver: &str) {
         self.stop_channel();
-        Self::CHANNEL.alter((&self.one, sender), (&self.two, receiver));
+        Self::CHANNEL.alter(&self.one, sender, &self.two, receiver);
         Self::CHANNEL.start(&self.one, &self.two);
     }
 
@@ -133,8 +133,10 @@ impl Channel {
     #[track_caller]
     pub fn define(
         self,
-        (sending, to_sending): (&Service, SocketAddr),
-        (receiving, to_receiving): (&Service, SocketAddr),
+        sending: &Service,
+        to_sending: SocketAddr,
+        receiving: &Service,
+        to_receiving: SocketAddr,
         more: &str,
     ) {
         let Self { name, kind } = self;
@@ -158,11 +160,19 @@ impl Channel {
 
     /// Changes attributes at both ends.
     #[track_caller]
-    pub fn alter(self, sending: (&Service, &str), receiving: (&Service, &str)) {
+    pub fn alter(
+        self,
+        sending: &Service,
+        sender_attributes: &str,
+        receiving: &Service,
+        receiver_attributes: &str,
+    ) {
         let sends =
             if matches!(self.kind, Kind::SenderReceiver | Kind::SenderRequester) { "SDR" } else { "SVR" };
         let receives = if self.kind.is_requested() { "RQSTR" } else { "RCVR" };
-        for (kind, (service, attributes)) in [(sends, sending), (receives, receiving)] {
+        for (kind, service, attributes) in
+            [(sends, sending, sender_attributes), (receives, receiving, receiver_attributes)]
+        {
             service.mqsc(&format!("ALTER CHANNEL({}) CHLTYPE({kind}) {attributes}", self.name));
         }
     }

@@ -3,7 +3,7 @@
 //! The servers are numbered, and 0 is the first primary. The superuser and replication use Unix sockets in
 //! the cluster's directory; over TCP there is only [`USER`], with a password.
 
-use std::io::Write;
+use std::io::{self, Write};
 use std::os::unix::fs::chown;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -86,7 +86,7 @@ fn chown_to_nobody(path: &Path) {
 
 /// Runs a command with `input` on standard input. Returns its standard output, or its standard error if it
 /// fails.
-fn try_run(command: &mut Command, input: &[u8]) -> Result<Vec<u8>, String> {
+fn try_run(command: &mut Command, input: &[u8]) -> io::Result<Vec<u8>> {
     let mut child =
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     // Ignore write errors, because a command that exits early reports the cause itself.
@@ -95,7 +95,7 @@ fn try_run(command: &mut Command, input: &[u8]) -> Result<Vec<u8>, String> {
     if output.status.success() {
         Ok(output.stdout)
     } else {
-        Err(String::from_utf8_lossy(&output.stderr).into())
+        Err(io::Error::other(String::from_utf8_lossy(&output.stderr)))
     }
 }
 
@@ -239,7 +239,7 @@ impl Cluster {
     }
 
     /// Like `sql`, but returns the error message if a statement fails.
-    pub fn try_sql(&self, server: usize, statements: &str) -> Result<String, String> {
+    pub fn try_sql(&self, server: usize, statements: &str) -> io::Result<String> {
         let mut psql = self.client("psql", server);
         psql.args(["-XAtq", "-v", "ON_ERROR_STOP=1", DATABASE]);
         try_run(&mut psql, statements.as_bytes())
@@ -322,7 +322,7 @@ impl Cluster {
         assert_eq!(self.sql(replica, "SELECT pg_promote()"), "t");
         self.primary = replica;
         for server in 0..self.servers.len() {
-            if self.try_sql(server, "SELECT pg_is_in_recovery()").as_deref() == Ok("t") {
+            if self.try_sql(server, "SELECT pg_is_in_recovery()").is_ok_and(|rows| rows == "t") {
                 self.set(server, "primary_conninfo", &self.upstream());
             }
         }

@@ -68,7 +68,8 @@ impl Putter {
     /// `sequence`.
     pub fn new(
         options: &ConnectOptions,
-        (queue, queue_manager): (&str, &str),
+        queue: &str,
+        queue_manager: &str,
         sequence: &str,
         ledger: &Arc<Ledger>,
     ) -> Self {

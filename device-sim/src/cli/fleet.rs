@@ -316,34 +316,34 @@ fn seed_from_clock() -> u64 {
     now.as_micros() as u64
 }
 
-fn connect(text: &str) -> Result<MqAddresses, String> {
-    let mut others = ConnectOptions::parse_list(text).map_err(|error| error.to_string())?;
+fn connect(text: &str) -> anyhow::Result<MqAddresses> {
+    let mut others = ConnectOptions::parse_list(text)?;
     Ok(MqAddresses { first: others.remove(0), others })
 }
 
-fn timeout(text: &str) -> Result<Duration, String> {
+fn timeout(text: &str) -> anyhow::Result<Duration> {
     let (limit, range) = (seconds(text)?, Duration::from_secs(1)..=Duration::from_secs(3_600));
-    range.contains(&limit).then_some(limit).ok_or_else(|| "expected 1 to 3600 seconds".to_owned())
+    range.contains(&limit).then_some(limit).context("expected 1 to 3600 seconds")
 }
 
-fn rate(text: &str) -> Result<Pattern, &'static str> {
+fn rate(text: &str) -> anyhow::Result<Pattern> {
     if text.parse() == Ok(0.0) {
         return Ok(Pattern::Storm);
     }
-    format!("steady={text}").parse().map_err(|_| "expected a number of messages per second")
+    format!("steady={text}").parse().ok().context("expected a number of messages per second")
 }
 
-fn tokens(file: &str) -> Result<Tokens, String> {
-    let text = user_input::read(&user_input::value::path(Path::new(file))?, user_input::Kind::LIST);
-    Tokens::parse(file, &text.map_err(|error| error.to_string())?)
+fn tokens(file: &str) -> anyhow::Result<Tokens> {
+    let path = user_input::value::path(Path::new(file)).map_err(anyhow::Error::msg)?;
+    Tokens::parse(file, &user_input::read(&path, user_input::Kind::LIST)?)
 }
 
 /// Parses the path of an output file. The directory is checked up front, so that a typo does not waste a
 /// whole run.
-fn output(file: &str) -> Result<PathBuf, String> {
-    let file = user_input::value::path(Path::new(file))?;
+fn output(file: &str) -> anyhow::Result<PathBuf> {
+    let file = user_input::value::path(Path::new(file)).map_err(anyhow::Error::msg)?;
     match file.parent().filter(|folder| !folder.as_os_str().is_empty() && !folder.is_dir()) {
-        Some(folder) => Err(format!("directory {} does not exist", folder.display())),
+        Some(folder) => anyhow::bail!("directory {} does not exist", folder.display()),
         None => Ok(file),
     }
 }

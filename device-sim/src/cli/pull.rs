@@ -218,9 +218,9 @@ async fn close_device(
 }
 
 /// Parses a reason code, given as a number or a name.
-fn reason(text: &str) -> Result<Reason, String> {
+fn reason(text: &str) -> anyhow::Result<Reason> {
     let number = text.parse().ok().filter(|number| (1..=9_999).contains(number)).map(Reason);
-    number
-        .or_else(|| Reason::from_name(text))
-        .ok_or_else(|| format!("{text:?} is not an MQ reason code; examples are 2110 and MQRC_FORMAT_ERROR"))
+    number.or_else(|| Reason::from_name(text)).ok_or_else(|| {
+        anyhow::anyhow!("{text:?} is not an MQ reason code; examples are 2110 and MQRC_FORMAT_ERROR")
+    })
 }

@@ -137,12 +137,12 @@ fn build_put(args: &PushArgs, line: &[u8]) -> NewPut {
 }
 
 /// Parses `QUEUE[@QMGR]`.
-pub(super) fn target(text: &str) -> Result<Target, String> {
+pub(super) fn target(text: &str) -> anyhow::Result<Target> {
     let (queue, queue_manager) = text.split_once('@').unwrap_or((text, ""));
-    let queue = QName::new(queue).map_err(|error| error.to_string())?;
+    let queue = QName::new(queue)?;
     let queue_manager = match queue_manager {
         "" => QMgrName::BLANK,
-        name => QMgrName::new(name).map_err(|error| error.to_string())?,
+        name => QMgrName::new(name)?,
     };
     Ok(Target { queue, queue_manager })
 }

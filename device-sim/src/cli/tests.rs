@@ -54,7 +54,7 @@ fn accepts_only_valid_arguments() {
 fn parses_queue_targets() {
     let check = |text: &str, queue: &str, queue_manager: &str| {
         let found = target(text).map(|found| (found.queue.to_string(), found.queue_manager.to_string()));
-        assert_eq!(found, Ok((queue.to_owned(), queue_manager.to_owned())), "{text}");
+        assert_eq!(found.ok(), Some((queue.to_owned(), queue_manager.to_owned())), "{text}");
     };
     check("Q", "Q", "");
     check("ORDERS%DEV00001@GATE1", "ORDERS%DEV00001", "GATE1");
@@ -63,7 +63,7 @@ fn parses_queue_targets() {
 
 #[test]
 fn parses_durations() {
-    assert_eq!(seconds("1.5"), Ok(Duration::from_millis(1_500)));
+    assert_eq!(seconds("1.5").unwrap(), Duration::from_millis(1_500));
     for invalid in ["-1", "soon", "NaN"] {
         assert!(seconds(invalid).is_err(), "{invalid}");
     }

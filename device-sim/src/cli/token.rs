@@ -25,7 +25,7 @@ pub(super) fn read(device: DeviceName, file: Option<&Path>) -> anyhow::Result<By
     {
         return Ok(trimmed.to_owned().into());
     }
-    let token = Tokens::parse(file.display(), &text).map_err(anyhow::Error::msg)?.get(device);
+    let token = Tokens::parse(file.display(), &text)?.get(device);
     token.with_context(|| {
         format!("{} contains neither a single token nor a line `{device} TOKEN`", file.display())
     })

@@ -16,13 +16,12 @@ pub struct Tokens(HashMap<DeviceName, Bytes>);
 impl Tokens {
     /// Parses a device list. Errors give the line number but never the line's text, which may contain a
     /// secret.
-    pub(crate) fn parse(file: impl fmt::Display, text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(file: impl fmt::Display, text: &str) -> anyhow::Result<Self> {
         let device = |name: &str| Some(DeviceId::new(name).ok()?.name());
-        let list =
-            user_input::list::parse(&file, text, device, |_| Ok(())).map_err(|errors| errors.to_string())?;
+        let list = user_input::list::parse(&file, text, device, |_| Ok(()))?;
         let pair = |entry: Entry| match device(&entry.name).zip(entry.token) {
             Some((device, token)) => Ok((device, token.into())),
-            None => Err(format!("{file}: line {} is not of the form NAME TOKEN", entry.line)),
+            None => Err(anyhow::anyhow!("{file}: line {} is not of the form NAME TOKEN", entry.line)),
         };
         list.entries.into_iter().map(pair).collect::<Result<_, _>>().map(Self)
     }
@@ -41,7 +40,11 @@ impl FromStr for Tokens {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let has_rows = text.lines().map(str::trim).any(|line| !line.is_empty() && !line.starts_with('#'));
-        if has_rows { Self::parse("tokens", text) } else { Ok(Self::default()) }
+        if has_rows {
+            Self::parse("tokens", text).map_err(|error| error.to_string())
+        } else {
+            Ok(Self::default())
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use async_trait::async_trait;
 
 use super::{ChannelContext, ChannelExit, SecurityExit, SecurityResponse};
 use crate::access_list::{matches, name_pattern};
+use crate::options::PatternError;
 use crate::{DataOptions, ExitError};
 
 /// `allow-partners`: a security exit that admits only listed partners.
@@ -42,7 +43,7 @@ impl AllowPartners {
 }
 
 /// Validates an address pattern, and normalizes it to the form in which addresses are printed.
-fn address_pattern(pattern: &str) -> Result<String, &'static str> {
+fn address_pattern(pattern: &str) -> Result<String, PatternError> {
     if let Ok(address) = pattern.parse::<std::net::IpAddr>() {
         return Ok(address.to_canonical().to_string());
     }
@@ -51,9 +52,7 @@ fn address_pattern(pattern: &str) -> Result<String, &'static str> {
         true => pattern.bytes().all(|byte| byte.is_ascii_hexdigit() || b":*".contains(&byte)),
         false => pattern.split('.').count() <= 4 && pattern.split('.').all(is_v4_part),
     };
-    (valid && pattern.contains('*'))
-        .then(|| pattern.to_ascii_lowercase())
-        .ok_or("write an IP address such as 10.1.2.3 or 10.1.*")
+    (valid && pattern.contains('*')).then(|| pattern.to_ascii_lowercase()).ok_or(PatternError::Address)
 }
 
 impl ChannelExit for AllowPartners {}

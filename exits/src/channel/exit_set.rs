@@ -109,10 +109,10 @@ impl ExitSet {
         gateway_names: &Arc<[QMgrName]>,
     ) -> Result<u32, EndedByExit> {
         for named in named {
-            let context = (&named, &self.watchdog, &self.channel);
+            let (watchdog, channel) = (&self.watchdog, &self.channel);
             if named.point == ExitPoint::Message {
                 let number = self.message.len() + 1;
-                start_exit(&mut self.message, context, |_| {
+                start_exit(&mut self.message, &named, watchdog, channel, |_| {
                     MessageExit::new(&named, number, registry, gateway_names)
                 })
                 .await?;
@@ -121,14 +121,17 @@ impl ExitSet {
             let found = registry.channel_exit(&named.name, named.point);
             match &found.map_err(|error| EndedByExit::Failed { exit: Arc::clone(&named), error })?.0 {
                 FactoryKind::Security(make) => {
-                    start_exit(&mut self.security, context, |data| make(data)).await?
+                    start_exit(&mut self.security, &named, watchdog, channel, |data| make(data)).await?;
                 }
                 FactoryKind::Segment(make) => {
-                    start_exit(&mut self.segment, context, |data| make(data)).await?
+                    start_exit(&mut self.segment, &named, watchdog, channel, |data| make(data)).await?;
                 }
-                FactoryKind::Retry(make) => start_exit(&mut self.retry, context, |data| make(data)).await?,
+                FactoryKind::Retry(make) => {
+                    start_exit(&mut self.retry, &named, watchdog, channel, |data| make(data)).await?;
+                }
                 FactoryKind::AutoDefinition(make) => {
-                    start_exit(&mut self.auto_definition, context, |data| make(data)).await?;
+                    start_exit(&mut self.auto_definition, &named, watchdog, channel, |data| make(data))
+                        .await?;
                 }
             }
         }
@@ -162,7 +165,9 @@ impl ExitSet {
 /// still called.
 async fn start_exit<E: ChannelExit + ?Sized>(
     instances: &mut Vec<ExitInstance<E>>,
-    (named, watchdog, channel): (&Arc<NamedExit>, &Arc<Watchdog>, &ChannelContext),
+    named: &Arc<NamedExit>,
+    watchdog: &Arc<Watchdog>,
+    channel: &ChannelContext,
     make: impl FnOnce(&str) -> Result<Box<E>, ExitError>,
 ) -> Result<(), EndedByExit> {
     let call = "its constructor";

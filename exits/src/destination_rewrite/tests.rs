@@ -45,10 +45,22 @@ fn rewritten(before: &[u8], options: &RewriteOptions) -> (Outcome, Vec<u8>) {
     (outcome, after)
 }
 
-fn check(case: &str, options: &RewriteOptions, q: &str, q_mgr: &str, expected: (Outcome, &str, &str)) {
+fn check(
+    case: &str,
+    options: &RewriteOptions,
+    q: &str,
+    q_mgr: &str,
+    expected_outcome: Outcome,
+    expected_q: &str,
+    expected_q_mgr: &str,
+) {
     let (outcome, after) = rewritten(&header(q, q_mgr), options);
     let (q_after, q_mgr_after) = names(&after, Coding::NATIVE);
-    assert_eq!((outcome, q_after.as_str(), q_mgr_after.as_str()), expected, "{case}");
+    assert_eq!(
+        (outcome, q_after.as_str(), q_mgr_after.as_str()),
+        (expected_outcome, expected_q, expected_q_mgr),
+        "{case}"
+    );
 }
 
 #[test]
@@ -91,21 +103,21 @@ fn rewrites_table_of_names() {
         ("order option", &swapped, "DEV1%INBOX", "GW1", REWRITTEN, "INBOX", "DEV1"),
     ];
     for (case, options, q, q_mgr, outcome, q_after, q_mgr_after) in rows {
-        check(case, options, q, q_mgr, (*outcome, q_after, q_mgr_after));
+        check(case, options, q, q_mgr, *outcome, q_after, q_mgr_after);
     }
 }
 
 #[test]
 fn options_change_the_rewrite() {
     let missing = RewriteOptions { prefix: "DEV".into(), prefix_if_missing: true, ..any_qmgr() };
-    check("prefix there", &missing, "Q%DEV7", "GW1", (REWRITTEN, "Q", "DEV7"));
-    check("prefix missing", &missing, "Q%7", "GW1", (REWRITTEN, "Q", "DEV7"));
+    check("prefix there", &missing, "Q%DEV7", "GW1", REWRITTEN, "Q", "DEV7");
+    check("prefix missing", &missing, "Q%7", "GW1", REWRITTEN, "Q", "DEV7");
     let suffix = RewriteOptions { suffix: ".QM".into(), ..any_qmgr() };
-    check("suffix", &suffix, "Q%7", "GW1", (REWRITTEN, "Q", "7.QM"));
+    check("suffix", &suffix, "Q%7", "GW1", REWRITTEN, "Q", "7.QM");
     let lenient = RewriteOptions { strict: false, ..any_qmgr() };
-    check("not strict", &lenient, "IN BOX%DEV 42", "GW1", (REWRITTEN, "IN BOX", "DEV 42"));
+    check("not strict", &lenient, "IN BOX%DEV 42", "GW1", REWRITTEN, "IN BOX", "DEV 42");
     let slash = RewriteOptions { separator: b'/', ..any_qmgr() };
-    check("published separator", &slash, "INBOX/DEV1", "GW1", (REWRITTEN, "INBOX", "DEV1"));
+    check("published separator", &slash, "INBOX/DEV1", "GW1", REWRITTEN, "INBOX", "DEV1");
     let zeros = RewriteOptions { blank_fill: false, ..any_qmgr() };
     let (outcome, after) = rewritten(&header("Q%D", "GW1"), &zeros);
     assert_eq!((outcome, &after[8..11], &after[56..59]), (REWRITTEN, &b"Q\0\0"[..], &b"D\0\0"[..]));

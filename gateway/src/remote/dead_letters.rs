@@ -97,7 +97,7 @@ impl DeadLetterWriter {
         if is_temporary(reason) && report.md.persistence == Persistence::PERSISTENT {
             return Err(LinkError::Refused(reason, why));
         }
-        self.dropped.push(DroppedReport::new(&report.md, (report.queue, report.q_mgr), reason));
+        self.dropped.push(DroppedReport::new(&report.md, report.queue, report.q_mgr, reason));
         Ok(())
     }
 
@@ -125,7 +125,7 @@ impl DeadLetterWriter {
             return Ok(None);
         };
         if report.md.report.contains(ReportOptions::DISCARD_MSG) {
-            self.dropped.push(DroppedReport::new(&report.md, (queue, q_mgr), reason));
+            self.dropped.push(DroppedReport::new(&report.md, queue, q_mgr, reason));
             return Ok(None);
         }
         let reason = if is_temporary(of_letter) && !is_temporary(reason) { of_letter } else { reason };

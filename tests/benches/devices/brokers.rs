@@ -141,7 +141,7 @@ impl Broker {
     }
 
     /// Publishes `messages` messages as a device at QoS 1, with up to `window` of them unacknowledged.
-    pub(crate) async fn publish(self, device: usize, (messages, window): (u16, u16), bytes: usize) {
+    pub(crate) async fn publish(self, device: usize, messages: u16, window: u16, bytes: usize) {
         let (name, body) = (device_name(device), vec![b'x'; bytes]);
         let (mut client, topic) =
             (self.connect(&name).await, string(&format!("devices/{name}/out/DEV.QUEUE.1")));

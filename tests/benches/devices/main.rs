@@ -69,7 +69,7 @@ fn main() {
     });
     for (name, protocol) in [("ordeal", "native"), ("mixed", "mixed")] {
         if has(name) {
-            run_stress_test((protocol, 10_000 / part as u64));
+            run_stress_test(protocol, 10_000 / part as u64);
         }
     }
 }
@@ -249,11 +249,12 @@ fn service_with_devices(count: usize) -> Service {
     service
 }
 
-fn run_stress_test(devices: (&str, u64)) {
+fn run_stress_test(protocol: &str, devices: u64) {
     let (seed, results) = (Seed::new("ordeal"), Path::new(env!("CARGO_TARGET_TMPDIR")));
     let run = fleet_stress::run(
         GATEWAY,
         env!("CARGO_BIN_EXE_device-sim-under-test"),
+        protocol,
         devices,
         seed.number,
         results,

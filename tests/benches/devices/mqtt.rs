@@ -66,7 +66,7 @@ async fn compare_with_mosquitto(offline: usize, publishers: usize, install: bool
                 )
                 .await;
             let all = swarm::map_concurrent(0..publishers, publishers, move |device| {
-                broker.publish(device, PUBLISHED, BYTES)
+                broker.publish(device, published, window, BYTES)
             });
             publish.time(*process, all).await;
         }

@@ -31,10 +31,10 @@ pub(crate) async fn run(count: usize, install: bool) {
     devices.iter_mut().zip(&*identities).for_each(|(device, tls)| device.tls = Some(tls.clone()));
 
     let devices = measure_established(&mut service, &numbers, devices).await;
-    let devices = measure_handshakes(&mut service, &numbers, devices, (&pki, &identities), install).await;
+    let devices = measure_handshakes(&mut service, &numbers, devices, &pki, &identities, install).await;
     let mut probe = LeanDevice::many(&service, &[count], 1).remove(0);
     probe.tls = Some(identities[count].clone());
-    let devices = measure_handshake_storm(&service, (count, probe), devices).await;
+    let devices = measure_handshake_storm(&service, count, probe, devices).await;
     let [idle, peak] = idle_memory(&mut service, &numbers, devices).await;
     println!("  an idle TLS device: {idle:.1} KiB of resident memory ({peak:.1} at the peak)");
 }
@@ -68,7 +68,8 @@ async fn measure_handshakes(
     service: &mut Service,
     numbers: &[usize],
     mut devices: Vec<LeanDevice>,
-    (pki, identities): (&Pki, &Arc<[ClientTls]>),
+    pki: &Pki,
+    identities: &Arc<[ClientTls]>,
     install: bool,
 ) -> Vec<LeanDevice> {
     let (address, folder, id) = (free_address(), pki.folder().display(), service.process().id());
@@ -124,7 +125,8 @@ async fn measure_handshakes(
 /// handshakes at once.
 async fn measure_handshake_storm(
     service: &Service,
-    (number, mut probe): (usize, LeanDevice),
+    number: usize,
+    mut probe: LeanDevice,
     mut devices: Vec<LeanDevice>,
 ) -> Vec<LeanDevice> {
     let (count, mut quiet, mut in_storm) = (devices.len(), Vec::new(), Vec::new());

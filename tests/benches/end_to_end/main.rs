@@ -172,7 +172,7 @@ fn main() {
     service.stop();
     compare_exits(&runtime, TURN_MESSAGES / part);
     for (latency, messages) in LATENCIES {
-        measure_remote_source(&runtime, &mut ping, (latency, messages / part), &stream);
+        measure_remote_source(&runtime, &mut ping, latency, messages / part, &stream);
     }
 }
 
@@ -218,7 +218,8 @@ fn compare_exits(runtime: &Runtime, messages: usize) {
 fn measure_remote_source(
     runtime: &Runtime,
     ping: &mut Ping,
-    (latency, messages): (Duration, usize),
+    latency: Duration,
+    messages: usize,
     local: &Totals,
 ) {
     let mut hq = remote::queue_manager(GATEWAY);

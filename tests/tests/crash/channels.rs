@@ -54,7 +54,7 @@ fn check_faults_at(step: Step) {
     ends.iter_mut().for_each(Service::restart);
     let relays = ends.each_ref().map(|end| FaultProxy::start(end.mq()).unwrap());
     for channel @ Channel { name, kind } in Channel::ALL {
-        channel.define((&ends[0], relays[0].address()), (&ends[1], relays[1].address()), "BATCHSZ(2)");
+        channel.define(&ends[0], relays[0].address(), &ends[1], relays[1].address(), "BATCHSZ(2)");
         let sender_calls = kind != Kind::ServerRequester;
         let relay = &relays[usize::from(sender_calls)];
         let fault = match (step, sender_calls) {
@@ -105,7 +105,7 @@ fn channel_chain_delivers_exactly_once_across_kills() {
     for (name, from, to) in [("ONE.TWO", 0, 1), ("TWO.THREE", 1, 2)] {
         let (from, to) = (&chain[from], &chain[to]);
         let channel = Channel { name, kind: Kind::SenderReceiver };
-        channel.define((from, from.mq()), (to, to.mq()), "BATCHSZ(7)");
+        channel.define(from, from.mq(), to, to.mq(), "BATCHSZ(7)");
         channel.start(from, to);
     }
     chain[0].mqsc("DEFINE QREMOTE(QM.THREE) RQMNAME(QM.THREE) XMITQ(QM.TWO)");

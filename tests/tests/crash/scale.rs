@@ -19,13 +19,8 @@ const TIMEOUT: Duration = Duration::from_secs(240);
 #[test]
 fn native_fleet_survives_all_faults_and_kills() {
     let (seed, results) = (Seed::new("ordeal"), process::folder());
-    let run = fleet_stress::run(
-        GATEWAY,
-        DEVICE_SIM,
-        ("native", tools::count(500, 100)),
-        seed.number,
-        results.path(),
-    );
+    let run =
+        fleet_stress::run(GATEWAY, DEVICE_SIM, "native", tools::count(500, 100), seed.number, results.path());
     assert!(count(&run.report["hardships"]["mq_connections_lost"]) >= fleet_stress::KILLS, "{}", run.table);
     let last = run.report["timeline"].as_array().unwrap().last().unwrap();
     for direction in ["down", "up"] {
@@ -44,13 +39,8 @@ fn native_fleet_survives_all_faults_and_kills() {
 #[test]
 fn mixed_fleet_survives_all_faults_and_kills() {
     let (seed, results) = (Seed::new("mixed ordeal"), process::folder());
-    let run = fleet_stress::run(
-        GATEWAY,
-        DEVICE_SIM,
-        ("mixed", tools::count(1_000, 60)),
-        seed.number,
-        results.path(),
-    );
+    let run =
+        fleet_stress::run(GATEWAY, DEVICE_SIM, "mixed", tools::count(1_000, 60), seed.number, results.path());
     assert!(count(&run.report["hardships"]["mq_connections_lost"]) >= fleet_stress::KILLS, "{}", run.table);
 }
 

@@ -64,7 +64,7 @@ fn fleet_delivers_exactly_once_across_takeovers() {
     let seed = Seed::new("takeovers");
     let Some(cluster) = Cluster::start(2) else { return };
     let (mut rng, rounds, begun) = (seed.rng(), tools::count(100, 4), Instant::now());
-    let (mut load, mut nodes) = Load::start((&cluster.connection(), lease_ms()), seed.number);
+    let (mut load, mut nodes) = Load::start(&cluster.connection(), lease_ms(), seed.number);
     for (round, fault) in Fault::ALL.into_iter().cycle().take(rounds).enumerate() {
         load.wait_for_progress(&mut nodes);
         wait::pause(Duration::from_millis(rng.random_range(0..300)));

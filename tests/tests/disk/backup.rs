@@ -97,10 +97,9 @@ fn online_backup_contains_acknowledged_messages() {
     let ledger = Arc::clone(&work.ledger);
     let end = Arc::new(AtomicBool::new(false));
     let units = vec![vec![700; 5], vec![1_100_000], vec![3_000]];
-    let queue_putter = Putter::new(&options, (UNREAD_QUEUE, ""), "left", &ledger).run(&end, units.clone());
+    let queue_putter = Putter::new(&options, UNREAD_QUEUE, "", "left", &ledger).run(&end, units.clone());
     let device_putter =
-        Putter::new(&options, (&format!("ORDERS%{OFFLINE_DEVICE}"), "GATE1"), "away", &ledger)
-            .run(&end, units);
+        Putter::new(&options, &format!("ORDERS%{OFFLINE_DEVICE}"), "GATE1", "away", &ledger).run(&end, units);
     let mut uids = Vec::new();
     for round in 0..tools::count(8, 2) {
         work.wait_for_arrivals(100);

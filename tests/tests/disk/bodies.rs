@@ -35,7 +35,7 @@ fn body_file_lives_as_long_as_message() {
     let mut service = Service::start(GATEWAY);
     let ledger = Arc::new(Ledger::default());
     let options = service.connect_options("DEV.APP.SVRCONN");
-    let mut putter = Putter::new(&options, ("ORDERS%DEV00001", "GATE1"), "long", &ledger);
+    let mut putter = Putter::new(&options, "ORDERS%DEV00001", "GATE1", "long", &ledger);
     let mut devices = Devices::new(service.devices(), &["DEV00001".to_owned()], &ledger);
     let mut getter = Getter::new(&options, QUEUE, &ledger);
     for round in 0..tools::count(40, 2) {
@@ -50,7 +50,7 @@ fn body_file_lives_as_long_as_message() {
         wait::pause(Duration::from_micros(rng.random_range(0..300_000)));
         service.kill();
         service.restart();
-        let mut through = Putter::new(&options, (QUEUE, ""), &format!("through-{round}"), &ledger);
+        let mut through = Putter::new(&options, QUEUE, "", &format!("through-{round}"), &ledger);
         wait::until("the messages", TIMEOUT, || {
             getter.get(1, Duration::ZERO)?;
             (ledger.missing() == 0 && is_drained(&service)).then_some(())
@@ -85,7 +85,7 @@ fn get_without_syncpoint_reads_uncached_body_file() {
     let mut service = Service::start(GATEWAY);
     let ledger = Arc::new(Ledger::default());
     let options = service.connect_options("DEV.APP.SVRCONN");
-    let mut putter = Putter::new(&options, (QUEUE, ""), "long", &ledger);
+    let mut putter = Putter::new(&options, QUEUE, "", "long", &ledger);
     let get = |service: &Service, options| {
         let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
         let handle = app.open(QUEUE, "", OpenOptions::INPUT_SHARED).unwrap();

@@ -80,7 +80,7 @@ fn exhausted_thin_disk_causes_exit_or_recovery() {
     service.restart();
     let ledger = Arc::new(Ledger::default());
     let options = service.connect_options("DEV.APP.SVRCONN");
-    let mut putter = Putter::new(&options, (LOCAL, ""), "local", &ledger);
+    let mut putter = Putter::new(&options, LOCAL, "", "local", &ledger);
     let mut getter = Getter::new(&options, LOCAL, &ledger);
     wait::until("a write that fails", TIMEOUT, || {
         (putter.put(&[200_000; 5]) == Outcome::Broken).then_some(())

@@ -37,10 +37,10 @@ fn device_names(count: u32) -> Vec<String> {
 /// Returns one putter for each device, and one for the local queue.
 fn putters(service: &Service, names: &[String], ledger: &Arc<Ledger>) -> Vec<Putter> {
     let options = service.connect_options("DEV.APP.SVRCONN");
-    let to_devices = names.iter().map(|name| {
-        Putter::new(&options, (&format!("ORDERS%{name}"), "GATE1"), &format!("to-{name}"), ledger)
-    });
-    to_devices.chain([Putter::new(&options, (LOCAL, ""), "local", ledger)]).collect()
+    let to_devices = names
+        .iter()
+        .map(|name| Putter::new(&options, &format!("ORDERS%{name}"), "GATE1", &format!("to-{name}"), ledger));
+    to_devices.chain([Putter::new(&options, LOCAL, "", "local", ledger)]).collect()
 }
 
 /// Returns `true` if compaction will free no more space: the deleted data is below its threshold, and no

@@ -33,7 +33,7 @@ impl Workload {
         let units = vec![vec![300], vec![2_000; 10], vec![60_000; 3], vec![1_200_000]];
         let (stop_putters, stop_getters) = <(Arc<AtomicBool>, Arc<AtomicBool>)>::default();
         let putter = |(queue, manager): (&str, &str), name: &str| {
-            Putter::new(&options, (queue, manager), name, &ledger).run(&stop_putters, units.clone())
+            Putter::new(&options, queue, manager, name, &ledger).run(&stop_putters, units.clone())
         };
         let mut putters: Vec<_> = names
             .iter()

@@ -21,8 +21,8 @@ fn all_channel_types_run_their_exits() {
     let receiving = format!("{both} MSGEXIT('destination-rewrite') MSGDATA('only_if_qmgr=none')");
     let long = "compresses well ".repeat(20_000);
     for channel @ Channel { name, .. } in Channel::ALL {
-        channel.define((&one, one.mq()), (&two, two.mq()), "");
-        channel.alter((&one, &sending), (&two, &receiving));
+        channel.define(&one, one.mq(), &two, two.mq(), "");
+        channel.alter(&one, &sending, &two, &receiving);
         for text in ["short", &long] {
             app(&one).put_one("DEV.QUEUE.1%QM.TWO", "QM.TWO", text.to_owned()).unwrap();
         }
@@ -96,7 +96,7 @@ fn exit_closing_channel_loses_no_messages() {
             }
             wait_for_log(end, output);
             Pair::CHANNEL.wait_until(&pair.one, "STOPPED");
-            Pair::CHANNEL.alter((&pair.one, without), (&pair.two, without));
+            Pair::CHANNEL.alter(&pair.one, without, &pair.two, without);
             pair.one.mqsc("START CHANNEL(ONE.TWO)");
             pair.expect("DEV.QUEUE.1", &["before", text, "behind"]);
         }

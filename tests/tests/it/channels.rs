@@ -38,7 +38,7 @@ fn routes_through_intermediate_queue_manager() {
         ("THREE.TWO", &three, &two),
     ] {
         let channel = Channel { name, kind: Kind::SenderReceiver };
-        channel.define((from, from.mq()), (to, to.mq()), "");
+        channel.define(from, from.mq(), to, to.mq(), "");
         channel.start(from, to);
         channels.push((channel, from));
     }
@@ -82,7 +82,7 @@ fn sender_honours_batchint_convert_and_discint() {
     let (one, two) = (start("QM.ONE"), start("QM.TWO"));
     let channel = Channel { name: "ONE.TWO", kind: Kind::SenderReceiver };
     let more = "BATCHSZ(2) BATCHINT(600000) CONVERT(YES) DISCINT(1)";
-    channel.define((&one, one.mq()), (&two, two.mq()), more);
+    channel.define(&one, one.mq(), &two, two.mq(), more);
     let mut from = app(&one);
     channel.start(&one, &two);
     channel.wait_until(&one, "RUNNING");
@@ -104,7 +104,7 @@ fn sender_honours_batchint_convert_and_discint() {
 fn next_message_restarts_triggered_channel() {
     let (one, mut two) = (start("QM.ONE"), start("QM.TWO"));
     let channel = Channel { name: "ONE.TWO", kind: Kind::SenderReceiver };
-    channel.define((&one, one.mq()), (&two, two.mq()), "DISCINT(1)");
+    channel.define(&one, one.mq(), &two, two.mq(), "DISCINT(1)");
     one.mqsc("ALTER QLOCAL(QM.TWO) TRIGGER TRIGTYPE(FIRST) INITQ(SYSTEM.CHANNEL.INITQ) TRIGDATA(ONE.TWO)");
     let mut from = app(&one);
     let mut send = |text: &str| from.put_one("DEV.QUEUE.1", "QM.TWO", text.to_owned()).unwrap();
@@ -132,7 +132,7 @@ fn resolve_explains_and_settles_in_doubt_batch() {
     let (one, mut two) = (start("QM.ONE"), start("QM.TWO"));
     let cuts = FaultProxy::start(two.mq()).unwrap();
     let channel = Channel { name: "ONE.TWO", kind: Kind::SenderReceiver };
-    channel.define((&one, one.mq()), (&two, cuts.address()), "");
+    channel.define(&one, one.mq(), &two, cuts.address(), "");
     // Stop the channel initiator so that the channel does not reconnect automatically.
     one.mqsc("STOP CHINIT");
     let mut from = app(&one);
@@ -173,8 +173,8 @@ pub(crate) fn dissect_each_channel_type(attributes: &str, filter: &str, packets_
         let capture = |end: &str| one.folder().join(format!("{name}.{end}.pcap"));
         let [to_one, to_two] = [(&one, "one"), (&two, "two")]
             .map(|(service, end)| (Relay::start(service.mq(), &capture(end)).unwrap(), capture(end)));
-        channel.define((&one, to_one.0.address()), (&two, to_two.0.address()), "");
-        channel.alter((&one, attributes), (&two, attributes));
+        channel.define(&one, to_one.0.address(), &two, to_two.0.address(), "");
+        channel.alter(&one, attributes, &two, attributes);
         channel.start(&one, &two);
         // Send one short message, and one that is longer than a segment.
         let long = "x".repeat(100_000);
@@ -217,7 +217,7 @@ fn delivery_is_exactly_once_across_disconnects() {
     let (mut number, mut cut) = (0, 0);
     for channel @ Channel { name, kind } in Channel::ALL {
         let [to_one, to_two] = [&one, &two].map(|service| FaultProxy::start(service.mq()).unwrap());
-        channel.define((&one, to_one.address()), (&two, to_two.address()), "BATCHSZ(2)");
+        channel.define(&one, to_one.address(), &two, to_two.address(), "BATCHSZ(2)");
         let link = if kind == Kind::ServerRequester { &to_one } else { &to_two };
         // The segments are the initial data (twice), the messages of two batches, and their confirmations.
         for fault in

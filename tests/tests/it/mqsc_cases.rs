@@ -132,7 +132,7 @@ fn check_command(
     session: &RunmqscOutput,
     expected: &Value,
     is_deleted_later: bool,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     let unsure = expected["unsure_of"].as_str().unwrap_or_default();
     if unsure.contains("outcome") || unsure.contains("kept") {
         return Ok(());
@@ -140,19 +140,19 @@ fn check_command(
     let response = session.response(expected["n"].as_u64().unwrap());
     let ok = expected["outcome"] != "error";
     if ok && response.lines().any(is_error) && !shares_input_line(session, expected) {
-        return Err(format!("failed:\n{response}"));
+        anyhow::bail!("failed:\n{response}");
     }
     if let Some(message) = expected["msg"].as_str().filter(|_| !unsure.contains("message number"))
         && !response.contains(message)
     {
-        return Err(format!("{message} is missing:\n{response}"));
+        anyhow::bail!("{message} is missing:\n{response}");
     }
     if expected["outcome"] == "accepted-not-enforced" && !response.contains("not enforced") {
-        return Err(format!("should say that it is not enforced:\n{response}"));
+        anyhow::bail!("should say that it is not enforced:\n{response}");
     }
     for piece in expected["shows"].as_array().into_iter().flatten() {
         if !response.contains(piece.as_str().unwrap()) {
-            return Err(format!("{piece} is not shown:\n{response}"));
+            anyhow::bail!("{piece} is not shown:\n{response}");
         }
     }
     if ok
@@ -180,7 +180,7 @@ fn check_attributes(
     service: &Service,
     expected: &Value,
     attributes: &serde_json::Map<String, Value>,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     let (noun, name) = (expected["type"].as_str().unwrap(), expected["name"].as_str().unwrap_or_default());
     if noun == "CHLAUTH" {
         return Ok(());
@@ -203,7 +203,7 @@ fn check_attributes(
             other => format!("{word}({other})"),
         };
         if !shown.contains(&item) {
-            return Err(format!("{item} is expected:\n{shown}"));
+            anyhow::bail!("{item} is expected:\n{shown}");
         }
     }
     Ok(())

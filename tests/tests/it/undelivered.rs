@@ -64,7 +64,7 @@ pub(crate) fn next_message(service: &Service, queue: &str) -> GetResult {
 /// Asserts that the next dead letter is the message `sent`, with this reason and destination. The message
 /// must be based on [`foreign_md`].
 #[track_caller]
-fn expect_dead_letter(service: &Service, reason: i32, (queue, q_mgr): (&str, &str), sent: &Mqmd, data: &str) {
+fn expect_dead_letter(service: &Service, reason: i32, queue: &str, q_mgr: &str, sent: &Mqmd, data: &str) {
     let got = next_message(service, DEAD);
     let when = &got.data[156..172];
     let put = [&sent.put_date.as_bytes()[..], sent.put_time.as_bytes()].concat();
@@ -139,7 +139,7 @@ fn receiver_retries_only_transient_put_failures() {
     ];
     for (queue, reason) in rows {
         let sent = send(&pair, queue, foreign_md(), "data");
-        expect_dead_letter(&pair.two, reason, (queue, "QM.TWO"), &sent, "data");
+        expect_dead_letter(&pair.two, reason, queue, "QM.TWO", &sent, "data");
     }
     assert_eq!(
         (channel_counter(&pair.two, "message_retries"), channel_counter(&pair.two, "dead_letters")),
@@ -169,7 +169,7 @@ fn receiver_retries_full_queue_until_mrrty() {
     // sender would reconnect and resend forever.
     pair.restart_channel_with("HBINT(1)", "HBINT(1) MRRTY(1) MRTMR(2500)");
     let sent = send(&pair, "FULL", foreign_md(), "second");
-    expect_dead_letter(&pair.two, 2053, ("FULL", "QM.TWO"), &sent, "second");
+    expect_dead_letter(&pair.two, 2053, "FULL", "QM.TWO", &sent, "second");
     pair.expect("FULL", &["first"]);
 }
 
@@ -181,7 +181,7 @@ fn exception_report_precedes_dead_letter_or_discard() {
     for (report, bytes) in [(ReportOptions::EXCEPTION, 0), (ReportOptions::EXCEPTION_WITH_DATA, 100)] {
         let sent = send(&pair, "GONE", md_with_report(report, "QM.TWO"), &data);
         expect_report(&pair.two, 2085, &sent, &data[..bytes]);
-        expect_dead_letter(&pair.two, 2085, ("GONE", "QM.TWO"), &sent, &data);
+        expect_dead_letter(&pair.two, 2085, "GONE", "QM.TWO", &sent, &data);
     }
     let return_to_sender = ReportOptions::EXCEPTION_WITH_FULL_DATA | ReportOptions::DISCARD_MSG;
     let sent = send(&pair, "GONE", md_with_report(return_to_sender, "QM.TWO"), &data);
@@ -244,18 +244,18 @@ fn sender_dead_letters_unsendable_messages() {
     let bare = app(&pair.one).put_md("QM.TWO", "", md, "no header").unwrap();
     pair.one.mqsc("ALTER QLOCAL(QM.TWO) USAGE(XMITQ) FORCE");
     pair.restart_channel_with("MSGEXIT('when-told')", "MAXMSGL(20000)");
-    expect_dead_letter(&pair.one, 271, ("QM.TWO", "QM.ONE"), &bare, "no header");
+    expect_dead_letter(&pair.one, 271, "QM.TWO", "QM.ONE", &bare, "no header");
     let long = "x".repeat(20_001);
     for (data, reason) in [(long.as_str(), 2218), ("suppress", 268)] {
         let sent = send(&pair, "DEV.QUEUE.1", md_with_report(ReportOptions::EXCEPTION, "QM.ONE"), data);
         expect_report(&pair.one, reason, &sent, "");
-        expect_dead_letter(&pair.one, reason, ("DEV.QUEUE.1", "QM.TWO"), &sent, data);
+        expect_dead_letter(&pair.one, reason, "DEV.QUEUE.1", "QM.TWO", &sent, data);
     }
     pair.send("DEV.QUEUE.1", &long[1..]);
     pair.expect("DEV.QUEUE.1", &[&long[1..]]);
     pair.restart_channel_with("CONVERT(YES)", "");
     let sent = send(&pair, "DEV.QUEUE.1", foreign_md(), "data");
-    expect_dead_letter(&pair.one, 2110, ("DEV.QUEUE.1", "QM.TWO"), &sent, "data");
+    expect_dead_letter(&pair.one, 2110, "DEV.QUEUE.1", "QM.TWO", &sent, "data");
     assert_channel_delivers(&pair);
 }
 

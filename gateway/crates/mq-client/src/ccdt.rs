@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use mq_wire::tls::{CipherSpec, PeerName};
+use mq_wire::tls::{CipherSpec, CipherSpecError, PeerName, PeerNameError};
 use mq_wire::{Chars, NameError, QMgrName};
 use serde::Deserialize;
 use serde_json::Value;
-use user_input::Kind;
+use user_input::{Kind, ReadError};
 
 use crate::options::{ConnectOptions, DEFAULT_PORT};
 
@@ -83,6 +83,50 @@ pub struct CcdtError {
     problem: String,
 }
 
+/// The reason why a table cannot be used.
+#[derive(Debug, thiserror::Error)]
+enum TableError {
+    #[error("cannot read the file: {0}")]
+    Read(ReadError),
+    #[error("binary tables are not supported; use the JSON format")]
+    Binary,
+    #[error(transparent)]
+    Decode(ReadError),
+    #[error("not a JSON table: expected an object with a \"channel\" list at line {line}")]
+    Shape { line: usize },
+    #[error("not a JSON table: {0}")]
+    Syntax(serde_json::Error),
+    #[error("it has several queue managers; name one of {0:?}")]
+    SeveralQueueManagers(BTreeSet<String>),
+    #[error("channel {number}: {error}")]
+    Channel { number: usize, error: ChannelError },
+    #[error("it defines no channel")]
+    NoChannel,
+    #[error("it defines no channel for queue manager {0}")]
+    NoChannelFor(QMgrName),
+}
+
+/// The reason why a channel of a table cannot be used.
+#[derive(Debug, thiserror::Error)]
+enum ChannelError {
+    #[error("its type must be \"clientConnection\"")]
+    Type,
+    #[error("unknown attribute {0:?}")]
+    UnknownAttribute(String),
+    #[error("{} is not supported; remove it", pointer[1..].replace('/', "."))]
+    Unsupported { pointer: &'static str },
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("name: {0}")]
+    Name(NameError),
+    #[error(transparent)]
+    Cipher(#[from] CipherSpecError),
+    #[error(transparent)]
+    PeerName(#[from] PeerNameError),
+    #[error("clientConnection.connection needs a host")]
+    NoHost,
+}
+
 #[derive(Deserialize)]
 struct Table {
     channel: Vec<Value>,
@@ -138,23 +182,21 @@ struct Security {
 /// without a queue manager name.
 pub fn read_ccdt(path: &Path, qmgr: QMgrName) -> Result<Vec<CcdtEntry>, CcdtError> {
     user_input::read_bytes(path, Kind::CCDT)
-        .map_err(|error| format!("cannot read the file: {error}"))
+        .map_err(TableError::Read)
         .and_then(|bytes| parse(&bytes, qmgr))
-        .map_err(|problem| CcdtError { path: path.to_owned(), problem })
+        .map_err(|problem| CcdtError { path: path.to_owned(), problem: problem.to_string() })
 }
 
-fn parse(bytes: &[u8], qmgr: QMgrName) -> Result<Vec<CcdtEntry>, String> {
+fn parse(bytes: &[u8], qmgr: QMgrName) -> Result<Vec<CcdtEntry>, TableError> {
     if bytes.starts_with(b"AMQR") {
-        return Err("binary tables are not supported; use the JSON format".to_owned());
+        return Err(TableError::Binary);
     }
-    let text = user_input::decode(bytes, Kind::CCDT).map_err(|error| error.to_string())?;
+    let text = user_input::decode(bytes, Kind::CCDT).map_err(TableError::Decode)?;
     // Do not use serde's message for a type mismatch. It quotes the value, which could be a secret if the
     // path names a different file.
     let table: Table = serde_json::from_str(&text).map_err(|error| match error.is_data() {
-        true => {
-            format!("not a JSON table: expected an object with a \"channel\" list at line {}", error.line())
-        }
-        false => format!("not a JSON table: {error}"),
+        true => TableError::Shape { line: error.line() },
+        false => TableError::Syntax(error),
     })?;
     let mut entries = Vec::new();
     let owner = |channel: &Value| {
@@ -162,7 +204,7 @@ fn parse(bytes: &[u8], qmgr: QMgrName) -> Result<Vec<CcdtEntry>, String> {
     };
     let owners: BTreeSet<_> = table.channel.iter().map(owner).collect();
     if qmgr.is_blank() && owners.len() > 1 {
-        return Err(format!("it has several queue managers; name one of {owners:?}"));
+        return Err(TableError::SeveralQueueManagers(owners));
     }
     let requested = qmgr.to_string();
     let requested = requested.strip_prefix('*').unwrap_or(&requested);
@@ -170,18 +212,18 @@ fn parse(bytes: &[u8], qmgr: QMgrName) -> Result<Vec<CcdtEntry>, String> {
         if owner(channel).trim_start_matches('*') == requested || (requested.is_empty() && owners.len() == 1)
         {
             entries.extend(
-                parse_channel(channel).map_err(|problem| format!("channel {}: {problem}", index + 1))?,
+                parse_channel(channel).map_err(|error| TableError::Channel { number: index + 1, error })?,
             );
         }
     }
     match entries.is_empty() {
-        true if qmgr.is_blank() => Err("it defines no channel".to_owned()),
-        true => Err(format!("it defines no channel for queue manager {qmgr}")),
+        true if qmgr.is_blank() => Err(TableError::NoChannel),
+        true => Err(TableError::NoChannelFor(qmgr)),
         false => Ok(entries),
     }
 }
 
-fn parse_channel(value: &Value) -> Result<Vec<CcdtEntry>, String> {
+fn parse_channel(value: &Value) -> Result<Vec<CcdtEntry>, ChannelError> {
     const SECTIONS: [&str; 9] = [
         "name",
         "type",
@@ -194,22 +236,22 @@ fn parse_channel(value: &Value) -> Result<Vec<CcdtEntry>, String> {
         "transmissionSecurity",
     ];
     if value["type"] != "clientConnection" {
-        return Err("its type must be \"clientConnection\"".to_owned());
+        return Err(ChannelError::Type);
     }
     let mut keys = value.as_object().into_iter().flat_map(|object| object.keys());
     if let Some(key) = keys.find(|key| !SECTIONS.contains(&key.as_str())) {
-        return Err(format!("unknown attribute {key:?}"));
+        return Err(ChannelError::UnknownAttribute(key.clone()));
     }
     if let Some(pointer) = UNSUPPORTED.iter().find(|pointer| value.pointer(pointer).is_some_and(is_set)) {
-        return Err(format!("{} is not supported; remove it", pointer[1..].replace('/', ".")));
+        return Err(ChannelError::Unsupported { pointer });
     }
-    let channel = Channel::deserialize(value).map_err(|error| error.to_string())?;
-    let name = channel.name.parse().map_err(|error| format!("name: {error}"))?;
+    let channel = Channel::deserialize(value)?;
+    let name = channel.name.parse().map_err(ChannelError::Name)?;
     let cipher = parse_optional(&channel.transmission_security.cipher_specification)?;
     let peer_name = parse_optional(&channel.transmission_security.certificate_peer_name)?;
     let addresses = channel.client_connection.connection;
     if addresses.is_empty() || addresses.iter().any(|address| address.host.trim().is_empty()) {
-        return Err("clientConnection.connection needs a host".to_owned());
+        return Err(ChannelError::NoHost);
     }
     let ignored = PREFERENCES.iter().filter(|(pointer, _)| value.pointer(pointer).is_some_and(is_set));
     let notes: Vec<_> = ignored
@@ -234,8 +276,8 @@ fn parse_channel(value: &Value) -> Result<Vec<CcdtEntry>, String> {
     Ok(addresses.into_iter().map(entry).collect())
 }
 
-fn parse_optional<T: std::str::FromStr<Err: ToString>>(text: &str) -> Result<Option<T>, String> {
-    (!text.trim().is_empty()).then(|| text.parse().map_err(|error: T::Err| error.to_string())).transpose()
+fn parse_optional<T: std::str::FromStr>(text: &str) -> Result<Option<T>, T::Err> {
+    (!text.trim().is_empty()).then(|| text.parse()).transpose()
 }
 
 /// Returns `true` if the attribute has a non-empty value. Generated tables list every attribute, and leave
@@ -269,25 +311,25 @@ mod tests {
         json!({ "channel": [channel("TO.A", "A", json!([{ "host": "a" }])), secure] })
     }
 
-    fn read(table: &Value, qmgr: &str) -> Result<Vec<CcdtEntry>, String> {
+    fn read(table: &Value, qmgr: &str) -> Result<Vec<CcdtEntry>, TableError> {
         parse(table.to_string().as_bytes(), parse_qmgr_or_group(qmgr).unwrap_or(QMgrName::BLANK))
     }
 
     #[test]
     fn addresses_are_selected_by_queue_manager() {
-        assert!(read(&table(), "").unwrap_err().contains("several queue managers"));
+        assert!(read(&table(), "").unwrap_err().to_string().contains("several queue managers"));
         let entries = read(&table(), "B").unwrap();
         let addresses: Vec<_> =
             entries.iter().map(|entry| (&*entry.options.host, entry.options.port)).collect();
         assert_eq!(addresses, [("b1", 443), ("b2", 1414)]);
         assert_eq!(entries[1].cipher, "ANY_TLS13".parse().ok());
         assert_eq!(entries[1].peer_name, "CN=b".parse().ok());
-        assert!(read(&table(), "C").unwrap_err().contains("no channel for queue manager C"));
+        assert!(read(&table(), "C").unwrap_err().to_string().contains("no channel for queue manager C"));
     }
 
     #[test]
     fn group_selects_channels_and_accepts_any_name() {
-        assert_eq!(read(&table(), "*B"), read(&table(), "B"));
+        assert_eq!(read(&table(), "*B").unwrap(), read(&table(), "B").unwrap());
         let expected = |text| expected_qmgr(parse_qmgr_or_group(text).unwrap());
         assert_eq!([expected("*B"), expected("*"), expected("B")], [None, None, "B".parse().ok()]);
         assert!(parse_qmgr_or_group("**").is_err() && parse_qmgr_or_group("B*").is_err());
@@ -317,7 +359,7 @@ mod tests {
             let mut table = table();
             table["channel"][1][key] = value;
             table["channel"][1]["clientConnection"]["queueManager"] = json!("B");
-            let problem = read(&table, "B").unwrap_err();
+            let problem = read(&table, "B").unwrap_err().to_string();
             assert!(problem.starts_with("channel 2: ") && problem.contains(expected), "{problem}");
         }
     }

@@ -102,15 +102,21 @@ pub(super) struct Driver<S> {
     status_sender: watch::Sender<Status>,
 }
 
+/// The driver's ends of the channels to the application.
+pub(super) struct Channels {
+    pub(super) commands: mpsc::Receiver<Command>,
+    pub(super) inbox: mpsc::UnboundedSender<Received>,
+    pub(super) outcomes: mpsc::UnboundedSender<(Sequence, PutOutcome)>,
+    pub(super) published: watch::Sender<Status>,
+}
+
 impl<S: DeviceStore> Driver<S> {
     pub(super) fn new(
-        (id, options): (DeviceId, DeviceOptions),
+        id: DeviceId,
+        options: DeviceOptions,
         tls: Option<Connector>,
         store: S,
-        commands: mpsc::Receiver<Command>,
-        inbox: mpsc::UnboundedSender<Received>,
-        outcomes: mpsc::UnboundedSender<(Sequence, PutOutcome)>,
-        published: watch::Sender<Status>,
+        Channels { commands, inbox, outcomes, published }: Channels,
     ) -> Self {
         let protocol = machine(&options, &store).with_id(id);
         let taken = store.content().unused().len() as u64;

@@ -187,13 +187,16 @@ impl Device {
         let (outcome_sender, outcomes) = mpsc::unbounded_channel();
         let (status_sender, status) = watch::channel(Status::default());
         let driver = Driver::new(
-            (id, options),
+            id,
+            options,
             tls,
             store,
-            command_receiver,
-            inbox_sender,
-            outcome_sender,
-            status_sender,
+            driver::Channels {
+                commands: command_receiver,
+                inbox: inbox_sender,
+                outcomes: outcome_sender,
+                published: status_sender,
+            },
         );
         let task = tokio::spawn(driver.run());
         Self { commands, inbox, outcomes, status, task }

@@ -89,10 +89,19 @@ impl TlsError {
     /// Returns the TLS error among the causes of an error from a library that ran the handshake itself.
     #[doc(hidden)]
     pub fn among_causes(error: &(dyn std::error::Error + 'static)) -> Option<Self> {
-        std::iter::successors(Some(error), |error| error.source()).find_map(|cause| {
-            let inner = cause.downcast_ref::<io::Error>()?.get_ref()?;
-            inner.downcast_ref::<Error>().cloned().map(Self::from_rustls)
-        })
+        rustls_cause(error).cloned().map(Self::from_rustls)
+    }
+
+    /// Returns whether such an error was caused by a certificate that no trusted CA has signed.
+    #[doc(hidden)]
+    pub fn is_caused_by_untrusted_ca(error: &(dyn std::error::Error + 'static)) -> bool {
+        match rustls_cause(error) {
+            Some(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => true,
+            Some(Error::InvalidCertificate(CertificateError::Other(other))) => {
+                other.0.downcast_ref().map(Rejection::flaw) == Some(&Flaw::Untrusted)
+            }
+            _ => false,
+        }
     }
 
     pub(crate) fn revoked() -> Self {
@@ -159,6 +168,11 @@ impl From<TlsError> for io::Error {
     fn from(error: TlsError) -> Self {
         Self::new(io::ErrorKind::InvalidData, error)
     }
+}
+
+fn rustls_cause<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a Error> {
+    std::iter::successors(Some(error), |error| error.source())
+        .find_map(|cause| cause.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref())
 }
 
 fn incompatibility(why: &PeerIncompatible) -> String {

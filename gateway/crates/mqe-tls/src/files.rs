@@ -109,7 +109,7 @@ impl Contents {
                     _ => (cert, in_cert),
                 };
                 material.identity =
-                    Some(Arc::new(Identity::new((cert, chain), (key, private_key(key, &in_key)?))?));
+                    Some(Arc::new(Identity::new(cert, chain, key, private_key(key, &in_key)?)?));
             }
             (None, Some(key)) => {
                 return Err(key.invalid("a key was given without its certificate; specify that too"));

@@ -26,8 +26,10 @@ pub(crate) struct Identity {
 
 impl Identity {
     pub(crate) fn new(
-        (cert_file, mut chain): (&Content, Vec<ParsedCert>),
-        (key_file, key): (&Content, &[u8]),
+        cert_file: &Content,
+        mut chain: Vec<ParsedCert>,
+        key_file: &Content,
+        key: &[u8],
     ) -> Result<Self, FileError> {
         let loaded = load(key);
         // PKCS#12 and PKCS#7 files store certificates in any order, but the one that matches the key must be

@@ -8,7 +8,7 @@ use std::time::Duration;
 use mqe_tls::Connector;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 use tokio_postgres::config::{Host, SslMode};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::tls::MakeTlsConnect;
@@ -20,12 +20,49 @@ use crate::servers::Server;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-/// Pairs of error text and remedy, for errors that the client library reports only as text.
-const HINTS: [(&str, &str); 3] = [
-    ("password missing", "; set [ha] password_file"),
-    ("not signed by a trusted CA", "; set [ha] ca_file to the CA of the server's certificate"),
-    ("does not support TLS", "; enable ssl on the server, or add sslmode=disable on a trusted network"),
-];
+/// The failure to reach a primary, with the outcome for each server.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot connect to a PostgreSQL primary ({}){}", self.list(), self.hint())]
+pub(crate) struct ConnectError {
+    failures: Vec<AttemptError>,
+}
+
+impl ConnectError {
+    fn list(&self) -> String {
+        self.failures.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+    }
+
+    /// Returns a remedy. The client library reports a missing password and a lack of TLS only as text.
+    fn hint(&self) -> &'static str {
+        let list = self.list();
+        let is_untrusted = |failure: &AttemptError| match failure {
+            AttemptError::Failed { error, .. } => {
+                mqe_tls::TlsError::is_caused_by_untrusted_ca(error.as_ref())
+            }
+            AttemptError::TimedOut { .. } | AttemptError::Panicked(_) => false,
+        };
+        if list.contains("password missing") {
+            "; set [ha] password_file"
+        } else if self.failures.iter().any(is_untrusted) {
+            "; set [ha] ca_file to the CA of the server's certificate"
+        } else if list.contains("does not support TLS") {
+            "; enable ssl on the server, or add sslmode=disable on a trusted network"
+        } else {
+            ""
+        }
+    }
+}
+
+/// The reason why one server provided no session.
+#[derive(Debug, thiserror::Error)]
+enum AttemptError {
+    #[error("{server}: no response")]
+    TimedOut { server: Server },
+    #[error("{server}: {}", describe(error.as_ref()))]
+    Failed { server: Server, error: Failure },
+    #[error(transparent)]
+    Panicked(JoinError),
+}
 
 /// A connection to a primary. Dropping it closes the socket without cancelling anything.
 #[derive(Debug)]
@@ -59,27 +96,27 @@ pub(crate) async fn connect_to_primary(
     options: &Arc<Options>,
     connector: Option<&Connector>,
     timeout: Duration,
-) -> Result<Session, String> {
+) -> Result<Session, ConnectError> {
     let mut attempts = JoinSet::new();
     for server in &options.servers.list {
         let (options, connector, server) = (Arc::clone(options), connector.cloned(), server.clone());
         attempts.spawn(async move {
             let outcome = tokio::time::timeout(timeout, open(&options, connector, &server)).await;
-            let outcome = outcome.unwrap_or_else(|_| Err("no response".into()));
-            outcome.map_err(|error| format!("{server}: {}", describe(error.as_ref())))
+            match outcome {
+                Ok(opened) => opened.map_err(|error| AttemptError::Failed { server, error }),
+                Err(_) => Err(AttemptError::TimedOut { server }),
+            }
         });
     }
     let mut failures = Vec::new();
     while let Some(outcome) = attempts.join_next().await {
-        match outcome.unwrap_or_else(|panic| Err(panic.to_string())) {
+        match outcome.unwrap_or_else(|panic| Err(AttemptError::Panicked(panic))) {
             Ok(session) => return Ok(session),
             Err(failure) => failures.push(failure),
         }
     }
-    failures.sort();
-    let failures = failures.join("; ");
-    let hint = HINTS.iter().find(|(symptom, _)| failures.contains(symptom)).map_or("", |(_, hint)| hint);
-    Err(format!("cannot connect to a PostgreSQL primary ({failures}){hint}"))
+    failures.sort_by_cached_key(ToString::to_string);
+    Err(ConnectError { failures })
 }
 
 async fn open(options: &Options, connector: Option<Connector>, server: &Server) -> Result<Session, Failure> {

@@ -183,7 +183,7 @@ impl Database {
                 .await
                 {
                     Ok(session) => session,
-                    Err(why) => return (None, Err(unavailable(why))),
+                    Err(why) => return (None, Err(unavailable(why.to_string()))),
                 },
             };
             match tokio::time::timeout(timeout, work(&mut session)).await {

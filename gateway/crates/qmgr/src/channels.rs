@@ -188,7 +188,7 @@ pub(crate) struct ChannelInstance {
     /// The object number of the transmission queue.
     pub(crate) queue: Option<u64>,
     /// The remaining SHORTRTY and LONGRTY retries.
-    pub(crate) retries_left: (u32, u32),
+    pub(crate) retries_left: record::RetryCounts,
     /// The partner's queue manager, or blank until it is known.
     pub(crate) partner: QMgrName,
     pub(crate) connection: String,

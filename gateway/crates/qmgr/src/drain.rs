@@ -7,6 +7,7 @@ use std::ops::Bound;
 use mq_wire::{QName, Reason};
 use mqsc::{Name, Pattern};
 
+use crate::local::LockLimits;
 use crate::local::{LockOwner, LockedMessage};
 use crate::manager::QueueManager;
 use crate::mqi::verb::Now;
@@ -103,7 +104,7 @@ impl QueueManager {
                 continue;
             }
             let before = all.len();
-            self.lock_more(now, number, holder, (messages_max, bytes_max), &mut all, &mut bytes);
+            self.lock_more(now, number, holder, LockLimits { messages_max, bytes_max }, &mut all, &mut bytes);
             if self.directory.local(number).is_some_and(|local| local.index.len() > 0) {
                 self.drained.mark_ready(number);
                 if all.len() == before {

@@ -157,6 +157,12 @@ pub(crate) struct CallerUnit {
 /// The number of header bytes by which a put from the gateway itself may exceed the queue manager's MAXMSGL.
 const HEADER_ALLOWANCE: u32 = 4_000;
 
+/// The limits on the messages that one call locks.
+pub(crate) struct LockLimits {
+    pub(crate) messages_max: usize,
+    pub(crate) bytes_max: usize,
+}
+
 impl QueueManager {
     /// Locks the next messages of a queue, in order. Stops at `messages_max` or `bytes_max`, but the first
     /// message may exceed `bytes_max`. Returns an empty list if there are none. Fails with 2042 while the
@@ -193,7 +199,7 @@ impl QueueManager {
             return Err(Reason::OPTION_NOT_VALID_FOR_TYPE);
         }
         let (mut locked, mut bytes) = (Vec::new(), 0);
-        self.lock_more(now, number, holder, (messages_max, bytes_max), &mut locked, &mut bytes);
+        self.lock_more(now, number, holder, LockLimits { messages_max, bytes_max }, &mut locked, &mut bytes);
         self.sweep_soon(now);
         Ok(locked)
     }
@@ -205,7 +211,7 @@ impl QueueManager {
         now: Now,
         number: u64,
         holder: LockOwner,
-        (messages_max, bytes_max): (usize, usize),
+        LockLimits { messages_max, bytes_max }: LockLimits,
         locked: &mut Vec<LockedMessage>,
         bytes: &mut usize,
     ) {

@@ -16,6 +16,8 @@ use crate::monitoring::events::{CallTarget, Event, PendingEvent, Qualifier};
 use crate::monitoring::settings::MonitoringSettings;
 use crate::monitoring::statistics::{DisconnectType, Statistics};
 use crate::mqi::connection::Connection;
+use crate::mqi::get::GetCall;
+use crate::mqi::put::PutExtras;
 use crate::mqi::read_first::PendingRead;
 use crate::mqi::scan::Scans;
 use crate::mqi::verb::{
@@ -160,18 +162,27 @@ impl QueueManager {
             Verb::Disconnect => Ok(self.disconnect(now, conn, batch, out)),
             _ if self.stopping => Err(Reason::Q_MGR_STOPPING),
             Verb::Open(request) => self.open(now, conn, *request, extras.selector, batch),
-            Verb::Close { handle, options } => self.close(now, (conn, handle), options, batch, out),
-            Verb::Put(request) => self.put(now, conn, (*request, None), delay_ms, batch, out),
-            Verb::PutFile(request, file) => self.put(now, conn, (*request, Some(file)), delay_ms, batch, out),
-            Verb::Put1(request) => self.put1(now, conn, (*request, None), delay_ms, batch, out),
-            Verb::Put1File(request, file) => {
-                self.put1(now, conn, (*request, Some(file)), delay_ms, batch, out)
+            Verb::Close { handle, options } => self.close(now, conn, handle, options, batch, out),
+            Verb::Put(request) => {
+                self.put(now, conn, *request, PutExtras { file: None, delay_ms }, batch, out)
             }
-            Verb::Get(request) => match self.get(now, conn, call, (&request, &extras), None, batch, out) {
-                Ok(None) => return self.finish_step(now, batch, out),
-                Ok(Some(response)) => Ok(response),
-                Err(reason) => Err(reason),
-            },
+            Verb::PutFile(request, file) => {
+                self.put(now, conn, *request, PutExtras { file: Some(file), delay_ms }, batch, out)
+            }
+            Verb::Put1(request) => {
+                self.put1(now, conn, *request, PutExtras { file: None, delay_ms }, batch, out)
+            }
+            Verb::Put1File(request, file) => {
+                self.put1(now, conn, *request, PutExtras { file: Some(file), delay_ms }, batch, out)
+            }
+            Verb::Get(request) => {
+                let get = GetCall { conn, call, request: &request, extras: &extras };
+                match self.get(now, get, None, batch, out) {
+                    Ok(None) => return self.finish_step(now, batch, out),
+                    Ok(Some(response)) => Ok(response),
+                    Err(reason) => Err(reason),
+                }
+            }
             Verb::Inquire { handle, selectors, int_count, char_length } => {
                 self.inquire(conn, handle, &selectors, int_count, char_length)
             }

@@ -33,6 +33,14 @@ use crate::queue::{Directory, ExpiredMessages, QueueObject};
 use crate::settings::Settings;
 use crate::trigger::Triggers;
 
+/// The recovered state of messages that is stored apart from their records.
+struct MessageState<'a> {
+    backouts: &'a BTreeMap<u64, u16>,
+    specials: &'a BTreeMap<u64, SpecialAttributes>,
+    clearing: &'a BTreeMap<u64, Id>,
+    in_doubt: &'a BTreeMap<Id, LockOwner>,
+}
+
 impl QueueManager {
     /// Builds the queue manager from the recovered keys that start with `q`, and the recovered messages whose
     /// owner id has the top bit clear. Creates the default objects on the first start. Deletes non-persistent
@@ -126,11 +134,14 @@ impl QueueManager {
         manager.channels.seed_run_ids(batch.start());
         let in_doubt = manager.channels.in_doubt();
         manager.recover_messages(
-            (now, recovered),
-            &stored.backouts,
-            &stored.specials,
-            &stored.clearing,
-            &in_doubt,
+            now,
+            recovered,
+            MessageState {
+                backouts: &stored.backouts,
+                specials: &stored.specials,
+                clearing: &stored.clearing,
+                in_doubt: &in_doubt,
+            },
             &mut commit,
         );
         manager.sweep.next_step = Some(now.instant);
@@ -179,11 +190,9 @@ impl QueueManager {
 
     fn recover_messages(
         &mut self,
-        (now, recovered): (Now, &Recovered),
-        backouts: &BTreeMap<u64, u16>,
-        specials: &BTreeMap<u64, SpecialAttributes>,
-        clearing: &BTreeMap<u64, Id>,
-        in_doubt: &BTreeMap<Id, LockOwner>,
+        now: Now,
+        recovered: &Recovered,
+        MessageState { backouts, specials, clearing, in_doubt }: MessageState<'_>,
         commit: &mut Commit,
     ) {
         for message in recovered.messages.iter().filter(|message| message.owner.0 >> 63 == 0) {

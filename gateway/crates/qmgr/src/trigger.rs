@@ -31,7 +31,9 @@ pub use self::explain::{ConditionStatus, TriggerExplanation};
 pub(crate) use self::history::TriggerHistory;
 pub use self::history::{TriggerCause, TriggerOutcome, TriggerRecord};
 pub(crate) use self::message::is_dead_lettered_trigger_for;
+use crate::UndeliverableMessage;
 use crate::manager::QueueManager;
+use crate::message::generated::GeneratedMessage;
 use crate::mqi::verb::{Effect, Now, Rights};
 use crate::object::DefinitionType;
 use crate::queue::QueueObject;
@@ -276,16 +278,17 @@ impl QueueManager {
     fn put_trigger(&mut self, now: Now, trigger: Trigger, batch: &mut Batch, out: &mut Vec<Effect>) {
         let Trigger { queue, cause, init_q, body, from_dead_letter, .. } = trigger;
         let md = message::descriptor(now, self.settings.name, self.ccsid(), self.new_msg_id(batch.start()));
-        let (to, mut held) = ((init_q, QMgrName::BLANK), Vec::new());
+        let message =
+            GeneratedMessage { queue: init_q, q_mgr: QMgrName::BLANK, md: md.clone(), body: body.clone() };
+        let mut held = Vec::new();
         self.triggers.putting = Some(PutInProgress::TriggerMessage);
-        let put =
-            self.put_generated(now, to, Rights::Admin, (md.clone(), body.clone()), None, batch, &mut held);
+        let put = self.put_generated(now, message, Rights::Admin, None, batch, &mut held);
         if let Err(reason) = put {
             self.triggers.putting = Some(PutInProgress::DeadLetter);
-            let to = (init_q, self.settings.name);
+            let letter = UndeliverableMessage { reason, queue: init_q, q_mgr: self.settings.name, md, body };
             let dead = match from_dead_letter {
                 true => Err(reason),
-                false => self.dead_letter(now, to, reason, (md, body), None, batch, &mut held),
+                false => self.dead_letter(now, letter, None, batch, &mut held),
             };
             let outcome = match dead {
                 Ok(()) => TriggerOutcome::DeadLetter(reason),

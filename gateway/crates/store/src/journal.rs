@@ -228,7 +228,8 @@ impl Journal {
             .map(|(setup, resumed)| Index::start(setup, resumed, threads == Threads::Own))
             .transpose()?;
         let committer = Committer::new(
-            (Arc::clone(&files), Arc::clone(&lock)),
+            Arc::clone(&files),
+            Arc::clone(&lock),
             Arc::clone(&segments),
             Arc::clone(&shared),
             writer,
@@ -270,7 +271,7 @@ impl Journal {
         };
         if let Some(index) = &mut journal.index {
             // Reconstruct the checkpoint that recovery has already written.
-            let checkpoint = recover::build_checkpoint(&journal.ledger, (start, nonce), written, (1, 1));
+            let checkpoint = recover::build_checkpoint(&journal.ledger, start, nonce, written, 1, 1);
             index.stage(&journal.ledger, written);
             index.flush(checkpoint, &journal.segments, journal.shared.disk_space());
         }
@@ -333,8 +334,8 @@ impl Journal {
         self.ledger.set_end(position.segment, position.offset);
         self.uncovered_since_ms = None;
         self.checkpoint_in_progress = true;
-        let counters = (self.next_id, self.next_unit);
-        let start = (self.start, self.nonce);
+        let (next_id, next_unit) = (self.next_id, self.next_unit);
+        let (start, nonce) = (self.start, self.nonce);
         let mut snapshot = self.snapshots.pop_front();
         if let Some(request) = &mut snapshot {
             request.bodies = self.ledger.body_files();
@@ -343,7 +344,7 @@ impl Journal {
             index.stage(&self.ledger, position);
         }
         PendingCheckpoint {
-            checkpoint: recover::build_checkpoint(&self.ledger, start, position, counters),
+            checkpoint: recover::build_checkpoint(&self.ledger, start, nonce, position, next_id, next_unit),
             droppable: self.ledger.dead_segments(position.segment),
             dead_bodies: self.ledger.take_dead_bodies(),
             snapshot,

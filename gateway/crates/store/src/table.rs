@@ -75,7 +75,7 @@ impl Folder for SledFolder {
         self.create().map_err(|error| TableError::Write(error.to_string()))?;
         let path = self.0.join(number.to_string());
         let config = sled::Config::new().path(&path).cache_capacity(CACHE_BYTES);
-        let db = guarded(|| config.flush_every_ms(Some(FLUSH_EVERY_MS)).open()).map_err(TableError::Write)?;
+        let db = guarded(TableError::Write, || config.flush_every_ms(Some(FLUSH_EVERY_MS)).open())?;
         Ok(Arc::new(Sled { db, folder: RemoveOnDrop { path, is_armed: AtomicBool::new(false) } }))
     }
 
@@ -136,35 +136,37 @@ impl Sled {
     /// Repeating an access costs less than reading a node.
     fn hasten_eviction(&self, key: &[u8]) {
         // Ignore errors here, because the real access reports them.
-        let _ = guarded(|| (0..ACCESS_REPEATS).try_for_each(|_| self.db.contains_key(key).map(drop)));
+        let _ = guarded(TableError::Read, || {
+            (0..ACCESS_REPEATS).try_for_each(|_| self.db.contains_key(key).map(drop))
+        });
     }
 }
 
 impl Table for Sled {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TableError> {
-        let value = guarded(|| self.db.get(key)).map_err(TableError::Read)?;
+        let value = guarded(TableError::Read, || self.db.get(key))?;
         self.hasten_eviction(key);
         Ok(value.map(|value| value.to_vec()))
     }
 
     fn put(&self, key: &[u8], value: Vec<u8>) -> Result<(), TableError> {
-        guarded(|| self.db.insert(key, value)).map_err(TableError::Write)?;
+        guarded(TableError::Write, || self.db.insert(key, value))?;
         self.hasten_eviction(key);
         Ok(())
     }
 
     fn remove(&self, key: &[u8]) -> Result<(), TableError> {
-        guarded(|| self.db.remove(key)).map_err(TableError::Write)?;
+        guarded(TableError::Write, || self.db.remove(key))?;
         self.hasten_eviction(key);
         Ok(())
     }
 
     fn sync(&self) -> Result<(), TableError> {
-        guarded(|| self.db.flush()).map(drop).map_err(TableError::Write)
+        guarded(TableError::Write, || self.db.flush()).map(drop)
     }
 
     fn disk_bytes(&self) -> u64 {
-        guarded(|| self.db.size_on_disk()).unwrap_or(0)
+        guarded(TableError::Read, || self.db.size_on_disk()).unwrap_or(0)
     }
 
     fn discard(&self) {
@@ -173,10 +175,13 @@ impl Table for Sled {
 }
 
 /// Runs a sled operation, and converts a panic into an error. sled panics on some kinds of damage.
-fn guarded<T>(work: impl FnOnce() -> sled::Result<T>) -> Result<T, String> {
+fn guarded<T>(
+    failed: fn(String) -> TableError,
+    work: impl FnOnce() -> sled::Result<T>,
+) -> Result<T, TableError> {
     match std::panic::catch_unwind(AssertUnwindSafe(work)) {
-        Ok(result) => result.map_err(|error| error.to_string()),
-        Err(_) => Err("sled panicked".to_owned()),
+        Ok(result) => result.map_err(|error| failed(error.to_string())),
+        Err(_) => Err(failed("sled panicked".to_owned())),
     }
 }
 

@@ -73,7 +73,8 @@ pub fn parse<D: Hash + Eq>(
     check_token: impl Fn(&str) -> Result<(), String>,
 ) -> Result<List, CappedErrors> {
     let at = |line: usize, problem: &str| format!("{file}:{line}: {problem}");
-    let fail = |(line, problem): (usize, String)| CappedErrors::from_iter([at(line, &problem)]);
+    let fail =
+        |(line, problem): (usize, ListError)| CappedErrors::from_iter([at(line, &problem.to_string())]);
     let (text, declared) = without_comments(text).map_err(fail)?;
     let header = find_header(&text, declared, |name| device(name).is_some()).map_err(fail)?;
     let separator =
@@ -93,27 +94,30 @@ pub fn parse<D: Hash + Eq>(
         };
         let entry = cells.and_then(|(name, token)| {
             let Some(device) = device(name) else {
-                let hint = header.is_none().then(|| format!("; if this is a title or heading, {ADD_HEADER}"));
-                return Err(format!("not a valid device name{}{}", invalid_name_reason(name), hint.unwrap_or_default()));
+                let reason = invalid_name_reason(name);
+                return Err(match header {
+                    Some(_) => ListError::InvalidName { reason },
+                    None => ListError::InvalidNameOrTitle { reason },
+                });
             };
             if header.is_none() && token.is_some_and(|token| follow_same_scheme(name, token)) {
-                return Err(format!("the second column looks like another device, not a token; put each name on its own line, or {ADD_HEADER}"));
+                return Err(ListError::DeviceAsToken);
             }
             token.map(&check_token).transpose().map_err(|problem| match header {
-                Some(_) => problem,
-                None => format!("{problem}; if the second column is not a token, {ADD_HEADER}"),
+                Some(_) => ListError::InvalidToken { problem },
+                None => ListError::InvalidTokenOrColumn { problem },
             })?;
             match *seen.entry(device).or_insert(line) {
-                first if first < line => Err(format!("the device is listed twice, first on line {first}")),
+                first if first < line => Err(ListError::Duplicate { first }),
                 _ => Ok(Entry { line, name: name.to_owned(), token: token.map(str::to_owned) }),
             }
         });
         match entry {
             Ok(entry) => entries.push(entry),
-            Err(problem) => problems.push(at(line, &problem)),
+            Err(problem) => problems.push(at(line, &problem.to_string())),
         }
         if seen.len() > DEVICES_MAX {
-            return Err(fail((line, format!("a list can have at most {DEVICES_MAX} devices"))));
+            return Err(fail((line, ListError::TooManyDevices)));
         }
     }
     if !has_ended {
@@ -132,9 +136,52 @@ pub fn parse<D: Hash + Eq>(
     if problems.count() > 0 { Err(problems) } else { Ok(List { entries, note }) }
 }
 
+/// A defect in one line of a list.
+#[derive(Debug, thiserror::Error)]
+enum ListError {
+    #[error("the row has more columns than the header")]
+    TooManyColumns,
+    #[error("this is a second header with other columns; split the file here")]
+    SecondHeader,
+    #[error("the row has no device name")]
+    NoName,
+    #[error("the second column looks like a place or description, not a token; {ADD_HEADER}")]
+    PhraseAsToken,
+    #[error("the second column looks like an address, a SIM number or a date, not a token; {ADD_HEADER}")]
+    IdentifierAsToken,
+    #[error(
+        "the second column looks like another device, not a token; put each name on its own \
+         line, or {ADD_HEADER}"
+    )]
+    DeviceAsToken,
+    #[error("expected NAME or NAME TOKEN; to read a file with titles or other columns, {ADD_HEADER}")]
+    NotNameAndToken,
+    #[error("the line is longer than {LINE_BYTES_MAX} bytes")]
+    LineTooLong,
+    #[error("a list can have at most {DEVICES_MAX} devices")]
+    TooManyDevices,
+    #[error("columns {one} and {other} could both be the {what}; rename one")]
+    AmbiguousColumns { one: usize, other: usize, what: &'static str },
+    #[error("not a valid device name{reason}")]
+    InvalidName { reason: String },
+    #[error("not a valid device name{reason}; if this is a title or heading, {ADD_HEADER}")]
+    InvalidNameOrTitle { reason: String },
+    #[error("{problem}")]
+    InvalidToken { problem: String },
+    #[error("{problem}; if the second column is not a token, {ADD_HEADER}")]
+    InvalidTokenOrColumn { problem: String },
+    #[error("the device is listed twice, first on line {first}")]
+    Duplicate { first: usize },
+    #[error(
+        "this could be a device or a title, because the header is on line {header}; remove it or move it \
+         below the header"
+    )]
+    AboveHeader { header: usize },
+}
+
 /// Blanks out comments, table ruler lines and Excel's `sep=` line, and appends [`SENTINEL`]. Also returns the
 /// separator that `sep=` declared.
-fn without_comments(text: &str) -> Result<(String, Option<char>), (usize, String)> {
+fn without_comments(text: &str) -> Result<(String, Option<char>), (usize, ListError)> {
     let (mut kept, mut declared) = (String::with_capacity(text.len() + 2), None);
     for (number, line) in (1..).zip(text.lines()) {
         let start = line.trim_start().trim_start_matches('"');
@@ -143,7 +190,7 @@ fn without_comments(text: &str) -> Result<(String, Option<char>), (usize, String
             line.trim_start().strip_prefix('#').is_some_and(|rest| !rest.starts_with(SEPARATORS));
         let is_rule = line.contains("---") && line.chars().all(|c| "-+| \t".contains(c));
         if line.len() > LINE_BYTES_MAX {
-            return Err((number, format!("the line is longer than {LINE_BYTES_MAX} bytes")));
+            return Err((number, ListError::LineTooLong));
         } else if let Some(rest) = start.strip_prefix("sep=").filter(|_| number == 1) {
             declared = rest.chars().next().filter(char::is_ascii);
         } else if !is_comment && !is_rule {
@@ -266,7 +313,7 @@ fn find_header(
     text: &str,
     declared: Option<char>,
     is_name: impl Fn(&str) -> bool,
-) -> Result<Option<Header>, (usize, String)> {
+) -> Result<Option<Header>, (usize, ListError)> {
     let separators =
         declared.map_or_else(|| [' ', '|', '\t', ';', ','].to_vec(), |separator| vec![separator]);
     // Command-line tools align their columns with runs of blanks.
@@ -307,10 +354,7 @@ fn find_header(
     for (columns, what) in [(&names, "device name"), (&tokens, "token")] {
         if let [one, other, ..] = columns[..] {
             let (one, other) = (one + 1, other + 1);
-            return Err((
-                row.line,
-                format!("columns {one} and {other} could both be the {what}; rename one"),
-            ));
+            return Err((row.line, ListError::AmbiguousColumns { one, other, what }));
         }
     }
     let is_data = |title: &Row| {
@@ -319,27 +363,25 @@ fn find_header(
         title.cell(names[0]).is_some_and(is_device)
     };
     if let Some(title) = rows(text, separator).take_while(|title| title.line < row.line).find(is_data) {
-        let problem =
-            format!("this could be a device or a title, because the header is on line {}", row.line);
-        return Err((title.line, problem + "; remove it or move it below the header"));
+        return Err((title.line, ListError::AboveHeader { header: row.line }));
     }
     Ok(Some(Header { separator, name: names[0], token: tokens.first().copied(), row }))
 }
 
 impl Header {
-    fn name_and_token<'a>(&self, row: &'a Row) -> Result<(&'a str, Option<&'a str>), String> {
+    fn name_and_token<'a>(&self, row: &'a Row) -> Result<(&'a str, Option<&'a str>), ListError> {
         if row.cells.len() > self.row.cells.len() {
-            return Err("the row has more columns than the header".to_owned());
+            return Err(ListError::TooManyColumns);
         }
         if row.cells.len() > 1 && row.cells.iter().all(|cell| self.row.cells.contains(cell)) {
-            return Err("this is a second header with other columns; split the file here".to_owned());
+            return Err(ListError::SecondHeader);
         }
-        let name = row.cell(self.name).ok_or("the row has no device name")?;
+        let name = row.cell(self.name).ok_or(ListError::NoName)?;
         Ok((name, self.token.and_then(|column| row.cell(column))))
     }
 }
 
-fn cells_without_header(row: &Row, separator: char) -> Result<(&str, Option<&str>), String> {
+fn cells_without_header(row: &Row, separator: char) -> Result<(&str, Option<&str>), ListError> {
     let cells: Vec<&str> = match &row.cells[..] {
         [line] => line.split([' ', '\t', ',']).filter(|word| !word.is_empty()).map(unquote).collect(),
         // Several tabs may align the tokens.
@@ -349,16 +391,10 @@ fn cells_without_header(row: &Row, separator: char) -> Result<(&str, Option<&str
     };
     match cells[..] {
         [name] => Ok((name, None)),
-        [_, token] if row.cells.len() > 1 && is_phrase(token) => {
-            Err(format!("the second column looks like a place or description, not a token; {ADD_HEADER}"))
-        }
-        [_, token] if row.cells.len() > 1 && is_public_identifier(token) => Err(format!(
-            "the second column looks like an address, a SIM number or a date, not a token; {ADD_HEADER}"
-        )),
+        [_, token] if row.cells.len() > 1 && is_phrase(token) => Err(ListError::PhraseAsToken),
+        [_, token] if row.cells.len() > 1 && is_public_identifier(token) => Err(ListError::IdentifierAsToken),
         [name, token] => Ok((name, Some(token))),
-        _ => Err(format!(
-            "expected NAME or NAME TOKEN; to read a file with titles or other columns, {ADD_HEADER}"
-        )),
+        _ => Err(ListError::NotNameAndToken),
     }
 }
 
@@ -429,12 +465,12 @@ fn only_first_name_lacks_digit(entries: &[Entry]) -> bool {
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> Result<String, String> {
+    fn read(text: &str) -> Result<String, CappedErrors> {
         let device = |name: &str| {
             (!name.is_empty() && name.chars().all(char::is_alphanumeric)).then(|| name.to_owned())
         };
         let check = |token: &str| if token.len() < 4 { Err("too short".to_owned()) } else { Ok(()) };
-        let list = parse("f", text, device, check).map_err(|problems| problems.to_string())?;
+        let list = parse("f", text, device, check)?;
         let show = |entry: Entry| format!("{}={} ", entry.name, entry.token.unwrap_or_default());
         Ok(list.entries.into_iter().map(show).collect())
     }
@@ -483,7 +519,7 @@ mod tests {
             ("s3cret\n# x\ns3cret", "f:3: the device is listed twice, first on line 1"),
             ("Name\n", "f contains no device names"),
         ] {
-            let error = read(text).unwrap_err();
+            let error = read(text).unwrap_err().to_string();
             assert!(error.starts_with(expected) && !error.contains("s3cret"), "{text}: {error}");
         }
     }

@@ -309,7 +309,8 @@ impl Core {
         let (now, feedback) = (turn.qmgr_now(), Feedback(dead.reason.0));
         self.queue_manager.report_before_discarding(
             now,
-            (&dead.md, &dead.body),
+            &dead.md,
+            &dead.body,
             feedback,
             commit,
             &mut turn.batch,

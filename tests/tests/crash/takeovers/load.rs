@@ -34,7 +34,7 @@ pub(super) struct Load {
 impl Load {
     /// Starts the queue manager and the nodes, given the database's connection string and the lease in
     /// milliseconds.
-    pub(super) fn start((database, lease_ms): (&str, u32), seed: u64) -> (Self, Nodes) {
+    pub(super) fn start(database: &str, lease_ms: u32, seed: u64) -> (Self, Nodes) {
         let mut hq = remote::queue_manager(GATEWAY);
         hq.restart();
         // DISCINT closes a frozen node's connection, which holds the transmission queue and possibly a unit
@@ -48,7 +48,8 @@ impl Load {
         let node = |name| {
             Node::with_database(
                 Service::prepare(GATEWAY).with_protocols(),
-                (database, "synchronous"),
+                database,
+                "synchronous",
                 name,
                 &config,
             )

@@ -27,7 +27,7 @@ struct Member {
 }
 
 impl Member {
-    fn start(name: &str, (patroni, programs): (&Path, &Path), etcd: SocketAddr, folder: &Path) -> Self {
+    fn start(name: &str, patroni: &Path, programs: &Path, etcd: SocketAddr, folder: &Path) -> Self {
         let (directory, database, api) = (folder.join(name), free_address(), free_address());
         // If the test process exits, SIGTERM makes Patroni stop its server too.
         let mut command = unprivileged("setpriv", folder);
@@ -104,7 +104,7 @@ fn fleet_survives_database_failover() {
         std::fs::read_to_string(ha::example("patroni.yml")).unwrap() + "watchdog:\n  mode: 'off'\n";
     std::fs::write(folder.join("patroni.yml"), settings).unwrap();
     let mut members = Vec::from(
-        ["db1", "db2", "db3"].map(|name| Member::start(name, (&patroni, &programs), clients, folder)),
+        ["db1", "db2", "db3"].map(|name| Member::start(name, &patroni, &programs, clients, folder)),
     );
     for role in ["synchronous", "asynchronous"] {
         wait_for_role(&members, role);
@@ -118,7 +118,7 @@ fn fleet_survives_database_failover() {
     Process::run("psql", psql, folder, TIMEOUT).succeeded();
 
     let ports: Vec<u16> = members.iter().map(|member| member.database.port()).collect();
-    let (mut load, mut nodes) = Load::start((&postgres::connection(&ports, false), 10_000), seed.number);
+    let (mut load, mut nodes) = Load::start(&postgres::connection(&ports, false), 10_000, seed.number);
     for _ in 0..10 {
         load.wait_for_progress(&mut nodes);
     }

@@ -127,7 +127,7 @@ fn database_connection_verifies_tls_and_rereads_password() {
     assert_failed(&node(&cluster, "a", &trusting(&pki)).ha(&["status"]), "sslmode=disable");
     let without_mode = cluster.connection().replace("sslmode=disable", "");
     let requires_tls =
-        Node::with_database(Service::prepare(GATEWAY), (&without_mode, "external"), "a", &trusting(&pki));
+        Node::with_database(Service::prepare(GATEWAY), &without_mode, "external", "a", &trusting(&pki));
     assert_failed(&requires_tls.ha(&["status"]), "server does not support TLS");
     cluster.use_tls(&pki);
     assert_failed(&node(&cluster, "a", &trusting(&other)).ha(&["status"]), "not signed by a trusted CA");

@@ -73,7 +73,7 @@ fn sender_and_receiver_verify_each_other() {
         service.restart();
         service
     });
-    Pair::CHANNEL.define((&one, one.mq()), (&two, two.mq()), "");
+    Pair::CHANNEL.define(&one, one.mq(), &two, two.mq(), "");
     let pair = Pair { one, two };
     let right = "SSLCIPH(ECDHE_ECDSA_AES_256_GCM_SHA384) SSLPEER('CN=localhost')";
     for (sender, receiver, expected) in [
@@ -81,7 +81,7 @@ fn sender_and_receiver_verify_each_other() {
         ("SSLCIPH(ANY) SSLPEER('CN=other')", right, "does not match CN=other"),
         (right, "SSLPEER('CN=other')", "AMQ9643"),
     ] {
-        Pair::CHANNEL.alter((&pair.one, sender), (&pair.two, receiver));
+        Pair::CHANNEL.alter(&pair.one, sender, &pair.two, receiver);
         assert_contains(&pair.one.try_mqsc("PING CHANNEL(ONE.TWO)").0, expected);
     }
     pair.restart_channel_with(right, right);

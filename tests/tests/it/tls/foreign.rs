@@ -152,7 +152,7 @@ fn tools_channels_and_devices_connect_to_stunnel() {
     let section = pki.config_section().replace("/ca.pem'\ncrl", "/qm2.pem'\ncrl");
     let mut near = Service::prepare(GATEWAY).with_config(&section);
     near.restart();
-    Pair::CHANNEL.define((&near, near.mq()), (&far, front), "SSLCIPH(ANY_TLS13) SSLPEER('CN=qm2')");
+    Pair::CHANNEL.define(&near, near.mq(), &far, front, "SSLCIPH(ANY_TLS13) SSLPEER('CN=qm2')");
     Pair::CHANNEL.start(&near, &far);
     let pair = Pair { one: near, two: far };
     pair.send("DEV.QUEUE.1", "through the tunnel");

@@ -89,7 +89,7 @@ impl Caller {
             };
             let next = match std::mem::replace(&mut self.state, State::Failed) {
                 State::Proposed { proposal, rounds, deadline } => {
-                    self.handle_response(now, &frame, (proposal, rounds, deadline))
+                    self.handle_response(now, &frame, proposal, rounds, deadline)
                 }
                 State::Securing { terms, input: None, deadline } => {
                     handle_security_frame(&frame, terms, deadline)
@@ -111,7 +111,9 @@ impl Caller {
         &mut self,
         now: Instant,
         frame: &crate::link::Frame,
-        (proposal, rounds, deadline): (Box<InitialData>, u32, Instant),
+        proposal: Box<InitialData>,
+        rounds: u32,
+        deadline: Instant,
     ) -> Result<State, MessageError> {
         match frame.header.segment_type {
             SegmentType::INITIAL_DATA => {

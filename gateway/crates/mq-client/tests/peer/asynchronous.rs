@@ -32,7 +32,7 @@ async fn grant_reservation(peer: &mut Conversation, granted: u32, counter: u32, 
     body.extend(coding.u32(granted));
     body.extend(coding.u32(counter));
     body.extend(base);
-    peer.reply(&call, (0, 0), 0, &body).await;
+    peer.reply(&call, 0, 0, 0, &body).await;
 }
 
 fn check_reserve(call: &Call) {
@@ -83,10 +83,10 @@ async fn async_puts_use_reserved_ids_without_replies() {
             let call = peer.expect_call(0x86).await;
             let put = call.body_reader(&peer).put();
             assert_eq!(put.pmo.number("Options"), SYNC | 0x4);
-            peer.reply_to_put(&call, (0, 0), None, &put, &full_md(1)).await;
+            peer.reply_to_put(&call, 0, 0, None, &put, &full_md(1)).await;
             reply_to_stat(&mut peer).await;
             let call = peer.expect_call(0x8A).await;
-            peer.reply(&call, (0, 0), 0, &[]).await;
+            peer.reply(&call, 0, 0, 0, &[]).await;
         };
         let client = async {
             let options = PutOptions::ASYNC_RESPONSE | PutOptions::SYNCPOINT;
@@ -141,7 +141,7 @@ async fn reply_to_stat(peer: &mut Conversation) {
         .set("ResolvedObjectName", "FULL.BASE")
         .set("ResolvedQMgrName", "QM.B");
     let body = [peer.coding().u32(0).to_vec(), STS.write(&sts, peer.coding())].concat();
-    peer.reply(&call, (0, 0), 0, &body).await;
+    peer.reply(&call, 0, 0, 0, &body).await;
 }
 
 fn check_stat(puts: mq_client::AsyncPuts) {
@@ -168,7 +168,7 @@ async fn async_put_awaits_reply_without_spirequest() {
             let call = peer.expect_call(0x86).await;
             let put = call.body_reader(&peer).put();
             assert_eq!((put.pmo.number("Options"), put.md.bytes("MsgId")), (ASYNC, &[0; 24][..]));
-            peer.reply_to_put(&call, (0, 0), None, &put, &full_md(1)).await;
+            peer.reply_to_put(&call, 0, 0, None, &put, &full_md(1)).await;
             reply_to_stat(&mut peer).await;
         };
         let client = async {
@@ -193,13 +193,13 @@ async fn put_needing_generated_ids_awaits_reply() {
             let call = peer.expect_call(0x86).await;
             let put = call.body_reader(&peer).put();
             assert_eq!(put.pmo.number("Options"), SYNC);
-            peer.reply_to_put(&call, (0, 0), None, &put, &full_md(1)).await;
+            peer.reply_to_put(&call, 0, 0, None, &put, &full_md(1)).await;
         }
         for _ in 0..2 {
             let call = peer.expect_call(0x86).await;
             let put = call.body_reader(&peer).put();
             assert_eq!(put.pmo.number("Options") & (SYNC | ASYNC), SYNC);
-            peer.reply_to_put(&call, (0, 0), None, &put, &full_md(2)).await;
+            peer.reply_to_put(&call, 0, 0, None, &put, &full_md(2)).await;
         }
     };
     let client = async {
@@ -244,7 +244,7 @@ async fn long_async_puts_arrive_in_order() {
             assert!(put.data == vec![number; 50_000], "{number}");
         }
         let call = peer.expect_call(0x8A).await;
-        peer.reply(&call, (0, 0), 0, &[]).await;
+        peer.reply(&call, 0, 0, 0, &[]).await;
     };
     let client = async {
         for number in 0..50_u8 {

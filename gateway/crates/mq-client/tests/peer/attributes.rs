@@ -26,7 +26,7 @@ async fn character_attributes_convert_in_every_code_page() {
                 }
                 body.extend(peer.coding().chars("a queue, présent [1]", 64));
                 body.extend(peer.coding().chars("APP.QUEUE", 48));
-                peer.reply(&call, (0, 0), 2, &body).await;
+                peer.reply(&call, 0, 0, 2, &body).await;
 
                 let call = peer.expect_call(0x88).await;
                 let mut reader = call.body_reader(&peer);
@@ -39,7 +39,7 @@ async fn character_attributes_convert_in_every_code_page() {
                 reader.end();
                 // Some queue managers echo the request's body.
                 let body = call.body.clone();
-                peer.reply(&call, (0, 0), 2, &body).await;
+                peer.reply(&call, 0, 0, 2, &body).await;
             };
             let client = async {
                 let selectors = [2013, 3, 2016, 15].map(Selector).to_vec();
@@ -68,9 +68,9 @@ async fn warnings_return_values_and_errors_do_not() {
             let mut body = requested.echo(peer.coding());
             body.extend(peer.coding().u32(u32::MAX));
             body.extend(peer.coding().chars("", 48));
-            peer.reply(&call, codes, 2, if whole { &body } else { &[] }).await;
+            peer.reply(&call, codes.0, codes.1, 2, if whole { &body } else { &[] }).await;
             let call = peer.expect_call(0x88).await;
-            peer.reply(&call, codes, 2, &[]).await;
+            peer.reply(&call, codes.0, codes.1, 2, &[]).await;
         };
         let client = async {
             let selectors = vec![Selector(2016), Selector(22)];
@@ -98,7 +98,7 @@ async fn mismatched_attribute_counts_break_connection() {
             (requested.integers, requested.chars) = (integers, chars);
             let mut body = requested.echo(peer.coding());
             body.extend(vec![0; 4 * integers as usize + chars as usize]);
-            peer.reply(&call, (0, 0), 2, &body).await;
+            peer.reply(&call, 0, 0, 2, &body).await;
         };
         let inquire = connection.inquire(2, vec![Selector(3), Selector(2016)], 48);
         let (outcome, ()) = tokio::join!(inquire, script);
@@ -121,7 +121,7 @@ async fn inquires_queue_manager_attributes() {
         assert_eq!((call.handle, requested.selectors.as_slice()), (6, &[31, 32, 2][..]));
         let mut body = requested.echo(peer.coding());
         [920, 3, 819].iter().for_each(|value| body.extend(peer.coding().u32(*value)));
-        peer.reply(&call, (0, 0), 6, &body).await;
+        peer.reply(&call, 0, 0, 6, &body).await;
     };
     let client = async {
         let od = mq_wire::Mqod { object_type: mq_wire::ObjectType::Q_MGR, ..queue("X") };

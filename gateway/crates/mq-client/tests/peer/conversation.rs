@@ -245,8 +245,15 @@ impl Conversation {
     }
 
     /// Replies to `call`, splitting the body at the negotiated segment size.
-    pub(crate) async fn reply(&mut self, call: &Call, codes: (u32, u32), handle: u32, body: &[u8]) {
-        for segment in self.reply_segments(call, codes, handle, body) {
+    pub(crate) async fn reply(
+        &mut self,
+        call: &Call,
+        completion: u32,
+        reason: u32,
+        handle: u32,
+        body: &[u8],
+    ) {
+        for segment in self.reply_segments(call, completion, reason, handle, body) {
             segment.write(&mut self.socket).await;
         }
     }
@@ -255,14 +262,15 @@ impl Conversation {
     pub(crate) fn reply_segments(
         &mut self,
         call: &Call,
-        codes: (u32, u32),
+        completion: u32,
+        reason: u32,
         handle: u32,
         body: &[u8],
     ) -> Vec<Segment> {
         let coding = self.coding();
         let mut whole = ((28 + 16 + body.len()) as u32).to_be_bytes().to_vec();
-        whole.extend(coding.u32(codes.0));
-        whole.extend(coding.u32(codes.1));
+        whole.extend(coding.u32(completion));
+        whole.extend(coding.u32(reason));
         whole.extend(coding.u32(handle));
         whole.extend(body);
         let max_bytes = self.setting.transmission_bytes_max as usize - call.header.length();
@@ -284,7 +292,7 @@ impl Conversation {
 
     /// Fails `call` with a reply that has only an API header.
     pub(crate) async fn fail(&mut self, call: &Call, reason: u32) {
-        self.reply(call, (2, reason), call.handle, &[]).await;
+        self.reply(call, 2, reason, call.handle, &[]).await;
     }
 
     /// Asserts that MQCONN has the format of the negotiated FAP level.
@@ -307,7 +315,7 @@ impl Conversation {
         if body.len() >= 120 + 12 + 24 {
             body[132..156].copy_from_slice(&CONNECTION_ID);
         }
-        self.reply(call, (comp_code, reason), 0, &body).await;
+        self.reply(call, comp_code, reason, 0, &body).await;
     }
 
     /// Sends a control segment with this conversation's header.
@@ -348,7 +356,7 @@ impl Conversation {
     pub(crate) async fn expect_disconnect(mut self) {
         let call = self.expect_call(0x82).await;
         assert!(call.body.is_empty());
-        self.reply(&call, (0, 0), 0, &[]).await;
+        self.reply(&call, 0, 0, 0, &[]).await;
         let end = self.segment().await.expect("the segment that ends the conversation");
         match self.shared {
             false => assert_eq!((end.segment_type, end.cf1, end.body.len()), (segment::STATUS, 0x38, 0)),

@@ -77,19 +77,19 @@ async fn every_fault_breaks_every_call() {
                 match fault {
                     Fault::NoReply => {}
                     Fault::PartialReply => {
-                        let bytes = peer.reply_segments(&request, (0, 0), 2, &[])[0].bytes();
+                        let bytes = peer.reply_segments(&request, 0, 0, 2, &[])[0].bytes();
                         peer.socket.write_all(&bytes[..43]).await.unwrap();
                     }
                     Fault::Status(code) => peer.status(code, 0x0A).await,
                     Fault::WrongReply => {
-                        let mut segment = peer.reply_segments(&request, (0, 0), 2, &[]).remove(0);
+                        let mut segment = peer.reply_segments(&request, 0, 0, 2, &[]).remove(0);
                         segment.segment_type = if kind == 0x8A { 0x9B } else { 0x9A };
                         segment.write(&mut peer.socket).await;
                     }
                     Fault::Garbage => peer.socket.write_all(&[0xA5; 64]).await.unwrap(),
                     Fault::TruncatedBody => {
                         let body = vec![0; 3];
-                        peer.reply(&request, (0, 0), 2, &body).await;
+                        peer.reply(&request, 0, 0, 2, &body).await;
                     }
                 }
                 peer.hang_up().await;
@@ -141,7 +141,7 @@ async fn cancelling_any_call_makes_connection_unusable() {
             request = peer.expect_call(kind) => request,
         };
         assert!(!connection.is_usable(), "{name}");
-        peer.reply(&request, (0, 0), 2, &[]).await;
+        peer.reply(&request, 0, 0, 2, &[]).await;
         for (next, _) in CALLS {
             assert!(matches!(call(&mut connection, next).await, Err(ClientError::Unusable)), "{name}");
         }

@@ -71,7 +71,7 @@ async fn get_transfers_all_fields_in_every_version() {
                 }
                 assert_eq!((call.handle, length), (2, 99));
                 let body = peer.get_reply_body(&full_md(md.version), &reply_gmo(&gmo), 4, b"\x00\xFFab");
-                peer.reply(&call, (0, 0), 2, &body).await;
+                peer.reply(&call, 0, 0, 2, &body).await;
             };
             let (outcome, ()) =
                 tokio::join!(connection.get(handle, populated_md(md_version), gmo, 99), script);
@@ -112,7 +112,7 @@ async fn browse_options_reach_queue_manager() {
             let body = peer.get_reply_body(&md, &reply_gmo(&gmo), 1, b"x");
             // A reply with reason 2033 has no DataLength.
             let end = if codes.0 == 2 { body.len() - 5 } else { body.len() };
-            peer.reply(&call, codes, 2, &body[..end]).await;
+            peer.reply(&call, codes.0, codes.1, 2, &body[..end]).await;
         };
         let gmo = Mqgmo { version: 3, options, ..Mqgmo::default() };
         let (outcome, ()) = tokio::join!(connection.get(handle, Mqmd::default(), gmo, 10), script);
@@ -135,7 +135,7 @@ async fn matches_by_group_sequence_and_offset() {
         assert_eq!((md.bytes("GroupId"), md.number("MsgSeqNumber")), (&[7; 24][..], 3));
         assert_eq!(md.number("Offset"), 512);
         let body = peer.get_reply_body(&full_md(2), &reply_gmo(&gmo), 0, b"");
-        peer.reply(&call, (0, 0), 2, &body).await;
+        peer.reply(&call, 0, 0, 2, &body).await;
     };
     let md =
         Mqmd { version: 2, group_id: GroupId([7; 24]), msg_seq_number: 3, offset: 512, ..Mqmd::default() };
@@ -163,7 +163,7 @@ async fn reports_accepted_and_failed_truncation() {
                 let mut reader = call.body_reader(&peer);
                 let (_, gmo) = (reader.md(), reader.gmo());
                 let body = peer.get_reply_body(&full_md(1), &reply_gmo(&gmo), total as usize, b"begi");
-                peer.reply(&call, (1, reason), 2, &body).await;
+                peer.reply(&call, 1, reason, 2, &body).await;
             };
             let gmo = Mqgmo { version: 3, ..Mqgmo::default() };
             let (outcome, ()) = tokio::join!(connection.get(handle, Mqmd::default(), gmo, 4), script);
@@ -197,7 +197,7 @@ async fn data_exceeding_buffer_breaks_connection() {
         let call = peer.expect_call(0x85).await;
         let gmo = Fields::new(1).set("Options", 0);
         let body = peer.get_reply_body(&full_md(1), &gmo, 5, b"12345");
-        peer.reply(&call, (0, 0), 2, &body).await;
+        peer.reply(&call, 0, 0, 2, &body).await;
     };
     let (outcome, ()) = tokio::join!(connection.get(2, Mqmd::default(), Mqgmo::default(), 4), script);
     assert!(matches!(outcome.unwrap_err(), ClientError::Broken { call: "MQGET", .. }));
@@ -212,7 +212,7 @@ async fn conversion_warning_still_returns_message() {
             let mut reader = call.body_reader(&peer);
             let (_, gmo) = (reader.md(), reader.gmo());
             let body = peer.get_reply_body(&full_md(1), &gmo, 3, b"abc");
-            peer.reply(&call, (1, reason), 2, &body).await;
+            peer.reply(&call, 1, reason, 2, &body).await;
         };
         let (outcome, ()) = tokio::join!(connection.get(2, Mqmd::default(), Mqgmo::default(), 10), script);
         let got = outcome.unwrap().unwrap();
@@ -252,7 +252,7 @@ async fn buffer_grows_to_fit_message() {
             let data = vec![buffer as u8; total.min(buffer as usize)];
             let codes = if total > buffer as usize { (1, 2080) } else { (0, 0) };
             let body = peer.get_reply_body(&full_md(1), &gmo, total, &data);
-            peer.reply(&call, codes, 2, &body).await;
+            peer.reply(&call, codes.0, codes.1, 2, &body).await;
         }
         assert_eq!(intervals[0], 600_000);
         assert!(intervals.is_sorted_by(|earlier, later| earlier >= later), "{intervals:?}");
@@ -279,7 +279,7 @@ async fn buffer_growth_stops_when_retry_cannot_help() {
                 return peer.fail(&call, 2033).await;
             }
             let body = peer.get_reply_body(&full_md(1), &gmo, total, b"");
-            peer.reply(&call, (1, 2080), 2, &body).await;
+            peer.reply(&call, 1, 2080, 2, &body).await;
         };
         let (outcome, ()) = tokio::join!(connection.get_whole(2, Mqmd::default(), gmo()), script);
         match outcome {
@@ -300,7 +300,7 @@ async fn cancelled_get_makes_connection_unusable() {
     };
     assert!(!connection.is_usable());
     let body = peer.get_reply_body(&full_md(1), &Fields::new(1), 4, b"late");
-    peer.reply(&call, (0, 0), 2, &body).await;
+    peer.reply(&call, 0, 0, 2, &body).await;
     let error = connection.get(2, Mqmd::default(), Mqgmo::default(), 10).await.unwrap_err();
     assert!(matches!(error, ClientError::Unusable), "the late answer is not taken for this one's: {error}");
     assert!(matches!(connection.commit().await, Err(ClientError::Unusable)));

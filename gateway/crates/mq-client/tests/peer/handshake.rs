@@ -129,7 +129,7 @@ async fn decodes_z_os_mqconn_reply() {
             body.extend([0; 36 + 8]);
             body.extend(FCNO.write(&Fields::new(2).set("ConnTag", CONNECTION_TAG), actual));
             body.truncate(length);
-            let mut segment = conversation.reply_segments(&call, (0, 0), 0, &body).remove(0);
+            let mut segment = conversation.reply_segments(&call, 0, 0, 0, &body).remove(0);
             assert_eq!(segment.coding, header);
             segment.body[4..8].copy_from_slice(&actual.u32(comp_code));
             segment.body[8..12].copy_from_slice(&actual.u32(reason));
@@ -310,7 +310,7 @@ async fn handshake_up_to(step: Step, peer: &Peer) -> tokio::net::TcpStream {
     if step > Step::User {
         let call = conversation.expect_call(0x81).await;
         if step > Step::Connecting {
-            let bytes = conversation.reply_segments(&call, (0, 0), 0, &call.body.clone())[0].bytes();
+            let bytes = conversation.reply_segments(&call, 0, 0, 0, &call.body.clone())[0].bytes();
             conversation.socket.write_all(&bytes[..200]).await.unwrap();
         }
     }

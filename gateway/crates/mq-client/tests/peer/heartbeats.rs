@@ -32,10 +32,10 @@ async fn responds_to_heartbeats_during_waiting_get() {
             let mut reader = call.body_reader(&peer);
             let (_, gmo) = (reader.md(), reader.gmo());
             let body = peer.get_reply_body(&full_md(1), &gmo, 2, b"ok");
-            peer.reply(&call, (0, 0), 2, &body).await;
+            peer.reply(&call, 0, 0, 2, &body).await;
             assert_eq!(peer.heartbeats_answered, 3);
             let call = peer.expect_call(0x8A).await;
-            peer.reply(&call, (0, 0), 0, &[]).await;
+            peer.reply(&call, 0, 0, 0, &[]).await;
         };
         let client = async {
             let got = connection.get(2, Mqmd::default(), waiting_gmo(), 10).await.unwrap().unwrap();
@@ -53,20 +53,20 @@ async fn tolerates_heartbeats_between_calls() {
     let (mut connection, mut peer) = connected(PeerConfig::default()).await;
     let script = async {
         let call = peer.expect_call(0x8B).await;
-        peer.reply(&call, (0, 0), 0, &[]).await;
+        peer.reply(&call, 0, 0, 0, &[]).await;
         peer.heartbeat(0x01).await;
         let mut seen = Vec::new();
         while seen.len() < 2 {
             let segment = peer.segment().await.unwrap();
             seen.push(segment.segment_type);
             if segment.segment_type == 0x8B {
-                peer.reply(&call, (0, 0), 0, &[]).await;
+                peer.reply(&call, 0, 0, 0, &[]).await;
             }
         }
         seen.sort_unstable();
         assert_eq!(seen, [segment::HEARTBEAT, 0x8B]);
         let call = peer.expect_call(0x8A).await;
-        peer.reply(&call, (0, 0), 0, &[]).await;
+        peer.reply(&call, 0, 0, 0, &[]).await;
     };
     let client = async {
         connection.back().await.unwrap();

@@ -107,7 +107,7 @@ async fn open_failure_is_reported_with_any_body() {
                         2 => call.body[..50].to_vec(),
                         _ => vec![0xEE; 90],
                     };
-                    peer.reply(&call, (2, reason), 0, &body).await;
+                    peer.reply(&call, 2, reason, 0, &body).await;
                 };
                 let open = connection.open(queue("NO.SUCH"), OpenOptions::OUTPUT);
                 let (outcome, ()) = tokio::join!(open, script);
@@ -130,7 +130,7 @@ async fn open_succeeds_with_warning() {
         body.extend(FOPA.write(&fopa, peer.coding()));
         body.extend([0x20; 48]);
         body.extend([peer.coding().u32(84), peer.coding().u32(0)].concat());
-        peer.reply(&call, (1, 2330), 6, &body).await;
+        peer.reply(&call, 1, 2330, 6, &body).await;
     };
     let (outcome, ()) = tokio::join!(connection.open(queue("Q"), OpenOptions::OUTPUT), script);
     let opened = outcome.unwrap();
@@ -146,7 +146,7 @@ async fn accepts_missing_fopa_and_newer_descriptor() {
             let call = peer.expect_call(0x83).await;
             let od = Fields::new(version).set("ObjectType", 1).set("ObjectName", "Q");
             let body = [OD.write(&od, peer.coding()), peer.coding().u32(0x10).to_vec()].concat();
-            peer.reply(&call, (0, 0), 8, &body).await;
+            peer.reply(&call, 0, 0, 8, &body).await;
         };
         let (outcome, ()) = tokio::join!(connection.open(queue("Q"), OpenOptions::OUTPUT), script);
         assert_eq!(outcome.unwrap().od.version, version as i32);
@@ -170,7 +170,7 @@ async fn close_sends_options_and_reports_outcome() {
             let mut reader = call.body_reader(&peer);
             assert_eq!((call.handle, reader.number()), (4, options));
             reader.end();
-            peer.reply(&call, codes, u32::MAX, &vec![0; body]).await;
+            peer.reply(&call, codes.0, codes.1, u32::MAX, &vec![0; body]).await;
         };
         let close = connection.close(handle, CloseOptions::from_bits_retain(options));
         let (outcome, ()) = tokio::join!(close, script);

@@ -161,7 +161,7 @@ async fn put_transfers_all_fields_in_every_version() {
                 if pmo_version >= 2 {
                     assert_eq!(put.pmo.number("RecsPresent"), 0);
                 }
-                peer.reply_to_put(&call, (0, 0), None, &put, &full_md(put.md.version)).await;
+                peer.reply_to_put(&call, 0, 0, None, &put, &full_md(put.md.version)).await;
             };
             let put = connection.put(handle, populated_md(md_version), pmo, data);
             let (outcome, ()) = tokio::join!(put, script);
@@ -194,7 +194,7 @@ async fn put1_transfers_all_fields() {
                     2 => od.set("KnownDestCount", 1),
                     _ => od.set("ResolvedQName", "XMIT.QUEUE").set("ResolvedQMgrName", QUEUE_MANAGER),
                 };
-                peer.reply_to_put(&call, (0, 0), Some(&resolved), &put, &full_md(2)).await;
+                peer.reply_to_put(&call, 0, 0, Some(&resolved), &put, &full_md(2)).await;
             };
             let put = connection.put1(od, populated_md(2), Mqpmo::default(), "data".into());
             let (outcome, ()) = tokio::join!(put, script);
@@ -228,7 +228,7 @@ async fn logical_order_put_returns_group_fields() {
             assert_eq!(put.pmo.number("Options"), 0x8002);
             assert_eq!((put.md.number("MsgFlags"), put.md.bytes("GroupId")), (flags, &[0; 24][..]));
             let md = put.md.clone().set("GroupId", *group).set("MsgSeqNumber", number).set("Offset", offset);
-            peer.reply_to_put(&call, (0, 0), None, &put, &md).await;
+            peer.reply_to_put(&call, 0, 0, None, &put, &md).await;
         };
         let (outcome, ()) = tokio::join!(connection.put(handle, md, pmo, "five!".into()), script);
         let md = outcome.unwrap().md;
@@ -249,7 +249,7 @@ async fn put_reports_warnings_and_errors() {
                 match comp_code {
                     1 => {
                         let put = call.body_reader(&peer).put();
-                        peer.reply_to_put(&call, (1, reason), None, &put, &full_md(1)).await;
+                        peer.reply_to_put(&call, 1, reason, None, &put, &full_md(1)).await;
                     }
                     _ => peer.fail(&call, reason).await,
                 }

@@ -167,7 +167,7 @@ impl Conversation {
             let fopa = fopa.set("DefPutResponseType", 1).set("PropertyControl", 0).set("DefReadAhead", 2);
             body.extend(FOPA.write(&fopa.set("DefPersistence", 1), coding));
         }
-        self.reply(call, (0, 0), handle, &body).await;
+        self.reply(call, 0, 0, handle, &body).await;
         (od, options)
     }
 
@@ -181,7 +181,8 @@ impl Conversation {
     pub(crate) async fn reply_to_put(
         &mut self,
         call: &Call,
-        codes: (u32, u32),
+        completion: u32,
+        reason: u32,
         od: Option<&Fields>,
         put: &Put,
         md: &Fields,
@@ -193,7 +194,7 @@ impl Conversation {
         body.extend(MD.write(md, coding));
         body.extend(PMO.write(&pmo, coding));
         body.extend(coding.u32(put.data.len() as u32));
-        self.reply(call, codes, call.handle, &body).await;
+        self.reply(call, completion, reason, call.handle, &body).await;
     }
 
     /// Encodes the body of an MQGET reply that returns the `delivered` bytes of a message of `length` bytes.

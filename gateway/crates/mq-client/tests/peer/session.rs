@@ -90,7 +90,7 @@ async fn run_session(setting: PeerConfig) {
         let sync = if setting.spi { 0x2_0000 } else { 0 };
         assert_eq!((put.pmo.version, put.pmo.number("Options")), (1, 0x2 | sync));
         assert_eq!(put.data, b"hello");
-        peer.reply_to_put(&call, (0, 0), None, &put, &full_md(1)).await;
+        peer.reply_to_put(&call, 0, 0, None, &put, &full_md(1)).await;
 
         let call = peer.expect_call(0x85).await;
         let mut reader = call.body_reader(&peer);
@@ -101,7 +101,7 @@ async fn run_session(setting: PeerConfig) {
         assert_eq!((gmo.number("Options"), gmo.number("WaitInterval")), (0x3, 5000));
         let gmo = gmo.set("ResolvedQName", "APP.QUEUE");
         let body = peer.get_reply_body(&full_md(1), &gmo, 7, b"welcome");
-        peer.reply(&call, (0, 0), 2, &body).await;
+        peer.reply(&call, 0, 0, 2, &body).await;
 
         let call = peer.expect_call(0x89).await;
         let mut reader = call.body_reader(&peer);
@@ -114,7 +114,7 @@ async fn run_session(setting: PeerConfig) {
         let mut body = requested.echo(peer.coding());
         body.extend(peer.coding().u32(17));
         body.extend(peer.coding().chars("APP.QUEUE", 48));
-        peer.reply(&call, (0, 0), 2, &body).await;
+        peer.reply(&call, 0, 0, 2, &body).await;
 
         let call = peer.expect_call(0x88).await;
         let mut reader = call.body_reader(&peer);
@@ -125,18 +125,18 @@ async fn run_session(setting: PeerConfig) {
         );
         assert_eq!((reader.number(), reader.text(64)), (1, "some data".to_owned()));
         reader.end();
-        peer.reply(&call, (0, 0), 2, &[]).await;
+        peer.reply(&call, 0, 0, 2, &[]).await;
 
         for kind in [0x8A, 0x8B] {
             let call = peer.expect_call(kind).await;
             assert!(call.body.is_empty());
-            peer.reply(&call, (0, 0), 0, &[]).await;
+            peer.reply(&call, 0, 0, 0, &[]).await;
         }
         let call = peer.expect_call(0x84).await;
         let mut reader = call.body_reader(&peer);
         assert_eq!((call.handle, reader.number()), (2, 1));
         reader.end();
-        peer.reply(&call, (0, 0), u32::MAX, &[]).await;
+        peer.reply(&call, 0, 0, u32::MAX, &[]).await;
         peer.expect_disconnect().await;
     };
     let client = async {

@@ -28,7 +28,7 @@ async fn round_trip(connection: &mut Connection, peer: &mut Conversation, length
         let segments = peer.segments_in;
         let put = call.body_reader(peer).put();
         assert_eq!(put.data, sent);
-        peer.reply_to_put(&call, (0, 0), None, &put, &full_md(1)).await;
+        peer.reply_to_put(&call, 0, 0, None, &put, &full_md(1)).await;
         let max_bytes = peer.setting.transmission_bytes_max as usize;
         let rest = (PUT_OVERHEAD + length).saturating_sub(max_bytes);
         assert_eq!(segments, 1 + rest.div_ceil(max_bytes - 28), "{length} bytes in segments of {max_bytes}");
@@ -37,7 +37,7 @@ async fn round_trip(connection: &mut Connection, peer: &mut Conversation, length
         let mut reader = call.body_reader(peer);
         let (md, gmo) = (reader.md(), reader.gmo());
         let body = peer.get_reply_body(&md, &gmo, length, &sent);
-        peer.reply(&call, (0, 0), 2, &body).await;
+        peer.reply(&call, 0, 0, 2, &body).await;
         let rest = (GET_OVERHEAD + length).saturating_sub(max_bytes);
         assert_eq!(peer.segments_out, 1 + rest.div_ceil(max_bytes - 28));
     };
@@ -135,7 +135,7 @@ async fn invalid_reply_segments_break_connection() {
             let call = peer.expect_call(0x85).await;
             let gmo = Fields::new(1);
             let body = peer.get_reply_body(&full_md(1), &gmo, 5000, &data(5000));
-            let mut segments = peer.reply_segments(&call, (0, 0), 2, &body);
+            let mut segments = peer.reply_segments(&call, 0, 0, 2, &body);
             match fault {
                 0 => segments[1].cf1 = 0x10,
                 1 => segments[0].cf1 = 0x00,

@@ -24,7 +24,7 @@ async fn completion_codes_map_to_results() {
             let script = async {
                 for kind in [0x8A, 0x8B, 0x82] {
                     let call = peer.expect_call(kind).await;
-                    peer.reply(&call, codes, 0, &[]).await;
+                    peer.reply(&call, codes.0, codes.1, 0, &[]).await;
                 }
                 // Read until the client closes, with or without a final STATUS.
                 while peer.segment().await.is_some() {}
@@ -60,7 +60,7 @@ async fn interrupted_commit_is_in_doubt() {
                 match loss {
                     Loss::Eof => {}
                     Loss::PartialReply => {
-                        let bytes = peer.reply_segments(&call, (0, 0), 0, &[])[0].bytes();
+                        let bytes = peer.reply_segments(&call, 0, 0, 0, &[])[0].bytes();
                         use tokio::io::AsyncWriteExt;
                         peer.socket.write_all(&bytes[..30]).await.unwrap();
                     }
@@ -135,7 +135,7 @@ async fn commit_after_close(status: Option<u32>) -> ClientError {
         let call = peer.expect_call(0x86).await;
         let put = call.body_reader(&peer).put();
         let md = put.md.clone();
-        peer.reply_to_put(&call, (0, 0), None, &put, &md).await;
+        peer.reply_to_put(&call, 0, 0, None, &put, &md).await;
         if let Some(code) = status {
             peer.status(code, 0x0A).await;
         }

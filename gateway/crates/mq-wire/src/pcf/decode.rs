@@ -112,14 +112,14 @@ impl<'a> Decoder<'a> {
             Type::INTEGER64_LIST => ParameterValue::Int64List(self.numbers(variable_length)?),
             Type::STRING => {
                 let ccsid: Ccsid = self.next("CodedCharSetId")?;
-                let charset = self.charset(ccsid)?;
+                let (charset, resolved) = self.charset(ccsid)?;
                 let bytes = self.string(
                     "StringLength",
                     "String",
                     variable_length,
                     Reason::CCF_CFST_STRING_LENGTH_ERR,
                 )?;
-                ParameterValue::Text { text: self.text(bytes, charset)?, ccsid }
+                ParameterValue::Text { text: self.text(bytes, charset, resolved)?, ccsid }
             }
             Type::STRING_LIST => self.string_list(variable_length)?,
             Type::BYTE_STRING => {
@@ -138,10 +138,10 @@ impl<'a> Decoder<'a> {
             Type::STRING_FILTER => {
                 let operator = self.operator(Reason::CCF_CFSF_OPERATOR_ERROR)?;
                 let ccsid: Ccsid = self.next("CodedCharSetId")?;
-                let charset = self.charset(ccsid)?;
+                let (charset, resolved) = self.charset(ccsid)?;
                 let reason = Reason::CCF_CFSF_FILTER_VAL_LEN_ERR;
                 let bytes = self.string("FilterValueLength", "FilterValue", variable_length, reason)?;
-                ParameterValue::TextFilter { operator, text: self.text(bytes, charset)?, ccsid }
+                ParameterValue::TextFilter { operator, text: self.text(bytes, charset, resolved)?, ccsid }
             }
             Type::BYTE_STRING_FILTER => {
                 let operator = self.operator(Reason::CCF_CFBF_OPERATOR_ERROR)?;
@@ -207,9 +207,9 @@ impl<'a> Decoder<'a> {
     /// Decodes a list of equal-length strings.
     fn string_list(&mut self, variable_length: usize) -> Result<ParameterValue> {
         let ccsid: Ccsid = self.next("CodedCharSetId")?;
-        let charset = self.charset(ccsid)?;
+        let (charset, resolved) = self.charset(ccsid)?;
         let count = self.length("Count", Reason::CCF_CFSL_COUNT_ERROR)?;
-        let at_count = self.field;
+        let (count_field, count_offset) = self.field;
         let reason = Reason::CCF_CFSL_STRING_LENGTH_ERR;
         let length = self.length("StringLength", reason)?;
         let all = count.checked_mul(length).filter(|all| *all <= variable_length);
@@ -221,7 +221,8 @@ impl<'a> Decoder<'a> {
         let max = Kind::STRING_LIST.fixed + variable_length;
         if length == 0 && count > max {
             return Err(self.error_at(
-                at_count,
+                count_field,
+                count_offset,
                 Reason::CCF_CFSL_COUNT_ERROR,
                 count_out_of_range(count, 0, max),
             ));
@@ -229,7 +230,10 @@ impl<'a> Decoder<'a> {
         let bytes = &self.bytes("Strings", variable_length)?[..all];
         let texts = match length {
             0 => vec![String::new(); count],
-            _ => bytes.chunks_exact(length).map(|bytes| self.text(bytes, charset)).collect::<Result<_>>()?,
+            _ => bytes
+                .chunks_exact(length)
+                .map(|bytes| self.text(bytes, charset, resolved))
+                .collect::<Result<_>>()?,
         };
         Ok(ParameterValue::TextList { texts, ccsid })
     }
@@ -247,7 +251,7 @@ impl<'a> Decoder<'a> {
     }
 
     /// Decodes the string that was just read, and trims trailing blanks and zeros.
-    fn text(&self, bytes: &[u8], (charset, ccsid): (Charset, Ccsid)) -> Result<String> {
+    fn text(&self, bytes: &[u8], charset: Charset, ccsid: Ccsid) -> Result<String> {
         let text = decode_with_charset(bytes, charset, ccsid)
             .ok_or_else(|| self.error(Reason::CCF_CCSID_ERROR, DecodeErrorKind::Text { ccsid }))?;
         let length = text.trim_end_matches([' ', '\0']).len();
@@ -289,12 +293,14 @@ impl<'a> Decoder<'a> {
 
     /// Returns an error for the last field read.
     fn error(&self, reason: Reason, kind: DecodeErrorKind) -> PcfError {
-        self.error_at(self.field, reason, kind)
+        let (field, offset) = self.field;
+        self.error_at(field, offset, reason, kind)
     }
 
     fn error_at(
         &self,
-        (field, offset): (&'static str, usize),
+        field: &'static str,
+        offset: usize,
         reason: Reason,
         kind: DecodeErrorKind,
     ) -> PcfError {

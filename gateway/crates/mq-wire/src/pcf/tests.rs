@@ -161,10 +161,17 @@ fn words<const N: usize>(words: [u32; N]) -> Vec<Token> {
 }
 
 #[track_caller]
-fn check_error(bytes: &[u8], reason: Reason, location: (&str, &str, usize), parameter: Option<i32>) {
+fn check_error(
+    bytes: &[u8],
+    reason: Reason,
+    structure: &str,
+    field: &str,
+    offset: usize,
+    parameter: Option<i32>,
+) {
     let error = Message::decode(BIG, bytes).unwrap_err();
     let found = (error.error.structure, error.error.field, error.error.offset);
-    assert_eq!((error.reason(), found), (reason, location), "{error}");
+    assert_eq!((error.reason(), found), (reason, (structure, field, offset)), "{error}");
     assert_eq!(error.parameter, parameter.map(ParameterId), "{error}");
 }
 
@@ -176,8 +183,7 @@ fn invalid_header_reports_location() {
         bytes[at..at + 4].copy_from_slice(&value.to_be_bytes());
         bytes
     };
-    let check =
-        |at, value, reason, field| check_error(&changed(at, value), reason, ("MQCFH", field, at), None);
+    let check = |at, value, reason, field| check_error(&changed(at, value), reason, "MQCFH", field, at, None);
     for value in [0, -1, 3, 20, 25] {
         check(0, value, Reason::CCF_CFH_TYPE_ERROR, "Type");
     }
@@ -191,9 +197,9 @@ fn invalid_header_reports_location() {
     for value in [-1, 3, i32::MAX, i32::MIN] {
         check(32, value, Reason::CCF_CFH_PARM_COUNT_ERROR, "ParameterCount");
     }
-    check_error(&changed(32, 1), Reason::CCF_MSG_LENGTH_ERROR, ("MQCFH", "ParameterCount", 64), None);
-    check_error(&good[..30], Reason::CCF_MSG_LENGTH_ERROR, ("MQCFH", "Reason", 28), None);
-    check_error(&[], Reason::CCF_MSG_LENGTH_ERROR, ("MQCFH", "Type", 0), None);
+    check_error(&changed(32, 1), Reason::CCF_MSG_LENGTH_ERROR, "MQCFH", "ParameterCount", 64, None);
+    check_error(&good[..30], Reason::CCF_MSG_LENGTH_ERROR, "MQCFH", "Reason", 28, None);
+    check_error(&[], Reason::CCF_MSG_LENGTH_ERROR, "MQCFH", "Type", 0, None);
     // Unknown types, commands, completion codes and reasons are preserved.
     for at in [0, 12, 24, 28] {
         let bytes = changed(at, 999);
@@ -220,7 +226,7 @@ fn decode_command_validates_header() {
 #[test]
 fn invalid_parameter_reports_location() {
     let check = |structure: &[Token], reason, title, field, offset: usize, parameter| {
-        check_error(&single_parameter_message(structure), reason, (title, field, 36 + offset), parameter);
+        check_error(&single_parameter_message(structure), reason, title, field, 36 + offset, parameter);
     };
     check(&words([11, 16, 1, 1]), Reason::CCF_STRUCTURE_TYPE_ERROR, "parameter", "Type", 0, None);
     check(&words([1, 16, 1, 1]), Reason::CCF_STRUCTURE_TYPE_ERROR, "parameter", "Type", 0, None);
@@ -305,7 +311,9 @@ fn group_member_count_is_validated() {
         check_error(
             &single_parameter_message(&group(count)),
             reason,
-            ("MQCFGR", "ParameterCount", 48),
+            "MQCFGR",
+            "ParameterCount",
+            48,
             Some(8001),
         );
     }
@@ -313,7 +321,9 @@ fn group_member_count_is_validated() {
     check_error(
         &single_parameter_message(&group(0)),
         Reason::CCF_MSG_LENGTH_ERROR,
-        ("MQCFH", "ParameterCount", 52),
+        "MQCFH",
+        "ParameterCount",
+        52,
         None,
     );
     let message = Message::decode(BIG, &single_parameter_message(&group(1))).unwrap();
@@ -330,10 +340,10 @@ fn nesting_is_bounded() {
     };
     let deepest = nested(NESTING_MAX);
     assert_eq!(Message::decode(BIG, &deepest.encode(BIG)), Ok(deepest));
-    let location = ("MQCFGR", "ParameterCount", 36 + NESTING_MAX * 16 + 12);
+    let offset = 36 + NESTING_MAX * 16 + 12;
     let reason = Reason::CCF_CFGR_PARM_COUNT_ERROR;
-    check_error(&nested(NESTING_MAX + 1).encode(BIG), reason, location, Some(8002));
-    check_error(&nested(100).encode(BIG), reason, location, Some(8002));
+    check_error(&nested(NESTING_MAX + 1).encode(BIG), reason, "MQCFGR", "ParameterCount", offset, Some(8002));
+    check_error(&nested(100).encode(BIG), reason, "MQCFGR", "ParameterCount", offset, Some(8002));
 }
 
 #[test]

@@ -157,7 +157,7 @@ fn walk<'a>(
                 element.text.push(resolve(&reference).ok_or(error("unknown reference"))?);
             }
             (Event::End(_), Some(&mut Element { name, has_properties, .. })) => {
-                if let Some(value) = leaf_value(&open, &mut names_left).map_err(error)? {
+                if let Some(value) = leaf_value(&open, &mut names_left, offset)? {
                     has_any = true;
                     each(&open, value);
                 }
@@ -181,10 +181,15 @@ fn walk<'a>(
 }
 
 /// Returns the value of the innermost open element, or `None` for the root or a group.
-fn leaf_value(open: &[Element<'_>], names_left: &mut usize) -> Result<Option<PropertyValue>, &'static str> {
+fn leaf_value(
+    open: &[Element<'_>],
+    names_left: &mut usize,
+    offset: usize,
+) -> Result<Option<PropertyValue>, FolderError> {
+    let error = |problem| FolderError { offset, problem };
     let Some((element, ancestors)) = open.split_last() else { return Ok(None) };
     if element.has_elements && !element.text.trim().is_empty() {
-        return Err("text mixed with elements");
+        return Err(error("text mixed with elements"));
     }
     if element.has_elements || ancestors.is_empty() {
         return Ok(None);
@@ -193,12 +198,12 @@ fn leaf_value(open: &[Element<'_>], names_left: &mut usize) -> Result<Option<Pro
     *names_left = names_left
         .checked_sub(name_bytes)
         .filter(|_| name_bytes <= NAME_BYTES_MAX)
-        .ok_or("names too long")?;
+        .ok_or(error("names too long"))?;
     let value = match element.nil {
         true => Some(PropertyValue::Null),
         false => PropertyValue::parse(&element.dt, element.text.clone()),
     };
-    value.map(Some).ok_or("value does not match its type")
+    value.map(Some).ok_or(error("value does not match its type"))
 }
 
 fn escape(text: &str, out: &mut String) {

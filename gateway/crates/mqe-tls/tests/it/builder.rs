@@ -1,5 +1,6 @@
 //! Test helpers that build certificates and revocation lists with arbitrary defects, and connect with them.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -181,14 +182,14 @@ impl Pki {
     }
 
     /// Runs openssl in the directory, and returns its error output if it fails.
-    pub(crate) fn openssl(&self, program: &Path, args: &str) -> Result<(), String> {
+    pub(crate) fn openssl(&self, program: &Path, args: &str) -> io::Result<()> {
         let output =
             Command::new(program).args(args.split_whitespace()).current_dir(&self.folder).output().unwrap();
         output
             .status
             .success()
             .then_some(())
-            .ok_or_else(|| String::from_utf8_lossy(&output.stderr).into_owned())
+            .ok_or_else(|| io::Error::other(String::from_utf8_lossy(&output.stderr)))
     }
 }
 
@@ -202,7 +203,7 @@ impl Side {
     }
 
     /// Connects, and returns the streams or the error, giving priority to the verifying side.
-    pub(crate) async fn connect(self, pair: &(Acceptor, Connector)) -> Result<(Stream, Stream), String> {
+    pub(crate) async fn connect(self, pair: &(Acceptor, Connector)) -> io::Result<(Stream, Stream)> {
         let [server, client] = connect(pair, "localhost").await;
         let (verifier, presenter) = if self == Self::Server { (client, server) } else { (server, client) };
         Ok((verifier?, presenter?))
@@ -214,7 +215,7 @@ impl Side {
         chain: &[&Cert],
         trusted: &[&Cert],
         lists: &str,
-    ) -> Result<(), String> {
+    ) -> io::Result<()> {
         self.connect(&self.pair(pki.presenting(chain), pki.trusting(trusted, lists))).await.map(drop)
     }
 }
@@ -229,7 +230,7 @@ pub(crate) fn openssl() -> Option<PathBuf> {
         // Write to stderr directly, because the test harness would capture `eprintln!`.
         let line =
             format!("SKIPPED {}: openssl is not on the PATH\n", std::thread::current().name().unwrap());
-        std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes()).unwrap();
+        io::Write::write_all(&mut io::stderr(), line.as_bytes()).unwrap();
     }
     found
 }

@@ -4,6 +4,7 @@
 //! each, and `gateway/docs/guide/certificates.md` explains them to operators.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::Path;
 
 use rand::rngs::StdRng;
@@ -19,12 +20,13 @@ use crate::builder::{Cert, Side, bundle, ca, days, expired, fields, leaf, name, 
 
 /// Returns the verification results of this crate and of openssl.
 async fn verify_with_both(
-    (pki, openssl): (&Pki, &Path),
+    pki: &Pki,
+    openssl: &Path,
     end: Side,
     [chain, trusted]: [&[&Cert]; 2],
     lists: &str,
     options: &str,
-) -> [Result<(), String>; 2] {
+) -> [io::Result<()>; 2] {
     let ours = end.verify(pki, chain, trusted, lists).await;
     let purpose = if end == Side::Client { "sslclient" } else { "sslserver" };
     let lists = if lists.is_empty() { "" } else { "-CRLfile lists.pem" };
@@ -85,7 +87,7 @@ fn respelled(cert: &Cert, common_name: &str) -> Cert {
     )
 }
 
-async fn compare(tools: (&Pki, &Path), seed: u64) -> [Result<(), String>; 2] {
+async fn compare(pki: &Pki, openssl: &Path, seed: u64) -> [io::Result<()>; 2] {
     let rng = &mut StdRng::seed_from_u64(seed);
     let (side, length) = (Side::BOTH[rng.random_range(0..2)], rng.random_range(1..=4));
     // The CA file holds the chain from index `first` to `last`. Index 0 is the root.
@@ -142,7 +144,7 @@ async fn compare(tools: (&Pki, &Path), seed: u64) -> [Result<(), String>; 2] {
         (false, false) => "-crl_check_all",
         (false, true) => "",
     };
-    verify_with_both(tools, side, [&sent, &trusted], &lists.concat(), options).await
+    verify_with_both(pki, openssl, side, [&sent, &trusted], &lists.concat(), options).await
 }
 
 #[tokio::test]
@@ -152,12 +154,12 @@ async fn handshakes_agree_with_openssl() {
     let first: u64 = std::env::var("MQE_SEED").map_or(1, |seed| seed.parse().unwrap());
     let (pki, mut outcomes, mut differences) = (Pki::new(), BTreeMap::<_, u64>::new(), Vec::new());
     for seed in (0..count).map(|offset| first.wrapping_add(offset)) {
-        let [ours, reference] = compare((&pki, &openssl), seed).await;
+        let [ours, reference] = compare(&pki, &openssl, seed).await;
         if ours.is_ok() != reference.is_ok() {
             differences.push(format!("MQE_SEED={seed}: here {ours:?}, openssl {reference:?}"));
         }
         *outcomes
-            .entry(ours.err().map(|error| error.rsplit("; ").next().unwrap().to_owned()))
+            .entry(ours.err().map(|error| error.to_string().rsplit("; ").next().unwrap().to_owned()))
             .or_default() += 1;
     }
     println!("remedies: {outcomes:#?}");
@@ -172,7 +174,7 @@ async fn known_openssl_differences_still_hold() {
     let check =
         async |why: &str, is_accepted_here: bool, certs: [&[&Cert]; 2], lists: &str, options: &str| {
             let [ours, reference] =
-                verify_with_both((&pki, &openssl), Side::Client, certs, lists, options).await;
+                verify_with_both(&pki, &openssl, Side::Client, certs, lists, options).await;
             assert!(
                 ours.is_ok() == is_accepted_here && reference.is_ok() != is_accepted_here,
                 "{why}: {ours:?} {reference:?}"
@@ -242,7 +244,7 @@ async fn known_openssl_differences_still_hold() {
         let mut signed = direct.reissue(leaf("end"), None);
         signed.der = std::fs::read(pki.folder.path().join("end.der")).unwrap();
         check(digest, false, [&[&signed], &[&root]], "", "").await;
-        let error = Side::Client.verify(&pki, &[&signed], &[&root], "").await.unwrap_err();
+        let error = Side::Client.verify(&pki, &[&signed], &[&root], "").await.unwrap_err().to_string();
         assert!(error.contains(&format!("ecdsa-with-{}, which is not", digest.to_uppercase())), "{error}");
     }
 }

@@ -4,8 +4,8 @@ use mqe_tls::{Acceptor, ClientAuth, Files, Reload};
 
 use crate::Pki;
 
-fn load(files: Files) -> Result<Acceptor, String> {
-    Acceptor::new(files, ClientAuth::Optional).map_err(|error| error.to_string())
+fn load(files: Files) -> Result<Acceptor, mqe_tls::FileError> {
+    Acceptor::new(files, ClientAuth::Optional)
 }
 
 #[test]
@@ -34,7 +34,7 @@ fn key_errors_do_not_quote_the_key() {
     ] {
         let mut files = pki.server.clone();
         files.key = Some(pki.write(name, content));
-        let error = load(files).unwrap_err();
+        let error = load(files).unwrap_err().to_string();
         assert!(error.contains(name) && error.contains(expected), "{error}");
         assert!(!key.lines().skip(1).any(|line| error.contains(line)), "{error}");
     }
@@ -44,15 +44,15 @@ fn key_errors_do_not_quote_the_key() {
 fn rejects_oversized_chain() {
     let pki = Pki::new();
     pki.write("server.pem", pki.read("server.pem") + &pki.read("ca.pem").repeat(200));
-    assert!(load(pki.server).unwrap_err().contains("chain is larger than"));
+    assert!(load(pki.server).unwrap_err().to_string().contains("chain is larger than"));
 }
 
 #[test]
 fn crl_must_be_signed_by_its_ca() {
     let (pki, other) = (Pki::new(), Pki::new());
-    let error = load(pki.server.clone().with_crl(other.ca.revoke(&[]).unwrap())).unwrap_err();
+    let error = load(pki.server.clone().with_crl(other.ca.revoke(&[]).unwrap())).unwrap_err().to_string();
     assert!(error.contains("not signed by the CA"), "{error}");
-    let error = load(pki.server.clone().with_crl(pki.ca.ca_file())).unwrap_err();
+    let error = load(pki.server.clone().with_crl(pki.ca.ca_file())).unwrap_err().to_string();
     assert!(error.contains("no revocation list"), "{error}");
 }
 

@@ -24,7 +24,7 @@ fn endpoints(server: &Files, client: &Files) -> (Acceptor, Connector) {
 pub(crate) async fn connect(
     (acceptor, connector): &(Acceptor, Connector),
     host: &str,
-) -> [Result<Stream, String>; 2] {
+) -> [std::io::Result<Stream>; 2] {
     let (accepted, dialled) = sockets().await;
     let server = async {
         let mut stream = acceptor.accept(accepted, TIMEOUT).await?;
@@ -36,8 +36,7 @@ pub(crate) async fn connect(
         stream.read_u8().await?;
         Ok(stream)
     };
-    <[std::io::Result<_>; 2]>::from(tokio::join!(server, client))
-        .map(|end| end.map_err(|error| error.to_string()))
+    tokio::join!(server, client).into()
 }
 
 #[tokio::test]
@@ -78,7 +77,7 @@ async fn both_sides_report_bad_certificate() {
         (&strict_server, client, "localhost", ["is revoked", "is revoked"]),
         (server, &strict_client, "localhost", ["is revoked", "is revoked"]),
     ] {
-        let errors = connect(&endpoints(server, client), host).await.map(Result::unwrap_err);
+        let errors = connect(&endpoints(server, client), host).await.map(|end| end.unwrap_err().to_string());
         assert!(
             errors[0].contains(expected[0]) && errors[1].contains(expected[1]),
             "{expected:?}: {errors:#?}"
@@ -130,5 +129,5 @@ async fn new_crl_closes_only_revoked_connections() {
     client.write_u8(7).await.unwrap();
     assert_eq!(server.read_u8().await.unwrap(), 7);
     let [_, again] = connect(&stolen, "localhost").await;
-    assert!(again.unwrap_err().contains("is revoked"));
+    assert!(again.unwrap_err().to_string().contains("is revoked"));
 }

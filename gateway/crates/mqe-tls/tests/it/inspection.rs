@@ -14,13 +14,7 @@ fn start(files: &Files) -> Acceptor {
 /// Replaces one file of a working set and asserts that a reload fails with `expected`. If `at_start` is
 /// given, an initial load must report the same problem with that severity.
 #[track_caller]
-fn check(
-    pki: &Pki,
-    files: &Files,
-    (name, content): (&str, &str),
-    expected: &str,
-    at_start: Option<Severity>,
-) {
+fn check(pki: &Pki, files: &Files, name: &str, content: &str, expected: &str, at_start: Option<Severity>) {
     let (running, before) = (start(files), pki.read(name));
     assert_eq!(running.findings(), []);
     let expiries = running.expiries();
@@ -64,15 +58,15 @@ fn reload_rejects_unusable_certificate() {
         ),
         ([&own, &root.issue(ca("issuing"))], "its own intermediates"),
     ] {
-        check(&pki, &files, ("own.pem", &bundle(&chain)), expected, Some(Severity::Fault));
+        check(&pki, &files, "own.pem", &bundle(&chain), expected, Some(Severity::Fault));
     }
-    check(&pki, &files, ("own.pem", &bundle(&[&own])), "no longer has the intermediate", None);
+    check(&pki, &files, "own.pem", &bundle(&[&own]), "no longer has the intermediate", None);
     let nameless = renewed(with(leaf("end"), |params| params.subject_alt_names.clear()));
-    check(&pki, &files, ("own.pem", &bundle(&[&nameless, &issuing])), "subject alternative names", None);
+    check(&pki, &files, "own.pem", &bundle(&[&nameless, &issuing]), "subject alternative names", None);
     let of_next_ca = own.reissue(leaf("end"), Some(&root.issue(ca("next"))));
-    check(&pki, &files, ("own.pem", &bundle(&[&of_next_ca])), "certificate of the new issuer", None);
+    check(&pki, &files, "own.pem", &bundle(&[&of_next_ca]), "certificate of the new issuer", None);
     let foreign = renewed(leaf_for_host("other.example.com"));
-    check(&pki, &files, ("own.pem", &bundle(&[&foreign, &issuing])), "such as localhost", None);
+    check(&pki, &files, "own.pem", &bundle(&[&foreign, &issuing]), "such as localhost", None);
 }
 
 fn leaf_for_host(host: &str) -> rcgen::CertificateParams {
@@ -113,7 +107,7 @@ async fn missing_or_older_crl_keeps_revocations() {
     for lists in [two.crl(&[]), older] {
         pki.write("lists.pem", lists);
         assert_eq!(pair.0.reload(), Ok(true));
-        assert!(Side::Client.connect(&pair).await.unwrap_err().contains("is revoked"));
+        assert!(Side::Client.connect(&pair).await.unwrap_err().to_string().contains("is revoked"));
         assert_eq!(pair.0.findings()[0].severity, Severity::Warning);
     }
     // Only a newer list from the CA can undo a revocation.
@@ -132,7 +126,7 @@ fn reload_rejects_unusable_ca() {
         (bundle(&[&one, &two.reissue(leaf("two"), None)]), "is not a CA", Some(Severity::Note)),
         (bundle(&[&one.issue(leaf("end"))]), "no longer has a CA", None),
     ] {
-        check(&pki, &files, ("trusted.pem", &content), expected, at_start);
+        check(&pki, &files, "trusted.pem", &content, expected, at_start);
     }
     let running = start(&files);
     for trusted in [&[&one, &old, &two][..], &[&one]] {
@@ -154,7 +148,7 @@ fn skipped_file_content_is_reported() {
         (second.replace("CERTIFICATE", "TRUSTED CERTIFICATE"), "openssl x509"),
         (pem("CERTIFICATE", &two.der[..100]), "it is damaged"),
     ] {
-        check(&pki, &files, ("trusted.pem", &(first.clone() + &rest)), expected, Some(Severity::Fault));
+        check(&pki, &files, "trusted.pem", &(first.clone() + &rest), expected, Some(Severity::Fault));
     }
     for (rest, expected) in
         [(one.crl(&[]), "crl_file"), (one.key.serialize_pem(), "key"), (pem("OTHER", &[1]), "line")]
@@ -169,7 +163,7 @@ fn reload_rejects_unusable_crl() {
     let (pki, root) = (Pki::new(), Cert::new(ca("root"), None));
     let files = pki.trusting(&[&root], &root.crl(&[]));
     let old = pem("X509 CRL", &resign_as_version_1(&root.crl_until(days(9), &[]), &root.key));
-    check(&pki, &files, ("lists.pem", &old), "is version 1", None);
+    check(&pki, &files, "lists.pem", &old, "is version 1", None);
     let Some(openssl) = openssl() else { return };
     pki.write("root.pem", bundle(&[&root]) + &root.key.serialize_pem());
     pki.write("ca.cnf", "[ca]\ndefault_ca=ca\ndatabase=index\ncrlnumber=number\n");
@@ -177,7 +171,7 @@ fn reload_rejects_unusable_crl() {
     pki.write("number", "01\n");
     let args = "ca -config ca.cnf -cert root.pem -keyfile root.pem -gencrl -crldays 9 -md sha1 -out sha1.pem";
     pki.openssl(&openssl, args).unwrap();
-    check(&pki, &files, ("lists.pem", &pki.read("sha1.pem")), "ecdsa-with-SHA1", Some(Severity::Fault));
+    check(&pki, &files, "lists.pem", &pki.read("sha1.pem"), "ecdsa-with-SHA1", Some(Severity::Fault));
 }
 
 #[tokio::test]
@@ -193,7 +187,7 @@ async fn crl_applies_while_key_is_invalid() {
         assert!(pair.0.reload().is_err() && Side::Client.connect(&pair).await.is_ok());
         pki.write("lists.pem", root.crl(&[&own]));
         assert!(pair.0.reload().unwrap_err().to_string().contains("server.key"));
-        assert!(Side::Client.connect(&pair).await.unwrap_err().contains("is revoked"));
+        assert!(Side::Client.connect(&pair).await.unwrap_err().to_string().contains("is revoked"));
     }
 }
 

@@ -11,7 +11,12 @@ use crate::builder::{Cert, Side, ca, days, expired, leaf, with};
 async fn check(chain: &[&Cert], trusted: &[&Cert], lists: &str, refusal: &str) {
     let pki = Pki::new();
     for end in Side::BOTH {
-        let error = end.verify(&pki, chain, trusted, lists).await.err().unwrap_or_default();
+        let error = end
+            .verify(&pki, chain, trusted, lists)
+            .await
+            .err()
+            .map(|error| error.to_string())
+            .unwrap_or_default();
         assert!(
             error.contains(refusal) && error.is_empty() == refusal.is_empty(),
             "{end:?}, {refusal}: {error}"
@@ -111,7 +116,10 @@ async fn revoking_trusted_certificate_closes_connections() {
                 assert_eq!(verifier.write_u8(7).await.is_err(), is_closed);
                 assert_eq!(presenter.read_u8().await.is_err(), is_closed);
             }
-            assert_eq!(end.connect(&pair).await.is_err_and(|error| error.contains("is revoked")), is_closed);
+            assert_eq!(
+                end.connect(&pair).await.is_err_and(|error| error.to_string().contains("is revoked")),
+                is_closed
+            );
         }
     }
 }
@@ -149,6 +157,6 @@ async fn optional_certificate_needs_client_usage() {
         files.is_cert_optional = is_optional;
         let error =
             Side::Client.connect(&Side::Client.pair(files, pki.trusting(&[&root], ""))).await.unwrap_err();
-        assert!(error.contains(expected), "{error}");
+        assert!(error.to_string().contains(expected), "{error}");
     }
 }

@@ -462,7 +462,7 @@ impl Device {
         pending_reports: &mut PendingReports,
         commit: &mut Commit,
     ) -> Completion {
-        pending_reports.add((entry.id, entry.location), self.name, report, now, commit);
+        pending_reports.add(entry.id, entry.location, self.name, report, now, commit);
         self.count_outcome(
             entry,
             outcome,

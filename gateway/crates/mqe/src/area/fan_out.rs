@@ -16,6 +16,7 @@ use store::{Batch, Commit, Id, UnitId};
 use super::counters::Counter;
 use super::device::Flags;
 use super::history::TraceEventKind;
+use super::intake::Recipient;
 use super::{Area, AreaEffect, PendingReport, Undelivered, Usage, keys};
 use crate::wire::Cursor;
 use crate::{DeviceMessage, DeviceName, Now};
@@ -86,8 +87,8 @@ impl Area {
             }
             if let Some(member) = member {
                 let copy = copy_for(message, &address, &name);
-                let Some(length) = self.write_copy(now, (member, &name), &copy, unit, &mut commit, batch)
-                else {
+                let to = Recipient { number: member, device: &name };
+                let Some(length) = self.write_copy(now, to, &copy, unit, &mut commit, batch) else {
                     (more, waits) = (true, true);
                     break;
                 };
@@ -174,7 +175,8 @@ impl Area {
             record.bytes -= u64::from(entry.length());
             self.bytes -= u64::from(entry.length());
             self.pending_reports.add(
-                (entry.id, entry.location),
+                entry.id,
+                entry.location,
                 record.name,
                 PendingReport::Copies,
                 now.instant,
@@ -225,12 +227,13 @@ impl Area {
     fn write_copy(
         &mut self,
         now: Now,
-        (number, name): (u32, &DeviceName),
+        to: Recipient<'_>,
         copy: &DeviceMessage,
         unit: UnitId,
         commit: &mut Commit,
         batch: &mut Batch,
     ) -> Option<usize> {
+        let Recipient { number, device: name } = to;
         // Exclude queued originals from the limits, or they could use up the capacity that their own copies
         // need.
         let mut originals = Usage::default();
@@ -247,17 +250,18 @@ impl Area {
         match capacity {
             // A copy that has already expired is queued anyway, so that it expires normally and gets its
             // report.
-            Ok(()) => drop(self.add_to_unit(now, (number, name), copy, envelope, unit, batch)),
+            Ok(()) => drop(self.add_to_unit(now, to, copy, envelope, unit, batch)),
             Err(refusal) if refusal.is_temporary() => return None,
             Err(refusal) => {
-                let entry = self.write_record(now, (number, name), copy, envelope, unit, batch);
+                let entry = self.write_record(now, to, copy, envelope, unit, batch);
                 self.history.record(
                     number,
                     entry.id,
                     TraceEventKind::Ended(Counter::DeadLettered, TraceEventKind::reason(refusal.reason())),
                 );
                 self.pending_reports.add(
-                    (entry.id, entry.location),
+                    entry.id,
+                    entry.location,
                     *name,
                     PendingReport::DeadLetter(refusal.reason()),
                     now.instant,

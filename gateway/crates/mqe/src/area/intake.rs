@@ -172,6 +172,13 @@ pub(super) struct UncommittedMessage {
     pub(super) entry: Entry,
 }
 
+/// The device that a message is stored for.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Recipient<'a> {
+    pub(super) number: u32,
+    pub(super) device: &'a DeviceName,
+}
+
 impl Area {
     /// Accepts a message for a device as part of `unit`. The record is written ahead, and stays invisible
     /// until [`Area::on_commit`]. An unknown device is created if it may enrol automatically.
@@ -187,14 +194,21 @@ impl Area {
         let envelope = self.check_message(&device, message)?;
         if device.is_class() {
             let number = self.class_record(device, batch)?;
-            return self.write_ahead(now, (number, &device), message, envelope, unit, batch);
+            return self.write_ahead(
+                now,
+                Recipient { number, device: &device },
+                message,
+                envelope,
+                unit,
+                batch,
+            );
         }
         self.login_period.advance(now.instant);
         let number = self.find_or_enrol(&device, batch).map_err(|refusal| match refusal {
             EnrolError::Unknown | EnrolError::RateLimited => Undelivered::UnknownDevice { device },
             EnrolError::NoDiskSpace => Undelivered::NoRoom { device },
         })?;
-        self.write_ahead(now, (number, &device), message, envelope, unit, batch)
+        self.write_ahead(now, Recipient { number, device: &device }, message, envelope, unit, batch)
     }
 
     /// Checks the disk space and the message's queue name and size, and returns its encoded envelope.
@@ -230,7 +244,7 @@ impl Area {
     pub(super) fn write_ahead(
         &mut self,
         now: Now,
-        (number, device): (u32, &DeviceName),
+        Recipient { number, device }: Recipient<'_>,
         message: &DeviceMessage,
         envelope: Bytes,
         unit: UnitId,
@@ -245,20 +259,28 @@ impl Area {
         }
         self.ensure_capacity(number, now, bytes as u64, *device, batch)?;
         self.check_total_capacity(bytes as u64, Usage::default())?;
-        Ok(Accepted::Stored(self.add_to_unit(now, (number, device), message, envelope, unit, batch)))
+        Ok(Accepted::Stored(self.add_to_unit(
+            now,
+            Recipient { number, device },
+            message,
+            envelope,
+            unit,
+            batch,
+        )))
     }
 
     /// Adds a message that has passed the limit checks to an open unit.
     pub(super) fn add_to_unit(
         &mut self,
         now: Now,
-        (number, device): (u32, &DeviceName),
+        to: Recipient<'_>,
         message: &DeviceMessage,
         envelope: Bytes,
         unit: UnitId,
         batch: &mut Batch,
     ) -> Uid {
-        let entry = self.write_record(now, (number, device), message, envelope, unit, batch);
+        let entry = self.write_record(now, to, message, envelope, unit, batch);
+        let number = to.number;
         if let Some(found) = self.devices.get_mut(number) {
             found.uncommitted += 1;
             found.bytes += u64::from(entry.length());
@@ -273,7 +295,7 @@ impl Area {
     pub(super) fn write_record(
         &mut self,
         now: Now,
-        (number, device): (u32, &DeviceName),
+        Recipient { number, device }: Recipient<'_>,
         message: &DeviceMessage,
         envelope: Bytes,
         unit: UnitId,

@@ -98,6 +98,31 @@ enum Authentication {
     EnrolmentKey(TokenDigest),
 }
 
+/// The reason why a device's credentials are refused.
+#[derive(Debug, thiserror::Error)]
+enum CredentialError {
+    #[error("its credentials are revoked")]
+    Revoked,
+    #[error("the certificate belongs to another device")]
+    ForeignCertificate,
+    #[error("it sent no token")]
+    NoToken,
+    #[error("the token is wrong")]
+    InvalidToken,
+    #[error("the enrolment key is not valid for this name")]
+    InvalidEnrolmentKey,
+    #[error("the token after the enrolment key is shorter than 16 bytes or contains a colon")]
+    MalformedToken,
+    #[error("the name is not listed and matches no enrolment pattern")]
+    NotListed,
+    #[error("the enrolment limit is reached, or the name is the gateway's")]
+    NoEnrolmentSlot,
+    #[error("tokens are required, and it was not enrolled with one")]
+    TokenRequired,
+    #[error("the device is not known")]
+    UnknownDevice,
+}
+
 impl Area {
     /// Authenticates a HELLO, and returns whether it may proceed to [`Area::hello`]. If not, the error
     /// response and the close have been added to `out`.
@@ -213,43 +238,41 @@ impl Area {
         caller: Caller,
         known: Option<u32>,
         credential: Credential,
-    ) -> Result<Authentication, &'static str> {
+    ) -> Result<Authentication, CredentialError> {
         let (key, token) = match hello.token.iter().position(|byte| *byte == b':') {
             Some(at) => (Some(&hello.token[..at]), &hello.token[at + 1..]),
             None => (None, &hello.token[..]),
         };
         match (credential, caller.certified, key) {
-            (Credential::Revoked, ..) => Err("its credentials are revoked"),
+            (Credential::Revoked, ..) => Err(CredentialError::Revoked),
             (_, Some(name), _) if name == hello.device => Ok(Authentication::Valid),
-            (_, Some(_), _) => Err("the certificate belongs to another device"),
-            (Credential::Token(_), ..) if token.is_empty() => Err("it sent no token"),
+            (_, Some(_), _) => Err(CredentialError::ForeignCertificate),
+            (Credential::Token(_), ..) if token.is_empty() => Err(CredentialError::NoToken),
             (Credential::Token(newest), ..) => match TokenDigest::of(token) {
                 given if given == newest => Ok(Authentication::NewestToken),
                 given if known.and_then(|number| self.former_tokens.get(&number)) == Some(&given) => {
                     Ok(Authentication::Valid)
                 }
-                _ => Err("the token is wrong"),
+                _ => Err(CredentialError::InvalidToken),
             },
             (Credential::None, _, Some(key)) => {
                 if self.settings.classes.policy(&hello.device).enrolment_key != Some(TokenDigest::of(key)) {
-                    return Err("the enrolment key is not valid for this name");
+                    return Err(CredentialError::InvalidEnrolmentKey);
                 }
                 if token.len() < TOKEN_BYTES_MIN || token.contains(&b':') {
-                    return Err(
-                        "the token after the enrolment key is shorter than 16 bytes or contains a colon",
-                    );
+                    return Err(CredentialError::MalformedToken);
                 }
                 if known.is_none() && !self.may_register(&hello.device) {
-                    return Err("the name is not listed and matches no enrolment pattern");
+                    return Err(CredentialError::NotListed);
                 }
                 if known.is_none() && !self.has_enrolment_slot(&hello.device) {
-                    return Err("the enrolment limit is reached, or the name is the gateway's");
+                    return Err(CredentialError::NoEnrolmentSlot);
                 }
                 Ok(Authentication::EnrolmentKey(TokenDigest::of(token)))
             }
             _ if !self.settings.logins.require_token => Ok(Authentication::Valid),
-            _ if known.is_some() => Err("tokens are required, and it was not enrolled with one"),
-            _ => Err("the device is not known"),
+            _ if known.is_some() => Err(CredentialError::TokenRequired),
+            _ => Err(CredentialError::UnknownDevice),
         }
     }
 

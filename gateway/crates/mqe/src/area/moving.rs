@@ -12,6 +12,7 @@
 //! keep. `flush` preserves message order when a device returns by way of a third gateway, and `unreachable_peer` handles
 //! unreachable peers.
 
+mod error;
 mod flush;
 mod receive;
 mod send;
@@ -139,7 +140,7 @@ impl Moves {
     }
 
     /// Removes the move state of a device that `commit` deletes, keeping only the ids of its completed moves.
-    pub(super) fn remove_device(&mut self, (number, device): (u32, &DeviceName), commit: &mut Commit) {
+    pub(super) fn remove_device(&mut self, number: u32, device: &DeviceName, commit: &mut Commit) {
         self.schedule(number, None);
         self.retain_aliases(number, |_| false, commit);
         let Some(state) = self.states.remove(&number) else { return };
@@ -289,7 +290,8 @@ impl Area {
     pub(super) fn refuse_if_moving(
         &self,
         number: u32,
-        (conn, request): (ConnId, RequestId),
+        conn: ConnId,
+        request: RequestId,
         version: u16,
         out: &mut Vec<AreaEffect>,
     ) -> bool {

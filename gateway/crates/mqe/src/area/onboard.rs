@@ -162,7 +162,7 @@ impl Area {
         self.set_id(number, None, &mut commit);
         self.discard_hosted_session(number, &mut commit);
         self.hosted.wills.remove_all(number, &mut commit);
-        self.moves.remove_device((number, device), &mut commit);
+        self.moves.remove_device(number, device, &mut commit);
         self.retiring.set(number, false);
         self.limit_state.last_notice.remove(&number);
         self.notices.push(*device, NoticeKind::Removed, "it has no messages left and was removed");

@@ -13,6 +13,7 @@ use store::{Batch, Commit, Id, UnitId};
 
 use super::counters::{Counter, Counters};
 use super::device::Flags;
+use super::intake::Recipient;
 use super::pending_reports::PendingReport;
 use super::{Accepted, Area, OnboardError, Undelivered, keys};
 use crate::{DeviceMessage, DeviceName, Now};
@@ -137,7 +138,7 @@ impl Area {
             return Err(Undelivered::ParkFull { messages, bytes: held });
         }
         let number = number.unwrap_or_else(|| self.create_parked(*device, batch));
-        let accepted = self.write_ahead(now, (number, device), message, envelope, unit, batch)?;
+        let accepted = self.write_ahead(now, Recipient { number, device }, message, envelope, unit, batch)?;
         if let (Accepted::Stored(_), Some((messages, held))) = (&accepted, &mut self.parked.totals) {
             (*messages, *held) = (*messages + 1, *held + bytes);
         }

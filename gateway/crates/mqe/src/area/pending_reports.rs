@@ -91,7 +91,8 @@ impl PendingReports {
     /// Records a pending report for a message that is completed in `commit`.
     pub(super) fn add(
         &mut self,
-        (id, place): (Id, Location),
+        id: Id,
+        place: Location,
         device: DeviceName,
         report: PendingReport,
         now: Instant,
@@ -111,7 +112,7 @@ impl PendingReports {
     /// Replaces the pending action for a message, and makes it due immediately.
     pub(super) fn renew(&mut self, id: Id, report: PendingReport, now: Instant, commit: &mut Commit) {
         if let Some(ReportEntry { device, location: Some(place), .. }) = self.remove(id) {
-            self.add((id, place), device, report, now, commit);
+            self.add(id, place, device, report, now, commit);
         }
     }
 

@@ -60,7 +60,7 @@ impl Area {
                 return refuse_temporarily(conn, request, text, out);
             }
         };
-        if self.refuse_if_moving(number, (conn, request), version, out)
+        if self.refuse_if_moving(number, conn, request, version, out)
             || self.wait_for_entries(number, conn, request, hello)
         {
             return;

@@ -24,8 +24,8 @@ pub fn inquiry(kind: ObjectKind, pattern: Pattern) -> Option<Message> {
         parameters.insert(0, Parameter::int(ParameterId::IACF_AUTH_OPTIONS, EVERY_RECORD));
         parameters.push(Parameter::int(ParameterId::IACF_OBJECT_TYPE, EVERY_OBJECT_TYPE));
     }
-    if let Some(number) = kind.type_number().filter(|_| family.kind.0 != NO_ID) {
-        parameters.push(Parameter::int(family.kind.0, number));
+    if let Some(number) = kind.type_number().filter(|_| family.kind.id != NO_ID) {
+        parameters.push(Parameter::int(family.kind.id, number));
     }
     Some(Message { header: Header::command(family.inquire), parameters })
 }

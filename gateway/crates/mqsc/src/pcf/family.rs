@@ -23,7 +23,7 @@ pub(super) struct Family {
     /// The id of the name parameter.
     pub(super) name: P,
     /// The id of the type parameter, and the value that means "all types", if there is one.
-    pub(super) kind: (P, Option<i32>),
+    pub(super) kind: TypeParameter,
     /// The id of the parameter that lists the requested attributes.
     pub(super) attributes: P,
     /// The id of the source name in a COPY command.
@@ -44,9 +44,15 @@ pub(super) enum Operation {
     Delete,
 }
 
+#[derive(Debug, Clone, Copy)]
+pub(super) struct TypeParameter {
+    pub(super) id: P,
+    pub(super) all: Option<i32>,
+}
+
 pub(super) const NO_ID: P = P(0);
 
-const fn inquire_only(kinds: Kinds, inquire: C, name: P, kind: (P, Option<i32>), attributes: P) -> Family {
+const fn inquire_only(kinds: Kinds, inquire: C, name: P, kind: TypeParameter, attributes: P) -> Family {
     Family {
         kinds,
         inquire,
@@ -86,7 +92,7 @@ const fn only(kind: O) -> Kinds {
 }
 
 /// The type entry for a family without a type parameter.
-const NO_TYPE: (P, Option<i32>) = (NO_ID, None);
+const NO_TYPE: TypeParameter = TypeParameter { id: NO_ID, all: None };
 /// MQIA_AUTH_INFO_TYPE
 const AUTH_INFO_TYPE: P = P(66);
 
@@ -95,17 +101,23 @@ static FAMILIES: &[Family] = &[
         change: C::CHANGE_Q_MGR,
         ..inquire_only(Kinds::QUEUE_MANAGER, C::INQUIRE_Q_MGR, P::CA_Q_MGR_NAME, NO_TYPE, P::IACF_Q_MGR_ATTRS)
     },
-    inquire_only(Kinds::QUEUES, C::INQUIRE_Q, P::CA_Q_NAME, (P::IA_Q_TYPE, Some(1001)), P::IACF_Q_ATTRS)
-        .with_definition_commands(
-            [C::CHANGE_Q, C::CREATE_Q, C::COPY_Q, C::DELETE_Q],
-            [P::CACF_FROM_Q_NAME, P::CACF_TO_Q_NAME],
-        )
-        .with_names_command(C::INQUIRE_Q_NAMES, P::CACF_Q_NAMES),
+    inquire_only(
+        Kinds::QUEUES,
+        C::INQUIRE_Q,
+        P::CA_Q_NAME,
+        TypeParameter { id: P::IA_Q_TYPE, all: Some(1001) },
+        P::IACF_Q_ATTRS,
+    )
+    .with_definition_commands(
+        [C::CHANGE_Q, C::CREATE_Q, C::COPY_Q, C::DELETE_Q],
+        [P::CACF_FROM_Q_NAME, P::CACF_TO_Q_NAME],
+    )
+    .with_names_command(C::INQUIRE_Q_NAMES, P::CACF_Q_NAMES),
     inquire_only(
         Kinds::CHANNELS,
         C::INQUIRE_CHANNEL,
         P::CACH_CHANNEL_NAME,
-        (P::IACH_CHANNEL_TYPE, Some(5)),
+        TypeParameter { id: P::IACH_CHANNEL_TYPE, all: Some(5) },
         P::IACF_CHANNEL_ATTRS,
     )
     .with_definition_commands(
@@ -151,7 +163,7 @@ static FAMILIES: &[Family] = &[
         Kinds::AUTH_INFOS,
         C::INQUIRE_AUTH_INFO,
         P::CA_AUTH_INFO_NAME,
-        (AUTH_INFO_TYPE, Some(0)),
+        TypeParameter { id: AUTH_INFO_TYPE, all: Some(0) },
         P::IACF_AUTH_INFO_ATTRS,
     )
     .with_definition_commands(
@@ -191,7 +203,7 @@ static FAMILIES: &[Family] = &[
         Kinds::CHANNEL_AUTHS,
         C::INQUIRE_CHLAUTH_RECS,
         P::CACH_CHANNEL_NAME,
-        (P::IACF_CHLAUTH_TYPE, Some(0)),
+        TypeParameter { id: P::IACF_CHLAUTH_TYPE, all: Some(0) },
         P::IACF_CHLAUTH_ATTRS,
     ),
     inquire_only(
@@ -213,7 +225,7 @@ static FAMILIES: &[Family] = &[
         Kinds::of(&[O::QueueStatus, O::QueueHandle]),
         C::INQUIRE_Q_STATUS,
         P::CA_Q_NAME,
-        (P::IACF_Q_STATUS_TYPE, None),
+        TypeParameter { id: P::IACF_Q_STATUS_TYPE, all: None },
         P::IACF_Q_STATUS_ATTRS,
     ),
     inquire_only(only(O::QueueStatistics), C::NONE, P::CA_Q_NAME, NO_TYPE, NO_ID),
@@ -221,7 +233,7 @@ static FAMILIES: &[Family] = &[
         Kinds::of(&[O::Connection, O::ConnectionHandle]),
         C::INQUIRE_CONNECTION,
         P::BACF_CONNECTION_ID,
-        (P::IACF_CONN_INFO_TYPE, Some(1113)),
+        TypeParameter { id: P::IACF_CONN_INFO_TYPE, all: Some(1113) },
         P::IACF_CONNECTION_ATTRS,
     ),
     inquire_only(
@@ -286,18 +298,18 @@ impl Family {
     }
 
     fn kinds_for_type(&self, number: i32) -> Result<Kinds, CommandError> {
-        if self.kind.1 == Some(number) {
+        if self.kind.all == Some(number) {
             return Ok(self.kinds);
         }
         let found = self.kinds.iter().find(|kind| kind.type_number() == Some(number));
         found.map(only).ok_or_else(|| {
-            let reason = match self.kind.0 {
+            let reason = match self.kind.id {
                 P::IA_Q_TYPE => Reason::CCF_Q_TYPE_ERROR,
                 P::IACH_CHANNEL_TYPE => Reason::CCF_CHANNEL_TYPE_ERROR,
                 P::IACF_CHLAUTH_TYPE => Reason::CCF_CHLAUTH_TYPE_ERROR,
                 _ => Reason::CCF_PARM_VALUE_ERROR,
             };
-            CommandError::parameter(reason, self.kind.0)
+            CommandError::parameter(reason, self.kind.id)
         })
     }
 
@@ -307,8 +319,8 @@ impl Family {
         if let Some(kind) = self.kinds.single() {
             return Ok(kind);
         }
-        let kinds = self.kinds_for_type(arguments.required_int(self.kind.0)?)?;
-        kinds.single().ok_or_else(|| CommandError::parameter(Reason::CCF_PARM_VALUE_ERROR, self.kind.0))
+        let kinds = self.kinds_for_type(arguments.required_int(self.kind.id)?)?;
+        kinds.single().ok_or_else(|| CommandError::parameter(Reason::CCF_PARM_VALUE_ERROR, self.kind.id))
     }
 
     /// Takes the optional type parameter and returns the kinds that it selects.
@@ -316,10 +328,10 @@ impl Family {
         &self,
         arguments: &mut Arguments<'_>,
     ) -> Result<Option<Kinds>, CommandError> {
-        if self.kind.0 == NO_ID {
+        if self.kind.id == NO_ID {
             return Ok(None);
         }
-        arguments.int(self.kind.0)?.map(|number| self.kinds_for_type(number)).transpose()
+        arguments.int(self.kind.id)?.map(|number| self.kinds_for_type(number)).transpose()
     }
 }
 

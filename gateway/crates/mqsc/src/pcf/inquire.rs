@@ -181,7 +181,7 @@ fn parse_attribute_list(family: &Family, listed: &Parameter) -> Result<Show, Com
     for id in ids {
         match ParameterId(*id) {
             ParameterId::IACF_ALL => return Ok(Show::All),
-            id if id == family.name || (id == family.kind.0 && id != NO_ID) => continue,
+            id if id == family.name || (id == family.kind.id && id != NO_ID) => continue,
             ParameterId::IACF_Q_MGR_EVENT if family.kinds == Kinds::QUEUE_MANAGER => {
                 attributes.extend(group(ObjectKind::QueueManager, "EVENT").unwrap_or_default());
                 continue;
@@ -232,7 +232,7 @@ fn add_selection(display: &mut Display, parameter: &Parameter) -> Result<(), Com
 fn filter(family: &Family, parameter: &Parameter) -> Result<Filter, CommandError> {
     let error_for = |reason| CommandError::parameter(reason, parameter.id);
     let unknown_parameter = || error_for(unknown_parameter_reason(parameter));
-    if parameter.id == family.kind.0 && parameter.id != NO_ID {
+    if parameter.id == family.kind.id && parameter.id != NO_ID {
         let ParameterValue::IntFilter { operator, value } = parameter.value else {
             return Err(unknown_parameter());
         };

@@ -216,7 +216,7 @@ pub fn parameters(object: &DisplayedObject) -> Vec<Parameter> {
     } else {
         parameters.push(value::padded_text(name, &object.name.to_string(), length));
     }
-    if let Some((id, number)) = Family::for_kind(kind).map(|family| family.kind.0).zip(kind.type_number())
+    if let Some((id, number)) = Family::for_kind(kind).map(|family| family.kind.id).zip(kind.type_number())
         && id != NO_ID
     {
         parameters.push(Parameter::int(id, number));

@@ -1,6 +1,7 @@
 //! Parses the scripts in `tests/cases/mqsc` and compares the commands and errors with `expected.json`.
 //! Executing the commands is tested with the queue manager.
 
+use std::error::Error;
 use std::fs;
 use std::path::PathBuf;
 
@@ -42,7 +43,7 @@ fn scripts_parse_as_expected() {
     assert!(counts.parsed > 150 && counts.rejected > 25, "{counts:?}");
 }
 
-fn check(located: &LocatedCommand, expected: &Json, counts: &mut Counts) -> Result<(), String> {
+fn check(located: &LocatedCommand, expected: &Json, counts: &mut Counts) -> Result<(), Box<dyn Error>> {
     check_equal("number", &Json::from(located.number), &expected["n"])?;
     check_equal("line", &Json::from(located.place.line), &expected["line"])?;
     let unsure = expected["unsure_of"].as_str().unwrap_or_default();
@@ -57,7 +58,7 @@ fn check(located: &LocatedCommand, expected: &Json, counts: &mut Counts) -> Resu
             }
             counts.rejected += 1;
             if !error || (expected["class"] != "syntax" && !unsure.contains("syntax error")) {
-                return Err(format!("refused with {first}"));
+                return Err(format!("refused with {first}").into());
             }
             check_equal("word", &Json::from(first.mistake.word()), &or_empty(&expected["word"]))?;
             if let Some(value) = expected.get("value") {
@@ -71,7 +72,7 @@ fn check(located: &LocatedCommand, expected: &Json, counts: &mut Counts) -> Resu
     };
     counts.parsed += 1;
     if error && expected["class"] == "syntax" && !unsure.contains("outcome") {
-        return Err(format!("understood, {} expected", expected["msg"]));
+        return Err(format!("understood, {} expected", expected["msg"]).into());
     }
     if !error && let (Some(message), Json::String(_)) = (command.success_message(), &expected["msg"]) {
         check_equal("message", &Json::from(message.to_string()), &expected["msg"])?;
@@ -79,7 +80,7 @@ fn check(located: &LocatedCommand, expected: &Json, counts: &mut Counts) -> Resu
     check_content(command, expected)
 }
 
-fn check_content(command: &Command, expected: &Json) -> Result<(), String> {
+fn check_content(command: &Command, expected: &Json) -> Result<(), Box<dyn Error>> {
     let (verb, kind, name, attributes) = match command {
         Command::Define(define) => {
             let mut attributes = Attributes::new();
@@ -130,7 +131,7 @@ fn check_content(command: &Command, expected: &Json) -> Result<(), String> {
     if let Some(not_enforced) = expected["not_enforced"].as_array() {
         for word in not_enforced {
             if !never.iter().any(|known| word == known) {
-                return Err(format!("{word} should be reported as without effect, only {never:?} are"));
+                return Err(format!("{word} should be reported as without effect, only {never:?} are").into());
             }
         }
     }
@@ -138,16 +139,16 @@ fn check_content(command: &Command, expected: &Json) -> Result<(), String> {
 }
 
 /// Checks that a command without effect is reported as such.
-fn check_effect(command: &Command, expected: &Json) -> Result<(), String> {
+fn check_effect(command: &Command, expected: &Json) -> Result<(), Box<dyn Error>> {
     let reports_no_effect = command.effect() != Effect::Now || !command.without_effect().is_empty();
     if expected["outcome"] == "accepted-not-enforced" && !reports_no_effect {
-        return Err("should say that it has no effect".to_owned());
+        return Err("should say that it has no effect".into());
     }
     Ok(())
 }
 
 /// Checks a command that has no object kind or attributes.
-fn check_other(command: &Command, expected: &Json) -> Result<(), String> {
+fn check_other(command: &Command, expected: &Json) -> Result<(), Box<dyn Error>> {
     let runs = |what: &Runnable| match what {
         Runnable::Channel => "CHANNEL",
         Runnable::ChannelInitiator => "CHINIT",
@@ -197,6 +198,6 @@ fn or_empty(expected: &Json) -> Json {
     if expected.is_null() { Json::from("") } else { expected.clone() }
 }
 
-fn check_equal(what: &str, found: &Json, expected: &Json) -> Result<(), String> {
-    if found == expected { Ok(()) } else { Err(format!("{what} {found}, {expected} expected")) }
+fn check_equal(what: &str, found: &Json, expected: &Json) -> Result<(), Box<dyn Error>> {
+    if found == expected { Ok(()) } else { Err(format!("{what} {found}, {expected} expected").into()) }
 }

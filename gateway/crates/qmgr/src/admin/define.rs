@@ -98,7 +98,8 @@ impl QueueManager {
     pub(crate) fn alter_non_queue(
         &mut self,
         now: Now,
-        (space, name): (Namespace, Name),
+        space: Namespace,
+        name: Name,
         attributes: &Attributes,
         batch: &mut Batch,
     ) {

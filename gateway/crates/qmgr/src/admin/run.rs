@@ -177,7 +177,7 @@ impl QueueManager {
     ) -> Result<(), Refusal> {
         self.check_disk_space(name)?;
         if !kind.is_queue() {
-            self.alter_non_queue(now, (kind.namespace(), name), attributes, batch);
+            self.alter_non_queue(now, kind.namespace(), name, attributes, batch);
             return Ok(());
         }
         let number = self.directory.number(name.queue()).ok_or(Refusal::NotFound { kind, name })?;

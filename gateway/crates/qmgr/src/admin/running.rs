@@ -103,7 +103,7 @@ impl QueueManager {
             let why = format!("the {kind} is already running");
             return Err(Refusal::State { name, message: active, why });
         }
-        self.request_start(now, (kind, name), attributes, out);
+        self.request_start(now, kind, name, attributes, out);
         Ok(())
     }
 
@@ -111,7 +111,8 @@ impl QueueManager {
     pub(crate) fn request_start(
         &mut self,
         now: Now,
-        (kind, name): (ObjectKind, Name),
+        kind: ObjectKind,
+        name: Name,
         attributes: Attributes,
         out: &mut Vec<Effect>,
     ) {

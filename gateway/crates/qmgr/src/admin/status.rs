@@ -45,7 +45,7 @@ impl QueueManager {
                 else {
                     continue;
                 };
-                let value = |attribute| self.handle_status(connection, (number, handle), attribute);
+                let value = |attribute| self.handle_status(connection, number, handle, attribute);
                 objects.extend(display.object(ObjectKind::QueueHandle, object.definition.name, value));
             }
         }
@@ -60,8 +60,8 @@ impl QueueManager {
         }
         if display.kinds.contains(ObjectKind::ConnectionHandle) {
             objects.extend(all().filter(|(id, ..)| named(conn_name(*id))).filter_map(
-                |(id, connection, handle)| {
-                    let value = |attribute| self.object_status(connection, handle, attribute);
+                |(id, connection, (number, handle))| {
+                    let value = |attribute| self.object_status(connection, number, handle, attribute);
                     display.object(ObjectKind::ConnectionHandle, conn_name(id), value)
                 },
             ));
@@ -141,7 +141,8 @@ impl QueueManager {
     fn object_status(
         &self,
         connection: &Connection,
-        (number, handle): (i32, &Handle),
+        number: i32,
+        handle: &Handle,
         attribute: Attribute,
     ) -> Option<Value> {
         let (kind, name) = match &handle.target {
@@ -194,7 +195,8 @@ impl QueueManager {
     fn handle_status(
         &self,
         connection: &Connection,
-        (number, handle): (i32, &Handle),
+        number: i32,
+        handle: &Handle,
         attribute: Attribute,
     ) -> Option<Value> {
         let opened = |option| yes_no(handle.options.contains(option));

@@ -49,9 +49,9 @@ impl QueueManager {
             }
             _ => None,
         };
-        std::iter::once(first)
-            .chain(further)
-            .try_for_each(|needed| self.check_command_authority(user, needed))
+        std::iter::once(first).chain(further).try_for_each(|(object_type, name, required)| {
+            self.check_command_authority(user, object_type, name, required)
+        })
     }
 
     /// Returns whether the user of the current command may reset the statistics of a queue.
@@ -63,7 +63,9 @@ impl QueueManager {
     fn check_command_authority(
         &mut self,
         user: UserId,
-        (object_type, name, required): (ObjectType, Name, AuthoritySet),
+        object_type: ObjectType,
+        name: Name,
+        required: AuthoritySet,
     ) -> Result<(), Refusal> {
         let granted = match required.contains(AuthoritySet::CRT) {
             true => self.rules.authorities.granted_with_class(user, object_type, name),

@@ -78,10 +78,10 @@ impl TlsRefusal {
 
 /// Returns a channel's SSLCIPH and SSLPEER, or `None` if it does not require TLS.
 pub fn tls_of_channel(channel: &Attributes) -> Result<Option<(CipherSpec, Option<PeerName>)>, TlsRefusal> {
-    let Some(cipher) = parse_attribute(channel, Attribute::SSLCIPH).map_err(TlsRefusal::Definition)? else {
+    let Some(cipher) = parse_attribute(channel, Attribute::SSLCIPH).map_err(invalid_definition)? else {
         return Ok(None);
     };
-    Ok(Some((cipher, parse_attribute(channel, Attribute::SSLPEER).map_err(TlsRefusal::Definition)?)))
+    Ok(Some((cipher, parse_attribute(channel, Attribute::SSLPEER).map_err(invalid_definition)?)))
 }
 
 /// Checks an incoming connection against its channel. A channel without SSLCIPH accepts any.
@@ -119,13 +119,17 @@ impl TlsSession {
     }
 }
 
+fn invalid_definition(error: impl std::error::Error) -> TlsRefusal {
+    TlsRefusal::Definition(error.to_string())
+}
+
 /// Parses an attribute unless it is blank.
-pub(super) fn parse_attribute<T: FromStr<Err: ToString>>(
+pub(super) fn parse_attribute<T: FromStr>(
     attributes: &Attributes,
     attribute: Attribute,
-) -> Result<Option<T>, String> {
+) -> Result<Option<T>, T::Err> {
     let text = attributes.text(attribute).filter(|text| !text.trim().is_empty());
-    text.map(|text| text.parse().map_err(|error: T::Err| error.to_string())).transpose()
+    text.map(str::parse).transpose()
 }
 
 /// Refuses TLS attributes that could never be satisfied. Client-connection and other channels that never run
@@ -135,10 +139,12 @@ pub(crate) fn check_definition(kind: ObjectKind, name: Name, attributes: &Attrib
     if !matches!(kind, Sender | Server | Receiver | Requester | ServerConnection | SslPeerMap) {
         return Ok(());
     }
-    let refusal = |attribute| move |why| Refusal::Attribute { name, attribute, why };
-    parse_attribute::<CipherSpec>(attributes, Attribute::SSLCIPH).map_err(refusal(Attribute::SSLCIPH))?;
+    let refusal = |attribute, why| Refusal::Attribute { name, attribute, why };
+    parse_attribute::<CipherSpec>(attributes, Attribute::SSLCIPH)
+        .map_err(|error| refusal(Attribute::SSLCIPH, error.to_string()))?;
     for attribute in [Attribute::SSLPEER, Attribute::SSLCERTI] {
-        parse_attribute::<PeerName>(attributes, attribute).map_err(refusal(attribute))?;
+        parse_attribute::<PeerName>(attributes, attribute)
+            .map_err(|error| refusal(attribute, error.to_string()))?;
     }
     Ok(())
 }

@@ -42,7 +42,8 @@ impl QueueManager {
         let connection = &address.to_string();
         self.auto_definition(
             channel,
-            (ObjectKind::ServerConnection, "SYSTEM.AUTO.SVRCONN"),
+            ObjectKind::ServerConnection,
+            "SYSTEM.AUTO.SVRCONN",
             connection,
             connection,
         )
@@ -51,7 +52,8 @@ impl QueueManager {
     pub(super) fn auto_definition(
         &self,
         channel: ChannelName,
-        (kind, model): (ObjectKind, &str),
+        kind: ObjectKind,
+        model: &str,
         caller: &str,
         connection: &str,
     ) -> Option<AutoDefinition> {

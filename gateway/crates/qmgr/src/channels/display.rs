@@ -5,7 +5,7 @@ use std::time::Instant;
 use mq_wire::{LastBatch, Luwid, QMgrName};
 use mqsc::{Attribute, Attributes, Display, DisplayedObject, Keyword, Name, Namespace, ObjectKind, Value};
 
-use super::record::{IdleState, SyncState};
+use super::record::{IdleState, RetryCounts, SyncState};
 use super::{ChannelEnd, ChannelInstance, ChannelState, UndeliveredCounts, sends};
 use crate::clock::definition_date_time;
 use crate::manager::QueueManager;
@@ -126,8 +126,8 @@ impl QueueManager {
             Attribute::BYTSRCVD => count(stats.traffic.bytes_received),
             Attribute::BUFSSENT => count(stats.traffic.buffers_sent),
             Attribute::BUFSRCVD => count(stats.traffic.buffers_received),
-            Attribute::SHORTRTS if run.sends => count(run.retries_left.0.into()),
-            Attribute::LONGRTS if run.sends => count(run.retries_left.1.into()),
+            Attribute::SHORTRTS if run.sends => count(run.retries_left.short.into()),
+            Attribute::LONGRTS if run.sends => count(run.retries_left.long.into()),
             Attribute::CHSTADA => Value::Text(started().0),
             Attribute::CHSTATI => Value::Text(started().1),
             Attribute::LSTMSGDA if has_sent => Value::Text(last().0),
@@ -141,7 +141,9 @@ impl QueueManager {
         let definition = self.others.get(&(Namespace::Channel, name))?;
         let (kind, attributes) = (definition.kind, &definition.attributes);
         let (state, connection, tries) = match idle_state {
-            IdleState::Stopped { connection, .. } => (ChannelState::Stopped, connection, Some((0, 0))),
+            IdleState::Stopped { connection, .. } => {
+                (ChannelState::Stopped, connection, Some(RetryCounts::NONE))
+            }
             IdleState::Retrying { connection, retries_left: tries, .. } => {
                 (ChannelState::Retrying, connection, Some(*tries))
             }
@@ -165,8 +167,8 @@ impl QueueManager {
             Attribute::STOPREQ => yes_no(false),
             Attribute::MCASTAT => Value::Keyword(Keyword::STOPPED),
             Attribute::INDOUBT => yes_no(!self.in_doubt_batches(name).is_empty()),
-            Attribute::SHORTRTS if sends(kind) => count(tries?.0.into()),
-            Attribute::LONGRTS if sends(kind) => count(tries?.1.into()),
+            Attribute::SHORTRTS if sends(kind) => count(tries?.short.into()),
+            Attribute::LONGRTS if sends(kind) => count(tries?.long.into()),
             _ => return None,
         })
     }

@@ -7,7 +7,7 @@ use mqsc::{Attribute, Attributes, Name, Namespace, ObjectKind, Value};
 use store::Batch;
 
 use super::record::IdleState;
-use super::{AutoDefinition, ChannelEnding, ChannelInstance, ChannelRequest, ChannelRun, StartedBy, sends};
+use super::{AutoDefinition, ChannelEnding, ChannelInstance, ChannelRequest, ChannelRun, StartedBy};
 use crate::TlsSession;
 use crate::manager::QueueManager;
 use crate::mqi::verb::{Effect, Now};
@@ -131,9 +131,14 @@ impl QueueManager {
         if call.partner.is_blank() || QMgrName::new(&call.partner.to_string()).ok() != Some(call.partner) {
             return Err(CallRefusal::Nameless);
         }
-        let model = (ObjectKind::Receiver, "SYSTEM.AUTO.RECEIVER");
-        let automatic =
-            self.auto_definition(call.channel, model, &call.partner.to_string(), &call.connection);
+        let model = "SYSTEM.AUTO.RECEIVER";
+        let automatic = self.auto_definition(
+            call.channel,
+            ObjectKind::Receiver,
+            model,
+            &call.partner.to_string(),
+            &call.connection,
+        );
         let wrap = i32::try_from(call.wrap).ok().filter(|wrap| SEQWRAP.contains(wrap));
         let found = if let (Some(mut definition), Some(wrap), false) = (automatic, wrap, call.requests) {
             definition.attributes.set(Attribute::SEQWRAP, Value::Int(wrap));
@@ -257,9 +262,9 @@ impl QueueManager {
             self.channels.idle.remove(&name);
             self.remove_saved_state(name, batch);
         }
-        let sends = sends(kind);
+
         let connection = call.connection.clone();
-        let run = self.add_instance(name, (kind, attributes.clone()), (sends, false), connection, now);
+        let run = self.add_instance(name, kind, attributes.clone(), false, connection, now);
         if let Some(run) = self.channels.instances.get_mut(&run) {
             (run.partner, run.tls) = (call.partner, tls);
             // A server that was started locally keeps retrying, because the requester may have abandoned this

@@ -38,6 +38,13 @@ pub struct ConfirmedBatch {
     pub dead_letters: u32,
 }
 
+/// Describes a message that a channel instance has received.
+struct Arrival {
+    run: ChannelRun,
+    in_batch: bool,
+    body_bytes: usize,
+}
+
 impl QueueManager {
     /// Puts a received message. An error leaves the message unprocessed, and the caller either retries or
     /// abandons the put.
@@ -61,7 +68,7 @@ impl QueueManager {
         };
         let outcome = self.store_received(
             now,
-            (run, in_batch, message.body.len()),
+            Arrival { run, in_batch, body_bytes: message.body.len() },
             batch,
             out,
             |manager, commit, batch| {
@@ -117,10 +124,10 @@ impl QueueManager {
         let letter = UndeliverableMessage { reason, queue, q_mgr, md, body };
         let outcome = self.store_received(
             now,
-            (run, in_batch, letter.body.len()),
+            Arrival { run, in_batch, body_bytes: letter.body.len() },
             batch,
             out,
-            |manager, commit, batch| manager.dispose(now, run, (letter, in_batch), commit, batch),
+            |manager, commit, batch| manager.dispose(now, run, letter, in_batch, commit, batch),
         )?;
         let in_flight = &mut self.channels.instances.get_mut(&run)?.in_flight;
         match outcome {
@@ -135,7 +142,7 @@ impl QueueManager {
     fn store_received<T, E>(
         &mut self,
         now: Now,
-        (run, in_batch, body_bytes): (ChannelRun, bool, usize),
+        Arrival { run, in_batch, body_bytes }: Arrival,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
         store: impl FnOnce(&mut Self, &mut Commit, &mut Batch) -> Result<T, E>,

@@ -114,6 +114,17 @@ impl ChannelEnd {
     }
 }
 
+/// Numbers of short (SHORTRTY) and long (LONGRTY) retries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct RetryCounts {
+    pub(crate) short: u32,
+    pub(crate) long: u32,
+}
+
+impl RetryCounts {
+    pub(crate) const NONE: Self = Self { short: 0, long: 0 };
+}
+
 /// The state of a channel that is neither running nor inactive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum IdleState {
@@ -129,7 +140,7 @@ pub(crate) enum IdleState {
         /// The time of the next attempt.
         at: Instant,
         /// The remaining SHORTRTY and LONGRTY retries.
-        retries_left: (u32, u32),
+        retries_left: RetryCounts,
         /// The connection name that DISPLAY shows.
         connection: String,
     },
@@ -159,7 +170,7 @@ pub(crate) fn state_key(channel: Name) -> Vec<u8> {
     [STATE_PREFIX, channel.object().0.trimmed()].concat()
 }
 
-pub(crate) fn encode_state(state: SavedState, tries: (u32, u32), triggered: bool) -> Bytes {
+pub(crate) fn encode_state(state: SavedState, tries: RetryCounts, triggered: bool) -> Bytes {
     let state = match state {
         SavedState::Running => 3,
         SavedState::Retrying => 5,
@@ -167,8 +178,8 @@ pub(crate) fn encode_state(state: SavedState, tries: (u32, u32), triggered: bool
     };
     let mut out = BytesMut::with_capacity(11);
     out.put_slice(&[VERSION, state]);
-    out.put_u32_le(tries.0);
-    out.put_u32_le(tries.1);
+    out.put_u32_le(tries.short);
+    out.put_u32_le(tries.long);
     out.put_u8(u8::from(triggered));
     out.freeze()
 }
@@ -203,7 +214,7 @@ impl Channels {
 fn decode_state(value: &[u8], now: Instant) -> Option<IdleState> {
     let [_, state, rest @ ..] = value else { return None };
     let mut rest = rest;
-    let retries_left = (rest.try_get_u32_le().ok()?, rest.try_get_u32_le().ok()?);
+    let retries_left = RetryCounts { short: rest.try_get_u32_le().ok()?, long: rest.try_get_u32_le().ok()? };
     let triggered = rest.try_get_u8().ok()? != 0;
     let connection = String::new();
     Some(match state {
@@ -241,9 +252,13 @@ mod tests {
             }
         }
         let key = state_key(end.channel);
-        let record = encode_state(SavedState::Retrying, (3, 4), false);
+        let record = encode_state(SavedState::Retrying, RetryCounts { short: 3, long: 4 }, false);
         let channels = recovered(&key, &record).unwrap();
-        let retrying = IdleState::Retrying { at: now, retries_left: (3, 4), connection: String::new() };
+        let retrying = IdleState::Retrying {
+            at: now,
+            retries_left: RetryCounts { short: 3, long: 4 },
+            connection: String::new(),
+        };
         assert_eq!(channels.idle[&end.channel], retrying);
         assert!(recovered(&key, &record[..9]).is_err());
     }

@@ -4,7 +4,7 @@ use mq_wire::{ApplType, Chars, LastBatch, Luwid, Mqod, OpenOptions, QMgrName, QN
 use mqsc::{Amq, Attribute, Attributes, Keyword, Name, Namespace, ObjectKind, Refusal, Value};
 use store::{Batch, Commit};
 
-use super::record::{IdleState, SavedState, encode_state, state_key};
+use super::record::{IdleState, RetryCounts, SavedState, encode_state, state_key};
 use super::{
     ChannelEnd, ChannelInstance, ChannelRequest, ChannelRun, ChannelState, InFlightBatch, InstanceStats,
     can_connect, sends,
@@ -93,6 +93,14 @@ pub enum ChannelEnding {
 /// The first connection id for channels, which is above those of applications.
 const FIRST_CONNECTION: u64 = 1 << 63;
 
+/// A channel that is about to call its partner.
+struct OutboundStart {
+    name: Name,
+    kind: ObjectKind,
+    attributes: Attributes,
+    tries: RetryCounts,
+}
+
 impl QueueManager {
     /// Starts a channel. A channel that cannot connect is only enabled: a receiver, a server-connection
     /// channel, or a server without a CONNAME.
@@ -133,7 +141,7 @@ impl QueueManager {
         self.enable_channel(now, name, &attributes, batch, out);
         if calls {
             let tries = retry_limits(&attributes);
-            self.connect_to_partner(name, (kind, attributes), tries, now, batch, out);
+            self.connect_to_partner(OutboundStart { name, kind, attributes, tries }, now, batch, out);
         }
         Ok(())
     }
@@ -177,16 +185,14 @@ impl QueueManager {
     /// Creates an instance, and requests the caller to connect it to the partner.
     fn connect_to_partner(
         &mut self,
-        name: Name,
-        (kind, attributes): (ObjectKind, Attributes),
-        tries: (u32, u32),
+        OutboundStart { name, kind, attributes, tries }: OutboundStart,
         now: Now,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
         let connection = attributes.text(Attribute::CONNAME).unwrap_or_default().to_owned();
         let attributes = Box::new(attributes);
-        let run = self.add_instance(name, (kind, attributes.clone()), (sends(kind), true), connection, now);
+        let run = self.add_instance(name, kind, attributes.clone(), true, connection, now);
         if let Some(run) = self.channels.instances.get_mut(&run) {
             run.retries_left = tries;
         }
@@ -200,8 +206,9 @@ impl QueueManager {
     pub(super) fn add_instance(
         &mut self,
         name: Name,
-        (kind, attributes): (ObjectKind, Box<Attributes>),
-        (sends, is_outbound): (bool, bool),
+        kind: ObjectKind,
+        attributes: Box<Attributes>,
+        is_outbound: bool,
         connection: String,
         now: Now,
     ) -> ChannelRun {
@@ -209,7 +216,7 @@ impl QueueManager {
         let run = ChannelInstance {
             name,
             kind,
-            sends,
+            sends: sends(kind),
             is_outbound,
             state: if is_outbound { ChannelState::Initializing } else { ChannelState::Binding },
             stop: None,
@@ -354,7 +361,12 @@ impl QueueManager {
                 self.remove_saved_state(name, batch);
                 continue;
             };
-            self.connect_to_partner(name, (kind, attributes), retries_left, now, batch, out);
+            self.connect_to_partner(
+                OutboundStart { name, kind, attributes, tries: retries_left },
+                now,
+                batch,
+                out,
+            );
         }
     }
 
@@ -385,8 +397,8 @@ impl QueueManager {
 }
 
 /// Returns the configured SHORTRTY and LONGRTY.
-pub(super) fn retry_limits(attributes: &Attributes) -> (u32, u32) {
+pub(super) fn retry_limits(attributes: &Attributes) -> RetryCounts {
     let count =
         |attribute| attributes.int(attribute).and_then(|count| u32::try_from(count).ok()).unwrap_or_default();
-    (count(Attribute::SHORTRTY), count(Attribute::LONGRTY))
+    RetryCounts { short: count(Attribute::SHORTRTY), long: count(Attribute::LONGRTY) }
 }

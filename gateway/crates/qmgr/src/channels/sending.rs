@@ -138,7 +138,7 @@ impl QueueManager {
         let (end, in_batch) = (instance.channel_end(), instance.in_flight.ids.contains(&id));
         let unit = batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        let outcome = self.dispose(now, run, (letter, in_batch), &mut commit, batch);
+        let outcome = self.dispose(now, run, letter, in_batch, &mut commit, batch);
         if outcome.is_ok() {
             let lock_owner = self.channels.sync_state(end).lock_owner;
             self.take_locked(lock_owner, &[id], &mut commit);

@@ -10,7 +10,7 @@ use mqsc::{
 };
 use store::{Batch, Commit};
 
-use super::record::{IdleState, SavedState, encode_state, state_key};
+use super::record::{IdleState, RetryCounts, SavedState, encode_state, state_key};
 use super::{ChannelEnding, ChannelInstance, ChannelRequest, ChannelRun, ChannelState, InFlightBatch};
 use crate::manager::QueueManager;
 use crate::monitoring::events::Qualifier;
@@ -60,7 +60,7 @@ impl QueueManager {
             } else if !is_idle && self.channels.instances_of(name).count() == runs.len() {
                 // Store the state now, so that a crash during STOPPING does not restart the channel.
                 let mut commit = Commit::default();
-                commit.set(state_key(name), encode_state(SavedState::Stopped, (0, 0), false));
+                commit.set(state_key(name), encode_state(SavedState::Stopped, RetryCounts::NONE, false));
                 batch.commit(commit);
             }
         } else if is_idle {
@@ -149,7 +149,7 @@ impl QueueManager {
         }
         self.channels.idle.insert(name, IdleState::Stopped { triggered, connection });
         let mut commit = Commit::default();
-        commit.set(state_key(name), encode_state(SavedState::Stopped, (0, 0), triggered));
+        commit.set(state_key(name), encode_state(SavedState::Stopped, RetryCounts::NONE, triggered));
         batch.commit(commit);
     }
 
@@ -190,7 +190,7 @@ impl QueueManager {
         if self.channels.instances_of(instance.name).next().is_some() {
             return;
         }
-        let retries = instance.sends && instance.is_outbound && instance.retries_left != (0, 0);
+        let retries = instance.sends && instance.is_outbound && instance.retries_left != RetryCounts::NONE;
         let stopped_by_exit =
             instance.sends && instance.is_outbound && matches!(ending, ChannelEnding::ByExit { .. });
         let stop = instance.stop.or(stopped_by_exit.then_some(true));
@@ -240,9 +240,9 @@ impl QueueManager {
             return self.remove_saved_state(name, batch);
         }
         let (retries_left, timer) = match retries_left {
-            (0, 0) => return self.disable_channel(now, name, &attributes, connection, batch, out),
-            (0, long) => ((0, long - 1), Attribute::LONGTMR),
-            (short, long) => ((short - 1, long), Attribute::SHORTTMR),
+            RetryCounts::NONE => return self.disable_channel(now, name, &attributes, connection, batch, out),
+            RetryCounts { short: 0, long } => (RetryCounts { short: 0, long: long - 1 }, Attribute::LONGTMR),
+            RetryCounts { short, long } => (RetryCounts { short: short - 1, long }, Attribute::SHORTTMR),
         };
         let seconds =
             attributes.int(timer).and_then(|seconds| u64::try_from(seconds).ok()).unwrap_or_default();

@@ -94,15 +94,16 @@ impl QueueManager {
         &mut self,
         now: Now,
         run: ChannelRun,
-        (letter, in_batch): (UndeliverableMessage, bool),
+        letter: UndeliverableMessage,
+        in_batch: bool,
         commit: &mut Commit,
         batch: &mut Batch,
     ) -> Result<Disposal, DisposalError> {
-        let UndeliverableMessage { reason, queue, q_mgr, md, body } = letter;
+        let UndeliverableMessage { reason, md, body, .. } = &letter;
         let unit = *commit.unit.get_or_insert_with(|| batch.new_unit());
         let (kind, mut held) = (ReportKind::Exception(Feedback(reason.0)), Vec::new());
-        let outcome = if kind.is_wanted(&md)
-            && self.report(now, kind, (&md, &body), md.expiry, Some(unit), batch, &mut held).is_some()
+        let outcome = if kind.is_wanted(md)
+            && self.report(now, kind, md, body, md.expiry, Some(unit), batch, &mut held).is_some()
         {
             Err(DisposalError::Report)
         } else if md.report.contains(ReportOptions::DISCARD_MSG) {
@@ -115,8 +116,8 @@ impl QueueManager {
         {
             Err(DisposalError::NotUsed)
         } else {
-            let by = (ApplType::UNIX, Chars::truncated(MCA_APPL_NAME));
-            self.dead_letter_as(now, by, (queue, q_mgr), reason, (md, body), Some(unit), batch, &mut held)
+            let name = Chars::truncated(MCA_APPL_NAME);
+            self.dead_letter_as(now, ApplType::UNIX, name, letter, Some(unit), batch, &mut held)
                 .map(|()| Disposal::DeadLetter)
                 .map_err(DisposalError::DeadLetterQueue)
         };

@@ -13,6 +13,13 @@ use crate::mqi::verb::Now;
 /// generate.
 const ACCEPT_UNSUP_IF_XMIT: u32 = 0x0003_FF00;
 
+/// The remote queue that an MQXQH names.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Destination {
+    pub(crate) queue: QName,
+    pub(crate) q_mgr: QMgrName,
+}
+
 /// Encodes a descriptor for the store, as version 2 in the native coding.
 pub(crate) fn encode_envelope(md: &Mqmd) -> Bytes {
     let mut out = BytesMut::with_capacity(Mqmd::length(2));
@@ -78,12 +85,12 @@ pub(crate) fn wrap_for_transmission(
     now: Now,
     this: QMgrName,
     ccsid: Ccsid,
-    destination: (QName, QMgrName),
+    destination: Destination,
     msg_id: MsgId,
     md: &Mqmd,
     body: &Bytes,
 ) -> (Mqmd, Bytes) {
-    let (remote_q_name, remote_q_mgr_name) = destination;
+    let Destination { queue: remote_q_name, q_mgr: remote_q_mgr_name } = destination;
     let extended = is_extended(md);
     let mut embedded = Mqmd { version: 1, ..md.clone() };
     if extended {
@@ -167,7 +174,10 @@ mod tests {
 
     fn wrapped(md: &Mqmd) -> (Mqmd, Bytes) {
         let now = Now { wall_ms: 1_735_689_600_000, instant: Instant::now() };
-        let to = (QName::new("ORDERS%DEV00042").unwrap(), QMgrName::new("GATE1").unwrap());
+        let to = Destination {
+            queue: QName::new("ORDERS%DEV00042").unwrap(),
+            q_mgr: QMgrName::new("GATE1").unwrap(),
+        };
         let this = QMgrName::new("QM1").unwrap();
         let mut msg_id = MsgId::NONE;
         msg_id.0[0] = 0xC3;

@@ -8,6 +8,7 @@ use mq_wire::{
 };
 use store::{Batch, UnitId};
 
+use crate::UndeliverableMessage;
 use crate::clock::put_date_time;
 use crate::manager::QueueManager;
 use crate::message::context::{ContextSource, Sender};
@@ -19,17 +20,23 @@ use crate::queue::held::HeldMessage;
 /// The number of header bytes by which a generated message may exceed the queue manager's MAXMSGL.
 const HEADER_ALLOWANCE: u32 = 4_000;
 
+/// A generated message and its destination.
+pub(crate) struct GeneratedMessage {
+    pub(crate) queue: QName,
+    pub(crate) q_mgr: QMgrName,
+    pub(crate) md: Mqmd,
+    pub(crate) body: Bytes,
+}
+
 impl QueueManager {
     /// Puts a generated message with its descriptor unchanged, using normal name resolution. The message is
     /// written in `unit`, if given, and added to `held`. It stays hidden until the caller makes it visible or
     /// holds it for a unit.
-    #[expect(clippy::too_many_arguments, reason = "a message, where it goes, and where it is written")]
     pub(crate) fn put_generated(
         &mut self,
         now: Now,
-        (queue, q_mgr): (QName, QMgrName),
+        GeneratedMessage { queue, q_mgr, md, body }: GeneratedMessage,
         rights: Rights,
-        (md, body): (Mqmd, Bytes),
         unit: Option<UnitId>,
         batch: &mut Batch,
         held: &mut Vec<HeldMessage>,
@@ -60,22 +67,16 @@ impl QueueManager {
     }
 
     /// Puts an undeliverable message to the dead-letter queue, prefixed with an MQDLH.
-    #[expect(
-        clippy::too_many_arguments,
-        reason = "a message, where it should have gone, and where it is written"
-    )]
     pub(crate) fn dead_letter(
         &mut self,
         now: Now,
-        (queue, q_mgr): (QName, QMgrName),
-        reason: Reason,
-        (md, body): (Mqmd, Bytes),
+        letter: UndeliverableMessage,
         unit: Option<UnitId>,
         batch: &mut Batch,
         held: &mut Vec<HeldMessage>,
     ) -> Result<(), Reason> {
-        let by = (ApplType::QMGR, Chars::truncated(&self.settings.name.0.text()));
-        self.dead_letter_as(now, by, (queue, q_mgr), reason, (md, body), unit, batch, held)
+        let name = Chars::truncated(&self.settings.name.0.text());
+        self.dead_letter_as(now, ApplType::QMGR, name, letter, unit, batch, held)
     }
 
     /// Like [`Self::dead_letter`], but names another application, such as a channel agent, in the MQDLH.
@@ -83,10 +84,9 @@ impl QueueManager {
     pub(crate) fn dead_letter_as(
         &mut self,
         now: Now,
-        (put_appl_type, put_appl_name): (ApplType, ApplName),
-        (queue, q_mgr): (QName, QMgrName),
-        reason: Reason,
-        (md, body): (Mqmd, Bytes),
+        put_appl_type: ApplType,
+        put_appl_name: ApplName,
+        UndeliverableMessage { reason, queue, q_mgr, md, body }: UndeliverableMessage,
         unit: Option<UnitId>,
         batch: &mut Batch,
         held: &mut Vec<HeldMessage>,
@@ -120,7 +120,8 @@ impl QueueManager {
             ccsid: self.ccsid(),
             ..without_extension(md)
         };
-        let to = (dead_letter_queue, QMgrName::BLANK);
-        self.put_generated(now, to, Rights::Admin, (md, out.freeze()), unit, batch, held)
+        let letter =
+            GeneratedMessage { queue: dead_letter_queue, q_mgr: QMgrName::BLANK, md, body: out.freeze() };
+        self.put_generated(now, letter, Rights::Admin, unit, batch, held)
     }
 }

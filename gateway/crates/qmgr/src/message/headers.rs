@@ -198,19 +198,19 @@ mod tests {
         out
     }
 
-    fn check(format: &str, data: &[u8], expected: (usize, &str)) {
+    fn check(format: &str, data: &[u8], length: usize, last_format: &str) {
         let md = Mqmd { format: Chars::truncated(format), ..Mqmd::default() };
         let found = Headers::parse(&md, data);
-        assert_eq!((found.length, found.format.text().as_str()), expected);
+        assert_eq!((found.length, found.format.text().as_str()), (length, last_format));
     }
 
     #[test]
     fn follows_chained_headers() {
-        check("", b"data", (0, ""));
-        check("MQSTR", b"data", (0, "MQSTR"));
-        check("MQDEAD", &dead_letter("MQSTR", b"data"), (172, "MQSTR"));
+        check("", b"data", 0, "");
+        check("MQSTR", b"data", 0, "MQSTR");
+        check("MQDEAD", &dead_letter("MQSTR", b"data"), 172, "MQSTR");
         let chain = dead_letter("MQHRF2", &properties(b"MQSTR   ", b"data"));
-        check("MQDEAD", &chain, (172 + 36, "MQSTR"));
+        check("MQDEAD", &chain, 172 + 36, "MQSTR");
         let md = Mqmd { format: Chars::truncated("MQDEAD"), ..Mqmd::default() };
         let found = Headers::parse(&md, &chain);
         assert_eq!((found.encoding, found.ccsid), (Encoding::BIG, Ccsid::UTF_8), "inherited");
@@ -271,14 +271,14 @@ mod tests {
     fn invalid_header_is_treated_as_data() {
         let whole = dead_letter("MQHRF2", &properties(b"MQSTR   ", b""));
         for length in 0..172 {
-            check("MQDEAD", &whole[..length], (0, "MQDEAD"));
+            check("MQDEAD", &whole[..length], 0, "MQDEAD");
         }
         for length in 172..whole.len() {
-            check("MQDEAD", &whole[..length], (172, "MQHRF2"));
+            check("MQDEAD", &whole[..length], 172, "MQHRF2");
         }
         let mut negative = whole.clone();
         negative[172 + 8..172 + 12].fill(0xFF);
-        check("MQDEAD", &negative, (172, "MQHRF2"));
+        check("MQDEAD", &negative, 172, "MQHRF2");
         let endless = properties(b"MQHRF2  ", b"").repeat(50);
         let md = Mqmd { format: Chars::truncated("MQHRF2"), encoding: Encoding::BIG, ..Mqmd::default() };
         assert_eq!(Headers::parse(&md, &endless).length, 36 * HEADERS_MAX);

@@ -15,9 +15,11 @@ use mq_wire::{
 };
 use store::{Batch, Commit, UnitId};
 
+use crate::UndeliverableMessage;
 use crate::clock::put_date_time;
 use crate::manager::QueueManager;
 use crate::message::envelope::{take_extension, to_version_2};
+use crate::message::generated::GeneratedMessage;
 use crate::message::headers::Headers;
 use crate::mqi::verb::{ConnId, Effect, Now, Rights};
 use crate::queue::held::HeldMessage;
@@ -133,8 +135,8 @@ pub struct DroppedReport {
 
 impl DroppedReport {
     /// Describes a report with this descriptor, which its reply-to queue refused for `reason`.
-    pub fn new(report: &Mqmd, reply_to: (QName, QMgrName), reason: Reason) -> Self {
-        Self { feedback: report.feedback, correl_id: report.correl_id, reply_to, reason }
+    pub fn new(report: &Mqmd, queue: QName, q_mgr: QMgrName, reason: Reason) -> Self {
+        Self { feedback: report.feedback, correl_id: report.correl_id, reply_to: (queue, q_mgr), reason }
     }
 }
 
@@ -205,7 +207,7 @@ impl QueueManager {
     ) -> Option<Reason> {
         let unit = commit.unit.filter(|_| kind.is_wanted(md))?;
         let mut held = Vec::new();
-        let refused = self.report(now, kind, (md, body), expiry, Some(unit), batch, &mut held);
+        let refused = self.report(now, kind, md, body, expiry, Some(unit), batch, &mut held);
         self.hold_until_commit(unit, held, commit);
         refused
     }
@@ -226,7 +228,7 @@ impl QueueManager {
         let mut held = Vec::new();
         let kind = ReportKind::Exception(feedback);
         if kind.is_wanted(md) {
-            self.report(now, kind, (md, body), md.expiry, Some(unit), batch, &mut held);
+            self.report(now, kind, md, body, md.expiry, Some(unit), batch, &mut held);
         }
         self.hold_until_commit(unit, held, commit);
         let discard = md.report.contains(ReportOptions::DISCARD_MSG);
@@ -239,7 +241,8 @@ impl QueueManager {
     pub fn report_before_discarding(
         &mut self,
         now: Now,
-        (md, body): (&Mqmd, &Bytes),
+        md: &Mqmd,
+        body: &Bytes,
         feedback: Feedback,
         commit: &mut Commit,
         batch: &mut Batch,
@@ -249,7 +252,7 @@ impl QueueManager {
             return Ok(());
         }
         let mut held = Vec::new();
-        match self.put_report(now, kind, (md, body), md.expiry, Some(unit), batch, &mut held) {
+        match self.put_report(now, kind, md, body, md.expiry, Some(unit), batch, &mut held) {
             Err(refused) if !is_report_discardable(md) => return Err(refused.reason),
             Err(refused) => self.tallies.drop_report(Some(unit), refused),
             Ok(()) => self.hold_until_commit(unit, held, commit),
@@ -293,7 +296,7 @@ impl QueueManager {
         let Some(connection) = self.connections.get(&conn) else { return false };
         let unit = connection.unit.id.unwrap_or_else(|| batch.new_unit());
         let mut held = Vec::new();
-        self.report(now, ReportKind::Delivery, (&md, &body), expiry, Some(unit), batch, &mut held);
+        self.report(now, ReportKind::Delivery, &md, &body, expiry, Some(unit), batch, &mut held);
         if let Some(connection) = self.connections.get_mut(&conn) {
             connection.unit.id = Some(unit);
             connection.unit.triggers += self.triggers.count_caused_by(&held);
@@ -338,7 +341,7 @@ impl QueueManager {
         let mut held = Vec::new();
         if let Some((md, body)) = decode_if_requested(kind, record) {
             let unit = batch.new_unit();
-            self.report(now, kind, (&md, &body), expiry, Some(unit), batch, &mut held);
+            self.report(now, kind, &md, &body, expiry, Some(unit), batch, &mut held);
             self.tallies.commit(unit);
             deletion.unit = (!held.is_empty()).then_some(unit);
         }
@@ -359,13 +362,14 @@ impl QueueManager {
         &mut self,
         now: Now,
         kind: ReportKind,
-        (md, data): (&Mqmd, &Bytes),
+        md: &Mqmd,
+        data: &Bytes,
         expiry: i32,
         unit: Option<UnitId>,
         batch: &mut Batch,
         held: &mut Vec<HeldMessage>,
     ) -> Option<Reason> {
-        let refused = self.put_report(now, kind, (md, data), expiry, unit, batch, held).err()?;
+        let refused = self.put_report(now, kind, md, data, expiry, unit, batch, held).err()?;
         let reason = refused.reason;
         self.tallies.drop_report(unit, refused);
         (!is_report_discardable(md)).then_some(reason)
@@ -378,7 +382,8 @@ impl QueueManager {
         &mut self,
         now: Now,
         kind: ReportKind,
-        (md, data): (&Mqmd, &Bytes),
+        md: &Mqmd,
+        data: &Bytes,
         expiry: i32,
         unit: Option<UnitId>,
         batch: &mut Batch,
@@ -387,38 +392,30 @@ impl QueueManager {
         let report_data = kind.data(md, data);
         let msg_id = self.new_msg_id(batch.start());
         let report = report_descriptor(now, self.settings.name, kind, md, data.len(), expiry, msg_id);
-        let to = (md.reply_to_q, md.reply_to_q_mgr);
+        let (queue, q_mgr) = (md.reply_to_q, md.reply_to_q_mgr);
         // Without context there is no user to authorize, and without data the report contains nothing from
         // the sender.
         let is_bare = md.user_identifier.is_blank() && report_data.is_empty();
-        let allowed = if is_bare { Ok(()) } else { self.may_put_for(md.user_identifier, to.0, to.1) };
+        let allowed = if is_bare { Ok(()) } else { self.may_put_for(md.user_identifier, queue, q_mgr) };
         let put = allowed.and_then(|()| {
-            self.put_generated(
-                now,
-                to,
-                Rights::Device,
-                (report.clone(), report_data.clone()),
-                unit,
-                batch,
-                held,
-            )
+            let message = GeneratedMessage { queue, q_mgr, md: report.clone(), body: report_data.clone() };
+            self.put_generated(now, message, Rights::Device, unit, batch, held)
         });
         let Err(reason) = put else { return Ok(()) };
-        let refused = DroppedReport::new(&report, to, reason);
+        let refused = DroppedReport::new(&report, queue, q_mgr, reason);
         if is_report_discardable(md) {
             return Err(refused);
         }
         let is_blocked = |reason| matches!(reason, Reason::Q_FULL | Reason::PUT_INHIBITED);
-        self.dead_letter(now, to, reason, (report, report_data), unit, batch, held).map_err(
-            |dead_letter_reason| DroppedReport {
-                reason: if is_blocked(dead_letter_reason) && !is_blocked(reason) {
-                    dead_letter_reason
-                } else {
-                    reason
-                },
-                ..refused
+        let letter = UndeliverableMessage { reason, queue, q_mgr, md: report, body: report_data };
+        self.dead_letter(now, letter, unit, batch, held).map_err(|dead_letter_reason| DroppedReport {
+            reason: if is_blocked(dead_letter_reason) && !is_blocked(reason) {
+                dead_letter_reason
+            } else {
+                reason
             },
-        )
+            ..refused
+        })
     }
 }
 

@@ -14,6 +14,7 @@ use store::Batch;
 pub(crate) use self::calls::CallTarget;
 use crate::clock::put_date_time;
 use crate::manager::QueueManager;
+use crate::message::generated::GeneratedMessage;
 use crate::mqi::verb::{Effect, Now, Rights};
 
 /// An event, statistics or accounting message to put when the step ends.
@@ -179,8 +180,9 @@ impl QueueManager {
             put_time,
             ..Mqmd::default()
         };
-        let (to, mut held) = ((QName(Chars::truncated(pending.queue)), QMgrName::BLANK), Vec::new());
-        if self.put_generated(now, to, Rights::Admin, (md, body), None, batch, &mut held).is_ok() {
+        let queue = QName(Chars::truncated(pending.queue));
+        let (event, mut held) = (GeneratedMessage { queue, q_mgr: QMgrName::BLANK, md, body }, Vec::new());
+        if self.put_generated(now, event, Rights::Admin, None, batch, &mut held).is_ok() {
             let persistent = held.iter().any(|held| held.entry.persistent());
             let position = persistent.then(|| batch.position());
             self.make_visible(now, held, position, batch, out);

@@ -112,7 +112,8 @@ impl QueueManager {
         if cod || (got.check.is_some() && !found.rest.is_empty()) {
             let ids = self.hold_message(now, plan.queue, &found);
             let first = self.begin_read(
-                (conn, call),
+                conn,
+                call,
                 PendingRead { ids, in_unit, cod, plan: plan.clone(), got, after_durable },
             );
             return Outcome::Read { first, after_durable };
@@ -325,7 +326,7 @@ impl QueueManager {
         }
         let last = index.member(found.rest.last().map_or(found.key, |(key, _)| *key));
         let next_offset = last.map_or(0, |(spot, member)| index.next_offset(spot, member));
-        let after = GroupProgress::after(before.as_ref(), found.key, last, next_offset, (in_unit, logical));
+        let after = GroupProgress::after(before.as_ref(), found.key, last, next_offset, in_unit, logical);
         if in_unit {
             connection.save_group_state(plan.handle);
         }

@@ -132,15 +132,20 @@ pub(crate) enum Outcome {
     Failed(Reason),
 }
 
+/// An MQGET call and its arguments.
+pub(crate) struct GetCall<'a> {
+    pub(crate) conn: ConnId,
+    pub(crate) call: CallId,
+    pub(crate) request: &'a GetRequest,
+    pub(crate) extras: &'a CallExtras,
+}
+
 impl QueueManager {
     /// Gets a message. Returns `None` if the get has to wait.
-    #[expect(clippy::too_many_arguments, reason = "a call, and where its effects go")]
     pub(crate) fn get(
         &mut self,
         now: Now,
-        conn: ConnId,
-        call: CallId,
-        (request, extras): (&GetRequest, &CallExtras),
+        GetCall { conn, call, request, extras }: GetCall<'_>,
         after: Option<Key>,
         batch: &mut Batch,
         out: &mut Vec<Effect>,

@@ -10,9 +10,10 @@ use bytes::Bytes;
 use store::{Batch, Commit, Id, NewMessage};
 
 use crate::manager::{QueueManager, Response, failure_reply};
+use crate::mqi::get::{GetCall, decode_token};
 use crate::mqi::verb::{CallExtras, CallId, ConnId, Effect, GetRequest, GetResult, Now};
 use crate::queue::held::HeldMessage;
-use crate::queue::index::{Entry, Flags, Key};
+use crate::queue::index::{Entry, Flags};
 use crate::queue::owner_id;
 
 /// A retrieved message whose ids differ from those requested.
@@ -38,18 +39,18 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
-        let Mismatch { got, record, request } = mismatch;
-        let (queue, key) = crate::mqi::get::decode_token(got.token);
+        let Mismatch { got, record: (envelope, body), request } = mismatch;
+        let (_, key) = decode_token(got.token);
         let ids = std::iter::once(got.id).chain(got.parts.iter().map(|part| part.id)).collect();
         if got.taken && !self.undo_gets(now, conn, ids, batch, out) {
-            self.store_again(now, (queue, key), &got, record, batch, out);
+            self.store_again(now, &got, envelope, body, batch, out);
         }
-        let answer =
-            match self.get(now, conn, call, (&request, &CallExtras::default()), Some(key), batch, out) {
-                Ok(None) => return self.finish_step(now, batch, out),
-                Ok(Some(answer)) => answer,
-                Err(reason) => Response::immediate(failure_reply(reason)),
-            };
+        let get = GetCall { conn, call, request: &request, extras: &CallExtras::default() };
+        let answer = match self.get(now, get, Some(key), batch, out) {
+            Ok(None) => return self.finish_step(now, batch, out),
+            Ok(Some(answer)) => answer,
+            Err(reason) => Response::immediate(failure_reply(reason)),
+        };
         out.push(Effect::Answer { conn, call, needs: answer.after_durable, reply: answer.reply });
         self.finish_step(now, batch, out);
     }
@@ -92,12 +93,13 @@ impl QueueManager {
     fn store_again(
         &mut self,
         now: Now,
-        (queue, key): (u64, Key),
         got: &GetResult,
-        (envelope, body): (Bytes, Bytes),
+        envelope: Bytes,
+        body: Bytes,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
+        let (queue, key) = decode_token(got.token);
         if self.directory.local(queue).is_none() {
             return;
         }

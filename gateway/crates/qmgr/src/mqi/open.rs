@@ -372,7 +372,8 @@ impl QueueManager {
     pub(crate) fn close(
         &mut self,
         now: Now,
-        (conn, number): (ConnId, i32),
+        conn: ConnId,
+        number: i32,
         options: CloseOptions,
         batch: &mut Batch,
         out: &mut Vec<Effect>,

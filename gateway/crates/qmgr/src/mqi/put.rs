@@ -34,13 +34,19 @@ struct PutArgs {
     delay_ms: u32,
 }
 
+/// The arguments of MQPUT and MQPUT1 that are not part of the request.
+pub(crate) struct PutExtras {
+    pub(crate) file: Option<BodyFile>,
+    pub(crate) delay_ms: u32,
+}
+
 impl QueueManager {
     pub(crate) fn put(
         &mut self,
         now: Now,
         conn: ConnId,
-        (request, file): (PutRequest, Option<BodyFile>),
-        delay_ms: u32,
+        request: PutRequest,
+        PutExtras { file, delay_ms }: PutExtras,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Result<Response, Reason> {
@@ -72,8 +78,8 @@ impl QueueManager {
         &mut self,
         now: Now,
         conn: ConnId,
-        (request, file): (Put1Request, Option<BodyFile>),
-        delay_ms: u32,
+        request: Put1Request,
+        PutExtras { file, delay_ms }: PutExtras,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Result<Response, Reason> {

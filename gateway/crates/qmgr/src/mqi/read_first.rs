@@ -31,10 +31,10 @@ pub(crate) struct PendingRead {
 
 impl QueueManager {
     /// Holds the message for the call, and returns the records to read.
-    pub(crate) fn begin_read(&mut self, call_key: (ConnId, CallId), reading: PendingRead) -> Box<ReadFirst> {
+    pub(crate) fn begin_read(&mut self, conn: ConnId, call: CallId, reading: PendingRead) -> Box<ReadFirst> {
         let got = &reading.got;
         let first = ReadFirst { id: got.id, place: got.place, parts: got.parts.clone() };
-        self.reading.insert(call_key, reading);
+        self.reading.insert((conn, call), reading);
         Box::new(first)
     }
 

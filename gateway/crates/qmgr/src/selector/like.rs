@@ -1,6 +1,8 @@
 //! LIKE patterns, matched without backtracking. The parts between `%` have fixed lengths, so it is enough to
 //! find the first occurrence of each.
 
+use super::SelectorError;
+
 /// The maximum length of a part between two `%` that contains `_`. Searching for such a part costs its length
 /// for each character of the text.
 const WILDCARD_PART_MAX: usize = 128;
@@ -15,13 +17,14 @@ pub(super) struct Pattern {
 }
 
 impl Pattern {
-    /// Parses a pattern. The error describes what was expected.
-    pub(super) fn new(text: &str, escape: Option<char>) -> Result<Self, &'static str> {
+    /// Parses a pattern that begins at `offset` in the selector. The error describes what was expected.
+    pub(super) fn new(text: &str, escape: Option<char>, offset: usize) -> Result<Self, SelectorError> {
+        let expected = |expected| SelectorError::Syntax { offset, expected };
         let (mut parts, mut part, mut chars) = (Vec::new(), Part::new(), text.chars());
         while let Some(c) = chars.next() {
             match c {
                 _ if Some(c) == escape => {
-                    part.push(Some(chars.next().ok_or("a character after the escape")?));
+                    part.push(Some(chars.next().ok_or(expected("a character after the escape"))?));
                 }
                 '%' => parts.push(std::mem::take(&mut part)),
                 '_' => part.push(None),
@@ -29,7 +32,7 @@ impl Pattern {
             }
         }
         if parts.iter().skip(1).any(|part| part.len() > WILDCARD_PART_MAX && part.contains(&None)) {
-            return Err("at most 128 characters between two % if one of them is _");
+            return Err(expected("at most 128 characters between two % if one of them is _"));
         }
         parts.push(part);
         Ok(Self { parts })

@@ -169,7 +169,7 @@ impl<'a> Parser<'a> {
             };
             escape = Some(single);
         }
-        Pattern::new(&text, escape).map_err(|expected| self.expected_at(start, expected))
+        Pattern::new(&text, escape, self.offset_of(start))
     }
 
     fn sum(&mut self) -> Parsed {
@@ -291,10 +291,11 @@ impl<'a> Parser<'a> {
     }
 
     fn expected_at(&self, token: usize, expected: &'static str) -> SelectorError {
-        SelectorError::Syntax {
-            offset: self.tokens.get(token).map_or(self.end, |(offset, _)| *offset),
-            expected,
-        }
+        SelectorError::Syntax { offset: self.offset_of(token), expected }
+    }
+
+    fn offset_of(&self, token: usize) -> usize {
+        self.tokens.get(token).map_or(self.end, |(offset, _)| *offset)
     }
 }
 

@@ -261,7 +261,7 @@ proptest! {
 
     #[test]
     fn like_matches_reference(pattern in "[aä%_]{0,7}", text in "[aä]{0,7}") {
-        prop_assert_eq!(Pattern::new(&pattern, None).unwrap().matches(&text), like(&pattern, &text));
+        prop_assert_eq!(Pattern::new(&pattern, None, 0).unwrap().matches(&text), like(&pattern, &text));
     }
 
     #[test]

@@ -24,7 +24,7 @@ pub(super) fn tokens(text: &str) -> Result<Vec<(usize, Token<'_>)>, SelectorErro
     let mut rest = text.trim_start();
     while !rest.is_empty() {
         let offset = text.len() - rest.len();
-        let (token, length) = next(rest).map_err(|expected| SelectorError::Syntax { offset, expected })?;
+        let (token, length) = next(rest, offset)?;
         tokens.push((offset, token));
         rest = rest[length..].trim_start();
     }
@@ -32,14 +32,15 @@ pub(super) fn tokens(text: &str) -> Result<Vec<(usize, Token<'_>)>, SelectorErro
 }
 
 /// Returns the first token and its length. The error describes what was expected.
-fn next(text: &str) -> Result<(Token<'_>, usize), &'static str> {
+fn next(text: &str, offset: usize) -> Result<(Token<'_>, usize), SelectorError> {
+    let expected = |expected| SelectorError::Syntax { offset, expected };
     let is_digit = |c: char| c.is_ascii_digit();
     if text.starts_with('\'') {
-        return string(text).ok_or("a closing quotation mark");
+        return string(text).ok_or(expected("a closing quotation mark"));
     }
     if text.strip_prefix('.').unwrap_or(text).starts_with(is_digit) {
         let length = number_length(text);
-        return Ok((number(&text[..length]).ok_or("a number")?, length));
+        return Ok((number(&text[..length]).ok_or(expected("a number"))?, length));
     }
     if text.starts_with(|c: char| is_name_part(c) && c != '.' && !c.is_numeric()) {
         let word = &text[..text.find(|c| !is_name_part(c)).unwrap_or(text.len())];
@@ -49,7 +50,7 @@ fn next(text: &str) -> Result<(Token<'_>, usize), &'static str> {
     let operator = OPERATORS.into_iter().find(|operator| text.starts_with(operator));
     operator
         .map(|operator| (Token::Symbol(operator), operator.len()))
-        .ok_or("a name, a literal or an operator")
+        .ok_or(expected("a name, a literal or an operator"))
 }
 
 /// Returns `true` if `c` can appear in an identifier. The dot is IBM MQ's extension for properties in folders

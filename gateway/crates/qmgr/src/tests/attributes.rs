@@ -105,17 +105,17 @@ fn exclusive_input_conflicts_with_other_input() {
     let conn = qm.connect();
     let shared = qm.open(conn, "Q", OpenOptions::INPUT_SHARED);
     let exclusive =
-        |qm: &mut Qm| qm.try_open(conn, ("", "Q"), OpenOptions::INPUT_EXCLUSIVE).map(|opened| opened.handle);
+        |qm: &mut Qm| qm.try_open(conn, "", "Q", OpenOptions::INPUT_EXCLUSIVE).map(|opened| opened.handle);
     assert_eq!(exclusive(&mut qm), Err(Reason::OBJECT_IN_USE));
     qm.close(conn, shared, CloseOptions::empty());
     let only = exclusive(&mut qm).unwrap();
-    assert_eq!(qm.try_open(conn, ("", "Q"), OpenOptions::INPUT_SHARED).unwrap_err(), Reason::OBJECT_IN_USE);
+    assert_eq!(qm.try_open(conn, "", "Q", OpenOptions::INPUT_SHARED).unwrap_err(), Reason::OBJECT_IN_USE);
     qm.open(conn, "Q", OpenOptions::BROWSE | OpenOptions::OUTPUT);
     qm.close(conn, only, CloseOptions::empty());
     qm.open(conn, "Q", OpenOptions::INPUT_SHARED);
     for queue in ["ONE", "EXCL"] {
         let first = qm.open(conn, queue, OpenOptions::INPUT_AS_Q_DEF);
-        let second = qm.try_open(conn, ("", queue), OpenOptions::INPUT_SHARED);
+        let second = qm.try_open(conn, "", queue, OpenOptions::INPUT_SHARED);
         assert_eq!(second.unwrap_err(), Reason::OBJECT_IN_USE, "{queue}");
         qm.close(conn, first, CloseOptions::empty());
         qm.open(conn, queue, OpenOptions::INPUT_AS_Q_DEF);
@@ -129,7 +129,7 @@ fn maxhands_limits_open_handles() {
     let conn = qm.connect();
     let first = qm.open_all(conn, "DEV.QUEUE.1");
     qm.open_all(conn, "DEV.QUEUE.1");
-    let refused = qm.try_open(conn, ("", "DEV.QUEUE.1"), IO).unwrap_err();
+    let refused = qm.try_open(conn, "", "DEV.QUEUE.1", IO).unwrap_err();
     assert_eq!(refused, Reason::HANDLE_NOT_AVAILABLE);
     qm.close(conn, first, CloseOptions::empty());
     let again = qm.open_all(conn, "DEV.QUEUE.1");
@@ -142,7 +142,7 @@ fn open_enforces_default_permissions() {
     let mut qm = Qm::new();
     qm.script("DEFINE QALIAS(COMMANDS) TARGET(SYSTEM.ADMIN.COMMAND.QUEUE)");
     let app = qm.connect_as(app());
-    let mut open = |conn, q_mgr, queue, options| qm.try_open(conn, (q_mgr, queue), options).map(|_| ()).err();
+    let mut open = |conn, q_mgr, queue, options| qm.try_open(conn, q_mgr, queue, options).map(|_| ()).err();
     let refused = Some(Reason::NOT_AUTHORIZED);
     assert_eq!(open(app, "", "DEV.QUEUE.1", IO), None);
     assert_eq!(open(app, "GATE1", "ORDERS%DEV00042", OpenOptions::OUTPUT), None);
@@ -156,7 +156,7 @@ fn open_enforces_default_permissions() {
     assert_eq!(open(app, "", "DEV.QUEUE.1", OpenOptions::SET), refused);
     assert_eq!(open(app, "", "DEV.QUEUE.1", OpenOptions::OUTPUT | OpenOptions::SET_ALL_CONTEXT), refused);
     assert_eq!(open(app, "", "DEV.QUEUE.1", OpenOptions::OUTPUT | OpenOptions::PASS_ALL_CONTEXT), None);
-    let set = qm.put1(app, ("", "DEV.QUEUE.1"), PutOptions::SET_ALL_CONTEXT, Mqmd::default());
+    let set = qm.put1(app, "", "DEV.QUEUE.1", PutOptions::SET_ALL_CONTEXT, Mqmd::default());
     assert_eq!(set.unwrap_err(), Reason::NOT_AUTHORIZED);
     let admin = qm.connect();
     qm.open(admin, "SYSTEM.ADMIN.COMMAND.QUEUE", OpenOptions::OUTPUT | OpenOptions::SET_ALL_CONTEXT);
@@ -191,7 +191,7 @@ fn advisory_attributes_are_reported() {
     let od = Mqod { object_type: ObjectType::Q_MGR, ..Mqod::default() };
     let this = qm.open_od(conn, od, OpenOptions::INQUIRE).unwrap().handle;
     assert_eq!(inquire(&mut qm, conn, this, &[2]).unwrap().integers, [1208]);
-    let opened = qm.try_open(conn, ("", "Q"), OpenOptions::INQUIRE | OpenOptions::OUTPUT).unwrap();
+    let opened = qm.try_open(conn, "", "Q", OpenOptions::INQUIRE | OpenOptions::OUTPUT).unwrap();
     assert_eq!(opened.defaults.unwrap().put_response, 2);
     let inquired = inquire(&mut qm, conn, opened.handle, &[188, 21, 22, 2019]).unwrap();
     assert_eq!(

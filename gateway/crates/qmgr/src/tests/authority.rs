@@ -3,6 +3,7 @@
 //! sufficient.
 
 use std::collections::BTreeSet;
+use std::error::Error;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -95,7 +96,7 @@ fn try_remedy(
     row: &Row,
     found: &str,
     run_row: &mut impl FnMut(&mut Qm, &Row) -> String,
-) -> Result<(), String> {
+) -> Result<(), Box<dyn Error>> {
     let (mut found, mut tried) = (found.to_owned(), Vec::new());
     while found == "2035" {
         let remedy = qm.refused.last().map(|refused| refused.remedy.clone()).ok_or("nobody was told")?;
@@ -104,11 +105,11 @@ fn try_remedy(
             return Ok(());
         }
         if tried.contains(&remedy) {
-            return Err(format!("this does not help: {remedy}"));
+            return Err(format!("this does not help: {remedy}").into());
         }
         let outcome = qm.mqsc(&remedy);
         if !matches!(outcome, Outcome::Done { .. }) {
-            return Err(format!("{remedy}: {outcome:?}"));
+            return Err(format!("{remedy}: {outcome:?}").into());
         }
         tried.push(remedy);
         found = run_row(qm, row);
@@ -148,7 +149,7 @@ fn authorev_enables_not_authorized_events() {
     let refuse = |qm: &mut Qm| {
         let conn = qm.connect_as(Rights::User(Chars::truncated("bob")));
         assert_eq!(
-            qm.try_open(conn, ("", "DEV.QUEUE.1"), OpenOptions::OUTPUT).unwrap_err(),
+            qm.try_open(conn, "", "DEV.QUEUE.1", OpenOptions::OUTPUT).unwrap_err(),
             Reason::NOT_AUTHORIZED
         );
         let arrival = ConnectionOrigin {

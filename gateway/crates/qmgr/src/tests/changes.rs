@@ -84,7 +84,7 @@ fn retargeted_alias_does_not_redirect_pending_puts() {
     assert_eq!(qm.put_sync(conn, alias, "b"), Reason::OBJECT_CHANGED);
     qm.commit(conn);
     assert_eq!((qm.depth("Q"), qm.depth("OTHER")), (1, 0));
-    qm.put1(conn, ("", "A"), PutOptions::SYNCPOINT, persistent()).unwrap();
+    qm.put1(conn, "", "A", PutOptions::SYNCPOINT, persistent()).unwrap();
     qm.close(conn, alias, CloseOptions::empty());
     qm.script("DELETE QALIAS(A)");
     qm.commit(conn);

@@ -35,7 +35,7 @@ fn fill(qm: &mut Qm, queue: &str, messages: usize) {
     let conn = qm.connect();
     for number in 0..messages {
         let md = Mqmd { priority: (number % 2) as i32, ..persistent() };
-        qm.put1(conn, ("", queue), PutOptions::empty(), md).unwrap();
+        qm.put1(conn, "", queue, PutOptions::empty(), md).unwrap();
     }
     qm.call(conn, Verb::Disconnect);
 }

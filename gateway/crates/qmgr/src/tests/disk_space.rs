@@ -30,7 +30,7 @@ fn low_space_refuses_puts_but_allows_gets() {
     let response = qm.put_md(conn, handle, Mqmd::default(), PutOptions::SYNCPOINT, "x");
     let failed = Reply::Plain { cc: CompCode::FAILED, reason: Reason::STORAGE_MEDIUM_FULL };
     assert_eq!(format!("{:?}", response.reply), format!("{failed:?}"), "non-persistent ones too");
-    let put1 = qm.put1(conn, ("GATE1", "ANY"), PutOptions::empty(), Mqmd::default());
+    let put1 = qm.put1(conn, "GATE1", "ANY", PutOptions::empty(), Mqmd::default());
     assert_eq!(put1.map(|_| ()), Err(Reason::STORAGE_MEDIUM_FULL));
     let invalid_md = Mqmd { msg_type: MsgType(0), ..persistent() };
     let invalid_put = qm.put_md(conn, handle, invalid_md, PutOptions::empty(), "x");

@@ -26,16 +26,16 @@ fn closing_handle_deletes_temporary_queue() {
     assert_ne!(name, other);
     assert!(name.starts_with("AMQ.") && name.len() <= 48, "{name}");
     assert_eq!(qm.put(conn, handle, "x"), Reason::PERSISTENT_NOT_ALLOWED);
-    qm.put1(conn, ("", &name), PutOptions::empty(), Mqmd::default()).unwrap();
+    qm.put1(conn, "", &name, PutOptions::empty(), Mqmd::default()).unwrap();
     assert_eq!(qm.next(conn, handle).unwrap(), "data");
-    qm.put1(conn, ("", &name), PutOptions::empty(), Mqmd::default()).unwrap();
+    qm.put1(conn, "", &name, PutOptions::empty(), Mqmd::default()).unwrap();
     let writer = qm.connect();
     let writing = qm.open(writer, &name, OpenOptions::OUTPUT);
     assert_eq!(qm.close(conn, handle, CloseOptions::empty()), Reason::NONE);
     assert_eq!(qm.put(writer, writing, "x"), Reason::Q_DELETED);
-    assert_eq!(qm.try_open(conn, ("", &name), IO).unwrap_err(), Reason::UNKNOWN_OBJECT_NAME);
+    assert_eq!(qm.try_open(conn, "", &name, IO).unwrap_err(), Reason::UNKNOWN_OBJECT_NAME);
     qm.closed(conn);
-    assert_eq!(qm.try_open(writer, ("", &other), IO).unwrap_err(), Reason::UNKNOWN_OBJECT_NAME);
+    assert_eq!(qm.try_open(writer, "", &other, IO).unwrap_err(), Reason::UNKNOWN_OBJECT_NAME);
     assert!(qm.store().recovered().messages.is_empty());
 }
 
@@ -59,7 +59,7 @@ fn permanent_queue_persists_until_deleted() {
     assert_eq!(qm.close(conn, handle, CloseOptions::DELETE_PURGE), Reason::NONE);
     let mut qm = qm.restart();
     let conn = qm.connect();
-    assert_eq!(qm.try_open(conn, ("", "MINE"), IO).unwrap_err(), Reason::UNKNOWN_OBJECT_NAME);
+    assert_eq!(qm.try_open(conn, "", "MINE", IO).unwrap_err(), Reason::UNKNOWN_OBJECT_NAME);
     assert!(qm.store().recovered().messages.is_empty());
 }
 
@@ -70,7 +70,7 @@ fn rejects_invalid_names_and_operations() {
     for name in ["", "A B", "A*B", "THIS.PREFIX.IS.LONGER.THAN.33.CHARS.*"] {
         assert_eq!(open_dynamic(&mut qm, conn, MODEL, name).unwrap_err().0, 2011, "{name}");
     }
-    let put = qm.put1(conn, ("", MODEL), PutOptions::empty(), Mqmd::default());
+    let put = qm.put1(conn, "", MODEL, PutOptions::empty(), Mqmd::default());
     assert_eq!(put.unwrap_err(), Reason::Q_TYPE_ERROR);
     let predefined = qm.open_all(conn, "DEV.QUEUE.1");
     let refused = qm.close(conn, predefined, CloseOptions::DELETE);

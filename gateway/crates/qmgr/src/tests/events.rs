@@ -94,7 +94,7 @@ fn localev_and_remoteev_report_unresolved_names() {
     let all = [("", "NOTHING"), ("", "TO.NOTHING"), ("", "TO.ALIAS"), ("QM9", "Q"), ("", "FAR"), ("", "BAD")];
     let try_all = |qm: &mut Qm| {
         for (q_mgr, name) in all {
-            assert!(qm.try_open(conn, (q_mgr, name), OpenOptions::OUTPUT).is_err(), "{name}");
+            assert!(qm.try_open(conn, q_mgr, name, OpenOptions::OUTPUT).is_err(), "{name}");
         }
     };
     try_all(&mut qm);
@@ -115,7 +115,7 @@ fn localev_and_remoteev_report_unresolved_names() {
         "2092 2016=BAD 2024=DEV.QUEUE.1 1=6 3024=test 3023=",
     ];
     assert_eq!(drain_events(&mut qm, "QMGR"), remote);
-    assert_eq!(qm.put1(conn, ("", "FAR"), PutOptions::empty(), Mqmd::default()).unwrap_err().0, 2196);
+    assert_eq!(qm.put1(conn, "", "FAR", PutOptions::empty(), Mqmd::default()).unwrap_err().0, 2196);
     assert_eq!(drain_events(&mut qm, "QMGR"), [remote[1]], "MQPUT1 opens too");
 }
 
@@ -148,12 +148,12 @@ fn undeliverable_event_does_not_affect_call() {
     qm.script("ALTER QMGR LOCALEV(ENABLED)\nALTER QLOCAL(SYSTEM.ADMIN.QMGR.EVENT) MAXDEPTH(2)");
     let conn = qm.connect();
     for _ in 0..3 {
-        let opened = qm.try_open(conn, ("", "NOTHING"), OpenOptions::OUTPUT);
+        let opened = qm.try_open(conn, "", "NOTHING", OpenOptions::OUTPUT);
         assert_eq!(opened.unwrap_err(), Reason::UNKNOWN_OBJECT_NAME);
     }
     assert_eq!(drain_events(&mut qm, "QMGR").len(), 2);
     qm.script("DELETE QLOCAL(SYSTEM.ADMIN.QMGR.EVENT)");
-    let opened = qm.try_open(conn, ("", "NOTHING"), OpenOptions::OUTPUT);
+    let opened = qm.try_open(conn, "", "NOTHING", OpenOptions::OUTPUT);
     assert_eq!(opened.unwrap_err(), Reason::UNKNOWN_OBJECT_NAME);
 }
 

@@ -76,10 +76,11 @@ impl Qm {
 
     pub(super) fn with_settings(settings: Settings) -> Self {
         let now = Now { wall_ms: 1_735_689_600_000, instant: Instant::now() };
-        Self::start(settings, MemStore::new(None), now)
+        let (store, recovered) = MemStore::new(None);
+        Self::start(settings, store, recovered, now)
     }
 
-    fn start(settings: Settings, (mut store, recovered): (MemStore, store::Recovered), now: Now) -> Self {
+    fn start(settings: Settings, mut store: MemStore, recovered: store::Recovered, now: Now) -> Self {
         let mut batch = store.begin();
         let qm = QueueManager::new(settings, &recovered, now, &mut batch).unwrap();
         store.submit(batch);
@@ -111,7 +112,8 @@ impl Qm {
     /// Simulates a process restart.
     pub(super) fn restart(self) -> Self {
         let settings = Settings { hash_key: [7, 7], ..self.qm.settings.clone() };
-        Self::start(settings, self.store.unwrap().restart(), self.now)
+        let (store, recovered) = self.store.unwrap().restart();
+        Self::start(settings, store, recovered, self.now)
     }
 
     pub(super) fn store(&self) -> &MemStore {
@@ -269,7 +271,8 @@ impl Qm {
     pub(super) fn try_open(
         &mut self,
         conn: ConnId,
-        (q_mgr, queue): (&str, &str),
+        q_mgr: &str,
+        queue: &str,
         options: OpenOptions,
     ) -> Result<Opened, Reason> {
         self.open_od(conn, od(q_mgr, queue), options)
@@ -283,7 +286,7 @@ impl Qm {
     }
 
     pub(super) fn open(&mut self, conn: ConnId, queue: &str, options: OpenOptions) -> i32 {
-        self.try_open(conn, ("", queue), options).unwrap().handle
+        self.try_open(conn, "", queue, options).unwrap().handle
     }
 
     /// Opens a local queue for shared input, output, browse and inquire.
@@ -334,7 +337,8 @@ impl Qm {
     pub(super) fn put1(
         &mut self,
         conn: ConnId,
-        (q_mgr, queue): (&str, &str),
+        q_mgr: &str,
+        queue: &str,
         options: PutOptions,
         md: Mqmd,
     ) -> Result<PutDone, Reason> {

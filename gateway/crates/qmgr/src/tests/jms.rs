@@ -9,10 +9,16 @@ use proptest::prelude::*;
 use super::harness::*;
 use crate::{CallExtras, CallId, ConnId, MessageSelector, OpenRequest, PutRequest, Reply, Verb};
 
+#[derive(Clone, Copy)]
+struct OpenQueue {
+    conn: ConnId,
+    handle: i32,
+}
+
 /// A queue manager with a queue Q, and a producer's handle on it.
 struct Fixture {
     qm: Qm,
-    producer: (ConnId, i32),
+    producer: OpenQueue,
     calls: u64,
     /// The number of messages that scans have read.
     reads: usize,
@@ -27,7 +33,7 @@ impl Fixture {
 
     fn from_qm(mut qm: Qm) -> Self {
         let conn = qm.connect();
-        let producer = (conn, qm.open_all(conn, "Q"));
+        let producer = OpenQueue { conn, handle: qm.open_all(conn, "Q") };
         Self { qm, producer, calls: 1 << 40, reads: 0 }
     }
 
@@ -38,19 +44,19 @@ impl Fixture {
         call
     }
 
-    fn consumer(&mut self, selector: &str) -> (ConnId, i32) {
+    fn consumer(&mut self, selector: &str) -> OpenQueue {
         let conn = self.qm.connect();
         let open = OpenRequest { od: od("", "Q"), options: OpenOptions::INPUT_SHARED };
         let selector = Some(Arc::new(MessageSelector::parse(selector).unwrap()));
         let call =
             self.send(conn, Verb::Open(Box::new(open)), CallExtras { selector, ..CallExtras::default() });
         let Reply::Opened(opened) = self.qm.take_response(call).reply else { panic!("not opened") };
-        (conn, opened.handle)
+        OpenQueue { conn, handle: opened.handle }
     }
 
     /// Puts a message that carries `number` in both its body and its feedback code.
     fn put(&mut self, number: i32, md: Mqmd, options: PutOptions, delay_ms: u32) -> Reason {
-        let (conn, handle) = self.producer;
+        let OpenQueue { conn, handle } = self.producer;
         let md = Mqmd { feedback: Feedback(65_536 + number), ..md };
         let (pmo, body) = (Mqpmo { options, ..Mqpmo::default() }, Bytes::from(number.to_string()));
         let put =
@@ -66,7 +72,7 @@ impl Fixture {
         }
     }
 
-    fn get(&mut self, (conn, handle): (ConnId, i32), wait_ms: i32, extras: CallExtras) -> CallId {
+    fn get(&mut self, OpenQueue { conn, handle }: OpenQueue, wait_ms: i32, extras: CallExtras) -> CallId {
         let get = request(handle, GetOptions::WAIT | GetOptions::SYNCPOINT, wait_ms);
         self.send(conn, Verb::Get(Box::new(get)), extras)
     }
@@ -88,7 +94,7 @@ impl Fixture {
         self.qm.get_result(call).map(|taken| text(&taken.body).parse().unwrap())
     }
 
-    fn next(&mut self, consumer: (ConnId, i32)) -> Result<i32, Reason> {
+    fn next(&mut self, consumer: OpenQueue) -> Result<i32, Reason> {
         let call = self.get(consumer, 0, CallExtras::default());
         self.outcome(call)
     }
@@ -101,7 +107,7 @@ const NO_MESSAGE: Result<i32, Reason> = Err(Reason::NO_MSG_AVAILABLE);
 fn selector_sees_own_uncommitted_puts() {
     let mut fixture = Fixture::new();
     let [own, other] = [(); 2].map(|()| fixture.consumer(&format!("{NUMBER_EXPR} >= 1")));
-    fixture.producer = (own.0, fixture.qm.open_all(own.0, "Q"));
+    fixture.producer = OpenQueue { conn: own.conn, handle: fixture.qm.open_all(own.conn, "Q") };
     for (number, delay_ms) in [(0, 0), (1, 60_000), (2, 0), (3, 0)] {
         assert_eq!(fixture.put(number, persistent(), PutOptions::SYNCPOINT, delay_ms), Reason::NONE);
     }
@@ -109,7 +115,7 @@ fn selector_sees_own_uncommitted_puts() {
         (fixture.next(other), fixture.next(own), fixture.next(other)),
         (NO_MESSAGE, Ok(2), NO_MESSAGE)
     );
-    fixture.qm.commit(own.0);
+    fixture.qm.commit(own.conn);
     assert_eq!((fixture.next(other), fixture.next(own)), (Ok(3), NO_MESSAGE));
 }
 
@@ -169,13 +175,13 @@ fn put_wakes_one_of_many_consumers() {
 #[test]
 fn listener_round_serves_only_one_get() {
     let mut fixture = Fixture::new();
-    let (conn, first) = fixture.consumer("");
+    let OpenQueue { conn, handle: first } = fixture.consumer("");
     let second = fixture.qm.open_all(conn, "Q");
     let round = |round| CallExtras { listener_round: Some(round), ..CallExtras::default() };
-    let calls = [first, second].map(|handle| fixture.get((conn, handle), -1, round(0)));
+    let calls = [first, second].map(|handle| fixture.get(OpenQueue { conn, handle }, -1, round(0)));
     fixture.put_all(0..2);
     assert_eq!(calls.map(|call| fixture.outcome(call)), [Ok(0), Err(Reason::XWAIT_CANCELED)]);
-    let calls = [0, 1].map(|number| fixture.get((conn, second), -1, round(number)));
+    let calls = [0, 1].map(|number| fixture.get(OpenQueue { conn, handle: second }, -1, round(number)));
     assert_eq!(calls.map(|call| fixture.outcome(call)), [Err(Reason::XWAIT_CANCELED), Ok(1)]);
 }
 
@@ -196,8 +202,8 @@ fn only_same_user_can_interrupt_get() {
     let call = fixture.get(consumer, -1, CallExtras::default());
     let stranger =
         fixture.qm.try_connect("stranger", crate::ConnectionKind::Owner(crate::Rights::Admin)).unwrap();
-    for (by, ended) in [(stranger, 0), (fixture.producer.0, 1)] {
-        fixture.qm.turn(|qm, _, _, out| qm.interrupt(by, consumer.0, out));
+    for (by, ended) in [(stranger, 0), (fixture.producer.conn, 1)] {
+        fixture.qm.turn(|qm, _, _, out| qm.interrupt(by, consumer.conn, out));
         assert_eq!(fixture.qm.responses.len(), ended);
     }
     assert_eq!(fixture.outcome(call), Err(Reason::XWAIT_CANCELED));
@@ -208,7 +214,7 @@ fn delivery_delay_survives_restart() {
     let mut fixture = Fixture::new();
     fixture.put(0, persistent(), PutOptions::empty(), 5_000);
     fixture.put(1, persistent(), PutOptions::SYNCPOINT, 3_000);
-    fixture.qm.commit(fixture.producer.0);
+    fixture.qm.commit(fixture.producer.conn);
     let mut fixture = Fixture::from_qm(fixture.qm.restart());
     assert_eq!((fixture.next(fixture.producer), fixture.qm.depth("Q")), (NO_MESSAGE, 2));
     let waiting = fixture.get(fixture.producer, -1, CallExtras::default());
@@ -227,7 +233,7 @@ fn delayed_messages_count_toward_depth_until_purged() {
         fixture.qm.script("ALTER QLOCAL(Q) MAXDEPTH(1)");
         let outcomes = [0, 1].map(|number| fixture.put(number, persistent(), PutOptions::empty(), 1_000));
         assert_eq!(outcomes, [Reason::NONE, Reason::Q_FULL]);
-        fixture.qm.closed(fixture.producer.0);
+        fixture.qm.closed(fixture.producer.conn);
         fixture.qm.script(command);
         fixture.qm.advance(2_000);
         assert_eq!(fixture.qm.depth("Q"), 0);
@@ -244,7 +250,7 @@ fn delayed_message_triggers_when_due() {
     );
     let conn = qm.connect();
     qm.open_all(conn, "INIT");
-    let producer = (conn, qm.open(conn, "Q", OpenOptions::OUTPUT));
+    let producer = OpenQueue { conn, handle: qm.open(conn, "Q", OpenOptions::OUTPUT) };
     let mut fixture = Fixture { qm, producer, calls: 1 << 40, reads: 0 };
     fixture.put(0, persistent(), PutOptions::empty(), 1_000);
     assert_eq!(fixture.qm.depth("INIT"), 0);
@@ -274,11 +280,11 @@ proptest! {
                     uncommitted.push((-choice, number));
                 }
                 3 => {
-                    fixture.qm.commit(fixture.producer.0);
+                    fixture.qm.commit(fixture.producer.conn);
                     visible.append(&mut uncommitted);
                 }
                 4 => {
-                    fixture.qm.backout(consumers[side].0);
+                    fixture.qm.backout(consumers[side].conn);
                     visible.append(&mut taken[side]);
                 }
                 _ => {

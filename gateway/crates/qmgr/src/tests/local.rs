@@ -19,7 +19,7 @@ fn start(messages: usize) -> Qm {
     let mut qm = Qm::new();
     let conn = qm.connect();
     for number in 0..messages {
-        qm.put1(conn, ("GATE1", &format!("Q%DEV{number}")), PutOptions::empty(), Mqmd::default()).unwrap();
+        qm.put1(conn, "GATE1", &format!("Q%DEV{number}"), PutOptions::empty(), Mqmd::default()).unwrap();
     }
     qm
 }
@@ -213,11 +213,11 @@ fn watched_queue_notifies_on_arrival() {
     assert!(!qm.turn(|qm, _, _, _| qm.watch(&QName::new("NOT.THERE").unwrap())));
     let conn = qm.connect();
     assert_eq!(std::mem::take(&mut qm.arrived), ["GATE1"], "what is there already");
-    qm.put1(conn, ("GATE1", "Q%D"), PutOptions::empty(), Mqmd::default()).unwrap();
+    qm.put1(conn, "GATE1", "Q%D", PutOptions::empty(), Mqmd::default()).unwrap();
     assert_eq!(std::mem::take(&mut qm.arrived), ["GATE1"]);
-    qm.put1(conn, ("GATE1", "Q%D"), PutOptions::SYNCPOINT, Mqmd::default()).unwrap();
+    qm.put1(conn, "GATE1", "Q%D", PutOptions::SYNCPOINT, Mqmd::default()).unwrap();
     assert!(qm.arrived.is_empty());
-    qm.put1(conn, ("GATE1", "Q%D"), PutOptions::SYNCPOINT, Mqmd::default()).unwrap();
+    qm.put1(conn, "GATE1", "Q%D", PutOptions::SYNCPOINT, Mqmd::default()).unwrap();
     qm.commit(conn);
     assert_eq!(std::mem::take(&mut qm.arrived), ["GATE1"], "once for both");
     let ids = lock(&mut qm, 1, usize::MAX);
@@ -234,13 +234,13 @@ fn watch_applies_to_redefined_queue() {
     assert!(!qm.turn(|qm, _, _, _| qm.watch(&later)), "there is no such queue yet");
     for _ in 0..2 {
         qm.script("DEFINE QLOCAL(LATER)");
-        qm.put1(conn, ("", "LATER"), PutOptions::empty(), Mqmd::default()).unwrap();
+        qm.put1(conn, "", "LATER", PutOptions::empty(), Mqmd::default()).unwrap();
         assert_eq!(std::mem::take(&mut qm.arrived), ["LATER"]);
         qm.script("DELETE QLOCAL(LATER) PURGE");
     }
     qm.turn(|qm, _, _, _| qm.unwatch(&later));
     qm.script("DEFINE QLOCAL(LATER)");
-    qm.put1(conn, ("", "LATER"), PutOptions::empty(), Mqmd::default()).unwrap();
+    qm.put1(conn, "", "LATER", PutOptions::empty(), Mqmd::default()).unwrap();
     assert!(qm.arrived.is_empty());
 }
 
@@ -261,7 +261,7 @@ fn drains_all_xmitqs_matching_pattern() {
         "DEFINE QLOCAL(DEV1) USAGE(XMITQ)\nDEFINE QLOCAL(DEVNULL)\nDEFINE QLOCAL(OTHER) USAGE(XMITQ)\n",
     );
     for queue in ["DEV1", "DEV1", "DEVNULL", "OTHER"] {
-        qm.put1(conn, ("", queue), PutOptions::empty(), persistent()).unwrap();
+        qm.put1(conn, "", queue, PutOptions::empty(), persistent()).unwrap();
     }
     assert_eq!(drain(&mut qm, 100, usize::MAX).len(), 4, "of GATE1 and DEV1; the others are not drained");
     assert!(drain(&mut qm, 100, usize::MAX).is_empty());
@@ -270,7 +270,7 @@ fn drains_all_xmitqs_matching_pattern() {
     qm.script("DEFINE QLOCAL(DEV2) USAGE(XMITQ)");
     qm.arrived.clear();
     for _ in 0..3 {
-        qm.put1(conn, ("", "DEV2"), PutOptions::empty(), persistent()).unwrap();
+        qm.put1(conn, "", "DEV2", PutOptions::empty(), persistent()).unwrap();
     }
     assert_eq!(std::mem::take(&mut qm.arrived), ["DEV2"; 3], "the owner hears of it");
     let turns: Vec<Vec<Id>> =
@@ -302,7 +302,7 @@ fn draining_resumes_when_gets_are_enabled() {
     let conn = qm.connect();
     qm.script("DEFINE QLOCAL(DEV1) USAGE(XMITQ) GET(DISABLED)");
     assert!(drain(&mut qm, 100, usize::MAX).is_empty());
-    qm.put1(conn, ("", "DEV1"), PutOptions::empty(), persistent()).unwrap();
+    qm.put1(conn, "", "DEV1", PutOptions::empty(), persistent()).unwrap();
     assert!(drain(&mut qm, 100, usize::MAX).is_empty());
     qm.arrived.clear();
     qm.script("ALTER QLOCAL(DEV1) GET(ENABLED)");
@@ -358,7 +358,7 @@ fn locking_skips_expired_messages() {
     let conn = qm.connect();
     for expiry in [10, -1] {
         let md = Mqmd { expiry, ..Mqmd::default() };
-        qm.put1(conn, ("GATE1", "Q%D"), PutOptions::empty(), md).unwrap();
+        qm.put1(conn, "GATE1", "Q%D", PutOptions::empty(), md).unwrap();
     }
     qm.now.wall_ms += 1_000;
     assert_eq!(lock(&mut qm, 10, usize::MAX).len(), 1);

@@ -176,7 +176,7 @@ fn put_enforces_maxmsgl() {
     assert_eq!(qm.put(conn, handle, &long(32_768)), Reason::NONE);
     assert_eq!(qm.put(conn, handle, &long(32_769)), Reason::MSG_TOO_BIG_FOR_Q_MGR);
     qm.script("DEFINE QLOCAL(X) USAGE(XMITQ) MAXMSGL(5000)");
-    let remote = qm.try_open(conn, ("X", "ANY"), OpenOptions::OUTPUT).unwrap().handle;
+    let remote = qm.try_open(conn, "X", "ANY", OpenOptions::OUTPUT).unwrap().handle;
     assert_eq!(qm.put(conn, remote, &long(1_000)), Reason::NONE);
     assert_eq!(qm.put(conn, remote, &long(1_001)), Reason::MSG_TOO_BIG_FOR_Q, "4000 are for headers");
 }
@@ -403,7 +403,7 @@ fn sweep_visits_only_expired_messages() {
     for queue in 0..100 {
         qm.script(&format!("DEFINE QLOCAL(Q{queue})"));
         let md = Mqmd { expiry: 100_000, ..Mqmd::default() };
-        qm.put1(conn, ("", &format!("Q{queue}")), PutOptions::empty(), md).unwrap();
+        qm.put1(conn, "", &format!("Q{queue}"), PutOptions::empty(), md).unwrap();
     }
     for number in 0..5_000 {
         let expiry = if number % 500 == 0 { 20 + number / 100 } else { [-1, 100_000][number as usize % 2] };

@@ -169,7 +169,7 @@ fn run_workload(qm: &mut Qm) {
     qm.commit(conn);
     let bad = Mqmd { priority: -7, ..persistent() };
     assert_ne!(reason(&qm.put_md(conn, handle, bad, PutOptions::empty(), "x").reply), Reason::NONE);
-    qm.put1(conn, ("", "Q"), PutOptions::empty(), Mqmd::default()).unwrap();
+    qm.put1(conn, "", "Q", PutOptions::empty(), Mqmd::default()).unwrap();
     qm.get(conn, handle, GetOptions::BROWSE_FIRST).unwrap();
     assert_eq!(qm.drain(conn, handle).len(), 3);
     qm.call(conn, Verb::Disconnect);

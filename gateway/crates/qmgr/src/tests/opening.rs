@@ -19,7 +19,7 @@ fn validates_open_option_combinations() {
     let (mut qm, conn) = start();
     let mut check = |options: &[O], valid: bool| {
         let options = options.iter().fold(O::empty(), |all, option| all | *option);
-        let reason = match qm.try_open(conn, ("", "Q"), options) {
+        let reason = match qm.try_open(conn, "", "Q", options) {
             Ok(opened) => qm.close(conn, opened.handle, CloseOptions::empty()),
             Err(reason) => reason,
         };
@@ -78,13 +78,13 @@ fn validates_opens_of_non_queue_objects() {
 fn local_qmgr_alias_allows_only_output() {
     let (mut qm, conn) = start();
     qm.script("DEFINE QREMOTE(HERE) RNAME('') RQMNAME(QM1) XMITQ('')");
-    let handle = qm.try_open(conn, ("HERE", "Q"), OpenOptions::OUTPUT).unwrap().handle;
+    let handle = qm.try_open(conn, "HERE", "Q", OpenOptions::OUTPUT).unwrap().handle;
     assert_eq!(qm.put(conn, handle, "x"), Reason::NONE);
     for options in [OpenOptions::INPUT_SHARED, OpenOptions::BROWSE, OpenOptions::INQUIRE, OpenOptions::SET] {
-        let opened = qm.try_open(conn, ("HERE", "Q"), options | OpenOptions::OUTPUT);
+        let opened = qm.try_open(conn, "HERE", "Q", options | OpenOptions::OUTPUT);
         assert_eq!(opened.unwrap_err(), Reason::OPTION_NOT_VALID_FOR_TYPE);
     }
-    let model = qm.try_open(conn, ("HERE", "SYSTEM.DEFAULT.MODEL.QUEUE"), OpenOptions::OUTPUT);
+    let model = qm.try_open(conn, "HERE", "SYSTEM.DEFAULT.MODEL.QUEUE", OpenOptions::OUTPUT);
     assert_eq!(model.unwrap_err(), Reason::Q_TYPE_ERROR);
     assert_eq!(qm.depth("Q"), 1);
 }
@@ -94,7 +94,7 @@ fn maxhands_limits_handles_per_connection() {
     let (mut qm, conn) = start();
     qm.script("ALTER QMGR MAXHANDS(2)");
     let handles = [0; 2].map(|_| qm.open(conn, "Q", OpenOptions::OUTPUT));
-    let third = qm.try_open(conn, ("", "Q"), OpenOptions::OUTPUT);
+    let third = qm.try_open(conn, "", "Q", OpenOptions::OUTPUT);
     assert_eq!(third.unwrap_err(), Reason::HANDLE_NOT_AVAILABLE);
     let other = qm.connect();
     qm.open(other, "Q", OpenOptions::OUTPUT);

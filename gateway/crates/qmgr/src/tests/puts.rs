@@ -225,7 +225,7 @@ fn segmented_put_is_atomic() {
 fn remote_segments_carry_mqmde() {
     let (mut qm, conn, _) = with_queue("");
     qm.script("DEFINE QLOCAL(QM2) USAGE(XMITQ) MAXMSGL(4100)");
-    let handle = qm.try_open(conn, ("QM2", "THERE"), OpenOptions::OUTPUT).unwrap().handle;
+    let handle = qm.try_open(conn, "QM2", "THERE", OpenOptions::OUTPUT).unwrap().handle;
     let segmentable = md_with_flags(MessageFlags::SEGMENTATION_ALLOWED);
     let done = put(&mut qm, conn, handle, segmentable, Mqpmo::default(), "x".repeat(150)).unwrap();
     let transmission = qm.open_all(conn, "QM2");

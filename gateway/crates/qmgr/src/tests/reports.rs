@@ -373,7 +373,7 @@ fn transmission_and_dead_letter_headers_suppress_reports() {
     let (mut qm, conn, handle, _) = start();
     qm.script("DEFINE QLOCAL(QM2) USAGE(XMITQ)");
     qm.script("DEFINE QREMOTE(AWAY) RNAME(Q) RQMNAME(QM2)");
-    qm.put1(conn, ("", "AWAY"), PutOptions::empty(), requesting_report(COA | COD)).unwrap();
+    qm.put1(conn, "", "AWAY", PutOptions::empty(), requesting_report(COA | COD)).unwrap();
     let transmission = qm.open_all(conn, "QM2");
     let taken = qm.get(conn, transmission, GetOptions::empty()).unwrap();
     assert_eq!(taken.md.report, ReportOptions::empty());

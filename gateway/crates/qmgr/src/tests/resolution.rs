@@ -41,8 +41,8 @@ fn check(qm: &mut Qm, q_mgr: &str, queue: &str, expected: &str) {
     assert!(explained.steps.iter().all(|step| step.ends_with('.')), "{names}: {:#?}", explained.steps);
     assert!(!explained.steps.is_empty());
     let conn = qm.connect();
-    let opened = qm.try_open(conn, (q_mgr, queue), OpenOptions::OUTPUT);
-    let local = qm.try_open(conn, (q_mgr, queue), OpenOptions::OUTPUT | OpenOptions::RESOLVE_LOCAL_Q);
+    let opened = qm.try_open(conn, q_mgr, queue, OpenOptions::OUTPUT);
+    let local = qm.try_open(conn, q_mgr, queue, OpenOptions::OUTPUT | OpenOptions::RESOLVE_LOCAL_Q);
     let found = match (opened, local) {
         (Ok(opened), Ok(local)) => {
             let (od, used) = (opened.od, local.od.resolved_q_name);
@@ -56,7 +56,7 @@ fn check(qm: &mut Qm, q_mgr: &str, queue: &str, expected: &str) {
     };
     assert_eq!(found, expected, "{names}");
     // MQPUT1 must give the same result.
-    match qm.put1(conn, (q_mgr, queue), PutOptions::empty(), Mqmd::default()) {
+    match qm.put1(conn, q_mgr, queue, PutOptions::empty(), Mqmd::default()) {
         Ok(put) => {
             let resolved = put.pmo.resolved_q_mgr_name.to_string();
             let q_mgr = if resolved == "QM1" { "local".to_owned() } else { resolved };
@@ -173,7 +173,7 @@ fn open_options_are_checked_after_resolution() {
     let mut qm = Qm::new();
     qm.script(OBJECTS);
     let conn = qm.connect();
-    let mut open = |q_mgr, queue, options| qm.try_open(conn, (q_mgr, queue), options).map(|_| ());
+    let mut open = |q_mgr, queue, options| qm.try_open(conn, q_mgr, queue, options).map(|_| ());
     for options in [OpenOptions::INPUT_SHARED, OpenOptions::BROWSE, OpenOptions::SET] {
         assert_eq!(open("", "QR2", options), Err(Reason::OPTION_NOT_VALID_FOR_TYPE), "{options:?}");
         assert_eq!(open("QM3", "ANY", options), Err(Reason::OPTION_NOT_VALID_FOR_TYPE), "{options:?}");
@@ -201,10 +201,10 @@ fn any_object_on_route_can_inhibit_puts() {
         ("QREMOTE(QMAL)", "QMAL", "QL1"),
     ] {
         qm.script(&format!("ALTER {definition} PUT(DISABLED)"));
-        let refused = qm.put1(conn, (q_mgr, queue), PutOptions::empty(), Mqmd::default());
+        let refused = qm.put1(conn, q_mgr, queue, PutOptions::empty(), Mqmd::default());
         assert_eq!(refused.unwrap_err(), Reason::PUT_INHIBITED, "{definition}");
         qm.script(&format!("ALTER {definition} PUT(ENABLED)"));
-        qm.put1(conn, (q_mgr, queue), PutOptions::empty(), Mqmd::default()).unwrap();
+        qm.put1(conn, q_mgr, queue, PutOptions::empty(), Mqmd::default()).unwrap();
     }
 }
 
@@ -216,7 +216,7 @@ fn defaults_come_from_opened_object() {
     let conn = qm.connect();
     let handle = qm.open_all(conn, "Q");
     let mut check = |name, priority, persistence| {
-        qm.put1(conn, ("", name), PutOptions::empty(), Mqmd::default()).unwrap();
+        qm.put1(conn, "", name, PutOptions::empty(), Mqmd::default()).unwrap();
         let md = qm.get(conn, handle, GetOptions::empty()).unwrap().md;
         assert_eq!((md.priority, md.persistence), (priority, persistence), "{name}");
     };
@@ -256,7 +256,7 @@ fn message_for_gateway_gets_mqxqh() {
         correl_id: CorrelId(id(9)),
         ..Mqmd::default()
     };
-    let put = qm.put1(conn, ("GATE1", "ORDERS%DEV00042"), PutOptions::empty(), md).unwrap();
+    let put = qm.put1(conn, "GATE1", "ORDERS%DEV00042", PutOptions::empty(), md).unwrap();
     assert_eq!(put.pmo.unknown_dest_count, 1);
     let handle = qm.open_all(conn, "GATE1");
     let taken = qm.get(conn, handle, GetOptions::empty()).unwrap();

@@ -182,9 +182,9 @@ impl Fixture {
         &mut self,
         handle: i32,
         selectors: &[i32],
-        capacity: (u32, u32),
+        int_count: u32,
+        char_length: u32,
     ) -> Result<InquireResult, Reason> {
-        let (int_count, char_length) = capacity;
         let verb = Verb::Inquire { handle, selectors: selectors.to_vec(), int_count, char_length };
         match self.qm.call(self.conn, verb).reply {
             Reply::Inquired(inquired) => Ok(*inquired),
@@ -206,7 +206,7 @@ fn inquires_every_selector_on_every_object_type() {
     let (q_mgr, capacity) = (world.q_mgr, (256, 4_096));
     let mut inquiries = 0;
     for (selector, length) in QUEUE_MANAGER {
-        let inquired = world.inquire(q_mgr, &[*selector], capacity).unwrap();
+        let inquired = world.inquire(q_mgr, &[*selector], capacity.0, capacity.1).unwrap();
         assert_eq!(inquired.reason, Reason::NONE, "{selector}");
         let found = (inquired.integers.len(), inquired.characters.len());
         assert_eq!(found, (usize::from(*length == 0), *length), "{selector}");
@@ -214,7 +214,7 @@ fn inquires_every_selector_on_every_object_type() {
     }
     for (kind, handle) in [("L", world.local), ("A", world.alias), ("R", world.remote)] {
         for (selector, length, kinds) in QUEUES {
-            let inquired = world.inquire(handle, &[*selector], capacity).unwrap();
+            let inquired = world.inquire(handle, &[*selector], capacity.0, capacity.1).unwrap();
             let found = (inquired.integers.len(), inquired.characters.len());
             assert_eq!(found, (usize::from(*length == 0), *length), "{kind} {selector}");
             let has = kinds.contains(kind);
@@ -234,7 +234,7 @@ fn inquires_every_selector_on_every_object_type() {
     );
     // Inquire all selectors in one call.
     let all: Vec<i32> = QUEUES.iter().map(|(selector, ..)| *selector).collect();
-    let inquired = world.inquire(world.remote, &all, capacity).unwrap();
+    let inquired = world.inquire(world.remote, &all, capacity.0, capacity.1).unwrap();
     assert_eq!(inquired.reason, Reason::SELECTOR_NOT_FOR_TYPE);
     let integers = QUEUES.iter().filter(|(_, length, _)| *length == 0).count();
     let characters: usize = QUEUES.iter().map(|(_, length, _)| length).sum();
@@ -260,13 +260,13 @@ fn inquires_default_process_and_namelist() {
         let od = Mqod { object_type, ..od("", name) };
         let handle = world.qm.open_od(world.conn, od, OpenOptions::INQUIRE).unwrap().handle;
         for (selector, length) in selectors {
-            let inquired = world.inquire(handle, &[*selector], (9, 999)).unwrap();
+            let inquired = world.inquire(handle, &[*selector], 9, 999).unwrap();
             let found = (inquired.reason, inquired.integers.len(), inquired.characters.len());
             assert_eq!(found, (Reason::NONE, usize::from(*length == 0), *length), "{selector}");
             inquiries += 1;
         }
         for selector in [3, 20, 2016, 2015, 9_999] {
-            assert_eq!(world.inquire(handle, &[selector], (9, 99)).err(), Some(Reason::SELECTOR_ERROR));
+            assert_eq!(world.inquire(handle, &[selector], 9, 99).err(), Some(Reason::SELECTOR_ERROR));
         }
         assert_eq!(world.set(handle, &[10], &[1], ""), 2040);
     }
@@ -277,26 +277,27 @@ fn inquires_default_process_and_namelist() {
 fn inquire_omits_values_that_do_not_fit() {
     let mut world = fixture();
     let local = world.local;
-    let check = |world: &mut Fixture, capacity, reason: Reason, integers: usize, characters: usize| {
-        let inquired = world.inquire(local, &[15, 2013, 2016, 3, 2023], capacity).unwrap();
-        let cc = if reason == Reason::NONE { CompCode::OK } else { CompCode::WARNING };
-        assert_eq!((inquired.cc, inquired.reason), (cc, reason), "{capacity:?}");
-        assert_eq!(
-            (inquired.integers.len(), inquired.characters.len()),
-            (integers, characters),
-            "{capacity:?}"
-        );
-    };
+    let check =
+        |world: &mut Fixture, capacity: (u32, u32), reason: Reason, integers: usize, characters: usize| {
+            let inquired = world.inquire(local, &[15, 2013, 2016, 3, 2023], capacity.0, capacity.1).unwrap();
+            let cc = if reason == Reason::NONE { CompCode::OK } else { CompCode::WARNING };
+            assert_eq!((inquired.cc, inquired.reason), (cc, reason), "{capacity:?}");
+            assert_eq!(
+                (inquired.integers.len(), inquired.characters.len()),
+                (integers, characters),
+                "{capacity:?}"
+            );
+        };
     check(&mut world, (2, 176), Reason::NONE, 2, 176);
     check(&mut world, (1, 176), Reason::INT_ATTR_COUNT_TOO_SMALL, 1, 176);
     check(&mut world, (2, 175), Reason::CHAR_ATTRS_TOO_SHORT, 2, 112);
     check(&mut world, (2, 63), Reason::CHAR_ATTRS_TOO_SHORT, 2, 0);
     check(&mut world, (0, 0), Reason::INT_ATTR_COUNT_TOO_SMALL, 0, 0);
-    let inquired = world.inquire(local, &[2018, 15, 2013], (0, 0)).unwrap();
+    let inquired = world.inquire(local, &[2018, 15, 2013], 0, 0).unwrap();
     assert_eq!(inquired.reason, Reason::SELECTOR_NOT_FOR_TYPE, "before the other two");
-    assert_eq!(world.inquire(local, &[], (0, 0)).unwrap().reason, Reason::NONE);
-    assert_eq!(world.inquire(local, &[15; 256], (256, 0)).unwrap().integers.len(), 256);
-    let refused = world.inquire(local, &[15; 257], (257, 0)).unwrap_err();
+    assert_eq!(world.inquire(local, &[], 0, 0).unwrap().reason, Reason::NONE);
+    assert_eq!(world.inquire(local, &[15; 256], 256, 0).unwrap().integers.len(), 256);
+    let refused = world.inquire(local, &[15; 257], 257, 0).unwrap_err();
     assert_eq!(refused, Reason::SELECTOR_LIMIT_EXCEEDED);
 }
 
@@ -305,15 +306,15 @@ fn inquire_rejects_invalid_selectors() {
     let mut world = fixture();
     for handle in [world.q_mgr, world.local, world.alias, world.remote] {
         for selector in [0, -5, 1, 1999, 2001, 2011, 3501, 5000] {
-            let refused = world.inquire(handle, &[20, selector], (9, 99)).err();
+            let refused = world.inquire(handle, &[20, selector], 9, 99).err();
             assert_eq!(refused, Some(Reason::SELECTOR_ERROR), "{selector}");
         }
     }
     for selector in [25, 33, 2006, 2015] {
-        assert_eq!(world.inquire(world.local, &[selector], (9, 99)).err(), Some(Reason::SELECTOR_ERROR));
+        assert_eq!(world.inquire(world.local, &[selector], 9, 99).err(), Some(Reason::SELECTOR_ERROR));
     }
     for selector in [3, 20, 2016] {
-        assert_eq!(world.inquire(world.q_mgr, &[selector], (9, 99)).err(), Some(Reason::SELECTOR_ERROR));
+        assert_eq!(world.inquire(world.q_mgr, &[selector], 9, 99).err(), Some(Reason::SELECTOR_ERROR));
     }
 }
 
@@ -335,7 +336,7 @@ fn set_accepts_only_settable_attributes() {
     for (selector, valid, invalid, refusal) in settable {
         for value in valid {
             assert_eq!(world.set(local, &[selector], &[*value], ""), 0, "{selector}");
-            assert_eq!(world.inquire(local, &[selector], (1, 0)).unwrap().integers, [*value]);
+            assert_eq!(world.inquire(local, &[selector], 1, 0).unwrap().integers, [*value]);
         }
         assert_eq!(world.set(local, &[selector], &[invalid], ""), refusal, "{selector}");
         assert_eq!(world.set(local, &[selector], &[], ""), 2021, "{selector}");
@@ -350,7 +351,7 @@ fn set_accepts_only_settable_attributes() {
     for selector in [24, 34, 2023] {
         assert_eq!(world.set(alias, &[selector], &[0], &" ".repeat(64)), 2067, "an alias has it not");
     }
-    assert_eq!(world.inquire(local, &[9], (1, 0)).unwrap().integers, [0], "an alias is set itself");
+    assert_eq!(world.inquire(local, &[9], 1, 0).unwrap().integers, [0], "an alias is set itself");
     assert_eq!(world.set(world.remote, &[10], &[1], ""), 2040);
     assert_eq!(world.set(world.q_mgr, &[10], &[1], ""), 2040);
 }
@@ -369,11 +370,11 @@ fn set_is_atomic() {
         (&[10, 2023], &[], "", 2021),
     ] {
         assert_eq!(world.set(local, selectors, integers, characters), expected, "{selectors:?}");
-        let inquired = world.inquire(local, &[10, 2023], (1, 64)).unwrap();
+        let inquired = world.inquire(local, &[10, 2023], 1, 64).unwrap();
         assert_eq!((&inquired.integers[..], text(&inquired.characters)), (&[0][..], " ".repeat(64)));
     }
     assert_eq!(world.set(local, &[], &[], ""), 0);
     assert_eq!(world.set(local, &[10; 257], &[1; 257], ""), 2066);
     assert_eq!(world.set(local, &[2023, 10], &[1], &data), 0, "in whatever order");
-    assert_eq!(world.inquire(local, &[10], (1, 0)).unwrap().integers, [1]);
+    assert_eq!(world.inquire(local, &[10], 1, 0).unwrap().integers, [1]);
 }

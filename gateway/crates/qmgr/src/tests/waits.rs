@@ -160,7 +160,7 @@ fn quiescing_ends_waits_and_refuses_new_calls() {
     qm.turn(|qm, _, _, out| qm.quiesce(out));
     assert_eq!(qm.get_result(call).unwrap_err(), Reason::Q_MGR_QUIESCING);
     let open_options = IO | OpenOptions::FAIL_IF_QUIESCING;
-    assert_eq!(qm.try_open(conn, ("", "Q"), open_options).unwrap_err(), Reason::Q_MGR_QUIESCING);
+    assert_eq!(qm.try_open(conn, "", "Q", open_options).unwrap_err(), Reason::Q_MGR_QUIESCING);
     let late = qm.open(conn, "Q", IO);
     assert_eq!(qm.get(conn, late, GetOptions::FAIL_IF_QUIESCING).unwrap_err(), Reason::Q_MGR_QUIESCING);
     let failing = reason(&qm.put_md(conn, handle, persistent(), PutOptions::FAIL_IF_QUIESCING, "y").reply);

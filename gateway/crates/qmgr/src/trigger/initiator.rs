@@ -102,7 +102,7 @@ impl QueueManager {
             let why = format!("{INITIATORS_MAX} channel initiators are running, which is the limit");
             return Err(Refusal::State { name, message: Amq::UNEXPECTED, why });
         }
-        self.request_start(now, (kind, name), Attributes::new(), out);
+        self.request_start(now, kind, name, Attributes::new(), out);
         Ok(())
     }
 

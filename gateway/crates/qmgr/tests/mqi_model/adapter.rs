@@ -70,7 +70,8 @@ impl Engine {
             )
         };
         let now = Now { wall_ms: 1_735_689_600_000, instant: Instant::now() };
-        let (qm, store) = start(settings.clone(), MemStore::new(None), now);
+        let (store, recovered) = MemStore::new(None);
+        let (qm, store) = start(settings.clone(), store, recovered, now);
         let mut engine = Self {
             qm,
             locations: Locations::from_store(&store),
@@ -224,7 +225,8 @@ impl Engine {
             Call::Crash => {
                 let store = self.store.take().expect("a store");
                 self.settings.hash_key = [7, 7];
-                let (qm, store) = start(self.settings.clone(), store.restart(), self.now);
+                let (store, recovered) = store.restart();
+                let (qm, store) = start(self.settings.clone(), store, recovered, self.now);
                 self.locations = Locations::from_store(&store);
                 (self.qm, self.store) = (qm, Some(store));
                 self.conns.clear();
@@ -456,12 +458,13 @@ impl Engine {
         pending: Pending,
         call: CallId,
         got: qmgr::GetResult,
-        record: (Bytes, Bytes),
+        envelope: Bytes,
+        body: Bytes,
     ) {
         let Some(request) = pending.get.clone() else { return };
         let id = self.conns[&pending.conn];
         self.pending.insert(call, pending);
-        let mismatch = Mismatch { got, record, request };
+        let mismatch = Mismatch { got, record: (envelope, body), request };
         self.turn(|qm, now, batch, out| qm.handle_mismatch(now, id, call, mismatch, batch, out));
     }
 
@@ -493,7 +496,8 @@ impl Engine {
 
 fn start(
     settings: qmgr::Settings,
-    (mut store, recovered): (MemStore, store::Recovered),
+    mut store: MemStore,
+    recovered: store::Recovered,
     now: Now,
 ) -> (QueueManager, MemStore) {
     let mut batch = store.begin();

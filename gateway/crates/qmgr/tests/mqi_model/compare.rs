@@ -1,6 +1,7 @@
 //! Applies each call to both the model and the queue manager, and reports any difference.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::error::Error;
 use std::fmt::Write;
 
 use crate::adapter::Engine;
@@ -43,7 +44,7 @@ impl Pair {
     }
 
     /// Runs `calls` generated calls, then checks every message left on the queues.
-    pub(crate) fn run(&mut self, calls: usize, fault: Fault<'_>) -> Result<(), String> {
+    pub(crate) fn run(&mut self, calls: usize, fault: Fault<'_>) -> Result<(), Box<dyn Error>> {
         let mut generator = Generator::new(self.seed, self.features);
         let audit_every = env_number("MQI_MODEL_AUDIT", 1000);
         for number in 1..=calls {
@@ -65,7 +66,7 @@ impl Pair {
         self.audit(fault)
     }
 
-    pub(crate) fn step(&mut self, call: &Call, fault: Fault<'_>) -> Result<Outcome, String> {
+    pub(crate) fn step(&mut self, call: &Call, fault: Fault<'_>) -> Result<Outcome, Box<dyn Error>> {
         self.step += 1;
         let expected = self.model.apply(call);
         let mut actual = self.engine.apply(call, &expected);
@@ -95,11 +96,11 @@ impl Pair {
                 let _ = write!(text, "\ndepth of {name}: expected {expected_depths}, came {actual_depths}");
             }
         }
-        Err(text)
+        Err(text.into())
     }
 
     /// Browses all local queues on a dedicated connection.
-    fn audit(&mut self, fault: Fault<'_>) -> Result<(), String> {
+    fn audit(&mut self, fault: Fault<'_>) -> Result<(), Box<dyn Error>> {
         let conn = 99;
         self.step(&Call::Connect { conn }, fault)?;
         let local = |o: &&crate::model::Object| !o.deleted && o.def.kind == Kind::Local;

@@ -174,7 +174,7 @@ fn comparison_detects_injected_faults() {
         let mut fault = |call: &Call, step: &mut Step| planted = planted || plant(call, step);
         let found = Pair::new(1, Features::NOW).run(5000, &mut fault);
         assert!(planted, "{what}: never planted");
-        let text = found.expect_err(what);
+        let text = found.expect_err(what).to_string();
         assert!(
             text.starts_with("seed 1 step ") && text.contains("\nexpected ") && text.contains("\ncame "),
             "{text}"

@@ -32,7 +32,8 @@ const BROWSER_CONN: usize = usize::MAX;
 impl Driver {
     pub(crate) fn new() -> Self {
         let now = Now { wall_ms: 1_735_689_600_000, instant: Instant::now() };
-        let (qm, store) = start(MemStore::new(None), now);
+        let (store, recovered) = MemStore::new(None);
+        let (qm, store) = start(store, recovered, now);
         let (conns, inputs, replies) = (BTreeMap::new(), Vec::new(), Vec::new());
         let mut driver = Self { qm, store: Some(store), now, next: 0, conns, inputs, replies };
         for command in [
@@ -258,7 +259,7 @@ fn alter_command(queue: usize, change: Change) -> String {
     format!("ALTER QLOCAL({}) {change}", QUEUES[queue])
 }
 
-fn start((mut store, recovered): (MemStore, Recovered), now: Now) -> (QueueManager, MemStore) {
+fn start(mut store: MemStore, recovered: Recovered, now: Now) -> (QueueManager, MemStore) {
     let name = QMgrName::new("QM1").expect("a name");
     let settings = Settings {
         hash_key: [1, 2],
@@ -275,5 +276,6 @@ fn start((mut store, recovered): (MemStore, Recovered), now: Now) -> (QueueManag
 }
 
 fn restart(store: MemStore, now: Now) -> (QueueManager, MemStore) {
-    start(store.restart(), now)
+    let (store, recovered) = store.restart();
+    start(store, recovered, now)
 }

@@ -69,11 +69,17 @@ impl Checkpoint {
     }
 
     /// Counts the live records in the range `from..to`. Each bound is a segment number and a record index.
-    pub(crate) fn live_between(&self, from: (u32, u32), to: (u32, u32)) -> u64 {
-        let within = self.segments.iter().filter(|entry| (from.0..=to.0).contains(&entry.number));
+    pub(crate) fn live_between(
+        &self,
+        from_segment: u32,
+        from_record: u32,
+        to_segment: u32,
+        to_record: u32,
+    ) -> u64 {
+        let within = self.segments.iter().filter(|entry| (from_segment..=to_segment).contains(&entry.number));
         let live = within.map(|entry| {
-            let first = if entry.number == from.0 { from.1 } else { 0 };
-            let end = if entry.number == to.0 { to.1 } else { entry.records };
+            let first = if entry.number == from_segment { from_record } else { 0 };
+            let end = if entry.number == to_segment { to_record } else { entry.records };
             u64::from(entry.live_before(end).saturating_sub(entry.live_before(first)))
         });
         live.sum()

@@ -66,7 +66,9 @@ impl Flush {
     }
 
     fn live_between(&self, from: u64, to: u64) -> u64 {
-        self.checkpoint.live_between(split(from), split(to))
+        let (from_segment, from_record) = split(from);
+        let (to_segment, to_record) = split(to);
+        self.checkpoint.live_between(from_segment, from_record, to_segment, to_record)
     }
 }
 
@@ -318,7 +320,7 @@ impl Indexer {
         if !self.unsaved_summaries.is_empty() {
             let rows =
                 self.unsaved_summaries.iter().map(|(owner, summary)| Ok(Row::from_summary(*owner, summary)));
-            self.summary_runs.push(Run::write(&table, rows, (0, 0))?);
+            self.summary_runs.push(Run::write(&table, rows, 0, 0)?);
             self.unsaved_summaries.clear();
         }
         Ok(table)
@@ -328,7 +330,7 @@ impl Indexer {
     fn write_run(&mut self, rows: &[Row], flush: &Flush, end: u64) -> Result<(), TableError> {
         let table = self.table()?;
         let live = flush.live_between(self.run_start(self.entry_runs.len()), end);
-        self.entry_runs.push(Run::write(&table, rows.iter().copied().map(Ok), (end, live))?);
+        self.entry_runs.push(Run::write(&table, rows.iter().copied().map(Ok), end, live)?);
         Ok(())
     }
 
@@ -340,8 +342,7 @@ impl Indexer {
         let number = self.setup.folder.tables().last().map_or(1, |last| last.wrapping_add(1).max(1));
         let table = self.setup.folder.open(number).inspect_err(|_| self.setup.folder.delete(number))?;
         let copy = |runs: &[Arc<Run>]| -> Result<Vec<_>, _> {
-            let copies =
-                runs.iter().map(|run| Run::write(&table, run.cursor(), (run.info.end, run.info.live)));
+            let copies = runs.iter().map(|run| Run::write(&table, run.cursor(), run.info.end, run.info.live));
             copies.collect::<Result<_, TableError>>().inspect_err(|_| table.discard())
         };
         (self.entry_runs, self.summary_runs) = (copy(&self.entry_runs)?, copy(&self.summary_runs)?);
@@ -411,7 +412,7 @@ impl Indexer {
         let rows = run::merged(self.entry_runs[range.clone()].iter());
         let rows =
             rows.filter(|row| row.as_ref().map_or(true, |row| flush.checkpoint.is_live(row.location())));
-        let merged = (live > 0).then(|| Run::write(table, rows, (end, live))).transpose()?;
+        let merged = (live > 0).then(|| Run::write(table, rows, end, live)).transpose()?;
         self.retired.extend(self.entry_runs.splice(range, merged));
         Ok(())
     }
@@ -428,7 +429,7 @@ impl Indexer {
         // An empty summary is needed only to hide an older one.
         let is_needed =
             |row: &Result<Row, _>| from > 0 || row.as_ref().map_or(true, |row| row.summary().messages > 0);
-        let merged = Run::write(table, run::newest(&self.summary_runs[from..]).filter(is_needed), (0, 0))?;
+        let merged = Run::write(table, run::newest(&self.summary_runs[from..]).filter(is_needed), 0, 0)?;
         self.retired.extend(self.summary_runs.splice(from.., [merged]));
         Ok(())
     }

@@ -56,7 +56,8 @@ impl Run {
     pub(super) fn write(
         table: &Arc<dyn Table>,
         rows: impl Iterator<Item = Result<Row, TableError>>,
-        (end, live): (u64, u64),
+        end: u64,
+        live: u64,
     ) -> Result<Arc<Self>, TableError> {
         let id = getrandom::u64().map_err(|error| TableError::Write(error.to_string()))?;
         let mut info = RunInfo { id, end, live, first_id: u64::MAX, ..RunInfo::default() };

@@ -50,7 +50,8 @@ pub(crate) struct Committer {
 
 impl Committer {
     pub(crate) fn new(
-        (files, lock): (Arc<dyn Files>, Arc<dyn Lock>),
+        files: Arc<dyn Files>,
+        lock: Arc<dyn Lock>,
         segments: Arc<Segments>,
         shared: Arc<Shared>,
         writer: Writer,

@@ -160,13 +160,13 @@ fn check_bit_flips(seed: u64) -> CheckResult {
         let options = OpenOptions { index: false, segment_bytes: 0, ..OpenOptions::new("", watch) };
         let Ok((journal, recovered)) = Journal::open_inline(Arc::new(files), &options) else { continue };
         if to_state(&recovered) != base {
-            return Err(format!("{path} at {offset}: {:?} instead of {base:?}", to_state(&recovered)));
+            return Err(format!("{path} at {offset}: {:?} instead of {base:?}", to_state(&recovered)).into());
         }
         for message in &recovered.messages {
             match journal.body(message.id, message.place).read() {
                 Ok(record) if record.body == make_body(world.content(message.id)) => {}
                 Err(StoreError::Damaged { .. } | StoreError::NotThere { .. }) => {}
-                other => return Err(format!("{path} at {offset}: {} is {other:?}", message.id)),
+                other => return Err(format!("{path} at {offset}: {} is {other:?}", message.id).into()),
             }
         }
     }

@@ -12,7 +12,7 @@ use super::checkpoints;
 use super::reader::{DIRECTORY, ReadAhead, SegmentFile, Segments, parse_segment_number, path_of};
 use super::replay::{Replay, is_covered};
 use super::space::Space;
-use super::writer::{ResumePoint, Writer};
+use super::writer::{ResumePoint, StartIdentity, Writer};
 use crate::bodies::{self, BodyFiles};
 use crate::files::{Files, Lock, failed};
 use crate::format::checkpoint::{Checkpoint, SegmentEntry};
@@ -209,7 +209,7 @@ fn open_index(
         }
         Err(reason) => reason,
     };
-    let records = checkpoint.live_between((0, 0), (u32::MAX, 0));
+    let records = checkpoint.live_between(0, 0, u32::MAX, 0);
     tracing::info!(%reason, records, "rebuilding the queue index from the journal");
     let segments: Vec<_> = segments.values().cloned().collect();
     let rebuilt = rebuild_at_start(setup, checkpoint, &segments, deleted_by(view, tail)?);
@@ -319,7 +319,7 @@ pub(crate) fn recover(
         Arc::clone(&segments),
         space,
         params.segment_bytes,
-        (start, params.nonce),
+        StartIdentity { start, nonce: params.nonce },
         number,
         from,
         &records,
@@ -337,7 +337,7 @@ pub(crate) fn recover(
     let buffer = replay.buffer.take();
     let (mut ledger, mut recovered) = replay.finish();
     let index = params.index.as_ref().map(|setup| resume_index(setup, saved, buffer, &mut recovered));
-    let checkpoint = build_checkpoint(&ledger, (start, params.nonce), writer.written, (1, 1));
+    let checkpoint = build_checkpoint(&ledger, start, params.nonce, writer.written, 1, 1);
     let checkpoint = Checkpoint { previous: writer.last, ..checkpoint };
     checkpoints::write(files.as_ref(), lock, &mut writer.space, &checkpoint)
         .map_err(checkpoints::WriteError::into_error)?;
@@ -398,9 +398,11 @@ fn remove_orphans(files: &dyn Files, ledger: &Ledger) {
 /// Builds a checkpoint of the ledger at `position`. The caller must fill in the checksum `previous`.
 pub(crate) fn build_checkpoint(
     ledger: &Ledger,
-    (start, nonce): (u32, u64),
+    start: u32,
+    nonce: u64,
     position: JournalOffset,
-    (next_id, next_unit): (u64, u64),
+    next_id: u64,
+    next_unit: u64,
 ) -> Checkpoint {
     let (open, prepared) = ledger.units();
     let segments = ledger.entries(position.segment);

@@ -80,6 +80,13 @@ pub(crate) struct ResumePoint {
     pub(crate) checksum: u32,
 }
 
+/// Identifies one start of the store in the groups that it writes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct StartIdentity {
+    pub(crate) start: u32,
+    pub(crate) nonce: u64,
+}
+
 impl Writer {
     /// Begins a new segment with a start group that holds `copies`, and makes it durable. The order is: start
     /// group, fdatasync, directory sync, mark group, fdatasync (store.md#start-and-recovery).
@@ -87,7 +94,7 @@ impl Writer {
         segments: Arc<Segments>,
         mut space: Space,
         segment_bytes: u64,
-        (start, nonce): (u32, u64),
+        StartIdentity { start, nonce }: StartIdentity,
         number: u32,
         from: ResumePoint,
         copies: &[&[u8]],

@@ -85,7 +85,7 @@ pub(crate) fn read(source: &dyn Source) -> Result<Contents, ReadError> {
     }
     let checkpoint = source
         .read("checkpoint")
-        .ok_or("it is missing")
+        .ok_or("it is missing".into())
         .and_then(|file| checkpoint::read(&file))
         .map_err(|what| damaged("checkpoint", 0, what))?;
 
@@ -96,7 +96,7 @@ pub(crate) fn read(source: &dyn Source) -> Result<Contents, ReadError> {
         .filter(|number| *number >= checkpoint.position.segment || wanted.contains(number))
         .filter_map(|number| Some((number, source.read(&segment_path(number))?)))
         .collect();
-    let segments = Segments::new(files, (checkpoint.start, checkpoint.bits));
+    let segments = Segments::new(files, checkpoint.start, checkpoint.bits);
 
     let mut state = State::default();
     for listed in &checkpoint.segments {
@@ -422,11 +422,11 @@ fn check_version(text: &[u8]) -> Result<(), ReadError> {
     }
 }
 
-fn damaged(path: &str, offset: u32, what: impl Into<String>) -> ReadError {
-    ReadError::Damaged { path: path.to_owned(), offset: u64::from(offset), what: what.into() }
+fn damaged(path: &str, offset: u32, what: impl ToString) -> ReadError {
+    ReadError::Damaged { path: path.to_owned(), offset: u64::from(offset), what: what.to_string() }
 }
 
-fn damaged_at(spot: JournalOffset, what: impl Into<String>) -> ReadError {
+fn damaged_at(spot: JournalOffset, what: impl ToString) -> ReadError {
     damaged(&segment_path(spot.segment), spot.offset, what)
 }
 

@@ -130,7 +130,8 @@ impl Checker {
         severity: Severity,
         path: &str,
         offset: Option<u64>,
-        (what, to_do): (impl Into<String>, &str),
+        what: impl Into<String>,
+        to_do: &str,
         affected: AffectedMessages,
     ) {
         self.report.findings.push(Finding {
@@ -163,17 +164,17 @@ impl Checker {
                     "repeat the interrupted operation; or, if everything else is intact, write the text 2 and a line feed into the file",
                 )
             };
-            self.add_finding(Severity::Damage, "format", None, (what, to_do), startup_failure());
+            self.add_finding(Severity::Damage, "format", None, what, to_do, startup_failure());
             return Ok(!no_store);
         };
         // An empty `format` file next to existing segments indicates damage, not an interrupted restore.
         let begun = bytes.is_empty() && self.source.list(DIRECTORY)?.is_empty();
         if begun || unfinished::is_marker(&bytes) {
-            let texts = (
+            let (what, to_do) = (
                 "a restore or salvage into this directory was interrupted: it is not a usable store",
                 "remove the directory and repeat the operation",
             );
-            self.add_finding(Severity::Damage, "format", None, texts, startup_failure());
+            self.add_finding(Severity::Damage, "format", None, what, to_do, startup_failure());
             return Ok(false);
         }
         let version = std::str::from_utf8(&bytes).ok().and_then(|text| text.trim().parse::<u32>().ok());
@@ -184,7 +185,8 @@ impl Checker {
                     Severity::Damage,
                     "format",
                     Some(0),
-                    ("no version number", to_do),
+                    "no version number",
+                    to_do,
                     startup_failure(),
                 );
             }
@@ -197,7 +199,8 @@ impl Checker {
                     Severity::Note,
                     "format",
                     None,
-                    (what, "nothing"),
+                    what,
+                    "nothing",
                     AffectedMessages::default(),
                 );
             }
@@ -231,7 +234,7 @@ impl Checker {
                 meaning: "this backup cannot be restored".to_owned(),
                 ..AffectedMessages::default()
             };
-            self.add_finding(Severity::Damage, &file.path, None, (what, to_do), affected);
+            self.add_finding(Severity::Damage, &file.path, None, what, to_do, affected);
         }
         Ok(())
     }
@@ -240,20 +243,20 @@ impl Checker {
         let what = match &survey.checkpoint {
             CheckpointState::Valid(_, true) => return,
             CheckpointState::Valid(_, false) => {
-                let texts =
+                let (what, to_do) =
                     ("one of its two copies is damaged", "nothing: the next checkpoint rewrites both");
                 let none = AffectedMessages {
                     meaning: "no message is affected".to_owned(),
                     ..AffectedMessages::default()
                 };
-                return self.add_finding(Severity::Harmless, CHECKPOINT, None, texts, none);
+                return self.add_finding(Severity::Harmless, CHECKPOINT, None, what, to_do, none);
             }
             CheckpointState::Missing => "it is missing",
             CheckpointState::Broken => "it does not verify",
         };
         let meaning = "without it the set of live messages is unknown: messages that were deleted long ago could reappear";
         let affected = AffectedMessages { meaning: meaning.to_owned(), ..AffectedMessages::default() };
-        self.add_finding(Severity::Damage, CHECKPOINT, Some(0), (what, RESTORE_OR_SALVAGE), affected);
+        self.add_finding(Severity::Damage, CHECKPOINT, Some(0), what, RESTORE_OR_SALVAGE, affected);
     }
 
     fn report_faults(&mut self, survey: &Survey) {
@@ -279,7 +282,7 @@ impl Checker {
                     (Severity::Harmless, "nothing: it is removed with its segment")
                 }
             };
-            self.add_finding(severity, &path, Some(fault.offset), (fault.what.clone(), to_do), affected);
+            self.add_finding(severity, &path, Some(fault.offset), fault.what.clone(), to_do, affected);
         }
     }
 
@@ -293,9 +296,9 @@ impl Checker {
         for (number, part) in &survey.segments {
             let path = path_of(*number);
             if part.leftover {
-                let texts =
+                let (what, to_do) =
                     ("the checkpoint no longer needs this segment", "nothing: the next start removes it");
-                self.add_finding(Severity::Note, &path, None, texts, none());
+                self.add_finding(Severity::Note, &path, None, what, to_do, none());
             }
             self.check_permissions(&path)?;
         }
@@ -305,8 +308,8 @@ impl Checker {
             if spare || name == "reserve" || name.starts_with("reserve-") {
                 continue;
             }
-            let texts = ("this file does not belong to the store", "find out who put it there");
-            self.add_finding(Severity::Note, &path, None, texts, none());
+            let (what, to_do) = ("this file does not belong to the store", "find out who put it there");
+            self.add_finding(Severity::Note, &path, None, what, to_do, none());
         }
         Ok(())
     }
@@ -317,8 +320,8 @@ impl Checker {
             return Ok(());
         }
         if self.source.open(path)?.is_some_and(|input| !input.writable) {
-            let texts = ("it is read-only, so startup fails here", "chmod u+w it");
-            self.add_finding(Severity::Damage, path, None, texts, startup_failure());
+            let (what, to_do) = ("it is read-only, so startup fails here", "chmod u+w it");
+            self.add_finding(Severity::Damage, path, None, what, to_do, startup_failure());
         }
         Ok(())
     }
@@ -337,7 +340,7 @@ impl Checker {
                     owners: vec![message.entry.owner],
                 };
                 let path = crate::bodies::path_of(name.number);
-                self.add_finding(Severity::Damage, &path, Some(0), (what, RESTORE_OR_SALVAGE), affected);
+                self.add_finding(Severity::Damage, &path, Some(0), what, RESTORE_OR_SALVAGE, affected);
             }
         }
         self.report.bodies = referenced.len() as u64;
@@ -347,14 +350,14 @@ impl Checker {
         for (number, _) in present.files {
             let path = crate::bodies::path_of(number);
             if !referenced.contains(&number) {
-                let texts = ("no message refers to this file", "nothing: startup removes it");
-                self.add_finding(Severity::Note, &path, None, texts, none());
+                let (what, to_do) = ("no message refers to this file", "nothing: startup removes it");
+                self.add_finding(Severity::Note, &path, None, what, to_do, none());
             }
         }
         for name in present.others {
             let path = format!("{}/{name}", crate::bodies::DIRECTORY);
-            let texts = ("this file does not belong to the store", "find out who put it there");
-            self.add_finding(Severity::Note, &path, None, texts, none());
+            let (what, to_do) = ("this file does not belong to the store", "find out who put it there");
+            self.add_finding(Severity::Note, &path, None, what, to_do, none());
         }
         Ok(())
     }
@@ -380,7 +383,7 @@ impl Checker {
                     "move it elsewhere, or back it up separately",
                 ),
             };
-            self.add_finding(Severity::Note, &entry.name, None, (what, to_do), AffectedMessages::default());
+            self.add_finding(Severity::Note, &entry.name, None, what, to_do, AffectedMessages::default());
         }
         Ok(())
     }

@@ -126,7 +126,7 @@ pub fn predict_salvage(from: &Path, to: &Path) -> Result<SalvageReport, StoreErr
     for (id, message) in &survey.contents.messages {
         match reader.read(message)? {
             Ok(_) => report.saved.push(SavedMessage { id: *id, new_id: *id, owner: message.entry.owner }),
-            Err(what) => report.lost.push(lost_message(&source, message, what)),
+            Err(what) => report.lost.push(lost_message(&source, message, &what.to_string())),
         }
     }
     report.doubtful = doubtful(&survey, &report.saved);
@@ -243,6 +243,17 @@ fn add_lost_parts(source: &Source, survey: &Survey, report: &mut SalvageReport) 
     }
 }
 
+/// The reason why a message cannot be salvaged.
+#[derive(Debug, thiserror::Error)]
+enum Unreadable {
+    #[error("the segment is missing")]
+    SegmentMissing,
+    #[error("the record no longer verifies")]
+    Record,
+    #[error("its body file is missing or does not verify")]
+    BodyFile,
+}
+
 /// The envelope and body of a message.
 struct Content {
     envelope: Bytes,
@@ -257,7 +268,7 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn read(&mut self, message: &Message) -> Result<Result<Content, &'static str>, StoreError> {
+    fn read(&mut self, message: &Message) -> Result<Result<Content, Unreadable>, StoreError> {
         let place = message.entry.place;
         if !self.open.contains_key(&place.segment)
             && let Some(segment) = Segment::open(self.source, place.segment)?
@@ -265,12 +276,12 @@ impl Reader<'_> {
             self.open.insert(place.segment, segment);
         }
         let Some(segment) = self.open.get(&place.segment) else {
-            return Ok(Err("the segment is missing"));
+            return Ok(Err(Unreadable::SegmentMissing));
         };
         let bytes = segment.input.read(u64::from(place.offset), message.length as usize)?;
         let head = record::first_verified(&bytes).and_then(|record| record::head(record)?.to_entry(place));
         let Some(head) = head.filter(|head| head.id == message.entry.id) else {
-            return Ok(Err("the record no longer verifies"));
+            return Ok(Err(Unreadable::Record));
         };
         let bytes = Bytes::from(bytes);
         let body_at = record::MESSAGE_HEAD as usize + head.envelope_length as usize;
@@ -280,7 +291,7 @@ impl Reader<'_> {
             None => None,
             Some(name) => match super::bodies::read(self.source, name)? {
                 Some(bytes) => Some(bytes),
-                None => return Ok(Err("its body file is missing or does not verify")),
+                None => return Ok(Err(Unreadable::BodyFile)),
             },
         };
         Ok(Ok(Content { envelope, inline, file }))
@@ -310,7 +321,7 @@ fn fill(
         let Content { envelope, inline, file } = match reader.read(message)? {
             Ok(content) => content,
             Err(what) => {
-                report.lost.push(lost_message(source, message, what));
+                report.lost.push(lost_message(source, message, &what.to_string()));
                 continue;
             }
         };

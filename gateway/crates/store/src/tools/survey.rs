@@ -311,7 +311,7 @@ impl Surveyor<'_> {
             })?;
             let to = next.map_or(entry.end, |header| header.position.offset);
             let until = next.map_or(entry.records, |header| header.first_record);
-            let records = records_between(segment, (at, to), (number, until), footer.lines())?;
+            let records = records_between(segment, at, to, number, until, footer.lines())?;
             self.restore_live_records(checkpoint, entry, &records);
             let what = format!("the header of the group does not verify; the next one is at {to}");
             self.add_listed_fault(entry, at, what, records.lost);
@@ -476,10 +476,10 @@ pub(super) fn read_step_records(journal: &JournalReader, step: &Step) -> Result<
             let payload = Payload { first, count: header.records, bytes: &bytes, exact: true };
             Ok(payload.records(footer.lines()))
         }
-        Step::Hole(Hole { at, to, records: Some(numbers), .. }) => {
+        Step::Hole(Hole { at, to, records: Some((first, until)), .. }) => {
             let Some(segment) = journal.segments.get(&at.segment) else { return Ok(Records::default()) };
             let footer = segment.footer()?;
-            records_between(segment, (at.offset, to.offset), *numbers, footer.lines())
+            records_between(segment, at.offset, to.offset, *first, *until, footer.lines())
         }
         Step::Hole(_) => Ok(Records::default()),
     }
@@ -493,8 +493,10 @@ fn first_record_location(segment: u32, group: u32, record: u32) -> Location {
 /// damaged.
 fn records_between(
     segment: &Segment,
-    (from, to): (u32, u32),
-    (first, until): (u32, u32),
+    from: u32,
+    to: u32,
+    first: u32,
+    until: u32,
     lines: Option<&super::segment::FooterLines>,
 ) -> Result<Records, StoreError> {
     let place = first_record_location(segment.number, from, first);

@@ -159,7 +159,7 @@ impl JournalReader {
         pieces.push((position, limit));
         let mut last = previous;
         for (begin, limit) in pieces.into_iter().rev() {
-            self.walk_piece(&headers, (begin, limit), previous.is_none(), &mut last, &mut walk)?;
+            self.walk_piece(&headers, begin, limit, previous.is_none(), &mut last, &mut walk)?;
         }
         Ok(walk)
     }
@@ -180,7 +180,8 @@ impl JournalReader {
     fn walk_piece(
         &self,
         headers: &[(GroupHeader, u32)],
-        (begin, limit): (JournalOffset, Option<JournalOffset>),
+        begin: JournalOffset,
+        limit: Option<JournalOffset>,
         previous_unknown: bool,
         last: &mut Option<u32>,
         walk: &mut Walk,

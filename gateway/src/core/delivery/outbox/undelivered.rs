@@ -147,7 +147,7 @@ impl Core {
         if reply_to.is_blank() || is_embedded || self.wiring.names.contains(&reply_to) {
             let (manager, batch) = (&mut self.queue_manager, &mut turn.batch);
             if md.report.contains(ReportOptions::DISCARD_MSG) {
-                return manager.report_before_discarding(now, (md, body), feedback, commit, batch);
+                return manager.report_before_discarding(now, md, body, feedback, commit, batch);
             }
             return manager.exception_report(now, md, body, feedback, commit, batch).map(drop);
         }

@@ -52,7 +52,8 @@ impl Socket {
         &mut self,
         conversation: u32,
         handle: u32,
-        (options, flags): (u32, u32),
+        options: u32,
+        flags: u32,
         seen: u32,
         confirm: bool,
     ) {
@@ -101,12 +102,12 @@ impl Socket {
 fn repeated_request_delivers_only_one_message() {
     for is_sent_before in [true, false] {
         let mut socket = Socket::for_jms();
-        socket.request(1, 1, (WAIT, GET), 0, false);
+        socket.request(1, 1, WAIT, GET, 0, false);
         let call = socket.gets()[0].0;
         if is_sent_before {
             socket.deliver(call);
         }
-        socket.request(1, 1, (WAIT, GET), 0, true);
+        socket.request(1, 1, WAIT, GET, 0, true);
         if !is_sent_before {
             socket.deliver(call);
         }
@@ -122,13 +123,13 @@ fn busy_listener_blocks_other_listeners() {
     let mut socket = Socket::for_jms();
     socket.set_state(2, false);
     for handle in [1, 2] {
-        socket.request(1, handle, (SYNCPOINT, LISTENER), 0, false);
+        socket.request(1, handle, SYNCPOINT, LISTENER, 0, false);
     }
     let round = socket.gets();
     socket.reply(round[1].0, Reply::failed(Reason::XWAIT_CANCELED));
     socket.deliver(round[0].0);
     assert_eq!((socket.consumer_output(), socket.gets()), (vec![ConsumerOutput::Message(1, 0)], vec![]));
-    socket.request(1, 1, (SYNCPOINT, LISTENER), 1, false);
+    socket.request(1, 1, SYNCPOINT, LISTENER, 1, false);
     let next: Vec<_> =
         socket.gets().into_iter().map(|(_, handle, details)| (handle, details.listener_round)).collect();
     assert_eq!(next, [(2, Some(1)), (1, Some(1))], "the other listener comes first");
@@ -138,7 +139,7 @@ fn busy_listener_blocks_other_listeners() {
 fn stop_is_confirmed_after_in_flight_message() {
     let mut socket = Socket::for_jms();
     socket.set_state(2, false);
-    socket.request(1, 1, (SYNCPOINT, LISTENER), 0, false);
+    socket.request(1, 1, SYNCPOINT, LISTENER, 0, false);
     let call = socket.gets()[0].0;
     socket.set_state(0, true);
     assert!(
@@ -153,7 +154,7 @@ fn stop_is_confirmed_after_in_flight_message() {
 fn pending_request_survives_stop_and_start() {
     let mut socket = Socket::for_jms();
     socket.set_state(2, false);
-    socket.request(1, 1, (SYNCPOINT, LISTENER), 0, false);
+    socket.request(1, 1, SYNCPOINT, LISTENER, 0, false);
     let call = socket.gets()[0].0;
     socket.set_state(0, true);
     assert!(matches!(socket.server.poll_server_event(), Some(ServerEvent::CancelGet { .. })));
@@ -168,7 +169,7 @@ fn pending_request_survives_stop_and_start() {
 #[test]
 fn rejects_handle_of_another_conversation() {
     let mut socket = Socket::for_jms();
-    socket.request(3, 1, (WAIT, GET), 0, true);
+    socket.request(3, 1, WAIT, GET, 0, true);
     assert_eq!(
         (socket.consumer_output(), socket.gets()),
         (vec![ConsumerOutput::Message(1, 2019), CHECK_MSG], vec![])
@@ -182,7 +183,7 @@ fn violation_ends_only_its_conversation() {
         socket.send_u32s(1, segment_type, false, &[1]);
         let event = socket.server.poll_server_event();
         assert!(matches!(event, Some(ServerEvent::ConversationFailed { conversation: 1, .. })), "{event:?}");
-        socket.request(1, 1, (WAIT, GET), 0, true);
+        socket.request(1, 1, WAIT, GET, 0, true);
         assert_eq!(socket.consumer_output(), [ConsumerOutput::Message(1, 2009), CHECK_MSG]);
         socket.commit(3);
     }
@@ -217,7 +218,7 @@ fn selector_is_passed_intact_or_rejected() {
 fn listener_retries_after_get_inhibited() {
     let mut socket = Socket::for_jms();
     socket.set_state(2, false);
-    socket.request(1, 1, (SYNCPOINT, LISTENER), 0, false);
+    socket.request(1, 1, SYNCPOINT, LISTENER, 0, false);
     let call = socket.gets()[0].0;
     socket.reply(call, Reply::failed(Reason::GET_INHIBITED));
     assert_eq!((socket.consumer_output(), socket.gets()), (vec![], vec![]));

@@ -13,10 +13,17 @@ use crate::area::device::{Device, Flags, Link};
 use crate::area::{Area, AreaEffect, Counter, NoticeKind};
 use crate::frame::{ErrorCode, Frame};
 
-const ANOTHER_RECEIVER: &str =
-    "the device receives its messages on another connection, over MQTT or the native protocol";
-const UNACKNOWLEDGED: &str = "messages that were sent over MQTT or the native protocol are unacknowledged; \
-                              connect with that protocol, or have the operator run `devices reset`";
+/// The reason why an HTTP request may not receive a device's messages.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReceiverError {
+    #[error("the device receives its messages on another connection, over MQTT or the native protocol")]
+    AnotherReceiver,
+    #[error(
+        "messages that were sent over MQTT or the native protocol are unacknowledged; \
+         connect with that protocol, or have the operator run `devices reset`"
+    )]
+    Unacknowledged,
+}
 
 impl Area {
     /// Makes the connection with the highest precedence the receiver. If that displaces a waiting HTTP
@@ -43,20 +50,20 @@ impl Area {
         if let Some(link) = device.links_mut().find(|link| link.is_http() && !is_http)
             && let Some(get) = link.get.take()
         {
-            let frame = Frame::error(ErrorCode::FENCED, 0, ANOTHER_RECEIVER);
+            let frame = Frame::error(ErrorCode::FENCED, 0, ReceiverError::AnotherReceiver.to_string());
             out.push(AreaEffect::Frame { conn: link.conn, needs: None, request: get.request, frame });
         }
     }
 
     /// Makes HTTP the receiver for one request, or returns why it cannot be.
-    pub(super) fn receive_over_http(&mut self, number: u32, batch: &mut Batch) -> Result<(), &'static str> {
+    pub(super) fn receive_over_http(&mut self, number: u32, batch: &mut Batch) -> Result<(), ReceiverError> {
         let Some((session, device)) = self.hosted.sessions.get(&number).zip(self.devices.get(number)) else {
             return Ok(());
         };
         let other = device.links().find(|link| !link.is_http());
         let is_receiver = session.receiver == Some(Protocol::Http);
         if other.is_some_and(|link| link.protocol.is_none()) || (!is_receiver && session.qos.is_some()) {
-            return Err(ANOTHER_RECEIVER);
+            return Err(ReceiverError::AnotherReceiver);
         }
         if !is_receiver {
             let is_waiting = match session.receiver {
@@ -67,7 +74,7 @@ impl Area {
                 }
             };
             if is_waiting && (other.is_some() || !device.flags.contains(Flags::RESET)) {
-                return Err(UNACKNOWLEDGED);
+                return Err(ReceiverError::Unacknowledged);
             }
             self.change_receiver(number, Protocol::Http, batch);
         }

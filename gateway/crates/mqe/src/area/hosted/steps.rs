@@ -59,6 +59,13 @@ pub enum Step {
     Stopping,
 }
 
+/// The fields of [`Step::Settle`].
+struct Settlement {
+    uid: Uid,
+    packet: Option<u16>,
+    refusal: Option<Refusal>,
+}
+
 impl Area {
     /// Applies steps in one unit. Unless `request` is 0, responds with CONFIRMED once they and all earlier
     /// changes are durable.
@@ -83,7 +90,8 @@ impl Area {
             changed |= !matches!(step, Step::Get { .. } | Step::Unclaim(_) | Step::Stopping);
             match *step {
                 Step::Settle { uid, packet, refusal } => {
-                    if !self.settle_slot(number, &mut session, (uid, packet), refusal, &mut commit, out) {
+                    let settlement = Settlement { uid, packet, refusal };
+                    if !self.settle_slot(number, &mut session, settlement, &mut commit, out) {
                         gone.push(uid);
                     }
                 }
@@ -128,7 +136,7 @@ impl Area {
         if let Some((window, wait)) = get {
             self.select_receiver(number, batch, out);
             if is_http && let Err(why) = self.receive_over_http(number, batch) {
-                let frame = Frame::error(ErrorCode::FENCED, 0, why);
+                let frame = Frame::error(ErrorCode::FENCED, 0, why.to_string());
                 out.push(AreaEffect::Frame { conn, needs: None, request: window.request, frame });
             } else if let Some(live) = self.devices.get_mut(number).map(Device::active)
                 && let Some(link) = live.second_link.as_mut().filter(|link| link.conn == conn)
@@ -148,8 +156,7 @@ impl Area {
         &mut self,
         number: u32,
         session: &mut Session,
-        (named, packet): (Uid, Option<u16>),
-        refusal: Option<Refusal>,
+        Settlement { uid: named, packet, refusal }: Settlement,
         commit: &mut Commit,
         effects: &mut Vec<AreaEffect>,
     ) -> bool {

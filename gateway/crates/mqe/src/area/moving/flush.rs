@@ -15,6 +15,7 @@ use mq_wire::QMgrName;
 use store::Id;
 
 use super::Role;
+use super::error::RequestError;
 use super::send::{RETRY_MAX, newest_id};
 use super::state::Progress;
 use crate::area::Area;
@@ -71,7 +72,7 @@ impl Area {
         number: u32,
         from: QMgrName,
         id: MoveId,
-    ) -> Result<(), String> {
+    ) -> Result<(), RequestError> {
         let Some(state) = self.moves.states.get_mut(&number).filter(|state| state.role == Role::Away) else {
             return Ok(());
         };
@@ -80,12 +81,11 @@ impl Area {
             return Ok(());
         }
         state.progress.paused_until = Some(now.instant + 2 * RETRY_MAX);
-        let trouble =
-            state.progress.stall_reason.as_ref().map_or_else(String::new, |why| format!(" ({why})"));
+        let stall_reason = state.progress.stall_reason.clone();
         if self.flush(now, number, id.number, None) {
             return Ok(());
         }
-        Err(format!("it is waiting for {next} to pass on the messages that were forwarded there{trouble}"))
+        Err(RequestError::Flushing { next, stall_reason })
     }
 
     /// Handles a flush request from the previous gateway on the route.

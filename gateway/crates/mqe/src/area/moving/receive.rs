@@ -5,14 +5,23 @@ use std::time::Duration;
 use mq_wire::QMgrName;
 use store::{Batch, Commit, Id};
 
+use super::error::RequestError;
 use super::send::{RETRY_MAX, oldest_entries};
 use super::{Role, flush, unreachable_peer};
 use crate::area::device::{Flags, InDoubt};
+use crate::area::intake::Recipient;
 use crate::area::puts::PutHistory;
 use crate::area::queue::Entry;
 use crate::area::{Area, AreaEffect, NoticeKind, Usage, keys};
 use crate::peer::{Answer, DeliveryState, Handover, MoveId, Request};
 use crate::{ConnId, DecodeError, DeviceMessage, DeviceName, Now, Uid};
+
+/// A numbered batch of messages from a peer.
+struct PeerBatch {
+    from: QMgrName,
+    number: u64,
+    messages: Vec<(DeliveryState, DeviceMessage)>,
+}
 
 impl Area {
     /// Handles a round of requests from an authenticated peer. Send the responses only once this batch and
@@ -47,7 +56,7 @@ impl Area {
         request: Request,
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
-    ) -> Result<Answer, String> {
+    ) -> Result<Answer, RequestError> {
         if let Request::Begin(id) | Request::End(id, _) | Request::Abandon(id) = &request
             && self.moves.completed.get(&device).is_some_and(|ended| ended.contains(id))
         {
@@ -65,11 +74,8 @@ impl Area {
                 Request::Ask => Ok(Answer::Last(0, Vec::new())),
                 Request::Begin(id) => self.begin_arrival(now, from, device, id, batch),
                 Request::Abandon(_) => Ok(Answer::NeverBegun),
-                Request::End(..) => Err("the device is no longer known there".to_owned()),
-                Request::Batch(..) => Err(
-                    "the device was removed there; run `devices remove --mode return` here to stop forwarding"
-                        .to_owned(),
-                ),
+                Request::End(..) => Err(RequestError::UnknownDevice),
+                Request::Batch(..) => Err(RequestError::Removed),
             };
         };
         // The role applies only if the move is with this peer.
@@ -88,19 +94,18 @@ impl Area {
             }
             Request::Begin(id) if role.receives() && id == open => Ok(Answer::Begun),
             Request::Begin(id) => self.begin_arrival(now, from, device, id, batch),
-            Request::Batch(..) if role == Role::Away => {
-                Err("it has already moved the device to this gateway".to_owned())
-            }
+            Request::Batch(..) if role == Role::Away => Err(RequestError::AlreadyMoved),
             Request::Batch(next, messages) if next == receipt.batch.wrapping_add(1) => {
-                self.check_batch_capacity(now, (number, device), role, &messages, batch)?;
-                Ok(self.accept_batch(now, (number, device), (from, next), messages, batch, out))
+                self.check_batch_capacity(now, number, device, role, &messages, batch)?;
+                let received = PeerBatch { from, number: next, messages };
+                Ok(self.accept_batch(now, number, device, received, batch, out))
             }
             Request::Ask | Request::Batch(..) => Ok(Answer::Last(receipt.batch, receipt.uids.clone())),
             Request::End(id, handover) if role.receives() && id == open => {
-                self.complete_arrival(now, number, handover, batch).map_err(|error| error.to_string())?;
+                self.complete_arrival(now, number, handover, batch)?;
                 Ok(Answer::Ended)
             }
-            Request::End(..) => Err("this move is not in progress there".to_owned()),
+            Request::End(..) => Err(RequestError::NotInProgress),
             Request::Abandon(id) if role == Role::Arriving && id == open => {
                 self.moves.begin(number, from, id.next());
                 self.set_role(now, number, Role::Returning, Commit::default(), batch);
@@ -118,36 +123,30 @@ impl Area {
         device: DeviceName,
         id: MoveId,
         batch: &mut Batch,
-    ) -> Result<Answer, String> {
+    ) -> Result<Answer, RequestError> {
         if device.queue_manager() == self.settings.gateway {
-            return Err("that is its own name".to_owned());
+            return Err(RequestError::OwnName);
         }
         unreachable_peer::check_move_age(id, now)?;
         if self.number(&device).is_err() {
-            self.add_device(device, batch).map_err(|error| error.to_string())?;
+            self.add_device(device, batch)?;
         }
-        let number = self.number(&device).map_err(|error| error.to_string())?;
+        let number = self.number(&device)?;
         match self.moves.states.get_mut(&number).filter(|state| state.role != Role::Home) {
             None if self.devices.get(number).is_some_and(|found| found.highest_incarnation.0 > 0) => {
-                return Err(
-                    "a device of that name has connected there; remove that device, or abandon the move"
-                        .to_owned(),
-                );
+                return Err(RequestError::NameInUse);
             }
             Some(state) if state.role != Role::Away => {
-                return Err("another move of the device is in progress there".to_owned());
+                return Err(RequestError::AnotherMove);
             }
             Some(state) if id.number <= state.id.number => {
-                return Err(format!(
-                    "it has moved another device of that name to {}; remove that device there, or abandon the move",
-                    state.peer
-                ));
+                return Err(RequestError::NameMoved(state.peer));
             }
             Some(state) if state.progress.has_unacked_batch => {
                 // Pause forwarding, because a steady flow might otherwise always leave a batch
                 // unacknowledged.
                 state.progress.paused_until = Some(now.instant + 2 * RETRY_MAX);
-                return Err(format!("the messages it forwarded to {} are not acknowledged yet", state.peer));
+                return Err(RequestError::Unacknowledged(state.peer));
             }
             _ => {}
         }
@@ -163,12 +162,13 @@ impl Area {
     fn check_batch_capacity(
         &mut self,
         now: Now,
-        (number, device): (u32, DeviceName),
+        number: u32,
+        device: DeviceName,
         role: Role,
         messages: &[(DeliveryState, DeviceMessage)],
         batch: &mut Batch,
-    ) -> Result<(), String> {
-        let (_, first) = messages.first().ok_or("the batch is empty")?;
+    ) -> Result<(), RequestError> {
+        let (_, first) = messages.first().ok_or(RequestError::EmptyBatch)?;
         let bytes = first.payload.len() as u64;
         self.check_message(&device, first)
             // Skip the total limit when regaining a device. Its own remaining messages may fill this gateway,
@@ -185,16 +185,16 @@ impl Area {
                 // them, the move could never finish and the device could not be enabled.
                 if role.receives() { Ok(()) } else { self.ensure_capacity(number, now, bytes, device, batch) }
             })
-            .map_err(|refusal| refusal.to_string())
+            .map_err(RequestError::Undelivered)
     }
 
     /// Stores a batch's messages, the delivery mark for those in doubt, and the receipt in one unit.
     fn accept_batch(
         &mut self,
         now: Now,
-        (number, name): (u32, DeviceName),
-        (from, batch_number): (QMgrName, u64),
-        messages: Vec<(DeliveryState, DeviceMessage)>,
+        number: u32,
+        name: DeviceName,
+        PeerBatch { from, number: batch_number, messages }: PeerBatch,
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) -> Answer {
@@ -210,9 +210,26 @@ impl Area {
             message.expiry_ms = Some(passage.expiry_ms);
             // Messages are in doubt only as part of a move, which means before END.
             let id = match passage.doubt.filter(|_| is_of_move) {
-                None => self.add_to_unit(now, (number, &name), &message, envelope, unit, batch).id,
+                None => {
+                    self.add_to_unit(
+                        now,
+                        Recipient { number, device: &name },
+                        &message,
+                        envelope,
+                        unit,
+                        batch,
+                    )
+                    .id
+                }
                 Some((known, since_ms)) => {
-                    let entry = self.write_record(now, (number, &name), &message, envelope, unit, batch);
+                    let entry = self.write_record(
+                        now,
+                        Recipient { number, device: &name },
+                        &message,
+                        envelope,
+                        unit,
+                        batch,
+                    );
                     in_doubt.push((entry, known, since_ms));
                     entry.id
                 }

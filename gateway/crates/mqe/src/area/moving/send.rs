@@ -12,6 +12,7 @@ use mq_wire::QMgrName;
 use store::{Batch, Commit, Id, Location};
 
 use super::Role;
+use super::error::HoldError;
 use crate::area::device::{Device, Flags};
 use crate::area::queue::Entry;
 use crate::area::{AccessState, Area, AreaEffect, Counter, NoticeKind, keys};
@@ -64,7 +65,7 @@ impl Area {
                 && state.progress.last_batch.is_some()
                 && let Err(why) = self.freeze(now, number, in_outbox(&name), batch, out)
             {
-                self.retry_later(now, number, why.to_owned());
+                self.retry_later(now, number, why.to_string());
                 continue;
             }
             self.moves.schedule(number, None);
@@ -158,9 +159,9 @@ impl Area {
         in_outbox: bool,
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
-    ) -> Result<(), &'static str> {
+    ) -> Result<(), HoldError> {
         if in_outbox {
-            return Err("the outbox still holds messages of the device: see `sources list`");
+            return Err(HoldError::OutboxNotEmpty);
         }
         self.prepare_hold(number)?;
         let live = self.devices.get_mut(number).and_then(|device| device.active.as_deref_mut());
@@ -181,16 +182,16 @@ impl Area {
 
     /// Checks that a move can hold the device: all of its entries must be in memory, and no purge or removal
     /// may be in progress. Requests a load if needed.
-    pub(super) fn prepare_hold(&mut self, number: u32) -> Result<(), &'static str> {
+    pub(super) fn prepare_hold(&mut self, number: u32) -> Result<(), HoldError> {
         if self.offloaded.contains(number) {
             self.offloaded.request_load(number);
             self.moves.pinned.insert(number);
-            return Err("the index of the device's messages is being loaded");
+            return Err(HoldError::Loading);
         }
         self.moves.pinned.remove(&number);
         match self.devices.get(number) {
-            Some(device) if device.access.is_retiring() => Err("the device is being removed"),
-            Some(device) if device.clearing() > 0 => Err("the device's messages are being purged"),
+            Some(device) if device.access.is_retiring() => Err(HoldError::Retiring),
+            Some(device) if device.clearing() > 0 => Err(HoldError::Purging),
             _ => Ok(()),
         }
     }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use mq_wire::QMgrName;
 use store::{Batch, Commit};
 
+use super::error::RequestError;
 use super::{Moves, Role, save_completed};
 use crate::area::device::Flags;
 use crate::area::{Access, AccessState, Area, NoticeKind, OnboardError};
@@ -169,11 +170,11 @@ impl Area {
 }
 
 /// Refuses a move so old that it may already have completed here and been pruned.
-pub(super) fn check_move_age(id: MoveId, now: Now) -> Result<(), String> {
+pub(super) fn check_move_age(id: MoveId, now: Now) -> Result<(), RequestError> {
     if age_days(id, now) < MOVE_DAYS_MAX {
         return Ok(());
     }
-    Err(format!("the move is over {MOVE_DAYS_MAX} days old by its clock; abandon it and start it again"))
+    Err(RequestError::TooOld { days_max: MOVE_DAYS_MAX })
 }
 
 fn age_days(id: MoveId, now: Now) -> u64 {

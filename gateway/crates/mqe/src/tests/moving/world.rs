@@ -192,9 +192,9 @@ impl World {
         self.crash(at);
     }
 
-    /// Runs for `seconds`, advancing every link except `stalled` by one step per second.
-    pub(super) fn run_without(&mut self, stalled: (usize, usize), seconds: usize) {
-        let routes: Vec<_> = self.links.keys().copied().filter(|route| *route != stalled).collect();
+    /// Runs for `seconds`, advancing every link except that from `from` to `to` by one step per second.
+    pub(super) fn run_without(&mut self, from: usize, to: usize, seconds: usize) {
+        let routes: Vec<_> = self.links.keys().copied().filter(|route| *route != (from, to)).collect();
         for _ in 0..seconds {
             for (from, to) in &routes {
                 self.step(*from, *to);

@@ -30,7 +30,8 @@ impl GroupProgress {
         key: Key,
         last: Option<(GroupPosition, Member)>,
         next_offset: i32,
-        (in_unit, logical): (bool, bool),
+        in_unit: bool,
+        logical: bool,
     ) -> Self {
         let next = last.and_then(|(spot, member)| {
             if !member.ends_message() {

@@ -13,7 +13,9 @@ use super::check::{CheckedDescriptor, check_descriptor};
 use crate::error::reason;
 use crate::manager::QueueManager;
 use crate::message::context::{Sender, set_context};
-use crate::message::envelope::{encode_envelope, take_extension, to_version_2, wrap_for_transmission};
+use crate::message::envelope::{
+    Destination, encode_envelope, take_extension, to_version_2, wrap_for_transmission,
+};
 use crate::message::headers;
 use crate::message::order;
 use crate::message::order::{PutMode, PutOrder};
@@ -208,12 +210,13 @@ impl QueueManager {
                     &md,
                     data.clone(),
                     file,
-                    (properties, due_ms),
+                    properties,
+                    due_ms,
                     unit,
                     batch,
                 )?);
                 if arrival {
-                    self.report(now, ReportKind::Arrival, (&md, &data), md.expiry, unit, batch, &mut held);
+                    self.report(now, ReportKind::Arrival, &md, &data, md.expiry, unit, batch, &mut held);
                 }
             }
             Parts::Segments(segments) => {
@@ -226,20 +229,13 @@ impl QueueManager {
                         &md,
                         data.clone(),
                         None,
-                        (properties, due_ms),
+                        properties,
+                        due_ms,
                         unit,
                         batch,
                     )?);
                     if arrival {
-                        self.report(
-                            now,
-                            ReportKind::Arrival,
-                            (&md, &data),
-                            md.expiry,
-                            unit,
-                            batch,
-                            &mut held,
-                        );
+                        self.report(now, ReportKind::Arrival, &md, &data, md.expiry, unit, batch, &mut held);
                     }
                 }
             }
@@ -269,13 +265,14 @@ impl QueueManager {
         md: &Mqmd,
         data: Bytes,
         file: Option<BodyFile>,
-        (properties, due_ms): (Properties, u64),
+        properties: Properties,
+        due_ms: u64,
         unit: Option<UnitId>,
         batch: &mut Batch,
     ) -> Result<HeldMessage, Reason> {
         let wrapped = route.remote.then(|| {
             let msg_id = self.new_msg_id(batch.start());
-            let to = (route.queue, route.q_mgr);
+            let to = Destination { queue: route.queue, q_mgr: route.q_mgr };
             wrap_for_transmission(now, self.settings.name, self.ccsid(), to, msg_id, md, &data)
         });
         // On a transmission queue the data starts with the MQXQH, not with properties.

@@ -13,7 +13,7 @@ fn setup_with_messages(count: usize) -> Qm {
     let mut qm = setup();
     let conn = qm.connect();
     for _ in 0..count {
-        qm.put1(conn, (PARTNER, "ORDERS"), PutOptions::empty(), persistent()).unwrap();
+        qm.put1(conn, PARTNER, "ORDERS", PutOptions::empty(), persistent()).unwrap();
     }
     qm
 }
@@ -47,7 +47,7 @@ fn batch_ends_when_batchlim_is_reached() {
     let conn = qm.connect();
     // Each message has 432 bytes, including its transmission header.
     for full in [false, false, true] {
-        qm.put1(conn, (PARTNER, "ORDERS"), PutOptions::empty(), persistent()).unwrap();
+        qm.put1(conn, PARTNER, "ORDERS", PutOptions::empty(), persistent()).unwrap();
         assert_eq!(next_batch(&mut qm, run).unwrap().full, full);
     }
 }
@@ -107,7 +107,7 @@ fn new_message_wakes_idle_channel() {
     assert_eq!(next_batch(&mut qm, run), None);
     assert_eq!(qm.qm.ready_channels(), []);
     let conn = qm.connect();
-    qm.put1(conn, (PARTNER, "ORDERS"), PutOptions::empty(), persistent()).unwrap();
+    qm.put1(conn, PARTNER, "ORDERS", PutOptions::empty(), persistent()).unwrap();
     assert_eq!((qm.qm.ready_channels(), qm.qm.ready_channels()), (vec![run], vec![]));
 }
 
@@ -211,12 +211,12 @@ fn fast_channel_sends_non_persistent_outside_batch() {
         let mut qm = setup();
         let conn = qm.connect();
         let md = mq_wire::Mqmd { persistence: Persistence::NOT_PERSISTENT, ..persistent() };
-        qm.put1(conn, (PARTNER, "ORDERS"), PutOptions::empty(), md).unwrap();
+        qm.put1(conn, PARTNER, "ORDERS", PutOptions::empty(), md).unwrap();
         qm.script("START CHANNEL(TO.QM2)");
         let run = qm.take_start_request();
         qm.bind_channel(run, fast);
         assert_eq!(next_batch(&mut qm, run).unwrap().messages.len(), 1);
-        qm.put1(conn, (PARTNER, "ORDERS"), PutOptions::empty(), persistent()).unwrap();
+        qm.put1(conn, PARTNER, "ORDERS", PutOptions::empty(), persistent()).unwrap();
         assert_eq!(next_batch(&mut qm, run).unwrap().before, before);
     }
 }

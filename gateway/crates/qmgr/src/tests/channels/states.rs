@@ -27,7 +27,7 @@ fn start_takes_sender_from_inactive_to_running() {
     assert_eq!(expect_refusal(&mut qm, "START CHANNEL(TO.QM2)"), Amq::CHANNEL_IN_USE);
     assert_eq!(expect_refusal(&mut qm, "DELETE CHANNEL(TO.QM2)"), Amq::IN_USE);
     let conn = qm.connect();
-    let other = qm.try_open(conn, ("", "QM2"), mq_wire::OpenOptions::INPUT_SHARED);
+    let other = qm.try_open(conn, "", "QM2", mq_wire::OpenOptions::INPUT_SHARED);
     assert_eq!(other.unwrap_err(), mq_wire::Reason::OBJECT_IN_USE, "one channel alone serves the queue");
 }
 

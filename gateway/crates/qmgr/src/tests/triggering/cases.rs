@@ -29,7 +29,7 @@ fn run_script(qm: &mut Qm, name: &str) {
 
 impl Fixture {
     fn put_to(&mut self, queue: &str) {
-        self.qm.put1(self.app, ("", queue), PutOptions::empty(), Mqmd::default()).unwrap();
+        self.qm.put1(self.app, "", queue, PutOptions::empty(), Mqmd::default()).unwrap();
     }
 
     fn end_unit(&mut self, committed: bool) {
@@ -77,7 +77,7 @@ fn case_01_first_job_starts_print_server() {
     assert_eq!(fixture.qm.drain(server, handle).len(), 3);
     fixture.qm.close(server, handle, CloseOptions::empty());
     for committed in [true, false] {
-        fixture.qm.put1(fixture.app, ("", "PRINT.JOBS"), PutOptions::SYNCPOINT, persistent()).unwrap();
+        fixture.qm.put1(fixture.app, "", "PRINT.JOBS", PutOptions::SYNCPOINT, persistent()).unwrap();
         assert_eq!(fixture.take_trigger_fields().len(), 0);
         fixture.end_unit(committed);
         assert_eq!(fixture.take_trigger_fields().len(), 1);
@@ -103,7 +103,7 @@ fn case_03_trigdata_names_channel() {
     let mut fixture = load_case("03-channel-by-trigdata.mqsc", &[CHANNEL_INITQ]);
     let app = fixture.app;
     for queue in ["BAKER", "BREWER"] {
-        fixture.qm.put1(app, (&format!("QX.{queue}"), "ORDERS"), PutOptions::empty(), persistent()).unwrap();
+        fixture.qm.put1(app, &format!("QX.{queue}"), "ORDERS", PutOptions::empty(), persistent()).unwrap();
     }
     let expected = [
         ["QX.BAKER", "", "MILL_TO_BAKER", "", "", ""],
@@ -121,7 +121,7 @@ fn case_04_every_message_triggers() {
     assert_eq!(messages[0], ["BELL.RING", "P_BELL", "", "/opt/bell/ring", "", "FRONT"]);
     for (committed, expected) in [(true, 3), (false, 0)] {
         for _ in 0..3 {
-            fixture.qm.put1(fixture.app, ("", "BELL.RING"), PutOptions::SYNCPOINT, persistent()).unwrap();
+            fixture.qm.put1(fixture.app, "", "BELL.RING", PutOptions::SYNCPOINT, persistent()).unwrap();
         }
         fixture.end_unit(committed);
         assert_eq!(fixture.take_trigger_fields().len(), expected);
@@ -201,7 +201,7 @@ fn case_09_explanation_names_unmet_condition() {
         assert_eq!((fixture.take_trigger_fields().len(), fixture.qm.depth(&queue)), (0, 1), "{queue}");
     }
     let md = Mqmd { priority: 5, ..Mqmd::default() };
-    fixture.qm.put1(fixture.app, ("", "UNMET.F"), PutOptions::empty(), md).unwrap();
+    fixture.qm.put1(fixture.app, "", "UNMET.F", PutOptions::empty(), md).unwrap();
     assert_eq!(fixture.take_trigger_fields().len(), 1);
 
     let conn = fixture.qm.connect();

@@ -8,7 +8,7 @@ fn put_triggers_only_its_resolved_queue() {
     world.mqsc("DEFINE QALIAS(OTHER.NAME) TARGET(Q)\nDEFINE QLOCAL(ELSEWHERE)");
     let app = world.app;
     for (queue, expected) in [("OTHER.NAME", 1), ("ELSEWHERE", 0)] {
-        world.qm.put1(app, ("", queue), PutOptions::empty(), persistent()).unwrap();
+        world.qm.put1(app, "", queue, PutOptions::empty(), persistent()).unwrap();
         assert_eq!(world.take_trigger_count(), expected, "{queue}");
     }
 }
@@ -107,7 +107,7 @@ fn process_must_exist_unless_blank_on_xmitq() {
         let mut world = fixture("TRIGTYPE(EVERY)");
         let app = world.app;
         world.mqsc(&format!("DEFINE QLOCAL(R) TRIGGER TRIGTYPE(EVERY) INITQ(INIT) {attributes}"));
-        world.qm.put1(app, ("", "R"), PutOptions::empty(), persistent()).unwrap();
+        world.qm.put1(app, "", "R", PutOptions::empty(), persistent()).unwrap();
         assert_eq!(world.take_trigger_count(), expected, "{attributes}");
     }
 }

@@ -163,7 +163,7 @@ fn first_initq_open_triggers_nonempty_queues() {
     );
     world.qm.close(monitor, init, CloseOptions::empty());
     for queue in ["Q", "Q", "R", "OTHER"] {
-        world.qm.put1(app, ("", queue), PutOptions::empty(), persistent()).unwrap();
+        world.qm.put1(app, "", queue, PutOptions::empty(), persistent()).unwrap();
     }
     assert_eq!(world.qm.depth("INIT"), 0);
     world.init = world.qm.open(monitor, "INIT", OpenOptions::INPUT_SHARED);
@@ -211,7 +211,7 @@ fn many_queues_are_triggered_in_steps() {
     world.qm.close(monitor, init, CloseOptions::empty());
     for number in 0..1_500 {
         world.mqsc(&format!("DEFINE QLOCAL(Q.{number}) LIKE(Q)"));
-        world.qm.put1(app, ("", &format!("Q.{number}")), PutOptions::empty(), persistent()).unwrap();
+        world.qm.put1(app, "", &format!("Q.{number}"), PutOptions::empty(), persistent()).unwrap();
     }
     world.init = world.qm.open(monitor, "INIT", OpenOptions::INPUT_SHARED);
     assert_eq!(world.qm.depth("INIT"), 1_000);

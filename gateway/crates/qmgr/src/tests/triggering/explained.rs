@@ -7,7 +7,7 @@ use super::*;
 fn check(mistake: &str, condition: Condition, repair: &str) {
     let mut world = fixture("TRIGTYPE(EVERY)");
     let put = |world: &mut Fixture| {
-        world.qm.put1(world.app, ("", "Q"), PutOptions::empty(), persistent()).unwrap();
+        world.qm.put1(world.app, "", "Q", PutOptions::empty(), persistent()).unwrap();
     };
     world.mqsc(mistake);
     put(&mut world);

@@ -123,7 +123,7 @@ fn trigger_message_does_not_trigger_initiation_queue() {
     world.mqsc("ALTER QLOCAL(INIT) TRIGGER TRIGTYPE(EVERY) PROCESS(P) INITQ(INIT)");
     world.put(0);
     assert_eq!(world.take_trigger_count(), 1);
-    world.qm.put1(world.app, ("", "INIT"), PutOptions::empty(), persistent()).unwrap();
+    world.qm.put1(world.app, "", "INIT", PutOptions::empty(), persistent()).unwrap();
     assert_eq!(world.qm.depth("INIT"), 2, "what an application puts there does");
 }
 

@@ -39,7 +39,7 @@ fn backout_keeps_trigger_for_concurrent_put() {
     let mut world = fixture("TRIGTYPE(FIRST)");
     world.put_in_unit(0);
     let second = world.qm.connect();
-    world.qm.put1(second, ("", "Q"), PutOptions::empty(), persistent()).unwrap();
+    world.qm.put1(second, "", "Q", PutOptions::empty(), persistent()).unwrap();
     assert_eq!(world.take_trigger_count(), 0, "an uncommitted put counts");
     world.qm.backout(world.app);
     assert_eq!(world.take_trigger_count(), 1);

@@ -67,7 +67,7 @@ impl Engine {
         let mut md = Mqmd::decode(&mut Reader::new(&record.envelope, Coding::NATIVE)).expect("a descriptor");
         got.amend(&mut md);
         if got.check.as_ref().is_some_and(|check| !check.fits(&md)) {
-            self.report_mismatch(pending.clone(), id, got, (record.envelope, record.body));
+            self.report_mismatch(pending.clone(), id, got, record.envelope, record.body);
             let reply = self.responses.remove(&id);
             let pending = self.pending.remove(&id);
             return match (reply, pending) {

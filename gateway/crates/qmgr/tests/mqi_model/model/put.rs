@@ -7,6 +7,14 @@ use crate::calls::{Body, Conn, Data, Extension, Header, Hobj, Md, NO_ID, Outcome
 /// The field values of a message that is neither grouped nor segmented.
 const UNGROUPED: Extension = Extension { group_id: NO_ID, seq: 1, offset: 0, flags: 0, original_length: -1 };
 
+/// The arguments that MQPUT and MQPUT1 share.
+struct PutArgs {
+    md: Md,
+    options: i32,
+    passed: Option<Context>,
+    data: Vec<u8>,
+}
+
 impl Model {
     pub(crate) fn put(
         &mut self,
@@ -19,7 +27,7 @@ impl Model {
     ) -> Result<Outcome, i32> {
         let handle = self.handle(hobj)?.clone();
         let (errors, passed) = self.handle_errors(conn, &handle, options, context);
-        self.put_resolved((conn, Some(hobj)), &handle.resolved, md, options, (errors, passed), data)
+        self.put_resolved(conn, Some(hobj), &handle.resolved, PutArgs { md, options, passed, data }, errors)
     }
 
     pub(crate) fn put1(
@@ -39,17 +47,16 @@ impl Model {
         if resolved.is_model {
             return Err(2057);
         }
-        self.put_resolved((conn, None), &resolved, md, options, (errors, None), data)
+        self.put_resolved(conn, None, &resolved, PutArgs { md, options, passed: None, data }, errors)
     }
 
     fn put_resolved(
         &mut self,
-        (conn, hobj): (Conn, Option<Hobj>),
+        conn: Conn,
+        hobj: Option<Hobj>,
         resolved: &Resolved,
-        mut md: Md,
-        options: i32,
-        (mut errors, passed): (Vec<i32>, Option<Context>),
-        data: Vec<u8>,
+        PutArgs { mut md, options, passed, data }: PutArgs,
+        mut errors: Vec<i32>,
     ) -> Result<Outcome, i32> {
         let synced = options & PMO_SYNCPOINT != 0;
         let reports = usize::from(resolved.remote.is_none() && md.report & RO_COA != 0);

@@ -61,7 +61,7 @@ fn takeovers_lose_no_acknowledged_data() {
     let mut all = Coverage::default();
     for seed in 1..=super::env_number("STORE_CRASH_SEEDS", 60) {
         let (checked, seen) = run(seed);
-        assert_eq!(checked, Ok(()), "seed {seed}");
+        checked.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         all.add(seen);
     }
     assert!([all.crashes, all.moved, all.recycled, all.files].iter().all(|count| *count > 0), "{all:?}");

@@ -82,23 +82,23 @@ impl World {
         let Some(mut index) = self.journal().queue_index() else { return Ok(()) };
         let (summaries, was_reused) = (index.take_summaries(), index.stat().was_reused);
         if MISMATCHED_REBUILDS.replace(0) > 0 {
-            return Err("an index that the start had built disagreed with the journal".to_owned());
+            return Err("an index that the start had built disagreed with the journal".into());
         }
         self.coverage.index_rebuilt += u32::from(!was_reused && !summaries.is_empty());
         match STALE_INDEXES.replace(0) {
             0 => self.coverage.index_reused += u32::from(was_reused && !summaries.is_empty()),
             _ if self.caller.is_tampered => self.coverage.index_stale += 1,
-            _ => return Err("an index that nobody touched was out of date".to_owned()),
+            _ => return Err("an index that nobody touched was out of date".into()),
         }
         self.caller.is_tampered &= was_reused;
         for (owner, summary) in summaries {
             let mut messages = self.journal().entries(owner).read().map_err(|error| error.to_string())?;
             messages.retain(|message| message.id <= summary.last);
             if summarize(&messages) != summary {
-                return Err(format!("{owner:?} has {messages:?}, not {summary:?}"));
+                return Err(format!("{owner:?} has {messages:?}, not {summary:?}").into());
             }
             if recovered.messages.iter().any(|message| messages.contains(message)) {
-                return Err(format!("a message of {summary:?} was recovered as well"));
+                return Err(format!("a message of {summary:?} was recovered as well").into());
             }
             recovered.messages.extend(messages);
             self.caller.offloaded.insert(owner, summary);
@@ -155,11 +155,11 @@ impl World {
         messages.retain(|message| self.caller.is_offloaded(message.id));
         let wanted = self.live_ids().filter(|id| owner_of(*id) == owner && self.caller.is_offloaded(*id));
         if !wanted.eq(messages.iter().map(|message| message.id)) {
-            return Err(format!("{owner:?} loaded {messages:?}"));
+            return Err(format!("{owner:?} loaded {messages:?}").into());
         }
         match self.caller.offloaded.remove(&owner) {
             Some(summary) if summary == summarize(&messages) => {}
-            summary => return Err(format!("{owner:?} loaded {messages:?}, not {summary:?}")),
+            summary => return Err(format!("{owner:?} loaded {messages:?}, not {summary:?}").into()),
         }
         self.locations.extend(messages.iter().map(|message| (message.id, message.place)));
         Ok(())

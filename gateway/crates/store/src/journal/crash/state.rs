@@ -53,15 +53,15 @@ impl World {
     pub(super) fn check_second_reader(&self, recovered: &Recovered, held: &Contents) -> CheckResult {
         let keyed = recovered.keyed.iter().map(|(key, value)| (key.clone(), value.to_vec()));
         if keyed.collect::<BTreeMap<_, _>>() != held.keyed {
-            return Err(format!("the second reader has keys {:?}", held.keyed));
+            return Err(format!("the second reader has keys {:?}", held.keyed).into());
         }
         let primary: BTreeSet<u64> = recovered.messages.iter().map(|m| m.id.as_u64()).collect();
         if primary != held.messages.keys().copied().collect() {
-            return Err(format!("the second reader has messages {:?}", held.messages.keys()));
+            return Err(format!("the second reader has messages {:?}", held.messages.keys()).into());
         }
         let prepared: Vec<u64> = recovered.prepared.iter().map(|p| p.unit.0.as_u64()).collect();
         if prepared != held.prepared.keys().copied().collect::<Vec<_>>() {
-            return Err(format!("the second reader has prepared {:?}", held.prepared.keys()));
+            return Err(format!("the second reader has prepared {:?}", held.prepared.keys()).into());
         }
         for (primary, secondary) in recovered.prepared.iter().zip(held.prepared.values()) {
             let ids: BTreeSet<u64> = primary.messages.iter().map(|m| m.id.as_u64()).collect();
@@ -72,14 +72,14 @@ impl World {
                 || changes.collect::<Vec<_>>() != secondary.changes
                 || kills != secondary.kills
             {
-                return Err(format!("the second reader has another prepared unit: {secondary:?}"));
+                return Err(format!("the second reader has another prepared unit: {secondary:?}").into());
             }
         }
         let all = held.messages.iter().chain(held.prepared.values().flat_map(|p| &p.messages));
         for (id, message) in all {
             let content = self.contents.get(&Id::from_u64(*id));
             if content.is_none_or(|content| message.body != make_body(*content)) {
-                return Err(format!("the second reader has another body of {}", Id::from_u64(*id)));
+                return Err(format!("the second reader has another body of {}", Id::from_u64(*id)).into());
             }
         }
         Ok(())

@@ -1,6 +1,7 @@
 //! The random workload of the crash simulation, and the model of what must survive each crash.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -47,7 +48,7 @@ pub(super) struct World {
     pub(super) cluster: Option<Cluster>,
 }
 
-pub(super) type CheckResult = Result<(), String>;
+pub(super) type CheckResult = Result<(), Box<dyn Error>>;
 
 impl World {
     pub(super) fn new(seed: u64) -> Self {
@@ -100,7 +101,7 @@ impl World {
                     self.crash();
                     continue;
                 }
-                Err(error) => return Err(format!("the takeover failed: {error}")),
+                Err(error) => return Err(format!("the takeover failed: {error}").into()),
             };
             // Run the second reader first, because opening the store writes to it.
             let before = self.random.one_in(3).then(|| second_reader::read(&self.files));
@@ -117,7 +118,9 @@ impl World {
                     match before {
                         Some(Ok(held)) => self.check_second_reader(&recovered, &held)?,
                         Some(Err(refusal)) => {
-                            return Err(format!("the second reader refuses what was started: {refusal:?}"));
+                            return Err(
+                                format!("the second reader refuses what was started: {refusal:?}").into()
+                            );
                         }
                         None => {}
                     }
@@ -128,7 +131,7 @@ impl World {
                     self.crash();
                 }
                 Err(StoreError::Io { .. }) if !is_fault_free => self.crash(),
-                Err(error) => return Err(format!("the start failed: {error}")),
+                Err(error) => return Err(format!("the start failed: {error}").into()),
             }
         }
         Ok(())
@@ -153,7 +156,9 @@ impl World {
         let base = std::mem::take(&mut self.acknowledged);
         let later = std::mem::take(&mut self.unacknowledged);
         if got != base && !later.iter().any(|l| l.1 == got) {
-            return Err(format!("recovered {got:?}\nacknowledged {base:?}\nat most {:?}", later.last()));
+            return Err(
+                format!("recovered {got:?}\nacknowledged {base:?}\nat most {:?}", later.last()).into()
+            );
         }
         self.open.clear();
         let prepared = recovered.prepared.iter().flat_map(|p| &p.messages);
@@ -171,12 +176,12 @@ impl World {
             OWNERS.iter().map(|owner| self.journal().entries(*owner).read()).collect();
         let entries = entries.map_err(|error| format!("the entries cannot be read: {error}"))?.concat();
         if entries.iter().map(|entry| entry.id).collect::<BTreeSet<_>>() != self.state.messages {
-            return Err(format!("entries {entries:?} instead of {:?}", self.state.messages));
+            return Err(format!("entries {entries:?} instead of {:?}", self.state.messages).into());
         }
         for entry in entries {
             let read = self.journal().body(entry.id, entry.place).read();
             if !read.is_ok_and(|record| record.body.len() == entry.body_length as usize) {
-                return Err(format!("the entry {entry:?} is wrong"));
+                return Err(format!("the entry {entry:?} is wrong").into());
             }
         }
         for id in ids {
@@ -184,7 +189,7 @@ impl World {
             let read = self.journal().body(id, place).read();
             let record = read.map_err(|error| format!("cannot read {id} at {place}: {error}"))?;
             if record.body != make_body(self.contents[&id]) || record.envelope != id.to_string() {
-                return Err(format!("message {id} at {place} is another one"));
+                return Err(format!("message {id} at {place} is another one").into());
             }
         }
         Ok(())
@@ -281,7 +286,7 @@ impl World {
         (vec![b'a' + self.random.below(4) as u8], value)
     }
 
-    fn set(&mut self, (key, value): (Vec<u8>, Option<Vec<u8>>)) {
+    fn set(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) {
         match value {
             Some(value) => self.state.keyed.insert(key, value),
             None => self.state.keyed.remove(&key),
@@ -365,7 +370,7 @@ impl World {
             }
             17 => self.with_batch(|world, batch| {
                 let (key, value) = world.random_change();
-                world.set((key.clone(), value.clone()));
+                world.set(key.clone(), value.clone());
                 batch.keyed(None, KeyedChange { key, value: value.map(Bytes::from) });
             }),
             // A transfer: atomically add a message with the old one's body, delete the old one, and update a
@@ -400,12 +405,12 @@ impl World {
             self.state.messages.remove(id);
         }
         self.state.messages.extend(content.messages);
-        for change in content.changes {
-            self.set(change);
+        for (key, value) in content.changes {
+            self.set(key, value);
         }
         if let Some((key, value)) = change {
             commit.changes.push(KeyedChange { key: key.clone(), value: value.clone().map(Bytes::from) });
-            self.set((key, value));
+            self.set(key, value);
         }
         batch.commit(commit);
     }
@@ -485,7 +490,7 @@ impl World {
                 self.crash();
                 self.start_store()
             }
-            Err(error) => Err(format!("the recovery failed: {error}")),
+            Err(error) => Err(format!("the recovery failed: {error}").into()),
         }
     }
 
@@ -505,7 +510,7 @@ impl World {
                 self.crash();
                 self.start_store()
             }
-            _ => Err(format!("a failure was told {failures} times")),
+            _ => Err(format!("a failure was told {failures} times").into()),
         }
     }
 
@@ -602,7 +607,9 @@ impl World {
         self.start_store()?;
         let segments = self.journal().stat().segments;
         if self.acknowledged != State::default() || segments > 1 {
-            return Err(format!("room does not come back: {segments} segments, {:?}", self.acknowledged));
+            return Err(
+                format!("room does not come back: {segments} segments, {:?}", self.acknowledged).into()
+            );
         }
         Ok(())
     }

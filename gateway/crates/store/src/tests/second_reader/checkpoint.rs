@@ -1,6 +1,7 @@
 //! Parses the checkpoint file (see "Checkpoint" in disk-format.md).
 
 use std::collections::BTreeSet;
+use std::error::Error;
 
 use super::raw::{Cursor, crc32};
 use super::segments::JournalOffset;
@@ -44,17 +45,17 @@ impl ListedSegment {
 ///
 /// Interpretation: each copy must fit within its half of the file. An odd length, or a half that is not a
 /// whole number of blocks, is tolerated because one valid copy is enough.
-pub(super) fn read(file: &[u8]) -> Result<Checkpoint, &'static str> {
+pub(super) fn read(file: &[u8]) -> Result<Checkpoint, Box<dyn Error>> {
     let (first, second) = file.split_at(file.len() / 2);
     let (has_bits, rest) = match (verify_copy(first), verify_copy(second)) {
-        (Some(first), Some(second)) if first != second => return Err("its two copies differ"),
-        (None, None) => return Err("no copy in it verifies"),
+        (Some(first), Some(second)) if first != second => return Err("its two copies differ".into()),
+        (None, None) => return Err("no copy in it verifies".into()),
         (Some(rest), _) | (None, Some(rest)) => rest,
     };
     let mut cursor = Cursor::new(rest);
     let checkpoint = parse_content(&mut cursor, has_bits).ok_or("a list in it is longer than the rest")?;
     if !cursor.rest.is_empty() {
-        return Err("something follows behind its lists");
+        return Err("something follows behind its lists".into());
     }
     check(checkpoint)
 }
@@ -94,15 +95,15 @@ fn parse_units(cursor: &mut Cursor<'_>) -> Option<BTreeSet<u64>> {
 }
 
 /// Interpretation: a segment list that contradicts itself or the checkpoint's position is damage.
-fn check(checkpoint: Checkpoint) -> Result<Checkpoint, &'static str> {
+fn check(checkpoint: Checkpoint) -> Result<Checkpoint, Box<dyn Error>> {
     if checkpoint.segments.windows(2).any(|pair| matches!(pair, [a, b] if a.number == b.number)) {
-        return Err("it lists a segment twice");
+        return Err("it lists a segment twice".into());
     }
     let beyond = |listed: &ListedSegment| {
         JournalOffset { segment: listed.number, offset: listed.end } > checkpoint.position
     };
     if checkpoint.segments.iter().any(beyond) {
-        return Err("it lists a segment beyond its position");
+        return Err("it lists a segment beyond its position".into());
     }
     Ok(checkpoint)
 }

@@ -2,6 +2,7 @@
 //! `records` module parses the payloads.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
 use std::ops::Bound;
 
 use super::raw::{Cursor, crc32};
@@ -96,8 +97,8 @@ pub(super) struct Segments {
 }
 
 impl Segments {
-    pub(super) fn new(files: BTreeMap<u32, Vec<u8>>, start: (u32, u64)) -> Self {
-        let mut starts = BTreeSet::from([start]);
+    pub(super) fn new(files: BTreeMap<u32, Vec<u8>>, start: u32, nonce: u64) -> Self {
+        let mut starts = BTreeSet::from([(start, nonce)]);
         // Interpretation: a stale header, which names another segment, does not identify a start.
         let first = |(segment, file): (&u32, &Vec<u8>)| {
             Header::read(file, JournalOffset { segment: *segment, offset: 0 })
@@ -216,13 +217,13 @@ pub(super) struct Line<'a> {
 
 impl Footer<'_> {
     /// Parses the record that a line describes. The record must match the line, and end before the footer.
-    pub(super) fn record<'b>(&self, file: &'b [u8], line: &Line<'_>) -> Result<Record<'b>, String> {
+    pub(super) fn record<'b>(&self, file: &'b [u8], line: &Line<'_>) -> Result<Record<'b>, Box<dyn Error>> {
         let end = line.offset.checked_add(line.length).filter(|end| *end <= self.begin);
         let place = end.and_then(|end| Some(usize::try_from(line.offset).ok()?..usize::try_from(end).ok()?));
         let bytes = place.and_then(|place| file.get(place)).ok_or("a record reaches into the footer")?;
         let record = records::parse_one(bytes, line.offset).map_err(|fault| fault.what)?;
         if bytes.get(8..).is_none_or(|rest| !rest.starts_with(line.bytes)) {
-            return Err("a record is not what its line in the footer says".to_owned());
+            return Err("a record is not what its line in the footer says".into());
         }
         Ok(record)
     }

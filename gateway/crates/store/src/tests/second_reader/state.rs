@@ -1,6 +1,7 @@
 //! Applies records to the store's state (see "Records" and step 1 of "Reading a store" in disk-format.md).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
 
 use super::checkpoint::Checkpoint;
 use super::records::{Content, MessageRecord, PrepareRecord, Record};
@@ -33,7 +34,7 @@ impl<'a> State<'a> {
         &mut self,
         record: Record<'a>,
         checkpoint: &Checkpoint,
-    ) -> Result<(), &'static str> {
+    ) -> Result<(), Box<dyn Error>> {
         let prepared = checkpoint.prepared.contains(&record.unit);
         let undecided = record.unit != 0 && (prepared || checkpoint.open.contains(&record.unit));
         let unit = if undecided { record.unit } else { 0 };
@@ -43,7 +44,7 @@ impl<'a> State<'a> {
                 // Interpretation: a key has at most one live committed record, because two could not be
                 // ordered.
                 if !undecided && !self.listed_keys.insert(key) {
-                    return Err("the checkpoint lets two values of one key live");
+                    return Err("the checkpoint lets two values of one key live".into());
                 }
                 self.add_change(key, value, unit);
                 Ok(())
@@ -52,32 +53,32 @@ impl<'a> State<'a> {
                 let unit = self.units.entry(unit).or_default();
                 match unit.prepare.replace(prepare) {
                     None => Ok(()),
-                    Some(_) => Err("the checkpoint lets two prepare records of one unit live"),
+                    Some(_) => Err("the checkpoint lets two prepare records of one unit live".into()),
                 }
             }
             Content::Prepare(_) => {
-                Err("a prepare record lives whose unit the checkpoint does not name as prepared")
+                Err("a prepare record lives whose unit the checkpoint does not name as prepared".into())
             }
             // Interpretation: the dead bit of these kinds is always set.
             Content::Commit { .. } | Content::BackOut | Content::Moved { .. } => {
-                Err("the checkpoint lets a record live of a kind that cannot")
+                Err("the checkpoint lets a record live of a kind that cannot".into())
             }
         }
     }
 
     /// Checks that each prepared unit has a live prepare record. Interpretation: a missing one is damage,
     /// because the unit's pending deletions are lost.
-    pub(super) fn check_prepared(&self, checkpoint: &Checkpoint) -> Result<(), &'static str> {
+    pub(super) fn check_prepared(&self, checkpoint: &Checkpoint) -> Result<(), Box<dyn Error>> {
         let is_there = |id| self.units.get(id).is_some_and(|unit| unit.prepare.is_some());
         if checkpoint.prepared.iter().all(is_there) {
             Ok(())
         } else {
-            Err("a prepared unit has no prepare record that lives")
+            Err("a prepared unit has no prepare record that lives".into())
         }
     }
 
     /// Applies the next journal record.
-    pub(super) fn apply(&mut self, record: Record<'a>) -> Result<(), &'static str> {
+    pub(super) fn apply(&mut self, record: Record<'a>) -> Result<(), Box<dyn Error>> {
         let unit = record.unit;
         match record.content {
             Content::Message(message) => self.add_message(message, unit)?,
@@ -100,17 +101,17 @@ impl<'a> State<'a> {
             Content::BackOut => {
                 self.units.remove(&unit);
             }
-            Content::Prepare(_) if unit == 0 => return Err("a prepare record without a unit"),
+            Content::Prepare(_) if unit == 0 => return Err("a prepare record without a unit".into()),
             Content::Prepare(prepare) => self.units.entry(unit).or_default().prepare = Some(prepare),
             Content::Moved { .. } => {}
         }
         Ok(())
     }
 
-    fn add_message(&mut self, message: MessageRecord<'a>, unit: u64) -> Result<(), &'static str> {
+    fn add_message(&mut self, message: MessageRecord<'a>, unit: u64) -> Result<(), Box<dyn Error>> {
         // Interpretation: a duplicate id is damage, because the format gives it no meaning.
         if !self.seen_ids.insert(message.id) {
-            return Err("a message of this id was there before");
+            return Err("a message of this id was there before".into());
         }
         if unit == 0 {
             self.messages.insert(message.id, message);
