@@ -58,6 +58,10 @@ impl Section for DeviceClass {
         DeviceName::of_class(&self.name).map(drop).map_err(|error| error.to_string())
     }
 
+    fn suggest_spelling(key: &str, value: &DeValue<'_>) -> Option<String> {
+        Devices::suggest_spelling(key, value)
+    }
+
     fn shown(&self, key: &str) -> String {
         if key == "name" { self.name.clone() } else { self.devices.shown(key) }
     }
@@ -107,7 +111,7 @@ impl FromStr for Destinations {
 
 impl Setting for Destinations {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
-        read_text("a pattern such as \"METER.*\" or \"ORDERS@DEV*\"", value)
+        read_text("a pattern such as \"METER.*\" or \"ORDERS@DEV*\"", value)?.parse()
     }
 }
 

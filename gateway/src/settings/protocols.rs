@@ -72,15 +72,20 @@ pub struct QueueAddress {
     pub(crate) q_mgr: QMgrName,
 }
 
+/// The error for text that is not a [`QueueAddress`].
+#[derive(Debug, thiserror::Error)]
+#[error("expected QUEUE or QUEUE@QMGR, each 1 to 48 of the characters A-Z a-z 0-9 . / _ %")]
+pub struct InvalidQueueAddress;
+
 impl FromStr for QueueAddress {
-    type Err = &'static str;
+    type Err = InvalidQueueAddress;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let (queue, q_mgr) = match text.split_once('@') {
             Some((queue, q_mgr)) => (QName::new(queue), QMgrName::new(q_mgr)),
             None => (QName::new(text), Ok(QMgrName::BLANK)),
         };
         let address = queue.ok().zip(q_mgr.ok()).map(|(queue, q_mgr)| Self { queue, q_mgr });
-        address.ok_or("expected QUEUE or QUEUE@QMGR, each 1 to 48 of the characters A-Z a-z 0-9 . / _ %")
+        address.ok_or(InvalidQueueAddress)
     }
 }
 
@@ -124,15 +129,25 @@ pub(crate) fn is_topic_filter(filter: &str) -> bool {
     !filter.is_empty() && levels.split('/').all(|level| level == "+" || !level.contains(['+', '#']))
 }
 
+/// The reason why text is not a [`Route`].
+#[derive(Debug, thiserror::Error)]
+pub enum RouteError {
+    #[error("expected FILTER -> QUEUE")]
+    MissingArrow,
+    #[error("expected a topic filter, in which + is a whole level and # the last one")]
+    Filter,
+    #[error(transparent)]
+    Queue(#[from] InvalidQueueAddress),
+}
+
 impl FromStr for Route {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
-        let invalid = |why| format!("invalid route {text:?}: {why}");
-        let (filter, to) = text.rsplit_once("->").ok_or_else(|| invalid("expected FILTER -> QUEUE"))?;
+    type Err = RouteError;
+    fn from_str(text: &str) -> Result<Self, RouteError> {
+        let (filter, to) = text.rsplit_once("->").ok_or(RouteError::MissingArrow)?;
         if !is_topic_filter(filter.trim()) {
-            return Err(invalid("expected a topic filter, in which + is a whole level and # the last one"));
+            return Err(RouteError::Filter);
         }
-        Ok(Self { filter: filter.trim().to_owned(), to: to.trim().parse().map_err(invalid)? })
+        Ok(Self { filter: filter.trim().to_owned(), to: to.trim().parse()? })
     }
 }
 
@@ -144,7 +159,8 @@ impl fmt::Display for Route {
 
 impl Setting for Route {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
-        read_text("a route such as \"sensors/{id}/# -> READINGS\"", value)
+        let text = read_text("a route such as \"sensors/{id}/# -> READINGS\"", value)?;
+        text.parse().map_err(|why| format!("invalid route {text:?}: {why}"))
     }
 }
 

@@ -23,6 +23,12 @@ pub trait Section: Default {
 
     /// Formats the value of one of [`Section::KEYS`] for display.
     fn shown(&self, key: &str) -> String;
+
+    /// Suggests how to write a value that [`Section::set`] rejected, if its intent is clear.
+    #[doc(hidden)]
+    fn suggest_spelling(_key: &str, _value: &DeValue<'_>) -> Option<String> {
+        None
+    }
 }
 
 /// Reads a section. Each invalid key is reported to `source` and keeps its default.
@@ -45,8 +51,8 @@ pub(super) fn read_with_defaults<S: Section>(
         match section.set(name, value.get_ref()) {
             Ok(()) => section.rebase(name, source.folder()),
             Err(message) => {
-                let hint = suggest_spelling(name, value.get_ref(), &message)
-                    .map(|spelling| format!("; write {spelling}"));
+                let hint =
+                    S::suggest_spelling(name, value.get_ref()).map(|spelling| format!("; write {spelling}"));
                 source.problem(
                     value.span(),
                     format!("[{}] {name}: {message}{}", S::NAME, hint.unwrap_or_default()),
@@ -55,28 +61,6 @@ pub(super) fn read_with_defaults<S: Section>(
         }
     }
     section
-}
-
-/// Suggests how to write a value that has the wrong type, if its intent is clear. The expected type is taken
-/// from the text of `error`.
-fn suggest_spelling(key: &str, value: &DeValue<'_>, error: &str) -> Option<String> {
-    let text = match value {
-        DeValue::String(text) => text.to_string(),
-        DeValue::Integer(number) => number.to_string(),
-        DeValue::Float(number) => number.as_str().parse::<f64>().ok()?.to_string(),
-        _ => return None,
-    };
-    match error.strip_prefix("expected ")?.split([' ', ',']).take(2).collect::<Vec<_>>()[..] {
-        ["an", "integer"] => Some(user_input::value::integer_for(key, &text)?.to_string()),
-        ["an", "address"] => Some(format!("\"{}\"", user_input::value::listen_address(&text)?)),
-        ["a", "list"] => Some(format!("{:?}", text.split(',').map(str::trim).collect::<Vec<_>>())),
-        ["true", _] => match &*text.to_ascii_lowercase() {
-            "true" | "yes" | "on" | "enabled" | "1" => Some("true".to_owned()),
-            "false" | "no" | "off" | "disabled" | "0" => Some("false".to_owned()),
-            _ => None,
-        },
-        _ => None,
-    }
 }
 
 fn unknown_key<S: Section>(name: &str) -> String {
@@ -132,6 +116,15 @@ macro_rules! section {
                     _ => {}
                 }
                 Ok(())
+            }
+
+            fn suggest_spelling(key: &str, value: &toml::de::DeValue<'_>) -> Option<String> {
+                match key {
+                    $(stringify!($key) => {
+                        <$ty as $crate::settings::setting::Setting>::suggest_spelling(key, value)
+                    })+
+                    _ => None,
+                }
             }
 
             fn shown(&self, key: &str) -> String {

@@ -3,7 +3,6 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::str::FromStr;
 
 use mq_wire::{QMgrName, QName};
 use toml::Spanned;
@@ -16,11 +15,34 @@ pub trait Setting: Sized {
 
     /// Resolves a relative path against the directory of the file it was read from.
     fn rebase(&mut self, _folder: &Path) {}
+
+    /// Suggests how to write a value of `key` that [`Setting::read`] rejected, if its intent is clear.
+    #[doc(hidden)]
+    fn suggest_spelling(_key: &str, _value: &DeValue<'_>) -> Option<String> {
+        None
+    }
 }
 
-/// Formats a type mismatch error that states the expected and the actual value.
-fn mismatch(expected: &str, value: &DeValue<'_>) -> String {
-    let found = match value {
+/// The error for a value of the wrong type.
+#[derive(Debug, thiserror::Error)]
+#[error("expected {expected}, found {}", describe(.found))]
+pub(super) struct Mismatch<'a> {
+    expected: &'static str,
+    found: &'a DeValue<'a>,
+}
+
+impl From<Mismatch<'_>> for String {
+    fn from(mismatch: Mismatch<'_>) -> Self {
+        mismatch.to_string()
+    }
+}
+
+fn mismatch<'a>(expected: &'static str, found: &'a DeValue<'_>) -> Mismatch<'a> {
+    Mismatch { expected, found }
+}
+
+fn describe(value: &DeValue<'_>) -> String {
+    match value {
         DeValue::String(text) => format!("the string {text:?}"),
         DeValue::Integer(number) => format!("the number {number}"),
         DeValue::Float(number) => format!("the number {number}"),
@@ -28,31 +50,40 @@ fn mismatch(expected: &str, value: &DeValue<'_>) -> String {
         DeValue::Datetime(_) => "a date".to_owned(),
         DeValue::Array(_) => "a list".to_owned(),
         DeValue::Table(_) => "a table".to_owned(),
-    };
-    format!("expected {expected}, found {found}")
+    }
 }
 
-/// Reads a TOML string and parses it as `T`.
-pub(super) fn read_text<T: FromStr>(expected: &str, value: &DeValue<'_>) -> Result<T, String>
-where
-    T::Err: ToString,
-{
-    let DeValue::String(text) = value else { return Err(mismatch(expected, value)) };
-    text.parse().map_err(|error: T::Err| error.to_string())
+/// Reads a TOML string.
+pub(super) fn read_text<'a>(expected: &'static str, value: &'a DeValue<'_>) -> Result<&'a str, Mismatch<'a>> {
+    value.as_str().ok_or_else(|| mismatch(expected, value))
+}
+
+/// Returns the text of a string or number.
+fn scalar_text(value: &DeValue<'_>) -> Option<String> {
+    match value {
+        DeValue::String(text) => Some(text.to_string()),
+        DeValue::Integer(number) => Some(number.to_string()),
+        DeValue::Float(number) => Some(number.as_str().parse::<f64>().ok()?.to_string()),
+        _ => None,
+    }
 }
 
 /// Reads an optional value. The empty string means `None`.
-fn unless_empty<T>(
-    value: &DeValue<'_>,
-    read: impl FnOnce() -> Result<T, String>,
-) -> Result<Option<T>, String> {
+fn unless_empty<T, E>(value: &DeValue<'_>, read: impl FnOnce() -> Result<T, E>) -> Result<Option<T>, E> {
     if value.as_str() == Some("") { Ok(None) } else { read().map(Some) }
 }
 
 impl Setting for bool {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
-        let DeValue::Boolean(value) = value else { return Err(mismatch("true or false", value)) };
-        Ok(*value)
+        Ok(value.as_bool().ok_or_else(|| mismatch("true or false", value))?)
+    }
+
+    fn suggest_spelling(_key: &str, value: &DeValue<'_>) -> Option<String> {
+        match &*scalar_text(value)?.to_ascii_lowercase() {
+            "true" | "yes" | "on" | "enabled" | "1" => Some("true".to_owned()),
+            "false" | "no" | "off" | "disabled" | "0" => Some("false".to_owned()),
+            _ => None,
+        }
     }
 }
 
@@ -60,9 +91,15 @@ macro_rules! numbers {
     ($($ty:ty),+) => { $(
         impl Setting for $ty {
             fn read(value: &DeValue<'_>) -> Result<Self, String> {
-                let DeValue::Integer(number) = value else { return Err(mismatch("an integer", value)) };
+                let number = value.as_integer().ok_or_else(|| mismatch("an integer", value))?;
                 Self::from_str_radix(number.as_str(), number.radix())
                     .map_err(|_| format!("{number} is out of range: must be from {} to {}", Self::MIN, Self::MAX))
+            }
+
+            fn suggest_spelling(key: &str, value: &DeValue<'_>) -> Option<String> {
+                // A rejected integer is out of range, so another spelling would not help.
+                let text = scalar_text(value).filter(|_| !value.is_integer())?;
+                Some(user_input::value::integer_for(key, &text)?.to_string())
             }
         }
     )+ };
@@ -73,8 +110,11 @@ numbers!(u32, u64);
 impl Setting for SocketAddr {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
         let expected = "an address with port such as \"127.0.0.1:1414\" or \"[::1]:1414\"";
-        let DeValue::String(text) = value else { return Err(mismatch(expected, value)) };
-        text.parse().map_err(|_| mismatch(expected, value))
+        read_text(expected, value)?.parse().map_err(|_| mismatch(expected, value).into())
+    }
+
+    fn suggest_spelling(_key: &str, value: &DeValue<'_>) -> Option<String> {
+        Some(format!("\"{}\"", user_input::value::listen_address(&scalar_text(value)?)?))
     }
 }
 
@@ -83,13 +123,17 @@ impl Setting for Option<SocketAddr> {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
         unless_empty(value, || SocketAddr::read(value))
     }
+
+    fn suggest_spelling(key: &str, value: &DeValue<'_>) -> Option<String> {
+        SocketAddr::suggest_spelling(key, value)
+    }
 }
 
 impl Setting for PathBuf {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
         match value {
             DeValue::String(text) if !text.is_empty() => user_input::value::path(Path::new(text.as_ref())),
-            _ => Err(mismatch("a path", value)),
+            _ => Err(mismatch("a path", value).into()),
         }
     }
 
@@ -100,14 +144,13 @@ impl Setting for PathBuf {
 
 impl Setting for QMgrName {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
-        read_text("the name of a queue manager", value)
+        Self::new(read_text("the name of a queue manager", value)?).map_err(|error| error.to_string())
     }
 }
 
 impl Setting for String {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
-        let DeValue::String(text) = value else { return Err(mismatch("a string", value)) };
-        Ok(text.to_string())
+        Ok(read_text("a string", value)?.to_owned())
     }
 }
 
@@ -139,14 +182,20 @@ impl Setting for Option<QMgrName> {
 /// An empty string means `None`.
 impl Setting for Option<QName> {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
-        unless_empty(value, || read_text("the name of a queue", value))
+        unless_empty(value, || {
+            QName::new(read_text("the name of a queue", value)?).map_err(|error| error.to_string())
+        })
     }
 }
 
 impl<T: Setting> Setting for Vec<T> {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
-        let DeValue::Array(values) = value else { return Err(mismatch("a list", value)) };
+        let DeValue::Array(values) = value else { return Err(mismatch("a list", value).into()) };
         values.iter().map(|value: &Spanned<DeValue<'_>>| T::read(value.get_ref())).collect()
+    }
+
+    fn suggest_spelling(_key: &str, value: &DeValue<'_>) -> Option<String> {
+        Some(format!("{:?}", scalar_text(value)?.split(',').map(str::trim).collect::<Vec<_>>()))
     }
 
     fn rebase(&mut self, folder: &Path) {

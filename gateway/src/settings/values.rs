@@ -1,6 +1,7 @@
 //! Configuration value types that need their own parsing, such as keywords, patterns and addresses.
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::str::FromStr;
 
 use mq_wire::QName;
@@ -49,7 +50,7 @@ macro_rules! words {
 
         impl Setting for $name {
             fn read(value: &DeValue<'_>) -> Result<Self, String> {
-                read_text($expected, value)
+                read_text($expected, value)?.parse()
             }
         }
     };
@@ -74,7 +75,7 @@ impl FromStr for QueuePattern {
 
 impl Setting for QueuePattern {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
-        read_text("a queue name, or a prefix followed by \"*\"", value)
+        read_text("a queue name, or a prefix followed by \"*\"", value)?.parse()
     }
 }
 
@@ -129,7 +130,7 @@ words! {
 
 impl Setting for mq_client::Sni {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
-        read_text("\"channel\" or \"host\"", value)
+        read_text("\"channel\" or \"host\"", value)?.parse()
     }
 }
 
@@ -237,7 +238,7 @@ impl FromStr for Separator {
 
 impl Setting for Separator {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
-        read_text("a character such as \"%\"", value)
+        read_text("a character such as \"%\"", value)?.parse()
     }
 }
 
@@ -281,7 +282,7 @@ impl FromStr for DevicePattern {
 
 impl Setting for DevicePattern {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
-        read_text("a name pattern such as \"DEV*\"", value)
+        read_text("a name pattern such as \"DEV*\"", value)?.parse()
     }
 }
 
@@ -321,13 +322,17 @@ impl FromStr for Addresses {
 impl Setting for Addresses {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
         let expected = "an address such as \"CHANNEL/TCP/host(1414)\"";
-        let DeValue::Array(values) = value else { return read_text(expected, value) };
+        let DeValue::Array(values) = value else { return read_text(expected, value)?.parse() };
         let mut addresses = Vec::new();
         for value in values {
-            let Self(more) = read_text(expected, value.get_ref())?;
+            let Self(more) = read_text(expected, value.get_ref())?.parse()?;
             addresses.extend(more);
         }
         Ok(Self(addresses))
+    }
+
+    fn suggest_spelling(key: &str, value: &DeValue<'_>) -> Option<String> {
+        SocketAddr::suggest_spelling(key, value).filter(|_| !value.is_str())
     }
 }
 
@@ -370,7 +375,7 @@ impl FromStr for LogLevel {
 
 impl Setting for LogLevel {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
-        read_text("a level such as \"info\"", value)
+        read_text("a level such as \"info\"", value)?.parse()
     }
 }
 
