@@ -6,6 +6,7 @@
 //! | `lines` | Joins lines into entries, handling comments and continuation |
 //! | `keywords` | Splits an entry into keywords and values |
 //! | `table` | Parses keywords into control data and rules, and collects all errors |
+//! | `error` | The errors in a rules table |
 //! | `pattern` | Matches dead letters against a rule's patterns |
 //! | `rule` | The action that a rule takes |
 //! | `browse` | Lists and decodes dead letters for the admin API |
@@ -13,6 +14,7 @@
 //! | `handler` | Scans the queue, and manages retries, waits and units of work |
 
 mod browse;
+mod error;
 mod forecast;
 mod handler;
 mod keywords;

@@ -298,7 +298,7 @@ impl<W: Write> Handler<W> {
                     }
                     loops => loops,
                 },
-                Err(why) => Some(why.to_owned()),
+                Err(why) => Some(why.to_string()),
             };
             if refused.is_none() {
                 let (line, action) = (rule.line, &rule.action);
@@ -354,7 +354,7 @@ impl<W: Write> Handler<W> {
         let failed = match letter.as_ref().map(|letter| rule.put(letter)) {
             Some(Ok(None)) => None,
             Some(Ok(Some(put))) => self.put(put, rule.as_user).await?,
-            Some(Err(why)) => Some(why.to_owned()),
+            Some(Err(why)) => Some(why.to_string()),
             None => Some("it no longer has a dead-letter header".to_owned()),
         };
         let Some(why) = failed else {

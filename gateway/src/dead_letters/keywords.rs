@@ -1,25 +1,7 @@
 //! Splits an entry into keywords and their values.
 
+use super::error::{ErrorKind, TableError};
 use super::lines::{Entry, Position};
-
-/// An error in a rules table.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct TableError {
-    pub(crate) position: Position,
-    /// The keyword that caused the error, if any.
-    pub(crate) keyword: Option<String>,
-    pub(crate) message: String,
-}
-
-impl std::fmt::Display for TableError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}:{}: ", self.position.line, self.position.column)?;
-        if let Some(word) = self.keyword.as_ref().filter(|word| user_input::is_keyword_like(word)) {
-            write!(f, "{word}: ")?;
-        }
-        f.write_str(&self.message)
-    }
-}
 
 /// A keyword with its value.
 #[derive(Debug)]
@@ -39,8 +21,8 @@ pub(super) struct Value {
 }
 
 impl Clause {
-    pub(super) fn error(&self, why: impl Into<String>) -> TableError {
-        TableError { position: self.position, keyword: Some(self.keyword.clone()), message: why.into() }
+    pub(super) fn error(&self, kind: ErrorKind) -> TableError {
+        TableError { position: self.position, keyword: Some(self.keyword.clone()), kind }
     }
 }
 
@@ -57,8 +39,7 @@ pub(super) fn parse_clauses(entry: &Entry) -> Result<Vec<Clause>, TableError> {
         let length = count_while(&text[at..], |c| c.is_alphanumeric() || c == '_');
         let position = entry.position(at);
         if length == 0 {
-            let why = format!("expected a keyword, found {:?}", text[at]);
-            return Err(TableError { position, keyword: None, message: why });
+            return Err(TableError { position, keyword: None, kind: ErrorKind::ExpectedKeyword(text[at]) });
         }
         let keyword: String = text[at..at + length].iter().collect();
         let mut word = Clause { position, keyword: keyword.to_uppercase(), value: None };
@@ -79,8 +60,7 @@ fn count_while(text: &[char], predicate: impl Fn(char) -> bool) -> usize {
 
 /// Parses the value after an opening parenthesis. Also returns the number of characters consumed, including
 /// the closing parenthesis.
-fn value(text: &[char]) -> Result<(Option<Value>, usize), &'static str> {
-    const OPEN: &str = "unclosed parenthesis";
+fn value(text: &[char]) -> Result<(Option<Value>, usize), ErrorKind> {
     let mut at = count_while(text, char::is_whitespace);
     let quoted = text.get(at) == Some(&'\'');
     let mut value = String::new();
@@ -97,7 +77,7 @@ fn value(text: &[char]) -> Result<(Option<Value>, usize), &'static str> {
                     value.push(*other);
                     at += 1;
                 }
-                [] => return Err("unclosed quote"),
+                [] => return Err(ErrorKind::UnclosedQuote),
             }
         }
         at += 1;
@@ -109,9 +89,11 @@ fn value(text: &[char]) -> Result<(Option<Value>, usize), &'static str> {
     at += count_while(&text[at.min(text.len())..], char::is_whitespace);
     match text.get(at) {
         Some(')') => Ok((Some(Value { text: value, quoted }).filter(|value| !value.text.is_empty()), at + 1)),
-        Some('(') | None => Err(OPEN),
+        Some('(') | None => Err(ErrorKind::UnclosedParenthesis),
         // In `DESTQ(A ACTION(IGNORE)`, another keyword follows, so report the missing parenthesis.
-        Some(_) if text[at..].iter().find(|c| matches!(c, '(' | ')')) != Some(&')') => Err(OPEN),
-        Some(_) => Err("a value that contains spaces or quotes must be quoted"),
+        Some(_) if text[at..].iter().find(|c| matches!(c, '(' | ')')) != Some(&')') => {
+            Err(ErrorKind::UnclosedParenthesis)
+        }
+        Some(_) => Err(ErrorKind::UnquotedSpace),
     }
 }

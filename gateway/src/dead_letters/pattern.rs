@@ -3,6 +3,7 @@
 
 use mq_wire::{ApplType, Feedback, MsgType, Persistence, Reason};
 
+use super::error::ErrorKind;
 use super::keywords::{Clause, Value};
 use super::rule::Letter;
 
@@ -73,14 +74,11 @@ pub(super) enum Pattern {
 }
 
 impl Pattern {
-    pub(super) fn parse(word: &Clause, field: Field, length: usize) -> Result<Self, String> {
-        let Some(value) = &word.value else { return Err("a value is required".to_owned()) };
+    pub(super) fn parse(word: &Clause, field: Field, length: usize) -> Result<Self, ErrorKind> {
+        let Some(value) = &word.value else { return Err(ErrorKind::MissingPattern) };
         if length == 0 {
             return match number_pattern(&value.text, field)? {
-                Self::Number(2..) if field == Field::Persistence => {
-                    Err("this can never match: a message is MQPER_PERSISTENT or MQPER_NOT_PERSISTENT"
-                        .to_owned())
-                }
+                Self::Number(2..) if field == Field::Persistence => Err(ErrorKind::ImpossiblePersistence),
                 pattern => Ok(pattern),
             };
         }
@@ -89,13 +87,11 @@ impl Pattern {
             matches!(field, Field::DestQName | Field::DestQMgrName | Field::ReplyToQ | Field::ReplyToQMgr);
         let is_foreign = |c: &char| !"*?".contains(*c) && !u8::try_from(*c).is_ok_and(mq_wire::is_name_byte);
         if let Some(found) = value.text.trim_end().chars().find(is_foreign).filter(|_| is_name) {
-            return Err(format!(
-                "this can never match: names do not contain {found:?}; give one name or pattern per rule"
-            ));
+            return Err(ErrorKind::ImpossibleName(found));
         }
         let characters = value.text.chars().filter(|c| *c != '*').count();
         if characters > length {
-            return Err(format!("the value has {characters} characters, but the limit is {length}"));
+            return Err(ErrorKind::TooLong { characters, limit: length });
         }
         Ok(Self::Text(value.text.trim_end().chars().collect()))
     }
@@ -112,35 +108,33 @@ impl Pattern {
     }
 }
 
-fn number_pattern(text: &str, field: Field) -> Result<Pattern, String> {
+fn number_pattern(text: &str, field: Field) -> Result<Pattern, ErrorKind> {
     if text == "*" {
         return Ok(Pattern::Any);
     }
     if let Some(number) = text.parse().ok().filter(|number| (0..=NUMBER_MAX).contains(number)) {
         return Ok(Pattern::Number(number));
     }
+    let max = NUMBER_MAX.cast_unsigned();
     if text.contains([':', '-']) {
-        return Err(format!("{text}: expected one number from 0 to {NUMBER_MAX}; ranges are not supported"));
+        return Err(ErrorKind::NumberRange { text: text.to_owned(), max });
     }
     if text.contains(['*', '?']) {
-        return Err(format!("{text}: * can replace only the whole number"));
+        return Err(ErrorKind::WildcardInNumber(text.to_owned()));
     }
     if text.starts_with(|c: char| c.is_ascii_digit()) {
-        return Err(format!("{text}: expected a number from 0 to {NUMBER_MAX}"));
+        return Err(ErrorKind::InvalidNumber { text: text.to_owned(), min: 0, max });
     }
-    let number =
-        field.constant(text).ok_or_else(|| format!("{text} is not a valid constant for this keyword"))?;
+    let number = field.constant(text).ok_or_else(|| ErrorKind::UnknownConstant(text.to_owned()))?;
     Ok(Pattern::Number(number))
 }
 
 /// Checks that an unquoted value contains only MQ name characters and the given extra characters.
-pub(super) fn check_unquoted(value: &Value, extra: &str) -> Result<(), String> {
+pub(super) fn check_unquoted(value: &Value, extra: &str) -> Result<(), ErrorKind> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "./_%".contains(c) || extra.contains(c);
     match value.text.chars().find(|c| !value.quoted && !is_allowed(*c)) {
-        Some('"' | '‘' | '“') => {
-            Err("a value must be quoted with plain single quotation marks".to_owned())
-        }
-        Some(other) => Err(format!("a value that contains {other:?} must be quoted")),
+        Some('"' | '‘' | '“') => Err(ErrorKind::WrongQuotes),
+        Some(other) => Err(ErrorKind::UnquotedCharacter(other)),
         None => Ok(()),
     }
 }

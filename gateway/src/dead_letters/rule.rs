@@ -130,13 +130,18 @@ impl Put {
     }
 }
 
+/// The error for a dead letter in which the queue name that a rule refers to is blank.
+#[derive(Debug, thiserror::Error)]
+#[error("the message does not specify that queue")]
+pub(super) struct MissingQueue;
+
 impl Rule {
     pub(super) fn matches(&self, letter: &Letter) -> bool {
         self.patterns.iter().all(|(field, pattern)| pattern.matches(*field, letter))
     }
 
     /// Returns the put that this rule makes for a dead letter, or `None` if the rule discards or ignores it.
-    pub(super) fn put(&self, letter: &Letter) -> Result<Option<Put>, &'static str> {
+    pub(super) fn put(&self, letter: &Letter) -> Result<Option<Put>, MissingQueue> {
         let original = || letter.original();
         let (queue, q_mgr, (md, data)) = match &self.action {
             Action::Discard | Action::Ignore => return Ok(None),
@@ -149,7 +154,7 @@ impl Rule {
             }
         };
         if queue.0.trimmed().is_empty() {
-            return Err("the message does not specify that queue");
+            return Err(MissingQueue);
         }
         Ok(Some(Put { queue, q_mgr, md, data }))
     }

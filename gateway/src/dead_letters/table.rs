@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use mq_wire::{QMgrName, QName};
+use mq_wire::{NameError, QMgrName, QName};
 
-use super::keywords::{Clause, TableError, Value, parse_clauses};
+use super::error::{ErrorKind, InvalidPatterns, TableError};
+use super::keywords::{Clause, Value, parse_clauses};
 use super::lines::{Position, entries};
 use super::pattern::{Field, Pattern, check_unquoted};
 use super::rule::{Action, Rule, Target};
@@ -58,11 +59,9 @@ pub(crate) struct Table {
 
 impl Table {
     /// Builds the table for a re-drive, which makes one attempt for each dead letter that matches `patterns`.
-    pub(crate) fn for_re_drive(patterns: &str) -> Result<Self, String> {
+    pub(crate) fn for_re_drive(patterns: &str) -> Result<Self, InvalidPatterns> {
         let rules = format!("WAIT(NO)\n{} ACTION(RETRY)\n", patterns.replace(['\n', '\r'], " "));
-        Self::parse(&rules).map_err(|errors| {
-            errors.iter().map(|error| error.message.as_str()).collect::<Vec<_>>().join("; ")
-        })
+        Self::parse(&rules).map_err(InvalidPatterns)
     }
 
     /// Parses a table, and returns all of its errors. A single error invalidates the whole table.
@@ -81,8 +80,7 @@ impl Table {
         }
         if rules.is_empty() && errors.is_empty() {
             let position = Position { line: text.lines().count().max(1) as u32, column: 1 };
-            let message = "the table has no rules; add at least one, such as ACTION(RETRY)".to_owned();
-            errors.push(TableError { position, keyword: None, message });
+            errors.push(TableError { position, keyword: None, kind: ErrorKind::NoRules });
         }
         if errors.is_empty() { Ok(Self { control, rules }) } else { Err(errors) }
     }
@@ -95,13 +93,15 @@ fn is_control(word: &Clause) -> bool {
 /// Returns an error for each occurrence of a keyword after its first.
 fn duplicate_keywords(words: &[Clause]) -> impl Iterator<Item = TableError> {
     let mut seen = BTreeSet::new();
-    words.iter().filter(move |word| !seen.insert(&word.keyword)).map(|word| word.error("specified twice"))
+    words
+        .iter()
+        .filter(move |word| !seen.insert(&word.keyword))
+        .map(|word| word.error(ErrorKind::DuplicateKeyword))
 }
 
 fn parse_control(begin: Position, words: &[Clause]) -> Result<Control, Vec<TableError>> {
     if !words.iter().all(is_control) {
-        let why = "an entry cannot mix control data and a rule; start the rule on a new line".to_owned();
-        return Err(vec![TableError { position: begin, keyword: None, message: why }]);
+        return Err(vec![TableError { position: begin, keyword: None, kind: ErrorKind::MixedEntry }]);
     }
     let mut control = Control::default();
     let mut errors: Vec<TableError> = duplicate_keywords(words).collect();
@@ -113,8 +113,8 @@ fn parse_control(begin: Position, words: &[Clause]) -> Result<Control, Vec<Table
     if errors.is_empty() { Ok(control) } else { Err(errors) }
 }
 
-fn set_control(control: &mut Control, word: &Clause) -> Result<(), String> {
-    let value = word.value.as_ref().ok_or("missing value")?;
+fn set_control(control: &mut Control, word: &Clause) -> Result<(), ErrorKind> {
+    let value = word.value.as_ref().ok_or(ErrorKind::MissingValue)?;
     let seconds = |text: &str| {
         let seconds: Option<u32> = text.parse().ok().filter(|seconds| *seconds <= NUMBER_MAX);
         seconds.map(|seconds| Duration::from_secs(seconds.into()))
@@ -124,16 +124,13 @@ fn set_control(control: &mut Control, word: &Clause) -> Result<(), String> {
         "INPUTQM" => control.q_mgr = parse_name(value, QMgrName::new)?,
         "RETRYINT" => {
             control.retry_after =
-                seconds(&value.text).ok_or_else(|| format!("{} is not a number of seconds", value.text))?;
+                seconds(&value.text).ok_or_else(|| ErrorKind::InvalidSeconds(value.text.clone()))?;
         }
         _ => {
             control.wait = match value.text.as_str() {
                 "YES" => Wait::Forever,
                 "NO" => Wait::For(Duration::ZERO),
-                text => Wait::For(
-                    seconds(text)
-                        .ok_or_else(|| format!("{text}: expected YES, NO or a number of seconds"))?,
-                ),
+                text => Wait::For(seconds(text).ok_or_else(|| ErrorKind::InvalidWait(text.to_owned()))?),
             };
         }
     }
@@ -141,19 +138,16 @@ fn set_control(control: &mut Control, word: &Clause) -> Result<(), String> {
 }
 
 /// Parses an object name. Returns `None` if it is blank.
-fn parse_name<T, E: std::fmt::Display>(
-    value: &Value,
-    new: fn(&str) -> Result<T, E>,
-) -> Result<Option<T>, String> {
+fn parse_name<T>(value: &Value, new: fn(&str) -> Result<T, NameError>) -> Result<Option<T>, ErrorKind> {
     let text = value.text.trim_end();
     if text.is_empty() {
         return Ok(None);
     }
     if text.contains(['*', '?']) {
-        return Err(format!("{text}: wildcards are not allowed here"));
+        return Err(ErrorKind::WildcardInName(text.to_owned()));
     }
     check_unquoted(value, "")?;
-    new(text).map(Some).map_err(|error| format!("{text}: {error}"))
+    new(text).map(Some).map_err(|error| ErrorKind::InvalidName { text: text.to_owned(), error })
 }
 
 fn parse_rule(begin: Position, words: &[Clause]) -> Result<Rule, Vec<TableError>> {
@@ -166,18 +160,16 @@ fn parse_rule(begin: Position, words: &[Clause]) -> Result<Rule, Vec<TableError>
                 Err(why) => errors.push(word.error(why)),
             }
         } else if is_control(word) {
-            let why = "control data is allowed only in the first entry; continue that entry with a trailing + \
-                 or -";
-            errors.push(word.error(why));
+            errors.push(word.error(ErrorKind::LateControlData));
         } else if !ACTIONS.contains(&word.keyword.as_str()) {
-            errors.push(word.error(unknown_keyword_message(&word.keyword)));
+            errors.push(word.error(ErrorKind::UnknownKeyword(word.keyword.clone())));
         }
     }
     let keyword = |name: &str| words.iter().find(|word| word.keyword == name);
-    let mut read = |name: &str, parse: &mut dyn FnMut(&str, &Value) -> Result<(), String>| {
+    let mut read = |name: &str, parse: &mut dyn FnMut(&str, &Value) -> Result<(), ErrorKind>| {
         let Some(word) = keyword(name) else { return };
         let done =
-            word.value.as_ref().map_or(Err("missing value".to_owned()), |value| parse(&value.text, value));
+            word.value.as_ref().map_or(Err(ErrorKind::MissingValue), |value| parse(&value.text, value));
         errors.extend(done.err().map(|why| word.error(why)));
     };
     let (mut queue, mut q_mgr, mut header) = (None, Target::Named(QMgrName::BLANK), true);
@@ -186,7 +178,7 @@ fn parse_rule(begin: Position, words: &[Clause]) -> Result<Rule, Vec<TableError>
         queue = Some(match text {
             "&DESTQ" => Target::Destination,
             "&REPLYQ" => Target::Reply,
-            _ => Target::Named(parse_name(value, QName::new)?.ok_or("must not be blank")?),
+            _ => Target::Named(parse_name(value, QName::new)?.ok_or(ErrorKind::BlankName)?),
         });
         Ok(())
     });
@@ -202,7 +194,8 @@ fn parse_rule(begin: Position, words: &[Clause]) -> Result<Rule, Vec<TableError>
     read("PUTAUT", &mut |text, _| parse_choice(text, ["DEF", "CTX"]).map(|first| as_user = !first));
     read("RETRY", &mut |text, _| {
         let count = text.parse().ok().filter(|count| (1..=NUMBER_MAX).contains(count));
-        tries = count.ok_or_else(|| format!("{text}: expected a number from 1 to {NUMBER_MAX}"))?;
+        let invalid = || ErrorKind::InvalidNumber { text: text.to_owned(), min: 1, max: NUMBER_MAX };
+        tries = count.ok_or_else(invalid)?;
         Ok(())
     });
     read("ACTION", &mut |text, _| {
@@ -211,23 +204,23 @@ fn parse_rule(begin: Position, words: &[Clause]) -> Result<Rule, Vec<TableError>
             "IGNORE" => Action::Ignore,
             "RETRY" => Action::Retry,
             "FWD" => Action::Forward { queue: Target::Destination, q_mgr, header },
-            _ => return Err(format!("{text}: expected DISCARD, IGNORE, RETRY or FWD")),
+            _ => return Err(ErrorKind::InvalidAction(text.to_owned())),
         });
         Ok(())
     });
     let forwards = matches!(action, Some(Action::Forward { .. }));
     for name in ["FWDQ", "FWDQM", "HEADER"] {
         if let Some(word) = keyword(name).filter(|_| action.is_some() && !forwards) {
-            errors.push(word.error("valid only with ACTION(FWD)"));
+            errors.push(word.error(ErrorKind::RequiresForward));
         }
     }
-    let missing = |why: &str| vec![TableError { position: begin, keyword: None, message: why.to_owned() }];
+    let missing = |kind| vec![TableError { position: begin, keyword: None, kind }];
     if !errors.is_empty() {
         return Err(errors);
     }
     let action = match (action, queue) {
-        (None, _) => return Err(missing("missing ACTION")),
-        (Some(Action::Forward { .. }), None) => return Err(missing("ACTION(FWD) requires FWDQ")),
+        (None, _) => return Err(missing(ErrorKind::MissingAction)),
+        (Some(Action::Forward { .. }), None) => return Err(missing(ErrorKind::MissingForwardQueue)),
         (Some(Action::Forward { .. }), Some(queue)) => Action::Forward { queue, q_mgr, header },
         (Some(other), _) => other,
     };
@@ -235,12 +228,13 @@ fn parse_rule(begin: Position, words: &[Clause]) -> Result<Rule, Vec<TableError>
 }
 
 /// Parses a choice between two values, and returns `true` for the first.
-fn parse_choice(text: &str, [first, second]: [&str; 2]) -> Result<bool, String> {
+fn parse_choice(text: &str, [first, second]: [&'static str; 2]) -> Result<bool, ErrorKind> {
     let is_known = text == first || text == second;
-    is_known.then_some(text == first).ok_or_else(|| format!("{text}: expected {first} or {second}"))
+    let invalid = || ErrorKind::InvalidChoice { text: text.to_owned(), first, second };
+    is_known.then_some(text == first).ok_or_else(invalid)
 }
 
-fn unknown_keyword_message(keyword: &str) -> String {
+pub(super) fn unknown_keyword_message(keyword: &str) -> String {
     if let Some((_, correction)) = SUGGESTIONS.iter().find(|(word, _)| *word == keyword) {
         return format!("unknown keyword, did you mean {correction}?");
     }
