@@ -50,7 +50,7 @@ pub(crate) use exits::{exit_names, named_exits};
 pub(crate) use inbound::serve;
 pub(crate) use starter::Starter;
 
-use error::ChannelError;
+use error::{ChannelError, NotEncrypted};
 use link::Link;
 
 /// The product id and version that channel partners display: a queue manager on this platform, at the MQ
@@ -118,11 +118,9 @@ impl RunningChannels {
 
 impl ChannelServer {
     /// Refuses an incoming plain connection if the configuration requires TLS.
-    pub(crate) fn check_encrypted(&self, pipe: &Pipe) -> Result<(), &'static str> {
+    pub(crate) fn check_encrypted(&self, pipe: &Pipe) -> Result<(), NotEncrypted> {
         if self.requires_tls && pipe.tls().is_none() {
-            return Err(
-                "AMQ9639: the connection does not use TLS, and [queue_manager] has require_tls = true",
-            );
+            return Err(NotEncrypted);
         }
         Ok(())
     }

@@ -2,6 +2,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use super::error::ConnectError;
+
 /// The default port of a CONNAME.
 const DEFAULT_PORT: u16 = 1414;
 
@@ -19,12 +21,12 @@ impl std::fmt::Display for Address {
 }
 
 /// Parses a CONNAME into its addresses, in the order in which they are tried.
-pub(super) fn parse_conname(conname: &str) -> Result<Vec<Address>, String> {
+pub(super) fn parse_conname(conname: &str) -> Result<Vec<Address>, ConnectError> {
     conname.split(',').map(|one| parse_address(one.trim())).collect()
 }
 
-fn parse_address(text: &str) -> Result<Address, String> {
-    let invalid = || format!("CONNAME({text}) is not of the form host(port)");
+fn parse_address(text: &str) -> Result<Address, ConnectError> {
+    let invalid = || ConnectError::InvalidConname(text.to_owned());
     let Some((host, port)) = text.split_once('(') else {
         let host = Some(text).filter(|host| !host.is_empty()).ok_or_else(invalid)?;
         return Ok(Address { host: host.to_owned(), port: DEFAULT_PORT });
@@ -37,12 +39,12 @@ fn parse_address(text: &str) -> Result<Address, String> {
 /// Parses LOCLADDR into the local addresses from which to connect to `partner`. The forms are `parse_address`,
 /// `parse_address(port)`, `parse_address(low,high)` and `(low,high)`. A blank value gives an empty list. Port 0 means any
 /// port.
-pub(super) fn parse_locladdr(text: &str, partner: IpAddr) -> Result<Vec<SocketAddr>, String> {
+pub(super) fn parse_locladdr(text: &str, partner: IpAddr) -> Result<Vec<SocketAddr>, ConnectError> {
     let text = text.trim();
     if text.is_empty() {
         return Ok(Vec::new());
     }
-    let invalid = || format!("LOCLADDR({text}) is not of the form address(port) or address(low,high)");
+    let invalid = || ConnectError::InvalidLocladdr(text.to_owned());
     let (ip, ports) = text.split_once('(').map_or((text, None), |(ip, ports)| (ip, Some(ports)));
     let any = match partner {
         IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),

@@ -2,11 +2,31 @@
 
 use mq_wire::Reason;
 use mqe_exits::channel::{ChannelContext, ChannelDefinition, EndedByExit, ExitPoint, NamedExit};
-use mqsc::{Attributes, Value};
+use mqsc::{Attributes, SyntaxError, Value};
 use qmgr::AutoDefinition;
 
 use super::{ChannelServer, ask_core};
 use crate::core::{ChannelCommand, CoreHandle, Stopped};
+
+/// The reason CHADEXIT did not produce a definition.
+#[derive(Debug, thiserror::Error)]
+enum ExitRefusal {
+    #[error(transparent)]
+    Unavailable(EndedByExit),
+    #[error(transparent)]
+    Suppressed(EndedByExit),
+    #[error("CHADEXIT('{exit}') returned an invalid definition: {why}")]
+    Invalid { exit: String, why: InvalidChanges },
+}
+
+/// The reason an exit's changes do not form an ALTER command.
+#[derive(Debug, thiserror::Error)]
+enum InvalidChanges {
+    #[error("{command}")]
+    NotAlter { command: String },
+    #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
+    Syntax(Vec<SyntaxError>),
+}
 
 impl ChannelServer {
     /// Defines a server-connection channel for a client, if auto-definition is enabled. Returns whether the
@@ -39,9 +59,13 @@ impl ChannelServer {
                 definition.attributes.merge(&changes);
                 Ok(())
             }
-            Err((reason, why)) => {
+            Err(why) => {
                 tracing::warn!(channel = %caller.name, "{why}");
-                Err(reason)
+                Err(match why {
+                    ExitRefusal::Unavailable(_) => Reason::CCF_USER_EXIT_NOT_AVAILABLE,
+                    ExitRefusal::Suppressed(_) => Reason::CCF_SUPPRESSED_BY_EXIT,
+                    ExitRefusal::Invalid { .. } => Reason::CCF_CHAD_EXIT_ERROR,
+                })
             }
         };
         let definition = Box::new(definition);
@@ -55,30 +79,26 @@ impl ChannelServer {
         Ok(outcome.is_ok())
     }
 
-    /// Runs CHADEXIT, and returns the attributes that it changed. If the definition is refused, returns a
-    /// reason code for the event and a text for the log.
+    /// Runs CHADEXIT, and returns the attributes that it changed.
     async fn exit_changes(
         &self,
         caller: &ChannelContext,
         definition: &AutoDefinition,
-    ) -> Result<Attributes, (Reason, String)> {
+    ) -> Result<Attributes, ExitRefusal> {
         if definition.exit.is_empty() {
             return Ok(Attributes::new());
         }
-        let because = |reason| move |ended: EndedByExit| (reason, ended.to_string());
         let exit = NamedExit {
             point: ExitPoint::AutoDefinition,
             name: definition.exit.clone(),
             data: String::new(),
         };
         let exits = self.exits.start(caller.clone(), vec![exit]).await;
-        let exits = exits.map_err(because(Reason::CCF_USER_EXIT_NOT_AVAILABLE))?;
+        let exits = exits.map_err(ExitRefusal::Unavailable)?;
         let model = to_exit_definition(definition);
-        let wanted = exits.define(model.clone()).await.map_err(because(Reason::CCF_SUPPRESSED_BY_EXIT))?;
-        read_changes(&model, &wanted).map_err(|why| {
-            let why = format!("CHADEXIT('{}') returned an invalid definition: {why}", definition.exit);
-            (Reason::CCF_CHAD_EXIT_ERROR, why)
-        })
+        let wanted = exits.define(model.clone()).await.map_err(ExitRefusal::Suppressed)?;
+        read_changes(&model, &wanted)
+            .map_err(|why| ExitRefusal::Invalid { exit: definition.exit.clone(), why })
     }
 }
 
@@ -104,7 +124,7 @@ fn value_to_strings(value: &Value) -> Vec<String> {
 }
 
 /// Returns the attributes that differ from the model, parsed as an ALTER command.
-fn read_changes(model: &ChannelDefinition, wanted: &ChannelDefinition) -> Result<Attributes, String> {
+fn read_changes(model: &ChannelDefinition, wanted: &ChannelDefinition) -> Result<Attributes, InvalidChanges> {
     let mut command = format!("ALTER CHANNEL(NEW) CHLTYPE({})", model.value("CHLTYPE").unwrap_or_default());
     for (attribute, values) in wanted.iter().filter(|(attribute, values)| model.list(attribute) != *values) {
         let values: Vec<String> = values.iter().map(|value| quoted(value)).collect();
@@ -113,8 +133,8 @@ fn read_changes(model: &ChannelDefinition, wanted: &ChannelDefinition) -> Result
     }
     match mqsc::read_command(&command) {
         Ok(mqsc::Command::Alter(alter)) => Ok(alter.attributes),
-        Ok(_) => Err(command),
-        Err(errors) => Err(errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")),
+        Ok(_) => Err(InvalidChanges::NotAlter { command }),
+        Err(errors) => Err(InvalidChanges::Syntax(errors)),
     }
 }
 
@@ -141,7 +161,7 @@ mod tests {
             wanted.set(attribute, value);
             read_changes(&model, &wanted)
         };
-        assert_eq!(with("CHLTYPE", "RCVR"), Ok(Attributes::new()));
+        assert_eq!(with("CHLTYPE", "RCVR").unwrap(), Attributes::new());
         assert_eq!(with("mrrty", "3").unwrap().int(Attribute::MRRTY), Some(3));
         let hostile = "x') MCAUSER('mqm";
         assert_eq!(with("DESCR", hostile).unwrap().text(Attribute::DESCR), Some(hostile));

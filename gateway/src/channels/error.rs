@@ -1,14 +1,38 @@
 //! Channel errors. Each is a log line with IBM MQ's message number and advice for the operator.
 
 use std::io;
+use std::time::Duration;
 
 use mq_channel::message::MessageError;
 use mq_wire::{QMgrName, Reason, StatusCode};
 use mqe_exits::channel::EndedByExit;
 use qmgr::{CallRefusal, DisposalError, TlsRefusal};
 
+use super::address::Address;
 use crate::core::Stopped;
 use crate::net::UploadError;
+
+/// The error for a plain connection when the configuration requires TLS.
+#[derive(Debug, thiserror::Error)]
+#[error("AMQ9639: the connection does not use TLS, and [queue_manager] has require_tls = true")]
+pub(crate) struct NotEncrypted;
+
+/// The reason an outbound channel could not connect to its partner.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ConnectError {
+    #[error("CONNAME({0}) is not of the form host(port)")]
+    InvalidConname(String),
+    #[error("LOCLADDR({0}) is not of the form address(port) or address(low,high)")]
+    InvalidLocladdr(String),
+    #[error(transparent)]
+    Socket(#[from] io::Error),
+    #[error("no response within {} s", .0.as_secs())]
+    Timeout(Duration),
+    #[error(transparent)]
+    Handshake(Box<ChannelError>),
+    #[error("{}", .0.iter().map(|(address, why)| format!("{address}: {why}")).collect::<Vec<_>>().join("; "))]
+    AllFailed(Vec<(Address, Self)>),
+}
 
 /// The reason a channel stopped abnormally.
 #[derive(Debug, thiserror::Error)]
@@ -18,7 +42,7 @@ pub(super) enum ChannelError {
     #[error("AMQ9206: connection to the partner lost: {error}; the channel will reconnect automatically")]
     Socket { error: io::Error, in_doubt: bool },
     #[error("AMQ9202: no address in CONNAME is reachable: {0}; the channel will retry automatically")]
-    NoAddress(String),
+    NoAddress(#[from] ConnectError),
     #[error("{}", describe_queue_error(*.0))]
     Queue(Reason),
     #[error(
@@ -47,8 +71,8 @@ pub(super) enum ChannelError {
     Refused(#[from] CallRefusal),
     #[error(transparent)]
     TlsRefused(#[from] TlsRefusal),
-    #[error("{0}")]
-    NotEncrypted(&'static str),
+    #[error(transparent)]
+    NotEncrypted(#[from] NotEncrypted),
     #[error("AMQ9665: no TLS connection to the partner: {0}; the channel will retry automatically")]
     Tls(String),
     #[error("AMQ9528: the partner requested that the channel close; the channel will retry")]

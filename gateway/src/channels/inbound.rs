@@ -79,7 +79,7 @@ impl Responder<'_> {
         let ChannelCall { channel: name, partner, requests, wrap, secures } =
             self.drive_until(|machine| machine.call()).await?;
         tracing::Span::current().record("name", tracing::field::display(name));
-        self.server.check_encrypted(&self.link.pipe).map_err(ChannelError::NotEncrypted)?;
+        self.server.check_encrypted(&self.link.pipe)?;
         let (partner, address) = (partner.qmgr_name, self.peer.ip());
         let context = ChannelContext { name, partner, address, calls: false };
         let mut call = PartnerCall {

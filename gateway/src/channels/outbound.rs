@@ -12,7 +12,7 @@ use mqe_exits::channel::ChannelContext;
 use mqsc::{Attribute, Attributes, ObjectKind};
 use qmgr::{ChannelEnding, ChannelRun};
 
-use super::error::ChannelError;
+use super::error::{ChannelError, ConnectError};
 use super::link::Link;
 use super::{Channel, ChannelServer, address};
 use crate::clock;
@@ -88,20 +88,20 @@ impl Dialler<'_> {
     /// Tries each address of each host in CONNAME until one completes the handshake.
     async fn connect(&self) -> Result<(Link, HandshakeOutcome), ChannelError> {
         let conname = self.attributes.text(Attribute::CONNAME).unwrap_or_default();
-        let addresses = address::parse_conname(conname).map_err(ChannelError::NoAddress)?;
+        let addresses = address::parse_conname(conname)?;
         let (mut unreachable, mut failed) = (Vec::new(), Vec::new());
         for address in &addresses {
             let resolved =
                 self.with_timeout(tokio::net::lookup_host((address.host.as_str(), address.port))).await;
             let partners: Vec<_> = resolved.map(Iterator::collect).unwrap_or_else(|why| {
-                unreachable.push(format!("{address}: {why}"));
+                unreachable.push((address.clone(), why));
                 Vec::new()
             });
             for partner in partners {
                 match self.connect_to(address, partner).await {
                     Ok(reached) => return Ok(reached),
                     Err(error @ ChannelError::Core { .. }) => return Err(error),
-                    Err(ChannelError::NoAddress(why)) => unreachable.push(format!("{address}: {why}")),
+                    Err(ChannelError::NoAddress(why)) => unreachable.push((address.clone(), why)),
                     Err(error) => failed.push((address, error)),
                 }
             }
@@ -113,8 +113,10 @@ impl Dialler<'_> {
         if failed.len() == 1 {
             return Err(failed.remove(0).1);
         }
-        unreachable.extend(failed.iter().map(|(address, error)| format!("{address}: {error}")));
-        Err(ChannelError::NoAddress(unreachable.join("; ")))
+        for (address, error) in failed {
+            unreachable.push((address.clone(), ConnectError::Handshake(Box::new(error))));
+        }
+        Err(ConnectError::AllFailed(unreachable).into())
     }
 
     /// Connects to one address, starts the exits and negotiates.
@@ -125,10 +127,9 @@ impl Dialler<'_> {
     ) -> Result<(Link, HandshakeOutcome), ChannelError> {
         let Self { server, name, attributes, channel, .. } = *self;
         let local = attributes.text(Attribute::LOCLADDR).unwrap_or_default();
-        let locals = address::parse_locladdr(local, partner.ip()).map_err(ChannelError::NoAddress)?;
+        let locals = address::parse_locladdr(local, partner.ip())?;
         let tls = self.tls_options()?;
-        let mut pipe =
-            self.with_timeout(net::dial(partner, &locals)).await.map_err(ChannelError::NoAddress)?;
+        let mut pipe = self.with_timeout(net::dial(partner, &locals)).await?;
         if let Some(tls) = tls {
             let handshake =
                 pipe.start_tls(|socket| tls.handshake(socket, &address.host, name, server.handshake_timeout));
@@ -155,11 +156,9 @@ impl Dialler<'_> {
         Ok(Some(options))
     }
 
-    async fn with_timeout<T>(&self, step: impl Future<Output = io::Result<T>>) -> Result<T, String> {
-        match tokio::time::timeout(self.server.handshake_timeout, step).await {
-            Ok(outcome) => outcome.map_err(|error| error.to_string()),
-            Err(_) => Err(format!("no response within {} s", self.server.handshake_timeout.as_secs())),
-        }
+    async fn with_timeout<T>(&self, step: impl Future<Output = io::Result<T>>) -> Result<T, ConnectError> {
+        let limit = self.server.handshake_timeout;
+        Ok(tokio::time::timeout(limit, step).await.map_err(|_| ConnectError::Timeout(limit))??)
     }
 }
 

@@ -24,6 +24,26 @@ pub(super) struct Unsendable {
     pub(super) letter: Option<Box<UndeliverableMessage>>,
 }
 
+/// The reason the partner would reject a message.
+#[derive(Debug, thiserror::Error)]
+enum Rejection {
+    #[error("a message exit corrupted the header: {0}")]
+    CorruptHeader(#[from] DecodeError),
+    #[error("a message exit corrupted the header: persistence can be changed only with NPMSPEED(NORMAL)")]
+    PersistenceChanged,
+    #[error("its length of {length} bytes exceeds the negotiated MAXMSGL of {length_max}")]
+    TooLong { length: usize, length_max: usize },
+}
+
+impl Rejection {
+    fn reason(&self) -> Reason {
+        match self {
+            Self::CorruptHeader(_) | Self::PersistenceChanged => Reason::XQH_ERROR,
+            Self::TooLong { .. } => Reason::MSG_TOO_BIG_FOR_CHANNEL,
+        }
+    }
+}
+
 /// Returns the bytes to send for each message, or the reason it cannot be sent.
 pub(super) async fn prepare_messages(
     channel: &Channel<'_>,
@@ -53,31 +73,27 @@ pub(super) async fn prepare_messages(
         };
         match check(&bytes, &before, terms) {
             Ok(()) => Ok(bytes),
-            Err((reason, why)) => Err(refused(&before, reason, why)),
+            Err(why) => Err(refused(&before, why.reason(), why.to_string())),
         }
     };
     Ok(all.into_iter().map(|read| read.and_then(&mut finish)).collect())
 }
 
 /// Checks that the partner will accept a message. A rejected message would block the channel forever.
-fn check(bytes: &Bytes, before: &Bytes, terms: &AgreedTerms) -> Result<(), (Reason, String)> {
+fn check(bytes: &Bytes, before: &Bytes, terms: &AgreedTerms) -> Result<(), Rejection> {
     let (length, length_max) = (bytes.len() - Mqxqh::LENGTH, terms.max_msg_length as usize);
     if length <= length_max && bytes[..Mqxqh::LENGTH] == before[..Mqxqh::LENGTH] {
         return Ok(());
     }
-    let broken = |why| (Reason::XQH_ERROR, format!("a message exit corrupted the header: {why}"));
-    let md =
-        |bytes| decode_header(bytes).map(|header| header.msg_desc).map_err(|error| broken(error.to_string()));
-    let (md, md_before) = (md(bytes)?, md(before)?);
+    let (md, md_before) = (decode_header(bytes)?.msg_desc, decode_header(before)?.msg_desc);
     // With NPMSPEED(FAST), both ends use persistence to decide whether a message is part of the batch.
     if terms.fast && md.persistence != md_before.persistence {
-        return Err(broken("persistence can be changed only with NPMSPEED(NORMAL)".to_owned()));
+        return Err(Rejection::PersistenceChanged);
     }
     let length =
         length.saturating_sub(if md.format == FormatName::MD_EXTENSION { Mqmde::length(2) } else { 0 });
     if length > length_max {
-        let why = format!("its length of {length} bytes exceeds the negotiated MAXMSGL of {length_max}");
-        return Err((Reason::MSG_TOO_BIG_FOR_CHANNEL, why));
+        return Err(Rejection::TooLong { length, length_max });
     }
     Ok(())
 }
