@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use mq_wire::{Ccsid, Reason};
 use mqe::outbox::{OutboxEntry, TargetState};
-use store::{BodyRef, Id};
+use store::{BodyRef, Id, StoreError};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -351,7 +351,7 @@ impl OutboxTask {
         self.control.set(State::Starting, None, None);
         let mut link = Link::connect(&self.settings, self.settings.asynchronous_puts)
             .await
-            .map_err(Interruption::Retry)?;
+            .map_err(|error| Interruption::Retry(error.to_string()))?;
         self.control.edit(|report| {
             report.queue_manager = link.q_mgr.to_string();
             report.address.clone_from(&link.address);
@@ -458,10 +458,19 @@ const PROBE_EVERY: Duration = Duration::from_secs(10);
 /// The timeout for MQDISC.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The reason an outbox entry is unreadable.
+#[derive(Debug, thiserror::Error)]
+enum ReadError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Decode(#[from] mqe::DecodeError),
+}
+
 /// Reads an outbox entry from its record.
-async fn read_entry(body: BodyRef) -> Result<OutboxEntry, String> {
-    let record = read(body).await.map_err(|error| error.to_string())?;
-    let entry = OutboxEntry::from_record(&record.envelope, record.body).map_err(|error| error.to_string())?;
+async fn read_entry(body: BodyRef) -> Result<OutboxEntry, ReadError> {
+    let record = read(body).await?;
+    let entry = OutboxEntry::from_record(&record.envelope, record.body)?;
     let mut message = entry.message.with_file(record.file);
     // Do not default to the queue manager's character set, which may be EBCDIC, if the device names none.
     if message.descriptor.ccsid == Ccsid::Q_MGR {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use mq_wire::{
     Ccsid, Chars, Converter, CorrelId, EbcdicNewline, FormatName, MsgId, MsgType, Persistence, ReportOptions,
 };
-use mqe::fields::{self, Value};
+use mqe::fields::{self, FieldError, Value};
 use mqe::frame::{MessageHead, Put};
 use mqe::message::ENVELOPE_BYTES_MAX;
 use mqe::{DeviceMessage, Sequence};
@@ -35,6 +35,23 @@ pub(super) struct Metadata {
     pub(super) properties: Vec<(String, String)>,
 }
 
+/// The reason a device's metadata cannot be converted to a message.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum MetadataError {
+    #[error("{name}: expected a number from 0 to {max}")]
+    InvalidNumber { name: String, max: i32 },
+    #[error("mq-format: expected up to 8 ASCII characters")]
+    InvalidFormat,
+    #[error("mq-message-id: expected 48 hexadecimal digits")]
+    InvalidMessageId,
+    #[error("{0:.40?} is not a descriptor field that a device can set")]
+    UnknownField(String),
+    #[error(transparent)]
+    Property(#[from] FieldError),
+    #[error("the properties exceed {ENVELOPE_BYTES_MAX} bytes")]
+    PropertiesTooLong,
+}
+
 impl Metadata {
     /// Builds a persistent message. Its expiry counts from `now_ms`.
     pub(super) fn into_message(
@@ -42,7 +59,7 @@ impl Metadata {
         to: QueueAddress,
         payload: Bytes,
         now_ms: u64,
-    ) -> Result<DeviceMessage, String> {
+    ) -> Result<DeviceMessage, MetadataError> {
         let mut message = DeviceMessage::new(to.queue, payload);
         message.expiry_ms = self.expiry_s.map(|seconds| now_ms + u64::from(seconds) * 1_000);
         let md = &mut message.descriptor;
@@ -58,22 +75,22 @@ impl Metadata {
             md.report.set(ReportOptions::PASS_CORREL_ID, self.correl_id.is_some());
         }
         for (name, value) in &self.fields {
-            let invalid = |expected: &str| format!("{name}: expected {expected}");
+            let invalid = |max| MetadataError::InvalidNumber { name: name.clone(), max };
             let number = |max| value.parse().ok().filter(|number| (0..=max).contains(number));
-            let number = |max: i32| number(max).ok_or_else(|| invalid(&format!("a number from 0 to {max}")));
+            let number = |max: i32| number(max).ok_or_else(|| invalid(max));
             match name.as_str() {
                 "mq-priority" => md.priority = number(9)?,
                 "mq-ccsid" => md.ccsid = Ccsid(number(65_535)?),
                 "mq-type" => md.msg_type = MsgType(number(999_999_999)?),
                 "mq-format" if value.len() <= 8 && value.is_ascii() => md.format = Chars::truncated(value),
-                "mq-format" => return Err(invalid("up to 8 ASCII characters")),
+                "mq-format" => return Err(MetadataError::InvalidFormat),
                 "mq-message-id" => {
-                    md.msg_id = MsgId::from_hex(value).ok_or_else(|| invalid("48 hexadecimal digits"))?;
+                    md.msg_id = MsgId::from_hex(value).ok_or(MetadataError::InvalidMessageId)?;
                 }
                 // Ignored, because a device that forwards a message sends its uid back with the other
                 // properties.
                 "mq-uid" => {}
-                _ => return Err(format!("{name:.40?} is not a descriptor field that a device can set")),
+                _ => return Err(MetadataError::UnknownField(name.clone())),
             }
         }
 
@@ -87,7 +104,7 @@ impl Metadata {
         let own = [(CONTENT_TYPE, &self.content_type), (OTHER_PROPERTIES, &others)];
         let own = own.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
         for (name, value) in plain.into_iter().map(|(name, value)| (name.as_str(), value)).chain(own) {
-            set_property(&mut message, name, Value::Unicode(value.clone()))?;
+            message.properties.set(name, Value::Unicode(value.clone()))?;
         }
         Ok(message)
     }
@@ -134,15 +151,11 @@ impl Metadata {
     }
 }
 
-pub(super) fn set_property(message: &mut DeviceMessage, name: &str, value: Value) -> Result<(), String> {
-    message.properties.set(name, value).map_err(|error| error.to_string())
-}
-
 /// Builds a put for `message`, without a sequence number.
-pub(super) fn to_put(to: QueueAddress, message: DeviceMessage) -> Result<Put, String> {
+pub(super) fn to_put(to: QueueAddress, message: DeviceMessage) -> Result<Put, MetadataError> {
     let envelope = message.envelope();
     if envelope.len() > ENVELOPE_BYTES_MAX {
-        return Err(format!("the properties exceed {ENVELOPE_BYTES_MAX} bytes"));
+        return Err(MetadataError::PropertiesTooLong);
     }
     Ok(Put {
         sequence: Sequence(0),

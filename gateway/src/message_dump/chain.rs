@@ -1,8 +1,8 @@
 //! Splits a message into its chain of MQ headers and the data that follows them.
 
 use mq_wire::{
-    Ccsid, Coding, DataDescription, DecodeError, Folder, FormatName, Mqdlh, Mqmde, Mqrfh2, Mqtm, Mqxqh,
-    PropertyValue, Reader,
+    Ccsid, Coding, DataDescription, DecodeError, Folder, FolderError, FormatName, Mqdlh, Mqmde, Mqrfh2, Mqtm,
+    Mqxqh, PropertyValue, Reader,
 };
 
 use super::field::Field;
@@ -47,7 +47,7 @@ pub(super) struct Rfh2Folder {
     /// The folder's raw text, without padding.
     pub(super) text: String,
     /// The parsed folder, or the parse error.
-    pub(super) parsed: Result<ParsedFolder, String>,
+    pub(super) parsed: Result<ParsedFolder, FolderError>,
 }
 
 /// A successfully parsed folder.
@@ -200,7 +200,7 @@ impl DecodedHeader {
 
 impl Rfh2Folder {
     fn parse(text: &str) -> Self {
-        let parsed = Folder::parse(text).map_err(|error| error.to_string()).map(|folder| ParsedFolder {
+        let parsed = Folder::parse(text).map(|folder| ParsedFolder {
             name: folder.name,
             properties: folder
                 .properties

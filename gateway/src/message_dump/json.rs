@@ -143,6 +143,6 @@ fn folder(folder: &Rfh2Folder) -> Json {
             let properties: Vec<_> = read.properties.iter().map(property).collect();
             json!({ "name": read.name, "text": folder.text, "properties": properties })
         }
-        Err(problem) => json!({ "text": folder.text, "problem": problem }),
+        Err(problem) => json!({ "text": folder.text, "problem": problem.to_string() }),
     }
 }

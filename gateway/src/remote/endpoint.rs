@@ -93,10 +93,10 @@ fn parse_unless_empty<T: std::str::FromStr>(text: &str) -> Result<Option<T>, T::
 mod tests {
     use super::*;
 
-    fn endpoints(keys: &str) -> Result<Vec<Endpoint>, String> {
+    fn endpoints(keys: &str) -> anyhow::Result<Vec<Endpoint>> {
         let (config, _) =
             Config::parse("f.toml".as_ref(), &format!("[[source]]\nconnect = 'A/TCP/h(1)'\n{keys}"));
-        Endpoint::for_source(&config.sources[0]).map_err(|error| format!("{error:#}"))
+        Endpoint::for_source(&config.sources[0])
     }
 
     #[test]
@@ -111,7 +111,7 @@ mod tests {
             ("cipher_spec = 'RC4_MD5_US'", "cipher_spec"),
             ("ccdt_file = 'ccdt.json'", "not both"),
         ] {
-            let error = endpoints(keys).unwrap_err();
+            let error = format!("{:#}", endpoints(keys).unwrap_err());
             assert!(error.contains(expected), "{keys}: {error}");
         }
     }

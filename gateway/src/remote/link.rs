@@ -18,6 +18,23 @@ pub(crate) struct Link {
     pub(crate) address: String,
 }
 
+/// The reason a link could not be established.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConnectError {
+    #[error(transparent)]
+    Client(ClientError),
+    #[error("cannot inquire the queue manager's attributes (the user needs +inq on the queue manager): {0}")]
+    Inquiry(ClientError),
+    #[error("the queue manager reported no identifier")]
+    NoIdentifier,
+    #[error("the queue manager reported no name")]
+    NoName,
+    #[error("the queue manager is {found}, not {wanted}")]
+    WrongQueueManager { found: QMgrName, wanted: QMgrName },
+    #[error("{}", .0.iter().map(|(address, why)| format!("{address}: {why}")).collect::<Vec<_>>().join("; "))]
+    AllFailed(Vec<(String, Self)>),
+}
+
 /// An error from a call to the remote queue manager.
 #[derive(Debug)]
 pub(crate) enum LinkError {
@@ -81,29 +98,35 @@ pub(crate) fn is_shutdown(reason: Reason) -> bool {
 impl Link {
     /// Connects to the first address that responds and has the expected queue manager. The error lists every
     /// address tried.
-    pub(crate) async fn connect(settings: &RemoteSettings, asynchronous_puts: bool) -> Result<Self, String> {
+    pub(crate) async fn connect(
+        settings: &RemoteSettings,
+        asynchronous_puts: bool,
+    ) -> Result<Self, ConnectError> {
         let mut errors = Vec::new();
         for address in &settings.endpoints {
             let (options, tls) = settings.connect_options(address);
             let options = ConnectOptions { asynchronous_puts, ..options };
             let connected = match net::connect_with(&options, tls.as_ref()).await {
                 Ok(connection) => Self::from_connection(connection, address.to_string()).await,
-                Err(error) => Err(error.to_string()),
+                Err(error) => Err(ConnectError::Client(error)),
             };
-            match connected {
-                Ok(link) if settings.q_mgr.is_none_or(|wanted| wanted == link.q_mgr) => return Ok(link),
-                Ok(link) => {
-                    let wanted = settings.q_mgr.unwrap_or_default();
-                    errors.push(format!("{address}: the queue manager is {}, not {wanted}", link.q_mgr));
-                }
-                Err(why) => errors.push(format!("{address}: {why}")),
-            }
+            let why = match connected {
+                Ok(link) => match settings.q_mgr.filter(|wanted| *wanted != link.q_mgr) {
+                    None => return Ok(link),
+                    Some(wanted) => ConnectError::WrongQueueManager { found: link.q_mgr, wanted },
+                },
+                Err(why) => why,
+            };
+            errors.push((address.to_string(), why));
         }
-        Err(errors.join("; "))
+        Err(ConnectError::AllFailed(errors))
     }
 
     /// Wraps a connection, and inquires the queue manager's name, identifier and dead-letter queue.
-    pub(crate) async fn from_connection(mut connection: Connection, address: String) -> Result<Self, String> {
+    pub(crate) async fn from_connection(
+        mut connection: Connection,
+        address: String,
+    ) -> Result<Self, ConnectError> {
         let od = Mqod { object_type: ObjectType::Q_MGR, ..Mqod::default() };
         let open_options = OpenOptions::INQUIRE | OpenOptions::FAIL_IF_QUIESCING;
         let inquiry = async {
@@ -114,23 +137,15 @@ impl Link {
             connection.close(object.handle, CloseOptions::empty()).await?;
             Ok::<_, ClientError>(found)
         };
-        let found = inquiry.await.map_err(|error| {
-            format!(
-                "cannot inquire the queue manager's attributes (the user needs +inq on the queue \
-                 manager): {error}"
-            )
-        })?;
+        let found = inquiry.await.map_err(ConnectError::Inquiry)?;
         let text =
             |range| found.chars.get(range).map(|bytes| String::from_utf8_lossy(bytes).trim_end().to_owned());
         let dead_letter_queue = text(0..48).filter(|name| !name.is_empty());
         let dead_letter_queue = dead_letter_queue.and_then(|name| QName::new(&name).ok());
-        let q_mgr_id =
-            text(48..96).filter(|id| !id.is_empty()).ok_or("the queue manager reported no identifier")?;
+        let q_mgr_id = text(48..96).filter(|id| !id.is_empty()).ok_or(ConnectError::NoIdentifier)?;
         // Use the inquired name, because the MQCONN reply may only echo the requested one, which can be
         // blank.
-        let q_mgr = text(96..144)
-            .and_then(|name| QMgrName::new(&name).ok())
-            .ok_or("the queue manager reported no name")?;
+        let q_mgr = text(96..144).and_then(|name| QMgrName::new(&name).ok()).ok_or(ConnectError::NoName)?;
         Ok(Self { connection, q_mgr, q_mgr_id, dead_letter_queue, address })
     }
 

@@ -5,11 +5,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mq_wire::{Coding, Mqmd, QMgrName, QName, Reader, Reason};
+use mq_wire::{Coding, DecodeError, Mqmd, QMgrName, QName, Reader, Reason};
 use mqe_exits::{Direction, ExitMessage, Origin};
 use mqsc::Pattern;
 use qmgr::LockOwner;
-use store::BodyFile;
+use store::{BodyFile, StoreError};
 use tokio::sync::Notify;
 
 use super::listener::{Chunk, Interruption, SourceMessage, TransmissionQueue};
@@ -158,12 +158,23 @@ impl TransmissionQueue for LocalQueue {
     }
 }
 
+/// The reason a locked message is unreadable.
+#[derive(Debug, thiserror::Error)]
+enum ReadError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("invalid message descriptor: {0}")]
+    Descriptor(#[from] DecodeError),
+}
+
 /// Reads a locked message for the exits. Also returns the body file that holds its tail, if any.
-async fn read_message(origin: Origin, locked: LockedBody) -> Result<(ExitMessage, Option<BodyFile>), String> {
+async fn read_message(
+    origin: Origin,
+    locked: LockedBody,
+) -> Result<(ExitMessage, Option<BodyFile>), ReadError> {
     let expiry_ms = locked.expiry_ms;
-    let record = crate::core::read(locked.body).await.map_err(|error| error.to_string())?;
-    let mut descriptor = Mqmd::decode(&mut Reader::new(&record.envelope, Coding::NATIVE))
-        .map_err(|error| format!("invalid message descriptor: {error}"))?;
+    let record = crate::core::read(locked.body).await?;
+    let mut descriptor = Mqmd::decode(&mut Reader::new(&record.envelope, Coding::NATIVE))?;
     // Use the remaining expiry, as MQGET would.
     if expiry_ms != 0 {
         descriptor.expiry = crate::clock::remaining_expiry(expiry_ms);

@@ -239,7 +239,7 @@ impl TransmissionQueue for RemoteQueue {
         self.control.set(State::Starting, None, None);
         let mut link = match Link::connect(&self.settings, false).await {
             Ok(link) => link,
-            Err(why) => return Err(Interruption::Retry { why, after: self.backoff.next() }),
+            Err(why) => return Err(Interruption::Retry { why: why.to_string(), after: self.backoff.next() }),
         };
         self.control.edit(|report| {
             report.queue_manager = link.q_mgr.to_string();

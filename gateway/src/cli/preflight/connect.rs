@@ -72,7 +72,12 @@ impl Preflight<'_> {
                 }
             },
             Err(why) => {
-                self.report(Outcome::Failed, "queue manager", why, &self.script.grant_queue_manager());
+                self.report(
+                    Outcome::Failed,
+                    "queue manager",
+                    why.to_string(),
+                    &self.script.grant_queue_manager(),
+                );
             }
         }
         None

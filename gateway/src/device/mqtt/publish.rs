@@ -16,7 +16,7 @@ use sha2::{Digest, Sha256};
 
 use super::reason::{self, Fault};
 use super::topics::Topics;
-use crate::device::metadata::{self, Metadata};
+use crate::device::metadata::{self, Metadata, MetadataError};
 use crate::settings::QueueAddress;
 
 /// The maximum length of correlation data, in bytes.
@@ -36,6 +36,12 @@ pub(super) struct Publication {
     pub(super) correlation: Option<Bytes>,
     /// The reason the publication cannot be put. If set, it only becomes a dead letter.
     pub(super) refusal: Option<Reason>,
+}
+
+impl From<MetadataError> for Fault {
+    fn from(error: MetadataError) -> Self {
+        Self::new(reason::IMPLEMENTATION_SPECIFIC, error.to_string())
+    }
 }
 
 /// Returns the put for a publication.
@@ -63,7 +69,7 @@ pub(super) fn to_put(topics: &Topics, publish: Publish, now_ms: u64) -> Result<P
     };
     let is_digest = |data: &Bytes| data.len() > PACKED_BYTES_MAX && data.len() != size_of::<CorrelId>();
     let kept = correlation.filter(|data| metadata.reply_to.is_some() && is_digest(data));
-    let mut message = metadata.into_message(to, publish.payload, now_ms).map_err(invalid)?;
+    let mut message = metadata.into_message(to, publish.payload, now_ms)?;
     if publish.qos == QoS::AtMostOnce {
         message.descriptor.persistence = Persistence::NOT_PERSISTENT;
     }
@@ -73,11 +79,11 @@ pub(super) fn to_put(topics: &Topics, publish: Publish, now_ms: u64) -> Result<P
             ("_mqtt_qos", Value::Int(publish.qos.value().into())),
             ("_mqtt_retain", Value::Boolean(publish.retain)),
         ] {
-            metadata::set_property(&mut message, name, value).map_err(invalid)?;
+            message.properties.set(name, value).map_err(MetadataError::from)?;
         }
     }
     let correlation = kept.map(|data| Bytes::copy_from_slice(&data));
-    Ok(Publication { put: metadata::to_put(to, message).map_err(invalid)?, correlation, refusal: None })
+    Ok(Publication { put: metadata::to_put(to, message)?, correlation, refusal: None })
 }
 
 /// Returns the dead letter for a publication that cannot be converted to a put. It has no destination, and
@@ -93,7 +99,7 @@ pub(super) fn to_dead_letter(topic: &str, payload: Bytes, fault: Fault) -> Resul
     let nowhere = QueueAddress { queue: QName(Chars::truncated("NONE")), q_mgr: QMgrName::BLANK };
     let topic = Value::Unicode(topic[..topic.floor_char_boundary(DEAD_LETTER_TOPIC_BYTES_MAX)].to_owned());
     let put = Metadata::default().into_message(nowhere, payload, 0).and_then(|mut message| {
-        metadata::set_property(&mut message, "_mqtt_topic", topic)?;
+        message.properties.set("_mqtt_topic", topic)?;
         metadata::to_put(nowhere, message)
     });
     Ok(Publication { put: put.map_err(|_| fault)?, correlation: None, refusal })
