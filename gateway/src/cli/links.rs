@@ -134,12 +134,13 @@ fn link(path: &Path, executable: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    fn run_install(folder: &Path, force: bool) -> Result<String, String> {
+    fn run_install(folder: &Path, force: bool) -> anyhow::Result<String> {
         let mut out = Vec::new();
         let made =
             install(&folder.join("bin"), &folder.join("program"), &["amqsput", "mqrc"], force, &mut out);
-        let text = String::from_utf8(out).unwrap().replace(&folder.display().to_string(), "F");
-        made.map(|()| text).map_err(|error| format!("{error:#}").replace(&folder.display().to_string(), "F"))
+        let shorten = |text: String| text.replace(&folder.display().to_string(), "F");
+        made.map_err(|error| anyhow::anyhow!(shorten(format!("{error:#}"))))?;
+        Ok(shorten(String::from_utf8(out)?))
     }
 
     #[test]
@@ -148,26 +149,26 @@ mod tests {
         let folder = folder.path();
         std::fs::write(folder.join("program"), "").unwrap();
         let made = "F/bin/amqsput -> F/program\nF/bin/mqrc -> F/program\n";
-        assert_eq!(run_install(folder, false).as_deref(), Ok(made));
+        assert_eq!(run_install(folder, false).unwrap(), made);
         let existing =
             "F/bin/amqsput -> F/program (already exists)\nF/bin/mqrc -> F/program (already exists)\n";
-        assert_eq!(run_install(folder, false).as_deref(), Ok(existing));
+        assert_eq!(run_install(folder, false).unwrap(), existing);
 
         let mqrc = folder.join("bin/mqrc");
         std::fs::remove_file(&mqrc).unwrap();
         std::fs::remove_file(folder.join("bin/amqsput")).unwrap();
         std::os::unix::fs::symlink(folder.join("other"), &mqrc).unwrap();
         let refused = "no links were created: F/bin/mqrc links to something else (use --force to replace it)";
-        assert_eq!(run_install(folder, false).unwrap_err(), refused);
+        assert_eq!(run_install(folder, false).unwrap_err().to_string(), refused);
         assert!(!folder.join("bin/amqsput").exists());
-        assert_eq!(run_install(folder, true).as_deref(), Ok(made));
+        assert_eq!(run_install(folder, true).unwrap(), made);
         assert_eq!(std::fs::read_link(&mqrc).unwrap(), folder.join("program"));
 
         std::fs::remove_file(&mqrc).unwrap();
         std::fs::write(&mqrc, "mine").unwrap();
         for force in [false, true] {
             assert_eq!(
-                run_install(folder, force).unwrap_err(),
+                run_install(folder, force).unwrap_err().to_string(),
                 "no links were created: F/bin/mqrc exists and is not a link"
             );
         }

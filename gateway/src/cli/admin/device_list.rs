@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::fmt::Display;
 
+use anyhow::Context;
 use mqe::DeviceId;
 use serde_json::Value;
 use user_input::CappedErrors;
@@ -33,6 +34,7 @@ pub(super) fn parse(file: impl Display, text: &str, purpose: Purpose) -> anyhow:
     let entries = if is_json {
         parse_json(&file, text)?
     } else {
+        let check_token = |token: &str| token_digest(token).map(drop).map_err(|error| error.to_string());
         let list = list::parse(&file, text, |name| Some(DeviceId::new(name).ok()?.name()), check_token)?;
         list.note.iter().for_each(|note| eprintln!("{note}"));
         if let Some((line, problem)) =
@@ -64,10 +66,6 @@ pub(super) fn parse(file: impl Display, text: &str, purpose: Purpose) -> anyhow:
     Ok(entries.into_iter().map(|entry| (entry.name, entry.token)).collect())
 }
 
-fn check_token(token: &str) -> Result<(), String> {
-    token_digest(token).map(drop).map_err(|error| error.to_string())
-}
-
 /// Parses one or more JSON documents, each of which is a device, an array of devices, or an object that wraps
 /// such an array. The `line` of an entry is its position in the list.
 fn parse_json(file: impl Display, text: &str) -> anyhow::Result<Vec<Entry>> {
@@ -92,11 +90,11 @@ fn parse_json(file: impl Display, text: &str) -> anyhow::Result<Vec<Entry>> {
     let (mut entries, mut problems, mut seen) = (Vec::new(), CappedErrors::default(), HashMap::new());
     for (position, device) in (1..).zip(&devices) {
         let entry = name_and_token(device).and_then(|(name, token)| {
-            let id = DeviceId::new(name).map_err(|error| error.to_string())?;
-            token.map(check_token).transpose()?;
+            let id = DeviceId::new(name)?;
+            token.map(token_digest).transpose()?;
             match *seen.entry(id.name()).or_insert(position) {
                 first if first < position => {
-                    Err(format!("the device is listed twice, first as entry {first}"))
+                    anyhow::bail!("the device is listed twice, first as entry {first}")
                 }
                 _ => Ok(Entry { line: position, name: name.to_owned(), token: token.map(str::to_owned) }),
             }
@@ -138,7 +136,7 @@ fn name_keys(device: &Value) -> Vec<(&str, &str)> {
     list::name_columns(&keys).into_iter().map(|at| fields[at]).collect()
 }
 
-fn name_and_token(device: &Value) -> Result<(&str, Option<&str>), String> {
+fn name_and_token(device: &Value) -> anyhow::Result<(&str, Option<&str>)> {
     if let Some(name) = device.as_str() {
         return Ok((name, None));
     }
@@ -148,10 +146,13 @@ fn name_and_token(device: &Value) -> Result<(&str, Option<&str>), String> {
         .flatten()
         .any(|(key, value)| list::is_token_heading(key) && value.is_number())
     {
-        return Err("the token is a number; put it in quotation marks".to_owned());
+        anyhow::bail!("the token is a number; put it in quotation marks");
     }
     let name = unique_value(name_keys(device), "device name")?;
-    let name = name.ok_or("this JSON has no device name; expected a list of objects with `name`, `id`, `deviceId` or `thingName`")?;
+    let name = name.context(
+        "this JSON has no device name; expected a list of objects with `name`, `id`, `deviceId` or \
+         `thingName`",
+    )?;
     Ok((
         name,
         unique_value(
@@ -162,10 +163,10 @@ fn name_and_token(device: &Value) -> Result<(&str, Option<&str>), String> {
 }
 
 /// Returns the value that all `fields` share, or an error if they differ.
-fn unique_value<'a>(fields: Vec<(&str, &'a str)>, what: &str) -> Result<Option<&'a str>, String> {
+fn unique_value<'a>(fields: Vec<(&str, &'a str)>, what: &str) -> anyhow::Result<Option<&'a str>> {
     let Some((key, value)) = fields.first() else { return Ok(None) };
     match fields.iter().find(|(_, other)| other != value) {
-        Some((other, _)) => Err(format!("`{key}` and `{other}` could both be the {what}; remove one")),
+        Some((other, _)) => anyhow::bail!("`{key}` and `{other}` could both be the {what}; remove one"),
         None => Ok(Some(value)),
     }
 }
@@ -174,8 +175,8 @@ fn unique_value<'a>(fields: Vec<(&str, &'a str)>, what: &str) -> Result<Option<&
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> Result<String, String> {
-        let lines = parse("f", text, Purpose::SetTokens).map_err(|error| error.to_string())?;
+    fn read(text: &str) -> anyhow::Result<String> {
+        let lines = parse("f", text, Purpose::SetTokens)?;
         Ok(lines.into_iter().map(|(name, token)| format!("{name}={} ", token.unwrap_or_default())).collect())
     }
 
@@ -183,10 +184,10 @@ mod tests {
     fn errors_show_line_but_not_token() {
         assert_eq!(read("# depot\nA\n\nB,0123456789abcdef\n").unwrap(), "A= B=0123456789abcdef ");
         let shared = "A 0123456789abcdef\nB 0123456789abcdef\n";
-        assert!(read(shared).unwrap_err().starts_with("f:2: the same token"));
+        assert!(read(shared).unwrap_err().to_string().starts_with("f:2: the same token"));
         assert!(parse("f", shared, Purpose::Select).is_ok());
         assert!(parse("f", "SPARE\nPUMP2", Purpose::Select).is_ok());
-        let errors = read("A_1\nA-1\nB secret\nC;secret\nD x y\n").unwrap_err();
+        let errors = read("A_1\nA-1\nB secret\nC;secret\nD x y\n").unwrap_err().to_string();
         assert_eq!(errors.lines().map(|line| &line[..3]).collect::<Vec<_>>(), ["f:2", "f:3", "f:4", "f:5"]);
         assert!(!errors.contains("secret"), "{errors}");
     }
@@ -205,7 +206,7 @@ mod tests {
             "{\"id\": \"till-7\", \"tags\": []}\n{\"id\": \"till-8\", \"deviceId\": \"till-8\"}\n",
             r#"{"data": [{"id": {"id": "u7"}, "name": "till-7"}, {"id": 8, "name": "till-8"}]}"#,
         ] {
-            assert_eq!(read(text).as_deref(), Ok("till-7= till-8= "), "{text}");
+            assert_eq!(read(text).expect(text), "till-7= till-8= ", "{text}");
         }
         assert_eq!(read(r#"[{"name": "A", "token": "0123456789abcdef"}]"#).unwrap(), "A=0123456789abcdef ");
         assert_eq!(read("till-spare\ntill-7\ntill-8").unwrap(), "till-spare= till-7= till-8= ");
@@ -228,7 +229,7 @@ mod tests {
             (r#"["till-7", "till:7"]"#, "f: entry 2: the device is listed twice"),
             ("[\n{\"name\": s3cret}]", "f:2: not valid JSON"),
         ] {
-            let error = read(text).unwrap_err();
+            let error = read(text).unwrap_err().to_string();
             assert!(error.contains(expected) && !error.contains("s3cret"), "{text}: {error}");
         }
     }

@@ -46,12 +46,10 @@ pub(in crate::cli) struct BrowseArgs {
     json: bool,
 }
 
-fn parse_id(text: &str) -> Result<MsgId, String> {
+fn parse_id(text: &str) -> anyhow::Result<MsgId> {
     let digits = text.strip_prefix("X'").and_then(|rest| rest.strip_suffix('\'')).unwrap_or(text);
     let id = MsgId::from_hex(digits).filter(|id| !id.is_none());
-    id.ok_or_else(|| {
-        "a MsgId must be an even number of hexadecimal digits, at most 48, and not all zeros".to_owned()
-    })
+    id.context("a MsgId must be an even number of hexadecimal digits, at most 48, and not all zeros")
 }
 
 pub(in crate::cli) fn run(args: &BrowseArgs) -> anyhow::Result<()> {
@@ -123,8 +121,8 @@ mod tests {
 
     #[test]
     fn parses_hexadecimal_message_ids() {
-        assert_eq!(parse_id("0102").map(|id| id.0[..3].to_vec()), Ok(vec![1, 2, 0]));
-        assert_eq!(parse_id(&format!("X'{}'", "AB".repeat(24))).map(|id| id.0), Ok([0xAB; 24]));
+        assert_eq!(parse_id("0102").map(|id| id.0[..3].to_vec()).unwrap(), vec![1, 2, 0]);
+        assert_eq!(parse_id(&format!("X'{}'", "AB".repeat(24))).map(|id| id.0).unwrap(), [0xAB; 24]);
         for invalid in ["", "0", "00", "xy", &"AB".repeat(25)] {
             assert!(parse_id(invalid).is_err(), "{invalid}");
         }

@@ -105,8 +105,8 @@ fn choices(attribute: Attribute) -> impl Iterator<Item = Keyword> {
     words.iter().map(|(word, _)| *word)
 }
 
-fn parse_choice(attribute: Attribute, text: &str) -> Result<Keyword, String> {
-    choices(attribute).find(|word| word.word().eq_ignore_ascii_case(text)).ok_or_else(|| {
+fn parse_choice(attribute: Attribute, text: &str) -> anyhow::Result<Keyword> {
+    choices(attribute).find(|word| word.word().eq_ignore_ascii_case(text)).with_context(|| {
         format!("expected one of {}", choices(attribute).map(lowercase).collect::<Vec<_>>().join(", "))
     })
 }
@@ -115,13 +115,13 @@ fn lowercase(word: Keyword) -> String {
     word.word().to_ascii_lowercase()
 }
 
-pub(super) fn object_type(text: &str) -> Result<Keyword, String> {
+pub(super) fn object_type(text: &str) -> anyhow::Result<Keyword> {
     parse_choice(Attribute::OBJTYPE, full_type_name(text))
 }
 
 /// Parses `+authority` or its revocation. Returns `true` for a grant, and the authority's MQSC keyword.
-fn parse_change(text: &str) -> Result<(bool, String), String> {
-    let word = text.strip_prefix(['+', REMOVAL]).ok_or("write +put to grant, or -put to revoke")?;
+fn parse_change(text: &str) -> anyhow::Result<(bool, String)> {
+    let word = text.strip_prefix(['+', REMOVAL]).context("write +put to grant, or -put to revoke")?;
     let word = if word.eq_ignore_ascii_case(REMOVE) {
         REMOVE
     } else {

@@ -56,8 +56,8 @@ pub(in crate::cli) fn run(args: &ReDriveArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn msg_id(text: &str) -> Result<MsgId, String> {
+fn msg_id(text: &str) -> anyhow::Result<MsgId> {
     let digits = text.trim_start_matches("X'").trim_end_matches('\'');
     let id = hex::FromHex::from_hex(digits).ok();
-    id.map(MsgId).ok_or_else(|| "a MsgId must be 48 hexadecimal digits, as shown by amqsbcg".to_owned())
+    id.map(MsgId).context("a MsgId must be 48 hexadecimal digits, as shown by amqsbcg")
 }

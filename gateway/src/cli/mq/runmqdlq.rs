@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::Args;
-use mq_wire::{QMgrName, QName};
+use mq_wire::{NameError, QMgrName, QName};
 use user_input::{CappedErrors, Kind};
 
 use super::connect::{ADMIN_CHANNEL, AdminConnectArgs};
@@ -67,12 +67,12 @@ fn trigger_field(text: &str, range: std::ops::Range<usize>) -> Option<&str> {
 
 /// Parses a queue name or extracts it from a trigger message, so that a trigger monitor can start the handler
 /// directly.
-fn queue(text: &str) -> Result<QName, String> {
-    QName::new(trigger_field(text, 8..56).unwrap_or(text)).map_err(|error| error.to_string())
+fn queue(text: &str) -> Result<QName, NameError> {
+    QName::new(trigger_field(text, 8..56).unwrap_or(text))
 }
 
-fn q_mgr(text: &str) -> Result<QMgrName, String> {
-    QMgrName::new(trigger_field(text, 684..732).unwrap_or(text)).map_err(|error| error.to_string())
+fn q_mgr(text: &str) -> Result<QMgrName, NameError> {
+    QMgrName::new(trigger_field(text, 684..732).unwrap_or(text))
 }
 
 pub(in crate::cli) fn run(args: &RunmqdlqArgs) -> ExitCode {

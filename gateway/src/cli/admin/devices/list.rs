@@ -101,13 +101,13 @@ pub(super) fn state(device: &DeviceReport) -> String {
     if flags.is_empty() { device.state.clone() } else { flags.join(",") }
 }
 
-fn parse_seconds(text: &str) -> Result<u64, &'static str> {
+fn parse_seconds(text: &str) -> anyhow::Result<u64> {
     let duration =
         text.parse::<Span>().and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
     duration
         .ok()
         .and_then(|duration| duration.as_secs().try_into().ok())
-        .ok_or("expected a duration such as 90s, 15m, 12h or 7d")
+        .ok_or_else(|| anyhow::anyhow!("expected a duration such as 90s, 15m, 12h or 7d"))
 }
 
 #[cfg(test)]
@@ -117,7 +117,7 @@ mod tests {
     #[test]
     fn printed_age_parses_back() {
         for (text, s) in [("59s", 59), ("1m1s", 61), ("2h0m", 7_200), ("7d3h", 615_600)] {
-            assert_eq!((age(0, s * 1_000).as_str(), parse_seconds(text)), (text, Ok(s)));
+            assert_eq!((age(0, s * 1_000).as_str(), parse_seconds(text).unwrap()), (text, s));
         }
         assert!(parse_seconds("7").is_err() && parse_seconds("-1h").is_err());
     }
