@@ -86,7 +86,8 @@ pub(crate) struct DeviceServer {
 pub(crate) fn start(
     server: &Arc<DeviceServer>,
     native: Listener,
-    (mqtt, http): (Option<Listener>, Option<Listener>),
+    mqtt: Option<Listener>,
+    http: Option<Listener>,
     tasks: &Supervisor,
 ) -> std::io::Result<()> {
     for peer in &server.peers {
@@ -126,7 +127,7 @@ fn listen<F: Future<Output = ()> + Send + 'static>(
     let serve = move |accepted| serve(Arc::clone(&server), accepted);
     tasks.spawn(
         name,
-        net::accept((listener, net::SocketKind::Device), sockets, tasks.tracker.clone(), stop, serve),
+        net::accept(listener, net::SocketKind::Device, sockets, tasks.tracker.clone(), stop, serve),
     );
 }
 

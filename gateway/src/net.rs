@@ -131,7 +131,8 @@ pub(crate) fn empty_connections() -> u64 {
 
 /// Accepts connections until `stop` is cancelled, and spawns a task on `tracker` for each.
 pub(crate) async fn accept<F, Fut>(
-    (listener, kind): (Listener, SocketKind),
+    listener: Listener,
+    kind: SocketKind,
     connections: Arc<Semaphore>,
     tracker: TaskTracker,
     stop: CancellationToken,

@@ -25,7 +25,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock;
 use crate::core::{
-    Command, CoreHandle, Lane, LocalOutcome, NextBatch, NextEntry, OutboxCommand, OutboxShared, Stopped, read,
+    BatchLimits, Command, CoreHandle, Lane, LocalOutcome, NextBatch, NextEntry, OutboxCommand, OutboxShared,
+    Stopped, read,
 };
 use crate::remote::{
     Backoff, DeadLetterWriter, Link, LinkError, RemoteSettings, SyncDirection, SyncKey, SyncLookup,
@@ -45,7 +46,7 @@ pub(crate) struct OutboxTask {
     control: Arc<SourceControl>,
     shared: Arc<OutboxShared>,
     /// The maximum number of messages and bytes in a unit of work.
-    limits: (usize, u64),
+    limits: BatchLimits,
     stop: CancellationToken,
     backoff: Backoff,
     unit_limit: UnitLimit,
@@ -87,7 +88,7 @@ impl OutboxTask {
         store: [u8; 16],
         control: Arc<SourceControl>,
         shared: Arc<OutboxShared>,
-        limits: (usize, u64),
+        limits: BatchLimits,
         stop: CancellationToken,
     ) -> Self {
         let backoff = Backoff::new(&settings.name, &store);
@@ -221,7 +222,8 @@ impl OutboxTask {
 
     async fn next_batch(&self, core: &CoreHandle) -> Result<NextBatch, Interruption> {
         let source = self.settings.name.clone();
-        let (messages_max, bytes_max) = (self.unit_limit.apply(self.limits.0), self.limits.1);
+        let messages_max = self.unit_limit.apply(self.limits.messages_max);
+        let bytes_max = self.limits.bytes_max as u64;
         let next = |answer| Command::Outbox {
             command: OutboxCommand::Next { source, messages_max, bytes_max, answer },
         };

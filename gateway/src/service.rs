@@ -524,14 +524,15 @@ impl Service {
         // MQCONN.
         let stop = self.connections.clone();
         let accept = net::accept(
-            (sockets.mq, net::SocketKind::Mq),
+            sockets.mq,
+            net::SocketKind::Mq,
             connections,
             self.tasks.tracker.clone(),
             stop,
             serve,
         );
         self.tasks.spawn("MQ listener", accept);
-        device::start(&self.devices, sockets.devices, (sockets.mqtt, sockets.http), &self.tasks)?;
+        device::start(&self.devices, sockets.devices, sockets.mqtt, sockets.http, &self.tasks)?;
         sockets.admin.map_or(Ok(()), |listener| self.start_admin(config, listener, token))
     }
 

@@ -75,7 +75,7 @@ pub(crate) async fn refuse(
             }
         };
         let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        net::accept((listener, kind), connections, tracker.clone(), stop.clone(), serve).await;
+        net::accept(listener, kind, connections, tracker.clone(), stop.clone(), serve).await;
     };
     tokio::join!(
         listen(Some(listeners.mq), mq, &certificates.mq),

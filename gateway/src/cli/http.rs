@@ -236,25 +236,25 @@ impl ServiceArgs {
         // Read the token before connecting, because a connection error would hide that the data directory is
         // wrong.
         self.token()?;
-        self.request_via(self.link()?, time, method, path, body)
+        let (address, link) = self.link()?;
+        self.request_via(&address, link, time, ApiRequest { method, path, body })
     }
 
     fn request_via(
         &self,
-        (address, link): (String, Link),
+        address: &str,
+        link: Link,
         time: Option<Duration>,
-        method: &str,
-        path: &str,
-        body: &str,
+        request: ApiRequest<'_>,
     ) -> anyhow::Result<Response> {
-        let (token, host) = (self.token()?, link.host(&address));
-        let send = || exchange((host, host), link, &token, time, method, path, body);
+        let (token, host) = (self.token()?, link.host(address));
+        let send = || exchange(host, host, link, &token, time, request);
         // Use a separate thread, because the caller may be inside a Tokio runtime and the TLS transport
         // blocks on its own runtime.
         let response = std::thread::scope(|scope| scope.spawn(send).join());
         response
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-            .map_err(|error| connection_error(error, &address))
+            .map_err(|error| connection_error(error, address))
     }
 
     /// Sends a GET request and returns the JSON body. Fails on any status other than 200.
@@ -311,7 +311,10 @@ impl ServiceArgs {
         self.token()?;
         let (first, mut reasons) = (self.last_active.load(Ordering::Relaxed), Vec::new());
         for (index, node) in nodes.iter().enumerate().cycle().skip(first).take(nodes.len()) {
-            let probe = |link| self.request_via(link, Some(CONNECT_TIME_MAX), "GET", "/ha", "");
+            let request = ApiRequest { method: "GET", path: "/ha", body: "" };
+            let probe = |(address, link): (String, _)| {
+                self.request_via(&address, link, Some(CONNECT_TIME_MAX), request)
+            };
             let reason = match self.link_to(node.clone()).and_then(probe) {
                 Ok(Response { status: 200, body }) if is_standby(&body) => "a standby".to_owned(),
                 // A gateway without [ha] may not have the route.
@@ -410,15 +413,22 @@ fn first_reachable<T>(
     Err(last)
 }
 
+/// A request to the admin API.
+#[derive(Clone, Copy)]
+struct ApiRequest<'a> {
+    method: &'a str,
+    path: &'a str,
+    body: &'a str,
+}
+
 /// Sends one request to the first of `addresses` that accepts a connection. A request is never sent twice.
 fn exchange(
-    (host, addresses): (&str, impl ToSocketAddrs),
+    host: &str,
+    addresses: impl ToSocketAddrs,
     link: Link,
     token: &str,
     read_time: Option<Duration>,
-    method: &str,
-    path: &str,
-    body: &str,
+    ApiRequest { method, path, body }: ApiRequest<'_>,
 ) -> anyhow::Result<Response> {
     let config = Agent::config_builder()
         .proxy(None)
@@ -498,15 +508,8 @@ mod tests {
     }
 
     fn post(addresses: &[SocketAddr]) -> anyhow::Result<Response> {
-        exchange(
-            ("gateway", addresses),
-            Link::Plain,
-            "token",
-            Some(Duration::from_secs(10)),
-            "POST",
-            "/operate",
-            "{}",
-        )
+        let request = ApiRequest { method: "POST", path: "/operate", body: "{}" };
+        exchange("gateway", addresses, Link::Plain, "token", Some(Duration::from_secs(10)), request)
     }
 
     #[test]

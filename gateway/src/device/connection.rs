@@ -56,8 +56,10 @@ pub(super) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
     let counted = server.count.enter();
     async {
         let needs_tls = Frame::error(ErrorCode::PROTOCOL, 0, "this port requires TLS").to_bytes(RequestId(0));
-        let tls = (server.certificates.devices.as_ref(), needs_tls);
-        let Some((pipe, origin, pending_login)) = secure::accept(&server, conn, accepted, tls).await else {
+        let tls = server.certificates.devices.as_ref();
+        let Some((pipe, origin, pending_login)) =
+            secure::accept(&server, conn, accepted, tls, needs_tls).await
+        else {
             return;
         };
         let Ok(core_conn) = CoreConnection::open(&server, &core).await else { return };
@@ -318,7 +320,8 @@ impl<'a> Connection<'a> {
                 let proof = Box::pin(Link::accept(
                     self.server.names.gateway,
                     &self.server.peers,
-                    (gateway, &frame),
+                    gateway,
+                    &frame,
                     &mut self.transport.pipe,
                 ));
                 return Err(tokio::select! {

@@ -166,7 +166,9 @@ impl<'a> CoreConnection<'a> {
     /// position is durable.
     pub(super) async fn join(
         &mut self,
-        (id, token, caller): (DeviceId, &[u8], Caller),
+        id: DeviceId,
+        token: &[u8],
+        caller: Caller,
         join: Join,
     ) -> Result<(Joined, Arc<TopicRules>, Option<Position>), Failure> {
         let hello = Hello { token: bytes::Bytes::copy_from_slice(token), ..Hello::new(id.name()) };

@@ -69,8 +69,9 @@ pub(super) async fn serve(server: Arc<DeviceServer>, router: Router, accepted: A
     let conn = ConnId(server.core.connection().conn().0);
     let span = telemetry::device_connection(conn, accepted.peer);
     async {
-        let tls = (server.certificates.http.as_ref(), Bytes::from_static(NEEDS_TLS));
-        let Some((pipe, origin, mut pending_login)) = secure::accept(&server, conn, accepted, tls).await
+        let (tls, needs_tls) = (server.certificates.http.as_ref(), Bytes::from_static(NEEDS_TLS));
+        let Some((pipe, origin, mut pending_login)) =
+            secure::accept(&server, conn, accepted, tls, needs_tls).await
         else {
             return;
         };

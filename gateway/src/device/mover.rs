@@ -105,10 +105,11 @@ async fn run_link(
     retry: &mut Duration,
 ) -> anyhow::Result<()> {
     let tls = peer.uses_tls.then(|| server.certificates.outbound()).transpose()?;
-    let linked = Link::connect(server.names.gateway, peer, tls.as_ref(), server.handshake_timeout).await?;
+    let (link, pipe) =
+        Link::connect(server.names.gateway, peer, tls.as_ref(), server.handshake_timeout).await?;
     // The peer uses only the newest link, so a replaced node must not send on one.
     core.confirm_lease().await?;
-    let ended = send_rounds(core, peer, linked, retry).await;
+    let ended = send_rounds(core, peer, link, pipe, retry).await;
     let ended = ended.with_context(|| format!("the link to {} failed", peer.addresses[0]));
     if ended.is_err() {
         // Try the next address first, because the peer's standby may have taken over and a hung node would
@@ -121,7 +122,8 @@ async fn run_link(
 async fn send_rounds(
     core: &CoreHandle,
     peer: &Peer,
-    (mut link, mut pipe): (Link, Pipe),
+    mut link: Link,
+    mut pipe: Pipe,
     retry: &mut Duration,
 ) -> anyhow::Result<()> {
     let mut used = clock::now().instant;

@@ -69,8 +69,10 @@ pub(super) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
     let conn = ConnId(core.conn().0);
     let span = telemetry::device_connection(conn, accepted.peer);
     async {
-        let tls = (server.certificates.mqtt.as_ref(), Bytes::new());
-        if let Some((pipe, origin, pending_login)) = secure::accept(&server, conn, accepted, tls).await {
+        let tls = server.certificates.mqtt.as_ref();
+        if let Some((pipe, origin, pending_login)) =
+            secure::accept(&server, conn, accepted, tls, Bytes::new()).await
+        {
             run_connection(&server, &core, Wire::new(pipe, server.write_stall), origin, pending_login).await;
         }
     }
@@ -142,14 +144,14 @@ async fn run_connection(
         id = Some(device);
         let takeovers = &server.traffic.takeovers;
         let waits = !takeovers.contains(device.name())
-            || Box::pin(credentials_are_valid(core, server, (device, &origin), &connect)).await?;
+            || Box::pin(credentials_are_valid(core, server, device, &origin, &connect)).await?;
         let (ticket, caught_up) = takeovers.enter(device.name(), ConnId(core.conn().0), waits);
         // Limit the wait, because an earlier connection may be stuck writing to a broken link.
         let _ = Box::pin(tokio::time::timeout(server.handshake_timeout / 2, caught_up)).await;
         let (mut core_conn, has_will) =
             (CoreConnection::open(server, core).await?, connect.last_will.is_some());
         let run = async {
-            let mut session = Box::pin(accept(&mut core_conn, &mut wire, (device, origin), connect)).await?;
+            let mut session = Box::pin(accept(&mut core_conn, &mut wire, device, origin, connect)).await?;
             session.run(&mut core_conn, &mut wire, &ticket).await
         };
         let outcome = tokio::select! {
@@ -196,7 +198,8 @@ async fn await_connect(
 async fn credentials_are_valid(
     core: &CoreHandle,
     server: &DeviceServer,
-    (id, origin): (DeviceId, &Origin),
+    id: DeviceId,
+    origin: &Origin,
     connect: &Connect,
 ) -> Result<bool, Failure> {
     let hello = Hello { token: connect.password.clone().unwrap_or_default(), ..Hello::new(id.name()) };
@@ -208,7 +211,8 @@ async fn credentials_are_valid(
 async fn accept<'a>(
     core_conn: &mut CoreConnection<'a>,
     wire: &mut Wire,
-    (id, origin): (DeviceId, Origin),
+    id: DeviceId,
+    origin: Origin,
     mut connect: Box<Connect>,
 ) -> Result<Box<Session<'a>>, CloseReason> {
     let server = core_conn.server;
@@ -226,7 +230,7 @@ async fn accept<'a>(
         let rules = core_conn.core.query(move |core| core.topic_rules(&id.name())).await?;
         match wills::to_put(&Topics::new(id, rules, server.names.q_mgr), will) {
             Ok(will) => join.will = Some(will),
-            Err(fault) if credentials_are_valid(core_conn.core, server, (id, &origin), &connect).await? => {
+            Err(fault) if credentials_are_valid(core_conn.core, server, id, &origin, &connect).await? => {
                 core_conn.send_hosted(refusal_command(id, fault.text.clone())).await?;
                 return Err(fault.into());
             }
@@ -235,8 +239,8 @@ async fn accept<'a>(
             Err(fault) => invalid_will = Some(fault),
         }
     }
-    let credentials = (id, connect.password.as_deref().unwrap_or_default(), origin.caller(server, id)?);
-    let (joined, rules, after_durable) = core_conn.join(credentials, join).await?;
+    let (token, caller) = (connect.password.as_deref().unwrap_or_default(), origin.caller(server, id)?);
+    let (joined, rules, after_durable) = core_conn.join(id, token, caller, join).await?;
     invalid_will.map_or(Ok(()), Err)?;
     if joined.owes_wills {
         wills::put_pending(core_conn.core, server, id.name()).await?;

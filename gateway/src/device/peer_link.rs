@@ -148,7 +148,8 @@ impl Link {
     pub(super) async fn accept(
         own: QMgrName,
         peers: &[Peer],
-        (caller, peer_frame): (QMgrName, &Frame),
+        caller: QMgrName,
+        peer_frame: &Frame,
         pipe: &mut Pipe,
     ) -> anyhow::Result<Self> {
         let Some(peer) = peers.iter().find(|peer| peer.name == caller) else {

@@ -20,7 +20,8 @@ pub(super) async fn accept<'a>(
     server: &'a DeviceServer,
     conn: ConnId,
     Accepted { mut pipe, peer, over_limit, .. }: Accepted,
-    (acceptor, needs_tls): (Option<&Acceptor>, Bytes),
+    acceptor: Option<&Acceptor>,
+    needs_tls: Bytes,
 ) -> Option<(Pipe, Origin, PendingLogin<'a>)> {
     tracing::debug!("connected");
     pipe.tolerate_slow_link();

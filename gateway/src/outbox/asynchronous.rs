@@ -40,9 +40,9 @@ impl OpenConnection {
         }
         self.link.connection.gather_puts(GATHERED_BYTES_MAX);
         let (mut unanswered, mut refused) = (0, false);
-        for (entry, message) in messages {
+        for (entry, (md, body)) in messages {
             control.record_progress(Duration::ZERO);
-            match self.put1(settings, &entry, message, PutOptions::ASYNC_RESPONSE).await {
+            match self.put1(settings, &entry, md, body, PutOptions::ASYNC_RESPONSE).await {
                 Ok(put) => unanswered += i64::from(!put.answered),
                 Err(LinkError::Refused(..) | LinkError::Unit(..)) => {
                     refused = true;

@@ -88,7 +88,7 @@ impl OpenConnection {
         };
         let refused = match entry.kind {
             EntryKind::Put => {
-                match self.put1(settings, entry, (md.clone(), body.clone()), PutOptions::empty()).await {
+                match self.put1(settings, entry, md.clone(), body.clone(), PutOptions::empty()).await {
                     Ok(_) => None,
                     Err(LinkError::Refused(reason, why)) => Some((reason, why)),
                     Err(failed) => return Err(failed),
@@ -171,7 +171,8 @@ impl OpenConnection {
         &mut self,
         settings: &RemoteSettings,
         entry: &OutboxEntry,
-        (mut md, body): (Mqmd, Bytes),
+        mut md: Mqmd,
+        body: Bytes,
         mut options: PutOptions,
     ) -> Result<mq_client::PutResult, LinkError> {
         let object_name = ObjectName::from(entry.message.queue);

@@ -60,7 +60,8 @@ impl SourceTasks {
                 core: core.connection(),
                 queue: LocalQueue::new(
                     q_mgr,
-                    queues,
+                    queues.0,
+                    queues.1,
                     holder,
                     bodies,
                     Arc::clone(arrived),
@@ -96,7 +97,7 @@ impl SourceTasks {
                     store,
                     control,
                     Arc::clone(shared),
-                    (section.batch_messages_max as usize, section.batch_bytes_max),
+                    limits(section.batch_messages_max, section.batch_bytes_max),
                     stop.clone(),
                 );
                 tasks.outboxes.push((settings.name.clone(), outbox));

@@ -42,7 +42,8 @@ pub(crate) struct LocalQueue {
 impl LocalQueue {
     pub(crate) fn new(
         q_mgr: QMgrName,
-        (queue, further): (QName, Arc<[Pattern]>),
+        queue: QName,
+        further: Arc<[Pattern]>,
         holder: LockOwner,
         bodies: Bodies,
         arrived: Arc<Notify>,

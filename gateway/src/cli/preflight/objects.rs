@@ -73,7 +73,7 @@ impl Preflight<'_> {
             .grant(&queue.to_string(), &format!("GET,BROWSE,INQ,PUT{}", self.script.setid_authority()));
         let define = self.script.define_transmission_queue() + &grant;
         let options = OpenOptions::BROWSE | OpenOptions::INQUIRE | OpenOptions::OUTPUT;
-        if !self.can_open(link, check, (queue_descriptor(queue), options), &define, &grant).await? {
+        if !self.can_open(link, check, queue_descriptor(queue), options, &define, &grant).await? {
             return Ok(());
         }
         match try_open(link, queue_descriptor(queue), OpenOptions::INPUT_EXCLUSIVE).await? {
@@ -133,8 +133,7 @@ impl Preflight<'_> {
             };
             let grant = self.script.grant(&alias, &format!("PUT{}", self.script.setid_authority()));
             let define = self.script.define_alias(&alias) + &grant;
-            self.can_open(link, &format!("alias {alias}"), (od, OpenOptions::OUTPUT), &define, &grant)
-                .await?;
+            self.can_open(link, &format!("alias {alias}"), od, OpenOptions::OUTPUT, &define, &grant).await?;
         }
         Ok(())
     }
@@ -149,7 +148,7 @@ impl Preflight<'_> {
         let check = &format!("dead-letter queue {queue}");
         let grant = self.script.grant(&queue.to_string(), "PUT,SETALL") + &self.script.grant_queue_manager();
         let define = format!("DEFINE QLOCAL('{queue}') DEFPSIST(YES) NOREPLACE\n{grant}");
-        if self.can_open(link, check, (queue_descriptor(queue), OpenOptions::OUTPUT), &define, &grant).await?
+        if self.can_open(link, check, queue_descriptor(queue), OpenOptions::OUTPUT, &define, &grant).await?
             && try_open(link, queue_descriptor(queue), OpenOptions::OUTPUT | OpenOptions::SET_ALL_CONTEXT)
                 .await?
                 .is_err()
@@ -203,7 +202,8 @@ impl Preflight<'_> {
             .can_open(
                 link,
                 check,
-                (queue_descriptor(queue), options),
+                queue_descriptor(queue),
+                options,
                 &(define_sync_queue(queue) + &grant),
                 &grant,
             )
@@ -279,7 +279,8 @@ impl Preflight<'_> {
         &mut self,
         link: &mut Link,
         check: &str,
-        (od, options): (Mqod, OpenOptions),
+        od: Mqod,
+        options: OpenOptions,
         define: &str,
         grant: &str,
     ) -> Result<bool, ClientError> {

@@ -178,7 +178,7 @@ impl FromRequestParts<Arc<Sessions>> for Device {
 
 impl Device {
     async fn call(&self, call: Call) -> Result<Reply, Refusal> {
-        self.sessions.call((self.id, &self.token, self.caller), call).await
+        self.sessions.call(self.id, &self.token, self.caller, call).await
     }
 
     async fn settle(

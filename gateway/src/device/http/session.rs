@@ -83,14 +83,16 @@ impl Sessions {
     /// Makes a call in the device's session, and logs in first if there is none.
     pub(super) async fn call(
         self: &Arc<Self>,
-        (id, token, caller): (DeviceId, &[u8], Caller),
+        id: DeviceId,
+        token: &[u8],
+        caller: Caller,
         call: Call,
     ) -> Result<Reply, Refusal> {
         let key = Key(id, Sha256::digest(token).into(), caller.address, caller.certified);
         let (responder, reply) = oneshot::channel();
         let start = || {
             let (sender, calls) = mpsc::channel(REQUESTS_MAX);
-            let task = Arc::clone(self).serve(key, (token.to_vec(), caller), calls);
+            let task = Arc::clone(self).serve(key, token.to_vec(), caller, calls);
             self.tracker.spawn(task.in_current_span());
             sender
         };
@@ -102,7 +104,8 @@ impl Sessions {
     async fn serve(
         self: Arc<Self>,
         key: Key,
-        (token, caller): (Vec<u8>, Caller),
+        token: Vec<u8>,
+        caller: Caller,
         calls: mpsc::Receiver<(Call, Responder)>,
     ) {
         let _counted = self.server.count.enter();
@@ -115,7 +118,7 @@ impl Sessions {
                 biased;
                 () = core.ended() => Err(Failure::Recovery),
                 () = self.server.quiesce.cancelled() => Err(Refusal::stopping().into()),
-                outcome = session.run(&mut core_conn, (&token, caller)) => outcome,
+                outcome = session.run(&mut core_conn, &token, caller) => outcome,
             };
             core_conn.close().await;
             outcome
@@ -191,11 +194,12 @@ impl Session<'_> {
     async fn run(
         &mut self,
         core_conn: &mut CoreConnection<'_>,
-        (token, caller): (&[u8], Caller),
+        token: &[u8],
+        caller: Caller,
     ) -> Result<(), Failure> {
         let mut join = Join::default();
         (join.protocol, join.expiry_s, join.window) = (Protocol::Http, u32::MAX, 1);
-        let (joined, _, after_durable) = core_conn.join((self.key.0, token, caller), join).await?;
+        let (joined, _, after_durable) = core_conn.join(self.key.0, token, caller, join).await?;
         core_conn.wait_durable(after_durable).await?;
         let (mut next_put, mut delivery) = (joined.next_put, None);
         loop {

@@ -124,7 +124,9 @@ impl Inbound {
     /// Adds a publication, or its refusal. `digest` identifies its content.
     pub(super) fn add(
         &mut self,
-        (qos, packet, digest): (QoS, Option<NonZeroU16>, u64),
+        qos: QoS,
+        packet: Option<NonZeroU16>,
+        digest: u64,
         put: Result<Publication, Fault>,
         charge: Option<Charge>,
     ) -> Result<(), Fault> {

@@ -381,20 +381,19 @@ impl<'a> Session<'a> {
 
     fn handle_publish(&mut self, publish: Publish, charge: Option<Charge>) -> Result<(), Fault> {
         let content = || digest(publish.topic.as_bytes()).rotate_left(1) ^ digest(&publish.payload);
-        let header =
-            (publish.qos, publish.packet_id, if publish.qos == QoS::ExactlyOnce { content() } else { 0 });
+        let (qos, packet) = (publish.qos, publish.packet_id);
+        let digest = if qos == QoS::ExactlyOnce { content() } else { 0 };
         let (refusal_mode, topic, payload) =
             (self.inbound.refusal_mode, publish.topic.clone(), publish.payload.clone());
         let put = publish::to_put(&self.topics, publish, clock::now().wall_ms).or_else(|fault| {
             self.record_refusal("a publication", &fault);
-            let is_reported =
-                refusal_mode.has_reason_code(header.0) || refusal_mode == RefusalMode::Disconnect;
+            let is_reported = refusal_mode.has_reason_code(qos) || refusal_mode == RefusalMode::Disconnect;
             if is_reported { Err(fault) } else { publish::to_dead_letter(&topic, payload, fault) }
         });
         if let Some(data) = put.as_ref().ok().and_then(|put| put.correlation.clone()) {
             self.correlations.add(data);
         }
-        self.inbound.add(header, put, charge)
+        self.inbound.add(qos, packet, digest, put, charge)
     }
 
     /// Acknowledges the publications that have an outcome.

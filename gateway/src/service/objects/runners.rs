@@ -171,8 +171,8 @@ impl ObjectRunner {
         let mq = Arc::clone(&self.mq);
         let serve = move |accepted| mq::serve(Arc::clone(&mq), accepted);
         let (connections, tracker) = (Arc::clone(&self.connections), self.tasks.tracker.clone());
-        let listener = (net::Listener::Tcp(socket), net::SocketKind::Mq);
-        let accept = net::accept(listener, connections, tracker, running.clone(), serve);
+        let listener = net::Listener::Tcp(socket);
+        let accept = net::accept(listener, net::SocketKind::Mq, connections, tracker, running.clone(), serve);
         self.tasks.spawn_until(format!("listener {name}"), running.clone(), accept);
         self.listening.add(&format!("LISTENER({name})"), address, mq_tls(&self.mq));
         tracing::info!(%name, %address, "listener started");

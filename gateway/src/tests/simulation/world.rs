@@ -100,10 +100,11 @@ impl World<'_> {
     pub(super) fn run(mut self) {
         while !self.run.faults_have_stopped() {
             if context::take_due_trigger() {
-                self.inject_fault(self.armed_link);
+                let (server, client) = self.armed_link;
+                self.inject_fault(server, client);
             } else if random_below(FAULT_EVERY_TICKS) == 0 {
-                let link = self.random_link();
-                if chance(50) { self.arm_fault(link) } else { self.inject_fault(link) }
+                let (server, client) = self.random_link();
+                if chance(50) { self.arm_fault(server, client) } else { self.inject_fault(server, client) }
             }
             if !self.advance() {
                 return;
@@ -201,15 +202,15 @@ impl World<'_> {
     }
 
     /// Delays the next fault until bytes are in transit on a link.
-    fn arm_fault(&mut self, link: (usize, usize)) {
-        let speaks_mq = link.1 <= self.services.len();
+    fn arm_fault(&mut self, server: usize, client: usize) {
+        let speaks_mq = client <= self.services.len();
         let (target, sends_max) =
             if speaks_mq && chance(50) { (Target::Commits, 4) } else { (Target::All, 12) };
-        context::arm_trigger(self.address(link.0), self.address(link.1), target, 1 + random_below(sends_max));
-        self.armed_link = link;
+        context::arm_trigger(self.address(server), self.address(client), target, 1 + random_below(sends_max));
+        self.armed_link = (server, client);
     }
 
-    fn inject_fault(&mut self, (server, client): (usize, usize)) {
+    fn inject_fault(&mut self, server: usize, client: usize) {
         let run = Arc::clone(&self.run);
         let service = if client < self.services.len() && chance(50) { client } else { server };
         match random_below(11) {

@@ -37,7 +37,7 @@ pub(super) async fn receive(device: &Device) -> io::Result<()> {
     let link = &mut Link::connect(device, HTTP_PORT).await?;
     loop {
         let response =
-            request(device, link, ("GET", "messages/next?wait=5"), "", b"").await?.expect(&[200, 204])?;
+            request(device, link, "GET", "messages/next?wait=5", "", b"").await?.expect(&[200, 204])?;
         let Some(uid) = response.headers.get("mq-uid") else { continue };
         let mut action = ("DELETE", String::new());
         if device.http.borrow().last_stored_uid.as_ref() != Some(uid) {
@@ -59,11 +59,11 @@ pub(super) async fn receive(device: &Device) -> io::Result<()> {
         }
         let (path, condition) =
             (format!("messages/{uid}{}", action.1), format!("If-Match: {}\r\n", response.headers["etag"]));
-        let mut response = request(device, link, (action.0, &path), &condition, b"").await;
+        let mut response = request(device, link, action.0, &path, &condition, b"").await;
         // The gateway closes an idle connection, even if a slow download is still in its buffers.
         if response.is_err() {
             *link = Link::connect(device, HTTP_PORT).await?;
-            response = request(device, link, (action.0, &path), &condition, b"").await;
+            response = request(device, link, action.0, &path, &condition, b"").await;
         }
         response?.expect(&[204])?;
     }
@@ -76,14 +76,14 @@ pub(super) async fn put(device: &Device) -> io::Result<()> {
     device.run.until_due(message).await;
     let link = &mut Link::connect(device, HTTP_PORT).await?;
     if device.http.borrow().incarnation.is_none() {
-        let mut response = request(device, link, ("POST", "incarnations"), "", b"").await?.expect(&[201])?;
+        let mut response = request(device, link, "POST", "incarnations", "", b"").await?.expect(&[201])?;
         device.http.borrow_mut().incarnation = response.headers.remove("mq-incarnation");
     }
     let incarnation = device.http.borrow().incarnation.clone().unwrap();
     let headers = format!("Mq-Incarnation: {incarnation}\r\nMq-Sequence: {sequence}\r\n");
     let path = format!("queues/{}", destination_queue(message));
     let response =
-        request(device, link, ("POST", &path), &headers, &message.data()).await?.expect(&[201, 422])?;
+        request(device, link, "POST", &path, &headers, &message.data()).await?.expect(&[201, 422])?;
     device.record_put_outcome(message.number, response.status == 201);
     Ok(())
 }
@@ -91,7 +91,8 @@ pub(super) async fn put(device: &Device) -> io::Result<()> {
 async fn request(
     device: &Device,
     link: &mut Link,
-    (method, path): (&str, &str),
+    method: &str,
+    path: &str,
     headers: &str,
     body: &[u8],
 ) -> io::Result<Response> {
