@@ -16,6 +16,7 @@ mod command;
 mod command_server;
 mod delivery;
 mod devices;
+mod dispatch;
 mod effects;
 mod event_loop;
 mod handle;
@@ -47,6 +48,7 @@ pub(crate) use delivery::transfer::{APPL_NAME, dead_letter_message, dead_letter_
 pub(crate) use devices::hosted::HostedCommand;
 pub(crate) use devices::moving::PeerCommand;
 pub(crate) use devices::rights::{DeviceRights, TopicRules};
+pub(crate) use dispatch::{AdminCommand, DeviceCommand, MqCommand, ObjectCommand, SourceCommand};
 pub(crate) use event_loop::Core;
 pub(crate) use handle::{ConnectionCount, CoreHandle, DisconnectGuard};
 pub(crate) use jms::JmsCommand;

@@ -55,8 +55,8 @@ use crate::admin::{self, Endpoints, Stage};
 use crate::channels::{ChannelServer, RunningChannels, Starter, exit_names};
 use crate::clock;
 use crate::core::{
-    Bodies, Command, ConnectionCount, Core, CoreHandle, DurabilityNotifier, Durable, Lane, OutboxShared,
-    ToChannels, Wiring,
+    Bodies, Command, ConnectionCount, Core, CoreHandle, DurabilityNotifier, Durable, Lane, ObjectCommand,
+    OutboxShared, ToChannels, Wiring,
 };
 use crate::device::{self, DeviceServer};
 use crate::mq::{self, MqServer};
@@ -504,7 +504,8 @@ impl Service {
         }
         // Start the objects that start with the queue manager before the scripts run, because a script may
         // stop them.
-        let started = self.core.send(Lane::Control, Command::StartWithQueueManager).await;
+        let started =
+            self.core.send(Lane::Control, Command::Object(ObjectCommand::StartWithQueueManager)).await;
         started.map_err(|_| anyhow::anyhow!("the core stopped"))?;
         objects::scripts::apply(&self.core, &config.queue_manager).await?;
         let directory = &config.store.directory;

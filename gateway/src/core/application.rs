@@ -14,6 +14,7 @@ use super::command::{Command, MqReply, ToMq};
 use super::handle::{CoreHandle, DisconnectGuard};
 use super::lanes::Lane;
 use super::storage::bodies::Bodies;
+use crate::core::MqCommand;
 
 /// An in-process MQ connection that makes one call at a time.
 ///
@@ -33,10 +34,11 @@ impl Application {
     pub(crate) async fn connect(core: &CoreHandle, bodies: &Bodies, name: &str) -> Result<Self, Reason> {
         let core = Arc::new(core.live_connection().await.map_err(connection_broken)?);
         let (out, responses) = mpsc::unbounded_channel();
-        core.send(Lane::Control, Command::MqOpened { conn: core.conn(), out })
+        core.send(Lane::Control, Command::Mq(MqCommand::Opened { conn: core.conn(), out }))
             .await
             .map_err(connection_broken)?;
-        let guard = DisconnectGuard::new(Arc::clone(&core), Command::MqClosed { conn: core.conn() });
+        let guard =
+            DisconnectGuard::new(Arc::clone(&core), Command::Mq(MqCommand::Closed { conn: core.conn() }));
         let mut application =
             Self { core, bodies: bodies.clone(), responses, calls: 0, _disconnect_guard: guard };
         let connect = Connect {
@@ -85,7 +87,7 @@ impl Application {
     /// Makes a call and returns its response, once the writes that it depends on are durable.
     async fn call(&mut self, verb: Verb) -> Result<MqReply, Reason> {
         self.calls += 1;
-        let command = Command::Mq { conn: self.core.conn(), call: CallId(self.calls), verb };
+        let command = Command::Mq(MqCommand::Call { conn: self.core.conn(), call: CallId(self.calls), verb });
         self.core.send(Lane::Intake, command).await.map_err(connection_broken)?;
         let response = tokio::select! {
             biased;

@@ -5,155 +5,49 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mq_wire::{Ccsid, ChannelName, Mqmd, Mqtm, QMgrName, QName, Reason, UserId};
+use mq_wire::{Ccsid, Mqmd, QMgrName, QName, Reason};
 use mqe::frame::{ErrorCode, Frame, MessageHead};
 use mqe::{DeviceMessage, DeviceName, RequestId, Sequence, Uid};
 use mqe_exits::ExitMessage;
-use mqsc::{Display, Name, ObjectKind, Pattern};
-use qmgr::{CallId, ConnId, DisplayCursor, GetResult, LockOwner, NotTriggered, TriggerExplanation, Verb};
-use store::{BodyFile, BodyRef, Id, Position, Record, SnapshotTicket};
-use tokio::sync::{mpsc, oneshot};
+use qmgr::{CallId, GetResult};
+use store::{BodyFile, BodyRef, Id, Position, Record};
 
 use super::channels::ChannelCommand;
-use super::command_server::{DisplayPage, Exchange};
 use super::delivery::outbox::OutboxCommand;
-use super::delivery::remote::{PreparedOutcome, RemoteBatch, RemoteState};
-use super::delivery::reports::PendingReportRecord;
 use super::event_loop::Turn;
 use super::storage::bodies::Records;
 use super::storage::offload::LoadResult;
-use super::storage::read_first::ReadRecord;
-use super::{Core, OperationResult};
-use crate::schema::StatusReport;
+use super::{AdminCommand, Core, DeviceCommand, MqCommand, ObjectCommand, OperationResult, SourceCommand};
 
 /// A command to the core.
 #[derive(Debug)]
 pub(crate) enum Command {
-    /// Registers an MQ client connection, whose responses are sent to `out`.
-    MqOpened { conn: ConnId, out: mpsc::UnboundedSender<ToMq> },
-    /// The connection that was just opened uses TLS.
-    MqSecured { conn: ConnId, session: Arc<qmgr::TlsSession> },
-    /// An MQI call from a client.
-    Mq { conn: ConnId, call: CallId, verb: Verb },
+    Mq(MqCommand),
+    Device(DeviceCommand),
+    Source(SourceCommand),
+    Object(ObjectCommand),
+    Admin(AdminCommand),
     /// A JMS extension to the MQI calls.
     Jms(super::JmsCommand),
-    /// A retrieved message does not have the requested id.
-    MqMismatched { conn: ConnId, call: CallId, found: Box<qmgr::Mismatch> },
-    /// Returns the record that a get needs before it can complete.
-    RecordRead { conn: ConnId, call: CallId, read: ReadRecord },
-    /// Returns the record of an expired message.
-    ExpiredRead { id: Id, read: ReadRecord },
-    /// A retrieved message is unreadable, so the commit must not delete it.
-    MqUnreadable { conn: ConnId, ids: Vec<Id> },
-    /// The MQ client has disconnected, or its socket has closed.
-    MqClosed { conn: ConnId },
-    /// Looks up the settings of a server-connection channel.
-    Channel { channel: ChannelName, answer: oneshot::Sender<Option<ChannelSettings>> },
     /// A command from a message channel.
     MessageChannel(ChannelCommand),
-    /// Registers a device connection, whose output is sent to `out`. The items are boxed because an mpsc
-    /// channel allocates space for dozens of them, even while its connection is idle.
-    DeviceOpened { conn: mqe::ConnId, out: mpsc::UnboundedSender<Box<ToDevice>> },
-    /// A login, in any protocol.
-    DeviceHello { conn: mqe::ConnId, login: Box<DeviceLogin> },
     /// A command for an MQTT or HTTP device.
     Hosted(super::HostedCommand),
-    /// Any device request other than a put.
-    Device { conn: mqe::ConnId, request: RequestId, frame: Frame },
-    /// Checks incoming puts against the put history. Returns the device's name for each new put, which must
-    /// then run through the exits.
-    DevicePutsArrived {
-        conn: mqe::ConnId,
-        puts: Vec<(RequestId, Sequence)>,
-        answer: oneshot::Sender<Vec<Option<DeviceName>>>,
-    },
-    /// New puts from a device that have run through the exits.
-    DevicePuts { conn: mqe::ConnId, puts: Vec<DevicePut> },
-    /// The device's socket has closed.
-    DeviceClosed { conn: mqe::ConnId },
-    /// Returns the record of a message that a device rejected permanently.
-    Rejected { rejected: Box<RejectedMessage> },
-    /// Returns the record of a message that has a pending report.
-    PendingReport { owed: Box<PendingReportRecord> },
-    /// Locks the next messages on a transmission queue.
-    Lock {
-        queue: QName,
-        /// The name patterns of further transmission queues to lock from.
-        further: Arc<[Pattern]>,
-        holder: LockOwner,
-        limits: BatchLimits,
-        answer: oneshot::Sender<Result<Vec<LockedBody>, Reason>>,
-    },
-    /// A listener, service or channel initiator has started or stopped.
-    RunStateChanged { kind: ObjectKind, name: Name, process: Option<u32> },
-    /// Starts the objects that are set to start with the queue manager.
-    StartWithQueueManager,
-    /// Starts the channel that a trigger message names.
-    StartTriggered { message: Box<Mqtm>, answer: oneshot::Sender<Result<Name, NotTriggered>> },
-    /// Releases all locks of `holder`.
-    Unlock { holder: LockOwner },
-    /// Transfers locked messages in one unit, in order, up to the first that is refused. The rest stay
-    /// locked.
-    Transfer { holder: LockOwner, deliveries: VecDeque<Transfer>, answer: oneshot::Sender<TransferResult> },
-    /// Requests the stored state of a remote source.
-    RemoteState { source: String, answer: oneshot::Sender<RemoteState> },
-    /// Initialises a remote source's state with the batch number in its sync message.
-    RemoteBegin { source: String, q_mgr_id: String, number: u64, answer: oneshot::Sender<Position> },
-    /// Writes a remote source's batch as a prepared transaction: durable, but not yet visible.
-    RemotePrepare { batch: Box<RemoteBatch>, answer: oneshot::Sender<PreparedOutcome> },
-    /// Commits or backs out a prepared batch.
-    RemoteDecide { source: String, number: u64, committed: bool, answer: oneshot::Sender<Position> },
     /// A command from a link between gateways.
     Peer(super::PeerCommand),
     /// A command from an outbox task.
-    Outbox { command: OutboxCommand },
-    /// Applies a new configuration.
-    Reconfigure { new: Box<super::Reconfiguration>, answer: oneshot::Sender<(OperationResult, Position)> },
-    /// Runs a script's commands, and stops after the first outcome for which `ends` returns `true`.
-    Script {
-        commands: Vec<mqsc::Command>,
-        ends: fn(&mqsc::Outcome) -> bool,
-        answer: oneshot::Sender<(Vec<mqsc::Outcome>, Position)>,
+    Outbox {
+        command: OutboxCommand,
     },
-    /// Runs an MQSC command with administrator rights.
-    Mqsc { command: Box<mqsc::Command>, answer: oneshot::Sender<MqscResult> },
-    /// Runs an MQSC command as `user`, subject to the authority records.
-    MqscAs { user: UserId, command: Box<mqsc::Command>, answer: oneshot::Sender<MqscResult> },
-    /// Runs one step of a DISPLAY. If `user` is set, returns only the objects that the user may see.
-    Show {
-        display: Arc<Display>,
-        user: Option<UserId>,
-        after: Option<DisplayCursor>,
-        answer: oneshot::Sender<DisplayPage>,
-    },
-    /// Locks the next messages on a queue, without watching it for arrivals. If `queue` is `None`, locks the
-    /// next command messages, or nothing while the command server is stopped.
-    LockNext {
-        queue: Option<QName>,
-        holder: LockOwner,
-        limits: BatchLimits,
-        answer: oneshot::Sender<Result<Vec<LockedBody>, Reason>>,
-    },
-    /// Deletes locked messages and puts others, in one unit.
-    Exchange { exchange: Box<Exchange>, answer: oneshot::Sender<Result<Position, Reason>> },
     /// The result of a job that loads offloaded queues.
     LoadResult(LoadResult),
     /// Reports that a stored message is unreadable.
-    Damaged { id: Id, what: String },
-    /// Requests the core's part of the status report.
-    Status { answer: oneshot::Sender<StatusReport> },
-    /// Runs a read-only function on the core's state: see [`super::CoreHandle::query`].
-    Query(Query),
-    /// Takes a snapshot of the store. The ticket provides its files outside the core.
-    Snapshot { answer: oneshot::Sender<SnapshotTicket> },
+    Damaged {
+        id: Id,
+        what: String,
+    },
     /// An operator's query about devices or their messages.
     Inspect(super::Inspection),
-    /// Records that the service has run since this time, and returns all such periods.
-    RecordUptime { started_ms: u64, answer: oneshot::Sender<super::Uptime> },
-    /// Runs an operator's operation on devices. It is complete once the returned position is durable.
-    Operate { change: Change, answer: oneshot::Sender<(OperationResult, Position)> },
-    /// Explains what the next message on a queue would trigger.
-    ExplainTrigger { queue: QName, answer: oneshot::Sender<Result<TriggerExplanation, Reason>> },
     /// Begins shutdown: ends waiting gets and long polls, and refuses new work.
     Quiesce,
     /// Ends the grace period: all outstanding and future MQ client calls fail.

@@ -19,6 +19,7 @@ use super::command::{
 };
 use super::event_loop::{Core, Turn};
 use super::lanes::Lane;
+use crate::core::DeviceCommand;
 use crate::settings::QueueAddress;
 
 /// The property with the authenticated id of the device that put a message.
@@ -360,7 +361,9 @@ impl Core {
                 Ok(record) => {
                     let rejected = Box::new(RejectedMessage { device, uid, reason, record });
                     // If the service is stopping, the device repeats the rejection when it reconnects.
-                    let _ = sender.send(Lane::Complete, Command::Rejected { rejected }).await;
+                    let _ = sender
+                        .send(Lane::Complete, Command::Device(DeviceCommand::Rejected { rejected }))
+                        .await;
                 }
                 Err(error) => tracing::error!(%device, %uid, %error, "cannot read a rejected message"),
             }

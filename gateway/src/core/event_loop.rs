@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mq_wire::Reason;
-use mqe::area::{Area, AreaEffect, PutCheck};
+use mqe::area::{Area, AreaEffect};
 use mqe::outbox::Outbox;
-use qmgr::{CallExtras, CallId, ConnId, Effect, QueueManager};
+use qmgr::{CallId, ConnId, Effect, QueueManager};
 use store::{Batch, Id, Location, Position, Store, StoreError};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::channels::{self, ToChannels};
-use super::command::{ChannelSettings, Command, LockedBody, MqscResult, ToDevice, ToMq};
+use super::channels::{self};
+use super::command::{Command, LockedBody, ToDevice, ToMq};
 use super::delivery::dropped_reports::DroppedReports;
 use super::delivery::outbox::{NextBatch, Targets};
 use super::delivery::remote::Remotes;
@@ -22,7 +22,7 @@ use super::delivery::tokens::Tokens;
 use super::devices::moving::Links;
 use super::handle::{CoreHandle, Generation};
 use super::lanes::{self, LaneSender, Lanes};
-use super::operator::scan::{DeviceScan, DeviceScans};
+use super::operator::scan::DeviceScans;
 use super::storage::downtime::LastWrite;
 use super::storage::durable::Durable;
 use super::storage::enrolment_times::EnrolmentTimes;
@@ -35,7 +35,6 @@ use super::storage::uptime::Uptime;
 use super::watch;
 use super::wiring::Wiring;
 use crate::clock::{self, Moment};
-use crate::core::BatchLimits;
 use crate::net::DESCRIPTORS;
 
 /// The size at which a batch is submitted even while the previous one is still being written.
@@ -56,10 +55,7 @@ const DAMAGED_MAX: usize = 100;
 const BATCH_LINGER: Duration = Duration::from_millis(3);
 
 /// The interval for store maintenance, in which the store may take a checkpoint.
-const MAINTAIN_EVERY: Duration = Duration::from_secs(1);
-
-/// The server-connection channel type (MQCHT_SVRCONN).
-const SVRCONN: i32 = 7;
+pub(super) const MAINTAIN_EVERY: Duration = Duration::from_secs(1);
 
 /// The state of the core task: the queue manager, the device store, the journal and the connections to them.
 #[derive(Debug)]
@@ -85,14 +81,14 @@ pub(crate) struct Core {
     submitted: Position,
     pub(super) dropped_reports: DroppedReports,
     pub(super) devices: HashMap<mqe::ConnId, mpsc::UnboundedSender<Box<ToDevice>>>,
-    maintained: Instant,
+    pub(super) maintained: Instant,
     last_write: LastWrite,
     pub(super) enrolment_times: EnrolmentTimes,
-    uptime: Uptime,
+    pub(super) uptime: Uptime,
     /// The durable position, and the last time that it advanced or no batch was in flight.
     pub(super) synced: (Position, Instant),
     jumps_followed: u64,
-    stopped: bool,
+    pub(super) stopped: bool,
     pub(super) space: SpaceMonitor,
     pub(super) device_scans: DeviceScans,
     pub(super) inspector: super::operator::inspect::Inspector,
@@ -451,223 +447,6 @@ impl Core {
             self.store.maintain(u64::try_from(since.as_millis()).unwrap_or(u64::MAX));
         }
         maintain
-    }
-
-    pub(super) fn apply(&mut self, command: Command, turn: &mut Turn) {
-        // Commands from sources, the command server and DISPLAY are served from the open batch, or wait for
-        // their position themselves.
-        turn.urgent |= !matches!(
-            command,
-            Command::Mq { .. }
-                | Command::Jms(_)
-                | Command::Lock { .. }
-                | Command::Transfer { .. }
-                | Command::Show { .. }
-                | Command::LockNext { .. }
-                | Command::Exchange { .. }
-        );
-        match command {
-            Command::MqOpened { conn, out } => {
-                self.mq.insert(conn, out);
-            }
-            Command::MqSecured { conn, session } => self.queue_manager.connection_secured(conn, session),
-            Command::Mq { conn, call, verb } => self.mq_call(conn, call, verb, CallExtras::default(), turn),
-            Command::Jms(command) => self.jms_command(command, turn),
-            Command::MqMismatched { conn, call, found } => {
-                let now = turn.qmgr_now();
-                self.queue_manager.handle_mismatch(now, conn, call, *found, &mut turn.batch, &mut turn.mq);
-            }
-            Command::MqUnreadable { conn, ids } => {
-                let now = turn.qmgr_now();
-                self.queue_manager.handle_unreadable(now, conn, ids, &mut turn.batch, &mut turn.mq);
-            }
-            // The memory permit is released here. The data of a report is then in the batch, which has its
-            // own size limit.
-            Command::RecordRead { conn, call, read } => {
-                let now = turn.qmgr_now();
-                self.reads.get_done();
-                self.queue_manager.record_read(now, conn, call, read.record, &mut turn.batch, &mut turn.mq);
-                drop(read.permit);
-            }
-            Command::ExpiredRead { id, read } => {
-                let now = turn.qmgr_now();
-                self.reads.expired_done();
-                self.queue_manager.expired_read(now, id, read.record, &mut turn.batch, &mut turn.mq);
-                drop(read.permit);
-            }
-            Command::MqClosed { conn } => {
-                self.mq.remove(&conn);
-                self.queue_manager.closed(turn.qmgr_now(), conn, &mut turn.batch, &mut turn.mq);
-            }
-            Command::Channel { channel, answer } => {
-                let view = self.queue_manager.channel(&channel).filter(|view| view.chltype == SVRCONN);
-                reply(
-                    answer,
-                    view.map(|view| ChannelSettings {
-                        max_msg_length: u32::try_from(view.maxmsgl)
-                            .ok()
-                            .filter(|length| *length > 0)
-                            .unwrap_or(MAX_MSG_LENGTH),
-                        heartbeat_s: u32::try_from(view.hbint).unwrap_or_default(),
-                        conversations: u32::try_from(view.sharecnv).unwrap_or_default(),
-                        instances_max: u32::try_from(view.maxinst).unwrap_or_default(),
-                        instances_per_client_max: u32::try_from(view.maxinstc).unwrap_or_default(),
-                        idle_s: u32::try_from(view.discint).unwrap_or_default(),
-                        stopped: self.queue_manager.is_channel_stopped(&channel),
-                        ccsid: self.queue_manager.ccsid(),
-                        fail_delay: self.queue_manager.fail_delay(),
-                        attributes: view.attributes,
-                    }),
-                );
-            }
-            Command::MessageChannel(command) => self.channel_command(command, turn),
-            Command::DeviceOpened { conn, out } => {
-                self.devices.insert(conn, out);
-            }
-            Command::Device { conn, request, frame } => self.device_request(conn, request, frame, turn),
-            Command::DeviceHello { conn, login } => self.device_hello(conn, *login, turn),
-            Command::Hosted(command) => self.hosted_command(command, turn),
-            Command::DevicePutsArrived { conn, puts, answer } => {
-                let now = turn.mqe_now();
-                let check = |(request, sequence)| {
-                    match self.area.put_arrived(conn, request, sequence, &mut turn.area) {
-                        PutCheck::New(device) => return Some(device),
-                        PutCheck::Waits => self.area.put_waits(now, conn, request, sequence),
-                        PutCheck::Done => {}
-                    }
-                    None
-                };
-                reply(answer, puts.into_iter().map(check).collect());
-            }
-            Command::DeviceClosed { conn } => {
-                self.devices.remove(&conn);
-                self.area.closed(conn);
-            }
-            Command::DevicePuts { conn, puts } => self.device_puts(conn, puts, turn),
-            Command::Rejected { rejected } => self.dead_letter_rejected(*rejected, turn),
-            Command::PendingReport { owed } => self.send_pending_report(*owed, turn),
-            Command::Lock { queue, further, holder, limits, answer } => {
-                let BatchLimits { messages_max, bytes_max } = limits;
-                let (now, queues) = (turn.qmgr_now(), &mut self.queue_manager);
-                let locked = if further.is_empty() {
-                    // Watch on every call, because the queue may have been defined or redefined since the
-                    // last one.
-                    queues.watch(&queue);
-                    queues.lock_next(now, &queue, holder, messages_max, bytes_max)
-                } else {
-                    queues.drain(queue, &further);
-                    queues.lock_next_of_drained(now, holder, messages_max, bytes_max)
-                };
-                self.reply_with_locked(locked, answer, turn);
-            }
-            Command::RunStateChanged { kind, name, process } => {
-                self.queue_manager.set_running_process(turn.qmgr_now(), kind, name, process);
-            }
-            Command::StartWithQueueManager => {
-                self.queue_manager.start_with_queue_manager(turn.qmgr_now(), &mut turn.mq);
-            }
-            Command::StartTriggered { message, answer } => {
-                let (now, queues) = (turn.qmgr_now(), &mut self.queue_manager);
-                reply(answer, queues.start_triggered(now, &message, &mut turn.batch, &mut turn.mq));
-            }
-            Command::Unlock { holder } => {
-                self.queue_manager.unlock_all(turn.qmgr_now(), holder, &mut turn.batch, &mut turn.mq);
-            }
-            Command::Transfer { holder, deliveries, answer } => {
-                let handed_over = self.transfer(holder, deliveries, turn);
-                reply(answer, handed_over);
-            }
-            Command::RemoteState { source, answer } => {
-                reply(answer, self.remote_state(&source));
-            }
-            Command::RemoteBegin { source, q_mgr_id, number, answer } => {
-                self.remote_begin(source, q_mgr_id, number, turn);
-                reply(answer, turn.batch.position());
-            }
-            Command::RemotePrepare { batch, answer } => {
-                let outcome = self.remote_prepare(*batch, turn);
-                reply(answer, outcome);
-            }
-            Command::RemoteDecide { source, number, committed, answer } => {
-                self.remote_decide(&source, number, committed, turn);
-                reply(answer, turn.batch.position());
-            }
-            Command::Peer(command) => self.peer_command(command, turn),
-            Command::Outbox { command } => self.outbox_command(command, turn),
-            Command::Mqsc { command, answer } => {
-                let outcome =
-                    self.queue_manager.run(turn.qmgr_now(), &command, &mut turn.batch, &mut turn.mq);
-                let after_durable = Some(turn.batch.position()).filter(|_| !turn.batch.is_empty());
-                let result = MqscResult { outcome, after_durable };
-                if let (mqsc::Command::PingChannel { channel: name, length }, mqsc::Outcome::Done { .. }) =
-                    (&*command, &result.outcome)
-                    && let Some(plan) = self.queue_manager.ping_plan(*name)
-                {
-                    // The final result depends on the partner's response.
-                    let (name, bytes) = (*name, usize::try_from(*length).unwrap_or_default());
-                    let ping = ToChannels::Ping { name, plan, bytes, answer, result };
-                    drop(self.wiring.channels.send(ping));
-                    return;
-                }
-                reply(answer, result);
-            }
-            Command::Script { commands, ends, answer } => {
-                reply(answer, self.run_script(&commands, ends, turn))
-            }
-            Command::MqscAs { user, command, answer } => {
-                let (now, batch) = (turn.qmgr_now(), &mut turn.batch);
-                let outcome = self.queue_manager.run_as(user, now, &command, batch, &mut turn.mq);
-                let after_durable = Some(turn.batch.position()).filter(|_| !turn.batch.is_empty());
-                reply(answer, MqscResult { outcome, after_durable });
-            }
-            Command::Show { display, user, after, answer } => {
-                self.display_step(&display, user, after, answer, turn)
-            }
-            Command::LockNext { queue, holder, limits, answer } => {
-                self.lock_next(queue, holder, limits, answer, turn);
-            }
-            Command::Exchange { exchange, answer } => {
-                let outcome = self.exchange(*exchange, turn);
-                reply(answer, outcome);
-            }
-            Command::LoadResult(done) => {
-                self.on_load_result(done, turn);
-                self.inspect_loaded(turn);
-            }
-            Command::Damaged { id, what } => self.record_damaged(id, what),
-            Command::Status { answer } => {
-                self.begin_device_scan(DeviceScan::status(answer));
-            }
-            Command::Query(query) => query.0(self),
-            Command::Snapshot { answer } => {
-                // The snapshot's checkpoint is taken during maintenance, so make maintenance due now.
-                self.maintained = self.maintained.checked_sub(MAINTAIN_EVERY).unwrap_or(self.maintained);
-                reply(answer, self.store.snapshot());
-            }
-            Command::RecordUptime { started_ms, answer } => {
-                if self.store.room() == store::DiskSpace::Enough {
-                    self.uptime.record(started_ms, turn.now.wall_ms, &mut turn.batch);
-                }
-                reply(answer, self.uptime.clone());
-            }
-            Command::Inspect(inspection) => self.inspect(inspection, turn),
-            Command::Operate { change, answer } => {
-                reply(answer, (self.operate(change, turn), self.position(turn)))
-            }
-            Command::Reconfigure { new, answer } => {
-                reply(answer, (self.reconfigure(*new, turn), self.position(turn)));
-            }
-            Command::ExplainTrigger { queue, answer } => {
-                reply(answer, self.queue_manager.explain_trigger(turn.qmgr_now(), queue));
-            }
-            Command::Quiesce => {
-                self.queue_manager.quiesce(&mut turn.mq);
-            }
-            Command::Stopping => {
-                self.queue_manager.stopping(&mut turn.mq);
-            }
-            Command::Stop => self.stopped = true,
-        }
     }
 
     /// Records that a stored message is unreadable. It is logged only once, because every retry fails in the

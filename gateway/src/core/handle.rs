@@ -21,6 +21,7 @@ use super::lanes::{Lane, LaneSender, Stopped};
 use super::storage::durable::{Durable, NotDurable};
 use super::watch;
 use crate::audit::Audit;
+use crate::core::{AdminCommand, MqCommand};
 use crate::schema::Problem;
 
 /// The shared state of one generation of the core.
@@ -140,14 +141,14 @@ impl CoreHandle {
     ) -> Result<T, Stopped> {
         self.ask_with_retry(|answer| {
             let read = read.clone();
-            Command::Query(Query(Box::new(move |core| reply(answer, read(core)))))
+            Command::Admin(AdminCommand::Query(Query(Box::new(move |core| reply(answer, read(core))))))
         })
         .await
     }
 
     /// Returns the settings of a server-connection channel, or `None` if there is no such channel.
     pub(crate) async fn channel(&self, channel: ChannelName) -> Result<Option<ChannelSettings>, Stopped> {
-        self.ask(Lane::Control, |answer| Command::Channel { channel, answer }).await
+        self.ask(Lane::Control, |answer| Command::Mq(MqCommand::ChannelSettings { channel, answer })).await
     }
 
     /// Waits for proof that this node still held the lease after this call began. Returns immediately if the

@@ -38,6 +38,7 @@ use super::wiring::Wiring;
 use crate::clock::Moment;
 use crate::core::BatchLimits;
 use crate::core::Identity;
+use crate::core::{AdminCommand, MqCommand, ObjectCommand, SourceCommand};
 use crate::source::{self, Addressing};
 
 const APPLICATION: ConnId = ConnId(1);
@@ -124,7 +125,7 @@ impl Harness {
         let core = Core::new(state, durable, wiring);
         let (out, responses) = mpsc::unbounded_channel();
         let mut harness = Self { core, responses, calls: 0 };
-        harness.turn(Command::MqOpened { conn: APPLICATION, out });
+        harness.turn(Command::Mq(MqCommand::Opened { conn: APPLICATION, out }));
         let connected = harness.call(connect());
         assert!(matches!(connected, Reply::Connected(_)), "{connected:?}");
         harness
@@ -142,7 +143,7 @@ impl Harness {
 
     fn call(&mut self, verb: Verb) -> Reply {
         self.calls += 1;
-        self.turn(Command::Mq { conn: APPLICATION, call: CallId(self.calls), verb });
+        self.turn(Command::Mq(MqCommand::Call { conn: APPLICATION, call: CallId(self.calls), verb }));
         match self.responses.try_recv().expect("the store is in memory: every call is answered at once").reply
         {
             MqReply::Plain(reply) => reply,
@@ -198,7 +199,13 @@ impl Harness {
         let (answer, mut answered) = oneshot::channel();
         let limits = BatchLimits { messages_max: 100, bytes_max: 1 << 20 };
         let queue = QName::new("GATE1").unwrap();
-        self.turn(Command::Lock { queue, further: Arc::default(), holder: HOLDER, limits, answer });
+        self.turn(Command::Source(SourceCommand::Lock {
+            queue,
+            further: Arc::default(),
+            holder: HOLDER,
+            limits,
+            answer,
+        }));
         answered.try_recv().unwrap().unwrap()
     }
 
@@ -229,7 +236,7 @@ impl Harness {
     #[track_caller]
     fn transfer(&mut self, deliveries: impl Into<VecDeque<Transfer>>) -> (TransferResult, Vec<Op>) {
         let ((answer, mut answered), deliveries) = (oneshot::channel(), deliveries.into());
-        let ops = self.turn(Command::Transfer { holder: HOLDER, deliveries, answer });
+        let ops = self.turn(Command::Source(SourceCommand::Transfer { holder: HOLDER, deliveries, answer }));
         (answered.try_recv().unwrap(), ops)
     }
 
@@ -293,7 +300,7 @@ fn transfer_skips_message_that_lost_its_lock() {
     harness.put("ORDERS%DEV1", "GATE1", "one");
     let locked = harness.lock();
     // The lock is released while the exits run, and another application gets the message.
-    harness.turn(Command::Unlock { holder: HOLDER });
+    harness.turn(Command::Source(SourceCommand::Unlock { holder: HOLDER }));
     assert!(harness.get("GATE1").is_some());
     let (result, ops) = harness.transfer(Harness::deliveries(&locked));
     assert_eq!((result.moved, ops.len()), (0, 0), "{ops:?}");
@@ -416,7 +423,7 @@ fn refuses_gateway_queue_that_loops() {
     let mut harness = Harness::new();
     let (answer, _answered) = oneshot::channel();
     let command = mqsc::read_command("DEFINE QREMOTE(LOOP) RNAME(LOOP) RQMNAME(GATE1)").unwrap();
-    harness.turn(Command::Mqsc { command: Box::new(command), answer });
+    harness.turn(Command::Object(ObjectCommand::Mqsc { command: Box::new(command), answer }));
     harness.put("LOOP", "GATE1", "round and round");
     let locked = harness.lock();
     let (result, _) = harness.transfer(Harness::deliveries(&locked));
@@ -442,7 +449,7 @@ fn message_stays_locked_without_dead_letter_queue() {
     let mut harness = Harness::new();
     let (answer, mut answered) = oneshot::channel();
     let command = mqsc::read_command("ALTER QMGR DEADQ(' ')").unwrap();
-    harness.turn(Command::Mqsc { command: Box::new(command), answer });
+    harness.turn(Command::Object(ObjectCommand::Mqsc { command: Box::new(command), answer }));
     let outcome = answered.try_recv().unwrap().outcome;
     assert!(matches!(outcome, mqsc::Outcome::Done { .. }), "{outcome:?}");
     harness.put("ORDERS%STRANGER", "GATE1", "for nobody");
@@ -452,7 +459,7 @@ fn message_stays_locked_without_dead_letter_queue() {
     assert_eq!(result.refused[0].reason, Reason::UNKNOWN_OBJECT_NAME);
     assert_eq!((result.moved, result.remaining.len()), (0, 2));
     assert_eq!(harness.lock().len(), 0, "it stays locked, out of the way of others");
-    harness.turn(Command::Unlock { holder: HOLDER });
+    harness.turn(Command::Source(SourceCommand::Unlock { holder: HOLDER }));
     assert_eq!(harness.lock().len(), 2, "and can be tried again");
 }
 
@@ -482,7 +489,7 @@ fn status_reports_damage_and_refused_dead_letters() {
     let mut harness = Harness::new();
     let problems = |harness: &mut Harness| {
         let (answer, mut answered) = oneshot::channel();
-        harness.turn(Command::Status { answer });
+        harness.turn(Command::Admin(AdminCommand::Status { answer }));
         answered.try_recv().unwrap().problems
     };
     assert_eq!(problems(&mut harness), Vec::<String>::new());
@@ -493,7 +500,7 @@ fn status_reports_damage_and_refused_dead_letters() {
     assert_eq!(problems(&mut harness), ["damaged: message 1-7 for a device: 00000001.seg is damaged"]);
     let (answer, _answered) = oneshot::channel();
     let command = mqsc::read_command("ALTER QLOCAL(DEV.DEAD.LETTER.QUEUE) PUT(DISABLED)").unwrap();
-    harness.turn(Command::Mqsc { command: Box::new(command), answer });
+    harness.turn(Command::Object(ObjectCommand::Mqsc { command: Box::new(command), answer }));
     harness.put("ORDERS%STRANGER", "GATE1", "for nobody");
     let locked = harness.lock();
     let result = harness.transfer_or_dead_letter(Harness::deliveries(&locked));
@@ -508,7 +515,10 @@ fn large_display_runs_in_steps() {
     let mut harness = Harness::new();
     for number in 0..2_500 {
         let command = mqsc::read_command(&format!("DEFINE QLOCAL(MANY.{number:05})")).unwrap();
-        harness.turn(Command::Mqsc { command: Box::new(command), answer: oneshot::channel().0 });
+        harness.turn(Command::Object(ObjectCommand::Mqsc {
+            command: Box::new(command),
+            answer: oneshot::channel().0,
+        }));
     }
     let Ok(mqsc::Command::Display(display)) = mqsc::read_command("DISPLAY QLOCAL(MANY*) CURDEPTH") else {
         panic!("it is a DISPLAY")
@@ -516,7 +526,12 @@ fn large_display_runs_in_steps() {
     let (display, mut after, mut lengths) = (Arc::new(display), None, Vec::new());
     loop {
         let (answer, mut answered) = oneshot::channel();
-        harness.turn(Command::Show { display: Arc::clone(&display), user: None, after, answer });
+        harness.turn(Command::Object(ObjectCommand::Show {
+            display: Arc::clone(&display),
+            user: None,
+            after,
+            answer,
+        }));
         let shown = answered.try_recv().unwrap();
         lengths.push(shown.objects.len());
         // Round-trip the cursor through text, as an external client would.
@@ -538,7 +553,7 @@ fn large_device_scan_runs_in_steps() {
     }
     harness.core.submit(turn);
     let (answer, mut status) = oneshot::channel();
-    harness.turn(Command::Status { answer });
+    harness.turn(Command::Admin(AdminCommand::Status { answer }));
     let query = crate::schema::DeviceQuery { limit: Some(10_000), ..Default::default() };
     let list = Box::new(super::Listing::new(query, 0).unwrap());
     let (answer, mut devices) = oneshot::channel();

@@ -22,7 +22,7 @@ use super::pending_logins::PendingLogin;
 use super::puts::{self, Submission};
 use super::{DeviceServer, mover, secure};
 use crate::clock;
-use crate::core::{Command, DeviceLogin, HostedCommand, Lane, Stopped, ToDevice};
+use crate::core::{Command, DeviceCommand, DeviceLogin, HostedCommand, Lane, Stopped, ToDevice};
 use crate::net::{Accepted, PartialMessage, Pipe, SenderKind, Upload};
 use crate::telemetry;
 
@@ -413,7 +413,7 @@ impl<'a> Connection<'a> {
                 _ => Lane::Intake,
             };
             let CoreConnection { core, conn, .. } = self.core_conn;
-            core.send(lane, Command::Device { conn, request, frame }).await?;
+            core.send(lane, Command::Device(DeviceCommand::Request { conn, request, frame })).await?;
         }
         Ok(())
     }

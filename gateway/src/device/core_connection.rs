@@ -18,8 +18,8 @@ use super::traffic::{FlowControl, RetryLater};
 use super::{DeviceServer, secure};
 use crate::clock;
 use crate::core::{
-    self, Command, CoreHandle, DeviceLogin, DisconnectGuard, HostedCommand, Lane, MemoryPermit, Stopped,
-    ToDevice, TopicRules,
+    self, Command, CoreHandle, DeviceCommand, DeviceLogin, DisconnectGuard, HostedCommand, Lane,
+    MemoryPermit, Stopped, ToDevice, TopicRules,
 };
 use crate::net::UploadError;
 
@@ -131,8 +131,9 @@ pub(super) struct CoreConnection<'a> {
 impl<'a> CoreConnection<'a> {
     pub(super) async fn open(server: &'a DeviceServer, core: &'a Arc<CoreHandle>) -> Result<Self, Stopped> {
         let (conn, (out, responses)) = (ConnId(core.conn().0), mpsc::unbounded_channel());
-        let disconnect_guard = DisconnectGuard::new(Arc::clone(core), Command::DeviceClosed { conn });
-        core.send(Lane::Control, Command::DeviceOpened { conn, out }).await?;
+        let disconnect_guard =
+            DisconnectGuard::new(Arc::clone(core), Command::Device(DeviceCommand::Closed { conn }));
+        core.send(Lane::Control, Command::Device(DeviceCommand::Opened { conn, out })).await?;
         let (backlog, flow) = (Backlog::default(), server.traffic.flow());
         Ok(Self { server, core, conn, responses, backlog, flow, permits: Vec::new(), disconnect_guard })
     }
@@ -158,7 +159,10 @@ impl<'a> CoreConnection<'a> {
         }
         Ok(self
             .core
-            .send(Lane::Control, Command::DeviceHello { conn: self.conn, login: Box::new(login) })
+            .send(
+                Lane::Control,
+                Command::Device(DeviceCommand::Hello { conn: self.conn, login: Box::new(login) }),
+            )
             .await?)
     }
 

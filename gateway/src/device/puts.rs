@@ -10,7 +10,8 @@ use mqe_exits::{Direction, ExitMessage, Origin, Verdict, jms_safe_address};
 use super::DeviceServer;
 use crate::clock;
 use crate::core::{
-    Command, CoreHandle, DevicePut, DevicePutBody, DevicePutOptions, Lane, Stopped, reply_token,
+    Command, CoreHandle, DeviceCommand, DevicePut, DevicePutBody, DevicePutOptions, Lane, Stopped,
+    reply_token,
 };
 use crate::net::Charge;
 use crate::settings::Config;
@@ -81,14 +82,21 @@ pub(super) async fn submit(
     puts: Vec<Submission>,
 ) -> Result<(), Stopped> {
     let arrived = puts.iter().map(|Submission { request, put, .. }| (*request, put.sequence)).collect();
-    let new =
-        core.ask(Lane::Intake, |answer| Command::DevicePutsArrived { conn, puts: arrived, answer }).await?;
+    let new = core
+        .ask(Lane::Intake, |answer| {
+            Command::Device(DeviceCommand::PutsArrived { conn, puts: arrived, answer })
+        })
+        .await?;
     let new = puts.into_iter().zip(new).filter_map(|(put, device)| Some((device?, put)));
     let new: Vec<(DeviceName, Submission)> = new.collect();
     if new.is_empty() {
         return Ok(());
     }
-    core.send(Lane::Intake, Command::DevicePuts { conn, puts: prepare(core, server, new).await }).await
+    core.send(
+        Lane::Intake,
+        Command::Device(DeviceCommand::Puts { conn, puts: prepare(core, server, new).await }),
+    )
+    .await
 }
 
 /// Runs puts through the exits, and attaches a dead letter to each put whose refusal cannot be reported to

@@ -9,7 +9,7 @@ use qmgr::{ConnId, Context, Verb};
 use store::Position;
 
 use super::convert::ReplyContext;
-use crate::core::{Command, CoreHandle, DisconnectGuard};
+use crate::core::{Command, CoreHandle, DisconnectGuard, MqCommand};
 
 /// The state of one conversation.
 #[derive(Debug)]
@@ -30,7 +30,8 @@ impl Conversation {
     /// Creates a conversation with its own core connection.
     pub(super) fn new(core: CoreHandle) -> Self {
         let core = Arc::new(core);
-        let guard = DisconnectGuard::new(Arc::clone(&core), Command::MqClosed { conn: core.conn() });
+        let guard =
+            DisconnectGuard::new(Arc::clone(&core), Command::Mq(MqCommand::Closed { conn: core.conn() }));
         Self { core, guard, contexts: HashMap::new(), in_unit: false, async_puts_position: None }
     }
 

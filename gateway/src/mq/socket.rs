@@ -30,7 +30,9 @@ use super::pending::PendingOps;
 use crate::channels::instances::Instance;
 use crate::channels::{self, ChannelServer};
 use crate::clock;
-use crate::core::{self, Bodies, Command, ConnectionCount, CoreHandle, JmsCommand, Lane, Stopped, ToMq};
+use crate::core::{
+    self, Bodies, Command, ConnectionCount, CoreHandle, JmsCommand, Lane, MqCommand, Stopped, ToMq,
+};
 use crate::net::{
     Accepted, Charge, DESCRIPTORS, IncomingBudget, Limit, PartialMessage, Pipe, SenderKind, Upload,
     UploadError,
@@ -533,7 +535,7 @@ impl Socket<'_> {
         let (conn, call) = (state.conn(), id);
         let command = match extras {
             Some(extras) => Command::Jms(JmsCommand::Call { conn, call, verb, extras }),
-            None => Command::Mq { conn, call, verb },
+            None => Command::Mq(MqCommand::Call { conn, call, verb }),
         };
         Ok(state.core.send(lane, command).await?)
     }
@@ -626,7 +628,7 @@ impl Socket<'_> {
                 Ok(())
             }
             DeliveryResult::Mismatched(found) => {
-                let command = Command::MqMismatched { conn: state.conn(), call: id, found };
+                let command = Command::Mq(MqCommand::Mismatched { conn: state.conn(), call: id, found });
                 let core = Arc::clone(&state.core);
                 self.pending.insert(id, pending);
                 Ok(core.send(Lane::Complete, command).await?)
@@ -642,7 +644,7 @@ impl Socket<'_> {
                     // message that was never delivered. A message retrieved outside syncpoint was already
                     // deleted by the get, on disk too if it was persistent, so the log line above is its only
                     // trace.
-                    core.send(Lane::Complete, Command::MqUnreadable { conn, ids }).await?;
+                    core.send(Lane::Complete, Command::Mq(MqCommand::Unreadable { conn, ids })).await?;
                 }
                 self.reply(pending.call, Reply::failed(Reason::OBJECT_DAMAGED))
             }

@@ -13,7 +13,7 @@ use tokio::sync::{Mutex, Notify};
 use super::start_chain;
 use super::state_factory::ConfigStateFactory;
 use crate::audit::{Actor, Entry};
-use crate::core::{Command, CoreHandle, DeviceRights, Lane, Reconfiguration};
+use crate::core::{AdminCommand, Command, CoreHandle, DeviceRights, Lane, Reconfiguration};
 use crate::device;
 use crate::net::Certificates;
 use crate::remote::RemoteSettings;
@@ -197,8 +197,9 @@ impl Reloader {
             dry_run,
         });
         let core = self.core.live_connection().await?;
-        let (done, after_durable) =
-            core.ask(Lane::Control, |answer| Command::Reconfigure { new, answer }).await?;
+        let (done, after_durable) = core
+            .ask(Lane::Control, |answer| Command::Admin(AdminCommand::Reconfigure { new, answer }))
+            .await?;
         core.durable(Some(after_durable)).await?;
         Ok(done?)
     }

@@ -8,7 +8,7 @@ use super::api::messages;
 use crate::admin::AdminService;
 use crate::audit::{Actor, Entry, action_and_details};
 use crate::clock;
-use crate::core::{Command, Lane, Uptime};
+use crate::core::{AdminCommand, Command, Lane, Uptime};
 use crate::schema::{DeviceQuery, DeviceReport, Operation, Problem, RemoveMode};
 use crate::settings::Config;
 
@@ -44,7 +44,9 @@ async fn retire_unseen(
     started_ms: u64,
 ) -> Result<(), Problem> {
     let core = backend.core.live_connection().await?;
-    let uptime = core.ask(Lane::Control, |answer| Command::RecordUptime { started_ms, answer }).await?;
+    let uptime = core
+        .ask(Lane::Control, |answer| Command::Admin(AdminCommand::RecordUptime { started_ms, answer }))
+        .await?;
     let is_due = |device: &DeviceReport| is_due(device, backend, config, &uptime);
     let mut query = DeviceQuery { unseen_for_s: Some(shortest_s), ..DeviceQuery::default() };
     loop {

@@ -15,8 +15,8 @@ use tokio::sync::Notify;
 use super::listener::{Chunk, Interruption, SourceMessage, TransmissionQueue};
 use super::{RETRY_AFTER, SourceControl};
 use crate::core::{
-    BatchLimits, Bodies, Command, CoreHandle, Lane, LockedBody, MemoryPermit, MessageKey, Transfer,
-    TransferResult,
+    BatchLimits, Bodies, Command, CoreHandle, Lane, LockedBody, MemoryPermit, MessageKey, SourceCommand,
+    Transfer, TransferResult,
 };
 
 /// The interval at which an idle source polls its queue, which shows that it is alive.
@@ -59,7 +59,7 @@ impl LocalQueue {
 
     async fn lock(&self, limits: BatchLimits) -> Result<Vec<LockedBody>, Interruption> {
         let (queue, holder, further) = (self.queue, self.holder, Arc::clone(&self.further));
-        let lock = |answer| Command::Lock { queue, further, holder, limits, answer };
+        let lock = |answer| Command::Source(SourceCommand::Lock { queue, further, holder, limits, answer });
         let locked = self.core()?.ask(Lane::Intake, lock).await?;
         self.control.record_progress(POLL_EVERY);
         if queue == crate::core::redrive_queue() && matches!(locked, Err(Reason::UNKNOWN_OBJECT_NAME)) {
@@ -128,7 +128,7 @@ impl TransmissionQueue for LocalQueue {
 
     async fn transfer(&mut self, deliveries: VecDeque<Transfer>) -> Result<TransferResult, Interruption> {
         let holder = self.holder;
-        let transfer = |answer| Command::Transfer { holder, deliveries, answer };
+        let transfer = |answer| Command::Source(SourceCommand::Transfer { holder, deliveries, answer });
         let result = self.core()?.ask(Lane::Complete, transfer).await?;
         if result.remaining.is_empty() {
             self.permit = None;
@@ -149,7 +149,9 @@ impl TransmissionQueue for LocalQueue {
         if let Some(core) = &self.core {
             // Unlock everything, because a cancelled lock request may have locked unknown messages. If the
             // generation has ended, so have its locks.
-            let _ = core.send(Lane::Complete, Command::Unlock { holder: self.holder }).await;
+            let _ = core
+                .send(Lane::Complete, Command::Source(SourceCommand::Unlock { holder: self.holder }))
+                .await;
         }
     }
 

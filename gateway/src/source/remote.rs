@@ -31,7 +31,8 @@ use super::listener::{Chunk, Interruption, SourceMessage, TransmissionQueue};
 use crate::clock;
 use crate::core::BatchLimits;
 use crate::core::{
-    Command, CoreHandle, Delivery, Lane, MessageKey, Refused, RemoteBatch, Transfer, TransferResult,
+    Command, CoreHandle, Delivery, Lane, MessageKey, Refused, RemoteBatch, SourceCommand, Transfer,
+    TransferResult,
 };
 use crate::remote::{
     Backoff, DeadLetterWriter, Link, LinkError, Refusal, RemoteSettings, SyncQueue, UnitLimit, is_temporary,
@@ -316,7 +317,9 @@ impl TransmissionQueue for RemoteQueue {
         let source = self.settings.name.clone();
         let msg_ids = open.taken.iter().map(|(_, id)| *id).collect();
         let batch = Box::new(RemoteBatch { source, deliveries, msg_ids });
-        let prepared = core.ask(Lane::Complete, |answer| Command::RemotePrepare { batch, answer }).await?;
+        let prepared = core
+            .ask(Lane::Complete, |answer| Command::Source(SourceCommand::RemotePrepare { batch, answer }))
+            .await?;
         if !prepared.result.refused.is_empty() {
             return Ok(prepared.result);
         }
@@ -430,7 +433,8 @@ impl RemoteQueue {
 
     async fn decide(&mut self, core: &CoreHandle, number: u64, committed: bool) -> Result<(), Interruption> {
         let source = self.settings.name.clone();
-        let decide = |answer| Command::RemoteDecide { source, number, committed, answer };
+        let decide =
+            |answer| Command::Source(SourceCommand::RemoteDecide { source, number, committed, answer });
         core.ask(Lane::Complete, decide).await?;
         if let Some((_, counts)) = self.in_doubt.take().filter(|(batch, _)| committed && *batch == number) {
             self.control.count(&counts);

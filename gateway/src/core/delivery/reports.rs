@@ -12,6 +12,7 @@ use qmgr::{ReportKind, ReportMessage, Rights, UnitPut, report_message};
 use store::{BodyRef, Commit, Id, Record, StoreError};
 
 use super::transfer::gateway_putter;
+use crate::core::DeviceCommand;
 use crate::core::command::{Command, DeadLetter};
 use crate::core::devices::is_temporary;
 use crate::core::event_loop::{Core, Turn};
@@ -60,7 +61,7 @@ impl Core {
             let record = crate::core::read(body).await;
             let owed = Box::new(PendingReportRecord { id, device, owed, record, _permit: permit });
             // If the service is stopping, the report is still pending at the next start.
-            let _ = sender.send(Lane::Complete, Command::PendingReport { owed }).await;
+            let _ = sender.send(Lane::Complete, Command::Device(DeviceCommand::PendingReport { owed })).await;
         });
     }
 

@@ -11,6 +11,7 @@ use qmgr::{CallId, ConnId, ReadFirst};
 use store::Id;
 
 use super::bodies::{MemoryPermit, Records};
+use crate::core::MqCommand;
 use crate::core::command::Command;
 use crate::core::event_loop::Core;
 use crate::core::lanes::Lane;
@@ -94,7 +95,9 @@ impl Core {
         while let Some((conn, call, ids)) = self.reads.gets.next() {
             match self.records(&ids) {
                 Some((records, bytes)) => {
-                    self.spawn_read(records, bytes, move |read| Command::RecordRead { conn, call, read });
+                    self.spawn_read(records, bytes, move |read| {
+                        Command::Mq(MqCommand::RecordRead { conn, call, read })
+                    });
                 }
                 // The connection has closed, and the message is back on its queue.
                 None => self.reads.get_done(),
@@ -103,7 +106,9 @@ impl Core {
         while let Some(id) = self.reads.expired.next() {
             match self.records(&[id]) {
                 Some((records, bytes)) => {
-                    self.spawn_read(records, bytes, move |read| Command::ExpiredRead { id, read });
+                    self.spawn_read(records, bytes, move |read| {
+                        Command::Mq(MqCommand::ExpiredRead { id, read })
+                    });
                 }
                 None => self.reads.expired_done(),
             }

@@ -15,6 +15,7 @@ use crate::core::ToDevice;
 use crate::core::handle::CoreHandle;
 use crate::core::lanes::Lane;
 use crate::core::tests::faulty::{Disk, FaultyStore};
+use crate::core::{AdminCommand, DeviceCommand, SourceCommand};
 use crate::schema::StatusReport;
 
 /// A timeout far above the time that any step here takes.
@@ -68,7 +69,7 @@ impl OffloadingCore {
     }
 
     async fn status(&self) -> StatusReport {
-        self.root.ask_with_retry(|answer| Command::Status { answer }).await.unwrap()
+        self.root.ask_with_retry(|answer| Command::Admin(AdminCommand::Status { answer })).await.unwrap()
     }
 
     /// Waits until `devices` devices are offloaded and no entries remain in memory.
@@ -111,10 +112,20 @@ impl OffloadingCore {
         let core = self.root.live_connection().await.unwrap();
         let (queue, limits) =
             (QName::new("GATE1").unwrap(), BatchLimits { messages_max: 1000, bytes_max: 1 << 20 });
-        let lock = |answer| Command::Lock { queue, further: Arc::default(), holder: HOLDER, limits, answer };
+        let lock = |answer| {
+            Command::Source(SourceCommand::Lock {
+                queue,
+                further: Arc::default(),
+                holder: HOLDER,
+                limits,
+                answer,
+            })
+        };
         let locked = core.ask(Lane::Intake, lock).await.unwrap().unwrap();
         let deliveries = Harness::deliveries(&locked);
-        let transfer = |answer| Command::Transfer { holder: HOLDER, deliveries: deliveries.into(), answer };
+        let transfer = |answer| {
+            Command::Source(SourceCommand::Transfer { holder: HOLDER, deliveries: deliveries.into(), answer })
+        };
         let result = core.ask(Lane::Intake, transfer).await.unwrap();
         assert_eq!(result.moved as usize, locked.len());
         core.durable(Some(result.after_durable)).await.unwrap();
@@ -134,7 +145,7 @@ impl TestDevice {
         let core = root.live_connection().await.unwrap();
         let (out, responses) = mpsc::unbounded_channel();
         let conn = mqe::ConnId(core.conn().0);
-        core.send(Lane::Control, Command::DeviceOpened { conn, out }).await.unwrap();
+        core.send(Lane::Control, Command::Device(DeviceCommand::Opened { conn, out })).await.unwrap();
         let mut dev = Self { core, responses, requests: 0 };
         let hello = Hello::new(DeviceName::new(&format!("DEV{device}")).unwrap());
         dev.send(Frame::Hello(hello)).await;
@@ -151,11 +162,11 @@ impl TestDevice {
 
     async fn send(&mut self, frame: Frame) {
         self.requests += 1;
-        let command = Command::Device {
+        let command = Command::Device(DeviceCommand::Request {
             conn: mqe::ConnId(self.core.conn().0),
             request: RequestId(self.requests),
             frame,
-        };
+        });
         self.core.send(Lane::Complete, command).await.unwrap();
     }
 
@@ -200,7 +211,7 @@ impl TestDevice {
 
     async fn close(self) {
         let conn = mqe::ConnId(self.core.conn().0);
-        self.core.send(Lane::Control, Command::DeviceClosed { conn }).await.unwrap();
+        self.core.send(Lane::Control, Command::Device(DeviceCommand::Closed { conn })).await.unwrap();
     }
 }
 

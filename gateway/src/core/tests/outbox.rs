@@ -15,7 +15,9 @@ use super::*;
 use crate::clock;
 use crate::core::handle::CoreHandle;
 use crate::core::lanes::Lane;
-use crate::core::{DevicePut, DevicePutBody, LocalOutcome, NextEntry, OutboxCommand, ToDevice};
+use crate::core::{
+    DeviceCommand, DevicePut, DevicePutBody, LocalOutcome, NextEntry, OutboxCommand, ToDevice,
+};
 
 const SOURCE: &str = "hq";
 const PUTS: u64 = 6;
@@ -114,7 +116,8 @@ struct Link {
 
 impl Link {
     async fn send(&self, frame: Frame) -> Result<(), Disconnected> {
-        let command = Command::Device { conn: self.conn, request: RequestId(1), frame };
+        let command =
+            Command::Device(DeviceCommand::Request { conn: self.conn, request: RequestId(1), frame });
         Ok(self.core.send(Lane::Control, command).await?)
     }
 
@@ -136,7 +139,7 @@ impl Device {
         let core = root.live_connection().await?;
         let conn = mqe::ConnId(core.conn().0);
         let (out, responses) = mpsc::unbounded_channel();
-        core.send(Lane::Control, Command::DeviceOpened { conn, out }).await?;
+        core.send(Lane::Control, Command::Device(DeviceCommand::Opened { conn, out })).await?;
         let mut link = Link { core, conn, responses };
         link.send(Frame::Hello(hello(DeviceName::new("DEV1").unwrap(), self))).await?;
         let Frame::Welcome(welcome) = link.frame().await? else { panic!("no WELCOME") };
@@ -169,13 +172,13 @@ impl Device {
 async fn put(link: &Link, sequence: u64) -> Result<(), Disconnected> {
     let (conn, request, sequence) = (link.conn, RequestId(10 + sequence as u32), Sequence(sequence));
     let puts = vec![(request, sequence)];
-    let arrived = |answer| Command::DevicePutsArrived { conn, puts, answer };
+    let arrived = |answer| Command::Device(DeviceCommand::PutsArrived { conn, puts, answer });
     let Some(device) = link.core.ask(Lane::Intake, arrived).await?.pop().flatten() else { return Ok(()) };
     let queue = QName::new("ORDERS").unwrap();
     let message = DeviceMessage::new(queue, Bytes::from(sequence.0.to_string()));
     let body = Ok(DevicePutBody { queue, q_mgr: name("HQ"), token: None, message });
     let puts = vec![DevicePut { request, sequence, device, body, terms: Default::default() }];
-    Ok(link.core.send(Lane::Intake, Command::DevicePuts { conn, puts }).await?)
+    Ok(link.core.send(Lane::Intake, Command::Device(DeviceCommand::Puts { conn, puts })).await?)
 }
 
 /// Runs until every put has a response, across any failures. Rounds alternate between a normal run and one in

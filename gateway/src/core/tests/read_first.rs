@@ -6,6 +6,7 @@ use mq_wire::{FormatName, MessageFlags, Persistence, ReportOptions};
 use qmgr::Reply;
 
 use super::*;
+use crate::core::MqCommand;
 use crate::core::handle::CoreHandle;
 use crate::core::lanes::Lanes;
 use crate::core::storage::bodies::Records;
@@ -38,11 +39,11 @@ impl Harness {
         let gmo = Mqgmo { version: 2, options, ..Mqgmo::default() };
         let get = qmgr::GetRequest::new(handle, gmo, buffer_length);
         self.calls += 1;
-        self.turn(Command::Mq {
+        self.turn(Command::Mq(MqCommand::Call {
             conn: APPLICATION,
             call: CallId(self.calls),
             verb: Verb::Get(Box::new(get)),
-        });
+        }));
     }
 
     fn receive_message(&mut self) -> (Box<qmgr::GetResult>, Records) {
@@ -72,9 +73,10 @@ async fn finished_reads(lanes: &mut Lanes<Command>) -> Vec<Command> {
 
 fn body_bytes(command: &Command) -> usize {
     match command {
-        Command::ExpiredRead { read: ReadRecord { record: Some((_, body)), permit: Some(_) }, .. } => {
-            body.len()
-        }
+        Command::Mq(MqCommand::ExpiredRead {
+            read: ReadRecord { record: Some((_, body)), permit: Some(_) },
+            ..
+        }) => body.len(),
         other => panic!("{other:?}"),
     }
 }
@@ -159,7 +161,7 @@ async fn disconnect_cancels_queued_reads() {
     for _ in 0..20 {
         harness.send_get(handle, GetOptions::NO_SYNCPOINT, 10);
     }
-    harness.turn(Command::MqClosed { conn: APPLICATION });
+    harness.turn(Command::Mq(MqCommand::Closed { conn: APPLICATION }));
     let mut back = 0;
     while back < 16 {
         for command in finished_reads(&mut lanes).await {
@@ -184,7 +186,7 @@ fn unreadable_message_survives_commit() {
     let bad = harness.receive_message().0;
     harness.send_get(handle, GetOptions::SYNCPOINT, 10);
     let good = harness.receive_message().0;
-    harness.turn(Command::MqUnreadable { conn: APPLICATION, ids: vec![bad.id] });
+    harness.turn(Command::Mq(MqCommand::Unreadable { conn: APPLICATION, ids: vec![bad.id] }));
     assert!(matches!(harness.call(Verb::Commit), Reply::Plain { cc: CompCode::OK, .. }));
     assert_eq!(harness.depth("DEV.QUEUE.1"), 1);
     harness.send_get(handle, GetOptions::NO_SYNCPOINT, 10);
@@ -192,7 +194,7 @@ fn unreadable_message_survives_commit() {
     assert_eq!((again.id, again.backout_count), (bad.id, 0));
     assert_ne!(again.id, good.id);
     // A message retrieved outside syncpoint is already deleted, so it is not restored.
-    harness.turn(Command::MqUnreadable { conn: APPLICATION, ids: vec![bad.id] });
+    harness.turn(Command::Mq(MqCommand::Unreadable { conn: APPLICATION, ids: vec![bad.id] }));
     assert_eq!(harness.depth("DEV.QUEUE.1"), 0);
 }
 

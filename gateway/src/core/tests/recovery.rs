@@ -12,6 +12,7 @@ use super::*;
 use crate::core::handle::CoreHandle;
 use crate::core::lanes::{Lane, Stopped};
 use crate::core::tests::faulty::{Disk, FaultyStore};
+use crate::core::{AdminCommand, MqCommand};
 
 /// A running core on a faulty store.
 pub(super) struct RunningCore {
@@ -34,7 +35,7 @@ impl RunningCore {
     }
 
     async fn status(&self) -> crate::schema::StatusReport {
-        self.root.ask_with_retry(|answer| Command::Status { answer }).await.unwrap()
+        self.root.ask_with_retry(|answer| Command::Admin(AdminCommand::Status { answer })).await.unwrap()
     }
 
     pub(super) async fn stop(self) -> Core {
@@ -69,7 +70,7 @@ impl App {
     pub(super) async fn connect(root: &CoreHandle) -> Result<Self, Disconnected> {
         let core = root.live_connection().await?;
         let (out, responses) = mpsc::unbounded_channel();
-        core.send(Lane::Control, Command::MqOpened { conn: core.conn(), out }).await?;
+        core.send(Lane::Control, Command::Mq(MqCommand::Opened { conn: core.conn(), out })).await?;
         let mut app = Self { core, responses, calls: 0 };
         app.call(connect()).await?;
         Ok(app)
@@ -77,7 +78,7 @@ impl App {
 
     async fn send(&mut self, verb: Verb) -> Result<(), Disconnected> {
         self.calls += 1;
-        let command = Command::Mq { conn: self.core.conn(), call: CallId(self.calls), verb };
+        let command = Command::Mq(MqCommand::Call { conn: self.core.conn(), call: CallId(self.calls), verb });
         Ok(self.core.send(Lane::Intake, command).await?)
     }
 
@@ -249,7 +250,10 @@ async fn old_commands_are_dropped_after_recovery() {
     let left = app.send(put("DEV.QUEUE.1", 3, PutOptions::NO_SYNCPOINT)).await;
     let newest = live.root.live_connection().await.unwrap();
     assert!(left.is_err() || newest.conn() > old.conn());
-    assert_eq!(old.ask(Lane::Control, |answer| Command::Status { answer }).await.map(drop), Err(Stopped));
+    assert_eq!(
+        old.ask(Lane::Control, |answer| Command::Admin(AdminCommand::Status { answer })).await.map(drop),
+        Err(Stopped)
+    );
     assert!(live.status().await.queues.is_empty());
     assert_eq!(live.disk.messages(), []);
     let mut again = App::connect(&live.root).await.unwrap();

@@ -10,7 +10,7 @@ use mqsc::Attribute;
 use qmgr::{CallId, ClientSocket, ConnectionKind, ConnectionOrigin, Login, Verb};
 
 use super::{Channel, CloseReason, Socket, log_refusal};
-use crate::core::{self, Command, JmsCommand, Lane};
+use crate::core::{self, Command, JmsCommand, Lane, MqCommand};
 use crate::mq::conversation::Conversation;
 use crate::mq::convert::{PendingCall, ReplyContext};
 use crate::mq::exits::SocketExits;
@@ -135,11 +135,14 @@ impl Socket<'_> {
         let state = Conversation::new(self.core.connection());
         let conn = state.conn();
         tracing::debug!(conversation, conn = conn.0, "conversation");
-        state.core.send(Lane::Control, Command::MqOpened { conn, out: self.out.clone() }).await?;
+        state
+            .core
+            .send(Lane::Control, Command::Mq(MqCommand::Opened { conn, out: self.out.clone() }))
+            .await?;
         let attached = JmsCommand::Attached { conn, socket: Arc::clone(status) };
         state.core.send(Lane::Control, Command::Jms(attached)).await?;
         if let Some(session) = tls.clone() {
-            state.core.send(Lane::Control, Command::MqSecured { conn, session }).await?;
+            state.core.send(Lane::Control, Command::Mq(MqCommand::Secured { conn, session })).await?;
         }
         self.conversations.insert(conversation, state);
         let reply_context = ReplyContext::Connect { connection_id: self.connection_id(conn), fail_delay };

@@ -18,7 +18,7 @@ use super::messages;
 use crate::admin::{AdminService, BackupError, Operators, last_backup};
 use crate::audit::{Actor, Audit};
 use crate::clock;
-use crate::core::{Command, ConnectionCount, Core, CoreHandle, OutboxCommand};
+use crate::core::{AdminCommand, Command, ConnectionCount, Core, CoreHandle, OutboxCommand};
 use crate::mq::{self, MqServer};
 use crate::net::{Accepted, Pipe, Stream};
 use crate::schema::{
@@ -83,7 +83,7 @@ impl AdminService for Backend {
     }
 
     async fn status_and_health(&self) -> Result<(StatusReport, HealthReport), Problem> {
-        let core = self.core.ask_with_retry(|answer| Command::Status { answer }).await?;
+        let core = self.core.ask_with_retry(|answer| Command::Admin(AdminCommand::Status { answer })).await?;
         let mut report = StatusReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             uptime_s: clock::now().instant.duration_since(self.started).as_secs(),
@@ -152,7 +152,8 @@ impl Backend {
         // Read the time before taking the snapshot, so that every action with an earlier audit timestamp is
         // in the backup.
         let (directory, time_ms) = (self.directory.clone(), clock::now().wall_ms);
-        let ticket = self.core.ask_with_retry(|answer| Command::Snapshot { answer }).await;
+        let ticket =
+            self.core.ask_with_retry(|answer| Command::Admin(AdminCommand::Snapshot { answer })).await;
         let ticket = ticket.map_err(|_| BackupError::Stopped)?;
         let (node, origin) = (self.ha().map(|ha| ha.own.node), self.origin.clone());
         // The copy runs to completion even if the client disconnects.

@@ -8,7 +8,7 @@ use store::Position;
 use super::backend::Backend;
 use super::messages;
 use crate::channels::{self, ResolveRequest};
-use crate::core::{Change, Command, Core, CoreHandle, Lane, OperationResult, OutboxCommand};
+use crate::core::{AdminCommand, Change, Command, Core, CoreHandle, Lane, OperationResult, OutboxCommand};
 use crate::schema::{ClearedOutbox, MoveTarget, Operation, OperationReport, Problem, RemoveMode, SourceAct};
 use crate::source::{DesiredState, SourceControl, SourceKind};
 
@@ -100,7 +100,8 @@ pub(in crate::service) async fn apply(backend: &Backend, operation: Operation) -
         Operation::ResetDevice { device } => Change::new(move |core, turn| core.reset_device(&device, turn)),
     };
     let core = backend.core.live_connection().await?;
-    let (done, position) = core.ask(Lane::Control, |answer| Command::Operate { change, answer }).await?;
+    let (done, position) =
+        core.ask(Lane::Control, |answer| Command::Admin(AdminCommand::Operate { change, answer })).await?;
     Ok(Applied { report: OperationReport { done: done? }, pending: Some((core, position)) })
 }
 

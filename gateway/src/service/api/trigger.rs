@@ -5,12 +5,13 @@ use qmgr::{ConditionStatus, TriggerRecord};
 
 use super::backend::Backend;
 use crate::core::Command;
+use crate::core::ObjectCommand;
 use crate::schema::{Problem, TriggerConditionReport, TriggerPastReport, TriggerReport};
 
 /// Explains whether the next message on a queue would fire its trigger.
 pub(in crate::service) async fn explain(backend: &Backend, queue: &str) -> Result<TriggerReport, Problem> {
     let name = QName::new(queue).map_err(Problem::malformed)?;
-    let ask = |answer| Command::ExplainTrigger { queue: name, answer };
+    let ask = |answer| Command::Object(ObjectCommand::ExplainTrigger { queue: name, answer });
     let explained = backend.core.ask_with_retry(ask).await?;
     let explained =
         explained.map_err(|reason| Problem::from_reason(reason, format!("queue {name}: {reason}")))?;

@@ -30,8 +30,8 @@ use super::execute::{self, DisplaySteps};
 use crate::audit::Actor;
 use crate::clock;
 use crate::core::{
-    BatchLimits, Bodies, Command, CoreHandle, Delivery, Exchange, Lane, LockedBody, MessageKey, Stopped,
-    Transfer, read,
+    BatchLimits, Bodies, Command, CoreHandle, Delivery, Exchange, Lane, LockedBody, MessageKey,
+    SourceCommand, Stopped, Transfer, read,
 };
 
 /// The owner of the command server's message locks.
@@ -78,7 +78,9 @@ impl CommandServer {
             let Ok(core) = core else { return };
             // If the core's generation has ended, its locks are gone too, so there is nothing to unlock.
             if self.serve(&core).await.is_ok() {
-                let _ = core.send(Lane::Complete, Command::Unlock { holder: LOCK_OWNER }).await;
+                let _ = core
+                    .send(Lane::Complete, Command::Source(SourceCommand::Unlock { holder: LOCK_OWNER }))
+                    .await;
             }
         }
     }
@@ -86,7 +88,14 @@ impl CommandServer {
     /// Executes commands until the service stops. Stops only between commands.
     async fn serve(&self, core: &CoreHandle) -> Result<(), Stopped> {
         loop {
-            let next = |answer| Command::LockNext { queue: None, holder: LOCK_OWNER, limits: LIMITS, answer };
+            let next = |answer| {
+                Command::Source(SourceCommand::LockNext {
+                    queue: None,
+                    holder: LOCK_OWNER,
+                    limits: LIMITS,
+                    answer,
+                })
+            };
             let retry = match core.ask(Lane::Control, next).await? {
                 Ok(locked) if !locked.is_empty() => {
                     for locked in locked {
@@ -189,8 +198,13 @@ impl CommandServer {
         for delivery in [Delivery::DeadLetter(reason), Delivery::Discard(reason)] {
             let key = MessageKey(id.as_u64());
             let transfer = Transfer { key, original: original.clone(), file: file.clone(), delivery };
-            let transfer_command =
-                |answer| Command::Transfer { holder: LOCK_OWNER, deliveries: [transfer].into(), answer };
+            let transfer_command = |answer| {
+                Command::Source(SourceCommand::Transfer {
+                    holder: LOCK_OWNER,
+                    deliveries: [transfer].into(),
+                    answer,
+                })
+            };
             if core.ask(Lane::Complete, transfer_command).await?.remaining.is_empty() {
                 return Ok(());
             }
@@ -320,6 +334,8 @@ impl Responder<'_> {
         };
         let asked_by = Some(self.request.md.user_identifier);
         let exchange = Box::new(Exchange { holder: LOCK_OWNER, taken, putter, asked_by, puts, dead_letters });
-        self.core.ask(Lane::Complete, |answer| Command::Exchange { exchange, answer }).await
+        self.core
+            .ask(Lane::Complete, |answer| Command::Source(SourceCommand::Exchange { exchange, answer }))
+            .await
     }
 }

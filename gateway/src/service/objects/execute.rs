@@ -15,7 +15,7 @@ use qmgr::DisplayCursor;
 
 use super::move_messages::move_messages;
 use crate::audit::{Actor, Entry};
-use crate::core::{Command, CoreHandle, DisplayPage, Lane, MqscResult, Stopped};
+use crate::core::{Command, CoreHandle, DisplayPage, Lane, MqscResult, ObjectCommand, Stopped};
 use crate::net::Certificates;
 use crate::schema::{MqscAnswer, MqscRequest, Page, Problem};
 
@@ -170,8 +170,8 @@ pub(in crate::service) async fn apply(
     let moves = if let MqscCommand::Move { from, to, .. } = command { Some((from, to)) } else { None };
     let command = Box::new(command);
     let ask = |answer| match user {
-        Some(user) => Command::MqscAs { user, command, answer },
-        None => Command::Mqsc { command, answer },
+        Some(user) => Command::Object(ObjectCommand::MqscAs { user, command, answer }),
+        None => Command::Object(ObjectCommand::Mqsc { command, answer }),
     };
     let MqscResult { outcome, after_durable } = core.ask(Lane::Control, ask).await?;
     core.durable(after_durable).await.map_err(|_| Stopped)?;
@@ -218,8 +218,12 @@ impl<'a> DisplaySteps<'a> {
         let (mut objects, mut after_durable) = (Vec::new(), None);
         while let Some(after) = self.next.take_if(|_| objects.len() < GATHERED_OBJECTS) {
             let (display, user) = (Arc::clone(&self.display), self.user);
-            let shown: DisplayPage =
-                self.core.ask(Lane::Control, |answer| Command::Show { display, user, after, answer }).await?;
+            let shown: DisplayPage = self
+                .core
+                .ask(Lane::Control, |answer| {
+                    Command::Object(ObjectCommand::Show { display, user, after, answer })
+                })
+                .await?;
             objects.extend(shown.objects);
             (self.next, after_durable) = (shown.after.map(Some), after_durable.max(shown.after_durable));
             if self.next.is_some() {

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use mq_wire::{Coding, FormatName, Mqmd, Mqtm, OpenOptions, QName, Reader, Reason};
 use tokio_util::sync::CancellationToken;
 
-use crate::core::{Application, Bodies, Command, CoreHandle, Lane};
+use crate::core::{Application, Bodies, Command, CoreHandle, Lane, ObjectCommand};
 use crate::remote::{Backoff, is_shutdown};
 
 /// The application name that the initiator connects with.
@@ -61,7 +61,8 @@ impl Initiator {
     async fn start(&self, message: Mqtm) -> Result<(), Reason> {
         let queue = message.q_name;
         let core = self.core.live_connection().await.map_err(|_| Reason::CONNECTION_BROKEN)?;
-        let ask = |answer| Command::StartTriggered { message: Box::new(message), answer };
+        let ask =
+            |answer| Command::Object(ObjectCommand::StartTriggered { message: Box::new(message), answer });
         match core.ask(Lane::Control, ask).await.map_err(|_| Reason::CONNECTION_BROKEN)? {
             Ok(channel) => tracing::info!(%queue, %channel, "triggered"),
             Err(why) => tracing::error!(%queue, %why, "channel not started"),

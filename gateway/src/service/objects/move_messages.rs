@@ -5,7 +5,9 @@ use mq_wire::{ApplName, ApplType, Coding, Mqmd, QMgrName, QName, Reader, Reason,
 use mqsc::{Name, Outcome, Refusal};
 use qmgr::{LockOwner, PutContext, Putter, Rights, UnitPut};
 
-use crate::core::{APPL_NAME, BatchLimits, Command, CoreHandle, Exchange, Lane, LockedBody, Stopped, read};
+use crate::core::{
+    APPL_NAME, BatchLimits, Command, CoreHandle, Exchange, Lane, LockedBody, SourceCommand, Stopped, read,
+};
 
 /// The owner of the move's message locks.
 const LOCK_OWNER: LockOwner = LockOwner(3);
@@ -22,7 +24,9 @@ pub(in crate::service) async fn move_messages(
     let (queue, mut moved) = (Some(from.queue()), 0);
     let refused = |reason| Outcome::Failed(Refusal::Reason { name: to, reason });
     let outcome = loop {
-        let lock = |answer| Command::LockNext { queue, holder: LOCK_OWNER, limits: LIMITS, answer };
+        let lock = |answer| {
+            Command::Source(SourceCommand::LockNext { queue, holder: LOCK_OWNER, limits: LIMITS, answer })
+        };
         let locked = match core.ask(Lane::Control, lock).await? {
             Ok(locked) if locked.is_empty() => break done,
             Ok(locked) => locked,
@@ -36,7 +40,10 @@ pub(in crate::service) async fn move_messages(
                 break refused(Reason::OBJECT_DAMAGED);
             }
         };
-        match core.ask(Lane::Complete, |answer| Command::Exchange { exchange, answer }).await? {
+        match core
+            .ask(Lane::Complete, |answer| Command::Source(SourceCommand::Exchange { exchange, answer }))
+            .await?
+        {
             Ok(position) => {
                 moved += count;
                 core.durable(Some(position)).await.map_err(|_| Stopped)?;
@@ -44,7 +51,7 @@ pub(in crate::service) async fn move_messages(
             Err(reason) => break refused(reason),
         }
     };
-    core.send(Lane::Complete, Command::Unlock { holder: LOCK_OWNER }).await?;
+    core.send(Lane::Complete, Command::Source(SourceCommand::Unlock { holder: LOCK_OWNER })).await?;
     tracing::info!(%from, %to, moved, "messages were moved");
     Ok(outcome)
 }

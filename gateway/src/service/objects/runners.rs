@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::initiator::Initiator;
 use super::programs::{ProgramEnvironment, Programs};
-use crate::core::{Command, CoreHandle, Lane};
+use crate::core::{Command, CoreHandle, Lane, ObjectCommand};
 use crate::mq::{self, MqServer};
 use crate::net;
 use crate::service::Service;
@@ -183,7 +183,9 @@ impl ObjectRunner {
 /// Reports the id of the process that runs an object, or `None` if the object has stopped.
 async fn report_state(core: &CoreHandle, kind: ObjectKind, name: Name, process: Option<u32>) {
     // Ignore a core that has stopped. `run` reports the state to the next generation.
-    let _ = core.send(Lane::Control, Command::RunStateChanged { kind, name, process }).await;
+    let _ = core
+        .send(Lane::Control, Command::Object(ObjectCommand::RunStateChanged { kind, name, process }))
+        .await;
 }
 
 /// Parses IPADDR and PORT. The defaults are all local addresses and port 1414.

@@ -10,7 +10,7 @@ use mqsc::{Command as MqscCommand, LocatedCommand, Outcome, Refusal, Script, Syn
 use user_input::{CappedErrors, Kind};
 
 use super::execute;
-use crate::core::{Command, CoreHandle, Lane};
+use crate::core::{Command, CoreHandle, Lane, ObjectCommand};
 use crate::settings::QueueManager;
 
 /// The maximum number of commands that are sent to the core at once.
@@ -94,7 +94,9 @@ async fn run(core: &CoreHandle, script: Script, continue_on_error: bool) -> anyh
                 let together = std::iter::from_fn(|| left.next_if(|(_, command)| !must_run_alone(command)));
                 let (lines, commands) = together.take(STEP_COMMANDS_MAX).unzip();
                 let (outcomes, position) = core
-                    .ask(Lane::Control, |answer| Command::Script { commands, ends: is_fatal, answer })
+                    .ask(Lane::Control, |answer| {
+                        Command::Object(ObjectCommand::Script { commands, ends: is_fatal, answer })
+                    })
                     .await?;
                 // Wait for durability only once, at the end, so that a long script does not need one sync per
                 // command.

@@ -8,6 +8,7 @@ use tokio::net::TcpListener;
 
 use super::*;
 use crate::clock;
+use crate::core::ObjectCommand;
 use crate::net::{self, Pipe, Stream};
 
 fn terms() -> MessageTerms {
@@ -29,7 +30,11 @@ fn terms() -> MessageTerms {
 /// Runs an MQSC command directly in the core, without waiting for durability.
 async fn mqsc(running: &TestService, text: &str) -> String {
     let command = Box::new(mqsc::read_command(text).unwrap());
-    let result = running.service.core.ask(Lane::Control, |answer| Command::Mqsc { command, answer }).await;
+    let result = running
+        .service
+        .core
+        .ask(Lane::Control, |answer| Command::Object(ObjectCommand::Mqsc { command, answer }))
+        .await;
     mqsc::print_outcome(&result.unwrap().outcome)
 }
 

@@ -5,6 +5,7 @@ use mq_wire::{Ccsid, Coding, CompCode, CorrelId, Encoding, FormatName, MatchOpti
 
 use super::*;
 use crate::audit::Actor;
+use crate::core::ObjectCommand;
 use crate::schema::MqscRequest;
 use crate::service::objects::execute;
 
@@ -108,7 +109,12 @@ async fn executes_pcf_commands_and_responds() {
     for number in 0..1_100 {
         let define = mqsc::read_command(&format!("define qlocal(many.{number:04}) maxdepth({number})"));
         let (command, answer) = (Box::new(define.unwrap()), tokio::sync::oneshot::channel().0);
-        running.service.core.send(Lane::Control, Command::Mqsc { command, answer }).await.unwrap();
+        running
+            .service
+            .core
+            .send(Lane::Control, Command::Object(ObjectCommand::Mqsc { command, answer }))
+            .await
+            .unwrap();
     }
     let output = admin.mqsc("define qlocal(many.1100)").await;
     assert!(output.starts_with("AMQ8006I"), "{output}");

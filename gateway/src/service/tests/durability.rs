@@ -10,6 +10,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use super::*;
 use crate::audit::Actor;
 use crate::core::Application;
+use crate::core::ObjectCommand;
 use crate::schema::{MessageQuery, Operation};
 
 /// An MQTT 3.1.1 CONNECT packet for DEV1, with a persistent session.
@@ -259,7 +260,12 @@ async fn display_shows_only_durable_changes() {
     let running = TestService::start().await;
     let shown = after_sync(&running, "DISPLAY", async {
         let command = Box::new(mqsc::read_command("DEFINE QLOCAL(NEW)").unwrap());
-        running.service.core.ask(Lane::Control, |answer| Command::Mqsc { command, answer }).await.unwrap();
+        running
+            .service
+            .core
+            .ask(Lane::Control, |answer| Command::Object(ObjectCommand::Mqsc { command, answer }))
+            .await
+            .unwrap();
         mqsc(&running, "DISPLAY QLOCAL(NEW)").await
     });
     assert!(shown.await.contains("QUEUE(NEW)"));

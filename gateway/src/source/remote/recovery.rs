@@ -15,7 +15,7 @@ use mq_wire::{GetOptions, MatchOptions, Mqgmo, Mqmd, MsgId};
 
 use super::super::listener::Interruption;
 use super::RemoteQueue;
-use crate::core::{Command, CoreHandle, Lane, RemoteState};
+use crate::core::{Command, CoreHandle, Lane, RemoteState, SourceCommand};
 use crate::remote::{Link, LinkError, SyncDirection, SyncKey, SyncLookup, SyncQueue};
 
 impl RemoteQueue {
@@ -27,7 +27,9 @@ impl RemoteQueue {
         queue: i32,
     ) -> Result<Option<SyncQueue>, Interruption> {
         let source = self.settings.name.clone();
-        let state = core.ask(Lane::Control, |answer| Command::RemoteState { source, answer }).await?;
+        let state = core
+            .ask(Lane::Control, |answer| Command::Source(SourceCommand::RemoteState { source, answer }))
+            .await?;
         // Act only on state that is durable, so that it still holds after a crash.
         core.durable(state.after_durable).await.map_err(|_| Interruption::Recovery)?;
         let RemoteState { q_mgr_id, .. } = &state;
@@ -161,7 +163,7 @@ impl RemoteQueue {
     /// Durably records the source's queue manager and the batch number to continue from.
     async fn begin(&self, core: &CoreHandle, link: &Link, number: u64) -> Result<(), Interruption> {
         let (source, q_mgr_id) = (self.settings.name.clone(), link.q_mgr_id.clone());
-        let begin = |answer| Command::RemoteBegin { source, q_mgr_id, number, answer };
+        let begin = |answer| Command::Source(SourceCommand::RemoteBegin { source, q_mgr_id, number, answer });
         let after_durable = core.ask(Lane::Complete, begin).await?;
         core.durable(Some(after_durable)).await.map_err(|_| Interruption::Recovery)
     }

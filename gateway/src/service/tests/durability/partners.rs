@@ -4,6 +4,7 @@
 use mq_wire::ReportOptions;
 
 use super::*;
+use crate::core::SourceCommand;
 use crate::schema::SourceAct;
 use crate::service::tests::remote::{add_source, depth, queue_manager, until_running};
 
@@ -42,13 +43,17 @@ async fn source_runs_only_from_durable_state() {
     after_sync(&gateway, "a later connection", async {
         let source = || "hq".to_owned();
         let state = core
-            .ask(Lane::Control, |answer| Command::RemoteState { source: source(), answer })
+            .ask(Lane::Control, |answer| {
+                Command::Source(SourceCommand::RemoteState { source: source(), answer })
+            })
             .await
             .unwrap();
         let (q_mgr_id, number) = (state.q_mgr_id, state.committed);
-        core.ask(Lane::Control, |answer| Command::RemoteBegin { source: source(), q_mgr_id, number, answer })
-            .await
-            .unwrap();
+        core.ask(Lane::Control, |answer| {
+            Command::Source(SourceCommand::RemoteBegin { source: source(), q_mgr_id, number, answer })
+        })
+        .await
+        .unwrap();
         start(&["remote"]).await;
     })
     .await;

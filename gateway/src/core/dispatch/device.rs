@@ -1,0 +1,69 @@
+//! Applies the commands of device connections.
+
+use mqe::area::PutCheck;
+use mqe::frame::Frame;
+use mqe::{DeviceName, RequestId, Sequence};
+use tokio::sync::{mpsc, oneshot};
+
+use crate::core::command::{DeviceLogin, DevicePut, RejectedMessage, ToDevice};
+use crate::core::delivery::reports::PendingReportRecord;
+use crate::core::event_loop::{Core, Turn, reply};
+
+#[derive(Debug)]
+pub(crate) enum DeviceCommand {
+    /// Registers a device connection, whose output is sent to `out`. The items are boxed because an mpsc
+    /// channel allocates space for dozens of them, even while its connection is idle.
+    Opened { conn: mqe::ConnId, out: mpsc::UnboundedSender<Box<ToDevice>> },
+    /// A login, in any protocol.
+    Hello { conn: mqe::ConnId, login: Box<DeviceLogin> },
+    /// Any device request other than a put.
+    Request { conn: mqe::ConnId, request: RequestId, frame: Frame },
+    /// Checks incoming puts against the put history. Returns the device's name for each new put, which must
+    /// then run through the exits.
+    PutsArrived {
+        conn: mqe::ConnId,
+        puts: Vec<(RequestId, Sequence)>,
+        answer: oneshot::Sender<Vec<Option<DeviceName>>>,
+    },
+    /// New puts from a device that have run through the exits.
+    Puts { conn: mqe::ConnId, puts: Vec<DevicePut> },
+    /// The device's socket has closed.
+    Closed { conn: mqe::ConnId },
+    /// Returns the record of a message that a device rejected permanently.
+    Rejected { rejected: Box<RejectedMessage> },
+    /// Returns the record of a message that has a pending report.
+    PendingReport { owed: Box<PendingReportRecord> },
+}
+
+impl Core {
+    pub(super) fn device_command(&mut self, command: DeviceCommand, turn: &mut Turn) {
+        match command {
+            DeviceCommand::Opened { conn, out } => {
+                self.devices.insert(conn, out);
+            }
+            DeviceCommand::Request { conn, request, frame } => {
+                self.device_request(conn, request, frame, turn)
+            }
+            DeviceCommand::Hello { conn, login } => self.device_hello(conn, *login, turn),
+            DeviceCommand::PutsArrived { conn, puts, answer } => {
+                let now = turn.mqe_now();
+                let check = |(request, sequence)| {
+                    match self.area.put_arrived(conn, request, sequence, &mut turn.area) {
+                        PutCheck::New(device) => return Some(device),
+                        PutCheck::Waits => self.area.put_waits(now, conn, request, sequence),
+                        PutCheck::Done => {}
+                    }
+                    None
+                };
+                reply(answer, puts.into_iter().map(check).collect());
+            }
+            DeviceCommand::Closed { conn } => {
+                self.devices.remove(&conn);
+                self.area.closed(conn);
+            }
+            DeviceCommand::Puts { conn, puts } => self.device_puts(conn, puts, turn),
+            DeviceCommand::Rejected { rejected } => self.dead_letter_rejected(*rejected, turn),
+            DeviceCommand::PendingReport { owed } => self.send_pending_report(*owed, turn),
+        }
+    }
+}

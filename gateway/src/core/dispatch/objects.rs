@@ -1,0 +1,92 @@
+//! Applies the commands that define, display and start queue manager objects.
+
+use std::sync::Arc;
+
+use mq_wire::{Mqtm, QName, Reason, UserId};
+use mqsc::{Display, Name, ObjectKind};
+use qmgr::{DisplayCursor, NotTriggered, TriggerExplanation};
+use store::Position;
+use tokio::sync::oneshot;
+
+use crate::core::channels::ToChannels;
+use crate::core::command::MqscResult;
+use crate::core::command_server::DisplayPage;
+use crate::core::event_loop::{Core, Turn, reply};
+
+#[derive(Debug)]
+pub(crate) enum ObjectCommand {
+    /// A listener, service or channel initiator has started or stopped.
+    RunStateChanged { kind: ObjectKind, name: Name, process: Option<u32> },
+    /// Starts the objects that are set to start with the queue manager.
+    StartWithQueueManager,
+    /// Starts the channel that a trigger message names.
+    StartTriggered { message: Box<Mqtm>, answer: oneshot::Sender<Result<Name, NotTriggered>> },
+    /// Runs a script's commands, and stops after the first outcome for which `ends` returns `true`.
+    Script {
+        commands: Vec<mqsc::Command>,
+        ends: fn(&mqsc::Outcome) -> bool,
+        answer: oneshot::Sender<(Vec<mqsc::Outcome>, Position)>,
+    },
+    /// Runs an MQSC command with administrator rights.
+    Mqsc { command: Box<mqsc::Command>, answer: oneshot::Sender<MqscResult> },
+    /// Runs an MQSC command as `user`, subject to the authority records.
+    MqscAs { user: UserId, command: Box<mqsc::Command>, answer: oneshot::Sender<MqscResult> },
+    /// Runs one step of a DISPLAY. If `user` is set, returns only the objects that the user may see.
+    Show {
+        display: Arc<Display>,
+        user: Option<UserId>,
+        after: Option<DisplayCursor>,
+        answer: oneshot::Sender<DisplayPage>,
+    },
+    /// Explains what the next message on a queue would trigger.
+    ExplainTrigger { queue: QName, answer: oneshot::Sender<Result<TriggerExplanation, Reason>> },
+}
+
+impl Core {
+    pub(super) fn object_command(&mut self, command: ObjectCommand, turn: &mut Turn) {
+        match command {
+            ObjectCommand::RunStateChanged { kind, name, process } => {
+                self.queue_manager.set_running_process(turn.qmgr_now(), kind, name, process);
+            }
+            ObjectCommand::StartWithQueueManager => {
+                self.queue_manager.start_with_queue_manager(turn.qmgr_now(), &mut turn.mq);
+            }
+            ObjectCommand::StartTriggered { message, answer } => {
+                let (now, queues) = (turn.qmgr_now(), &mut self.queue_manager);
+                reply(answer, queues.start_triggered(now, &message, &mut turn.batch, &mut turn.mq));
+            }
+            ObjectCommand::Mqsc { command, answer } => {
+                let outcome =
+                    self.queue_manager.run(turn.qmgr_now(), &command, &mut turn.batch, &mut turn.mq);
+                let after_durable = Some(turn.batch.position()).filter(|_| !turn.batch.is_empty());
+                let result = MqscResult { outcome, after_durable };
+                if let (mqsc::Command::PingChannel { channel: name, length }, mqsc::Outcome::Done { .. }) =
+                    (&*command, &result.outcome)
+                    && let Some(plan) = self.queue_manager.ping_plan(*name)
+                {
+                    // The final result depends on the partner's response.
+                    let (name, bytes) = (*name, usize::try_from(*length).unwrap_or_default());
+                    let ping = ToChannels::Ping { name, plan, bytes, answer, result };
+                    drop(self.wiring.channels.send(ping));
+                    return;
+                }
+                reply(answer, result);
+            }
+            ObjectCommand::Script { commands, ends, answer } => {
+                reply(answer, self.run_script(&commands, ends, turn))
+            }
+            ObjectCommand::MqscAs { user, command, answer } => {
+                let (now, batch) = (turn.qmgr_now(), &mut turn.batch);
+                let outcome = self.queue_manager.run_as(user, now, &command, batch, &mut turn.mq);
+                let after_durable = Some(turn.batch.position()).filter(|_| !turn.batch.is_empty());
+                reply(answer, MqscResult { outcome, after_durable });
+            }
+            ObjectCommand::Show { display, user, after, answer } => {
+                self.display_step(&display, user, after, answer, turn)
+            }
+            ObjectCommand::ExplainTrigger { queue, answer } => {
+                reply(answer, self.queue_manager.explain_trigger(turn.qmgr_now(), queue));
+            }
+        }
+    }
+}
