@@ -56,8 +56,8 @@ pub(crate) const MQ_UPGRADE: (&str, &str) = ("/mq", "mq-client");
 /// The request header that identifies the operator for the audit trail.
 pub const OPERATOR_HEADER: &str = "Mqe-Operator";
 
-/// The operations that the listener itself needs from the service. Everything else is reached through the routes
-/// that the service declares with [`ApiBuilder`].
+/// The operations that the listener itself needs from the service. Everything else is reached through the
+/// routes that the service declares with [`ApiBuilder`].
 #[async_trait]
 pub(crate) trait AdminService: Send + Sync + 'static {
     /// Returns whether recovery has finished and all listeners are accepting connections.

@@ -72,7 +72,6 @@ pub(crate) struct ChannelServer {
     pub(crate) requires_tls: bool,
     /// The host that starts channel exits, including those of server-connection channels.
     pub(crate) exits: ExitHost,
-    /// The reader for message bodies.
     pub(crate) bodies: Bodies,
     pub(crate) incoming: crate::net::IncomingBudget,
     /// Cancelled when the queue manager is stopping, so that channels stop between batches.

@@ -236,8 +236,8 @@ impl Config {
         self.full().onboarding()
     }
 
-    /// Returns the listeners that other hosts can reach, except device listeners that require tokens or
-    /// certificates and an admin listener that uses TLS.
+    /// Returns the listeners that other hosts can reach, except a device listener that requires tokens. TLS
+    /// settings are not part of this view, so they are not considered.
     pub fn exposed(&self) -> Vec<(&'static str, SocketAddr)> {
         self.full().exposed()
     }

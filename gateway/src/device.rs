@@ -61,7 +61,6 @@ pub(crate) struct DeviceServer {
     pub(crate) certificate_name: CertificateName,
     /// The time allowed for a new connection to send HELLO.
     pub(crate) handshake_timeout: Duration,
-    /// The reader for message bodies.
     pub(crate) bodies: Bodies,
     /// The exit chain that puts run through.
     pub(crate) chain: Arc<Chain>,

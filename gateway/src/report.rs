@@ -1,8 +1,9 @@
 //! The request and response types of the admin API, for clients and for implementations of
 //! [`AdminBackend`](crate::admin::AdminBackend).
 //!
-//! `openapi.json` describes their fields. The types that are defined here are frozen: they read every response of
-//! the service, but omit the fields and operations that later releases add. The service does not use them.
+//! `openapi.json` describes their fields. The types that are defined here are frozen: they read every
+//! response of the service, but omit the fields and operations that later releases add. The service does not
+//! use them.
 
 use std::collections::BTreeMap;
 
@@ -369,8 +370,8 @@ impl IntoResponse for Problem {
 }
 
 impl Problem {
-    /// Converts to the service's type. This type has no field for an MQ reason code, so the code is taken from
-    /// text such as `2085 (MQRC_UNKNOWN_OBJECT_NAME)`.
+    /// Converts to the service's type. This type has no field for an MQ reason code, so the code is taken
+    /// from text such as `2085 (MQRC_UNKNOWN_OBJECT_NAME)`.
     pub(crate) fn current(self) -> schema::Problem {
         let Self { status, title, detail } = self;
         let reason =

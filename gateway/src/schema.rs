@@ -1,7 +1,8 @@
 //! The request and response types of the admin API, which commands also print with `--json`.
 //!
 //! Their doc comments become `openapi.json`. A `pub` type here is also released as part of [`crate::report`].
-//! Unless it is `#[non_exhaustive]`, copy it into that module and make it `pub(crate)` here before you extend it.
+//! Unless it is `#[non_exhaustive]`, copy it into that module and make it `pub(crate)` here before you extend
+//! it.
 
 mod dead_letters;
 mod definitions;

@@ -345,7 +345,7 @@ pub(crate) struct Service {
     channels: Option<Starter>,
     chain: Arc<Chain>,
     certificates: Arc<Certificates>,
-    /// Cancelled first at shutdown. Stops accepting new work and draining the transmission queue.
+    /// Cancelled when shutdown begins. Stops accepting new work and draining the transmission queue.
     intake: CancellationToken,
     /// Closes all connections, including those with a call in progress.
     connections: CancellationToken,
@@ -645,8 +645,8 @@ async fn send_shutdown_command(core: &CoreHandle, command: Command) {
     }
 }
 
-/// Records a shutdown stage in the endpoints file, if the file is still at stage `before`. The data directory
-/// is already unlocked at the end of a shutdown, so a new process may have rewritten the file.
+/// Records a shutdown stage in the endpoints file, if the file is still at `before`. The data directory is
+/// already unlocked at the end of a shutdown, so a new process may have rewritten the file.
 fn record_stage(directory: &Path, before: Stage, endpoints: &Endpoints) {
     let expected = Endpoints { stage: before, ..endpoints.clone() };
     if admin::read_endpoints(directory).is_ok_and(|current| current == expected)

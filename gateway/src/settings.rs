@@ -180,8 +180,8 @@ impl Config {
     /// defaults.
     pub fn parse(file: &Path, text: &str) -> (Self, Vec<Problem>) {
         let mut source = Source::new(file, text);
-        // Stop at the first syntax error in a large file, because collecting them all costs a hundred times
-        // the file's size.
+        // Stop at the first syntax error in a large file, because collecting them all takes a hundred times
+        // the file's size in memory.
         if text.len() > RECOVERED_BYTES_MAX
             && let Err(error) = DeTable::parse(text)
         {

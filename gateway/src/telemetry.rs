@@ -38,7 +38,8 @@ pub(crate) fn init_buffered(log: &Log) -> anyhow::Result<()> {
             limit.end_interval();
         }
     })?;
-    // Replace the default hook, which writes directly to standard error and could block a panicking exit.
+    // Replace the default hook, which writes directly to standard error. A thread that panics, for example in
+    // an exit, must not block on that write.
     std::panic::set_hook(Box::new(|panic| {
         let backtrace = std::backtrace::Backtrace::capture();
         let captured = backtrace.status() == std::backtrace::BacktraceStatus::Captured;

@@ -1,12 +1,12 @@
 //! Measures the cost of a backlog: resident memory, the time from startup to the first delivery, and disk
 //! space after a drain.
 //!
-//! `cargo bench -p integration-tests --bench memory [-- [short] [measure_backlog] [measure_rebuild] [measure_disk_usage]]`
+//! `cargo bench -p integration-tests --bench memory [-- [short] [backlog] [rebuild] [disk]]`
 //!
-//! - `measure_backlog`: 100,000 devices with 1 million waiting messages, and then with 10 million. It needs about 12
+//! - `backlog`: 100,000 devices with 1 million waiting messages, and then with 10 million. It needs about 12
 //!   GB of disk.
-//! - `measure_rebuild`: the peak memory of a start with 2 million waiting messages, with and without `index/`.
-//! - `measure_disk_usage`: the disk space still in use after 1 GiB of messages was stored and drained.
+//! - `rebuild`: the peak memory of a start with 2 million waiting messages, with and without `index/`.
+//! - `disk`: the disk space still in use after 1 GiB of messages was stored and drained.
 //!
 //! `short` uses a tenth of each. The data is under `TMPDIR`, which must be on a disk.
 

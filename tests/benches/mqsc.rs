@@ -3,10 +3,10 @@
 //!
 //! | Part | Comparison |
 //! |---|---|
-//! | `measure_define` | Definitions from a script at startup (`--mqsc`), against writing and syncing as many bytes in groups |
-//! | `measure_runmqsc` | Sequential definitions over the admin listener and over the command server, against one TCP round trip and one sync each |
-//! | `start` | A start with many objects, against that of an empty queue manager |
-//! | `measure_display` | Puts while all objects are displayed repeatedly, against puts on an idle queue manager. Also reports the memory used |
+//! | Define | Definitions from a script at startup (`--mqsc`), against writing and syncing as many bytes in groups |
+//! | runmqsc | Sequential definitions over the admin listener and over the command server, against one TCP round trip and one sync each |
+//! | Start | A start with many objects, against that of an empty queue manager |
+//! | Display | Puts while all objects are displayed repeatedly, against puts on an idle queue manager. Also reports the memory used |
 //!
 //! `cargo bench -p integration-tests --bench mqsc [-- [--short]]`. `--short` uses a tenth of the objects. The
 //! data directory is under `TMPDIR`, which must be on a disk for the results to be meaningful.

@@ -56,8 +56,8 @@ const MQCMIT_REPLY: u8 = 0x9A;
 const MQCLOSE_REPLY: u8 = 0x94;
 const MQBACK_REPLY: u8 = 0x9B;
 const MQGET_REPLY: u8 = 0x95;
-/// The offset of the segment type, in a TSH and in a TSHM. It follows the id, length and byte order, and in a
-/// TSHM two more ids.
+/// The offset of the segment type in a TSH and in a TSHM. The type follows the id, length and byte order. A
+/// TSHM has a conversation id and a request id before the byte order.
 const TYPE: [usize; 2] = [9, 17];
 const HEADER: [usize; 2] = [28, 36];
 /// Offsets in the API header, which follows the transport header and holds the length, completion code,

@@ -31,7 +31,7 @@ pub struct StressResult {
     pub simulator_kib: u64,
 }
 
-/// Runs the stress test with the given binaries, and writes `fleet.run_json` and `fleet.svg` to `results`. Panics
+/// Runs the stress test with the given binaries, and writes `fleet.json` and `fleet.svg` to `results`. Panics
 /// unless the fleet's ledger is exact and the gateway's counters agree with it.
 pub fn run(
     gateway: &str,

@@ -219,8 +219,8 @@ fn parse_name(name: &str) -> (&str, u64) {
 mod tests {
     use super::*;
 
-    /// Puts one unit of two messages with outcome `put`, receives the messages numbered in `received`, and checks
-    /// the ledger's verdict.
+    /// Puts one unit of two messages with outcome `put`, receives the messages numbered in `received`, and
+    /// checks the ledger's verdict.
     fn check(put: PutStatus, received: &[u64], expected: bool) {
         let ledger = Ledger::default();
         let made = [1, 2].map(|number| message("s", number, 100));

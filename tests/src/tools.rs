@@ -3,12 +3,12 @@
 use std::io::Write;
 use std::path::PathBuf;
 
-/// Returns `true` if `MQE_TESTS=is_full_run` is set.
+/// Returns `true` if `MQE_TESTS=full` is set.
 pub fn is_full_run() -> bool {
     std::env::var("MQE_TESTS").is_ok_and(|tests| tests == "full")
 }
 
-/// Returns `full_count` if `MQE_TESTS=is_full_run` is set, and `short_count` otherwise.
+/// Returns `full_count` if `MQE_TESTS=full` is set, and `short_count` otherwise.
 pub fn count<T>(full_count: T, short_count: T) -> T {
     if is_full_run() { full_count } else { short_count }
 }

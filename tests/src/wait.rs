@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 /// The interval between two checks of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Polls `condition` until it returns `Some`. Panics with the description `what` if `within` elapses first.
+/// Polls `condition` until it returns `Some`. Panics if `within` elapses first, with `what` in the message.
 #[track_caller]
 pub fn until<T>(what: &str, within: Duration, mut condition: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + within;

@@ -223,7 +223,7 @@ pub(super) async fn run(mut args: Box<FleetArgs>) -> anyhow::Result<ExitCode> {
     Ok(exit_status(&report))
 }
 
-/// Injects the `inject_kill` fault when enough progress has been made. Like SIGKILL, `exec` stops all threads at an
+/// Injects the `kill` fault when enough progress has been made. Like SIGKILL, `exec` stops all threads at an
 /// arbitrary point and closes all sockets, but the parent can keep waiting for the same process.
 async fn inject_kill(fleet: &Fleet) -> std::io::Error {
     let options = fleet.options();

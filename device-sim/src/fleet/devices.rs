@@ -78,7 +78,7 @@ async fn join(
     Ok(finished)
 }
 
-/// A simulated device, whose state here outlives its crashes and reconnects.
+/// A simulated device. This state is preserved across the device's crashes and reconnects.
 struct SimulatedDevice {
     shared: Arc<Shared>,
     name: DeviceName,

@@ -7,8 +7,8 @@ use super::options::FleetOptions;
 /// The number of file descriptors reserved for uses other than connections.
 const RESERVED_DESCRIPTORS: u64 = 128;
 
-/// Raises the open file limit as far as the system allows, and reduces the fleet's connections if that is not
-/// enough. Returns a note for the user if either was necessary.
+/// Raises the open file limit to twice what the fleet needs, as far as the system allows, and reduces the
+/// fleet's connections if the limit is still too low. Returns a note for the user if it did either.
 pub(super) fn fit_open_file_limit(options: &mut FleetOptions, sockets: f64) -> Option<String> {
     options.connections = options.connections.min(options.devices as usize);
     // A proxied connection uses two more sockets in this process, and they may outlive the connection.

@@ -74,13 +74,14 @@ pub(super) struct Shared {
     /// The run id, which every payload contains.
     pub(super) run: u64,
     started: Instant,
-    /// The run's elapsed time when this process resumed it. `earlier_counters` holds the counters at that time.
+    /// The run's elapsed time when this process resumed it. `earlier_counters` holds the counters at that
+    /// time.
     age: Duration,
     earlier_counters: BTreeMap<String, u64>,
     /// One proxy per listener. Empty if no connection faults are configured.
     pub(super) proxies: Vec<Proxy>,
     run_state: Mutex<RunState>,
-    /// The run's journal. When both locks are needed, lock `books` first.
+    /// The run's journal. When both locks are needed, lock `run_state` first.
     journal: Mutex<Option<Journal>>,
     /// The pacing of puts, indexed by [`Way`].
     arrivals: [Mutex<Pacer>; 2],
@@ -255,8 +256,9 @@ impl Shared {
         Label { run: self.run, stream, sequence, made_us }.payload(self.options.size)
     }
 
-    /// Returns the correlation id by which a getting application selects its messages on the reply queue. It
-    /// selects only this run and that worker's devices, so that the worker can verify their order.
+    /// Returns the correlation id by which a getting application selects its messages on the reply queue. The
+    /// id is specific to this run and to the devices of `worker`, so that the worker can verify the order of
+    /// their messages.
     pub(super) fn correl_id(&self, worker: u32) -> CorrelId {
         let mut id = *b"MQFLEET.................";
         id[12..16].copy_from_slice(&worker.to_be_bytes());

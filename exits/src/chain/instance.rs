@@ -1,5 +1,6 @@
 //! A chain instance: a worker thread with its own runtime (a task in simulations) and its own object for each
-//! exit. The current job is kept in a shared [`WorkerSlot`], so that the pool can take it back after a timeout.
+//! exit. The current job is kept in a shared [`WorkerSlot`], so that the pool can take it back after a
+//! timeout.
 
 use std::sync::{Arc, Mutex};
 use std::thread;

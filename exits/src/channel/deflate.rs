@@ -27,8 +27,8 @@ const BUFFER_SIZE: usize = 64 * 1024;
 #[derive(Debug)]
 pub struct Deflate {
     level: Compression,
-    /// The compressor. Each object handles only one direction, so this and `decompressor` are created on first
-    /// use.
+    /// The compressor. Each object handles only one direction, so this and `decompressor` are created on
+    /// first use.
     compressor: Option<Compress>,
     decompressor: Option<Decompress>,
     buffer: Vec<u8>,

@@ -39,8 +39,8 @@ impl<S: AdminService + ?Sized> RequestContext<S> {
         Err(Problem::new(StatusCode::FORBIDDEN, detail))
     }
 
-    /// Requires the admin role for any command except DISPLAY. A command that cannot be parsed is allowed, so that
-    /// the service reports the syntax error.
+    /// Requires the admin role for any command except DISPLAY. A command that cannot be parsed is allowed, so
+    /// that the service reports the syntax error.
     pub(crate) fn authorize_mqsc(&self, request: &MqscRequest) -> Result<(), Problem> {
         match mqsc::read_command(&request.command) {
             Ok(mqsc::Command::Display(_)) | Err(_) => Ok(()),
@@ -70,8 +70,8 @@ impl<S: AdminService + ?Sized> RequestContext<S> {
         page
     }
 
-    /// Reads a message's content. This requires the admin role, and the content is returned only after the read
-    /// is recorded in the audit trail.
+    /// Reads a message's content. This requires the admin role, and the content is returned only after the
+    /// read is recorded in the audit trail.
     pub(crate) async fn audited_read<T>(
         &self,
         mut details: Value,

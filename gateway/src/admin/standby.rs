@@ -79,8 +79,8 @@ fn monitoring() -> Router<Arc<StandbyAdmin>> {
         .fallback(not_ready)
 }
 
-/// Returns 503 with the node's role. The nodes' problems may name hosts and roles, so only authenticated
-/// operators see them.
+/// Returns 503 with the node's role. The nodes' problems may name hosts and database roles, so only
+/// authenticated operators see them.
 async fn not_ready(State(admin): Standby, headers: HeaderMap) -> Problem {
     let report = (admin.report)();
     let mut parts = vec![format!("not ready: {report}")];

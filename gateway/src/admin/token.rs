@@ -1,5 +1,5 @@
-//! The admin token, which every route except health checks and metrics requires. It is stored in a file that
-//! only the service's user can read.
+//! The admin token, which every route except health checks, metrics and the OpenAPI document requires. It is
+//! stored in a file that only the service's user can read.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};

@@ -27,7 +27,7 @@ pub(crate) const RESTORE: &str = "restore";
 #[derive(Debug, Default)]
 pub(crate) struct History {
     actions: Vec<Line>,
-    /// The lines that could not be read, as `FILE:LINE_BYTES`.
+    /// The lines that could not be read, as `FILE:LINE`.
     unreadable: Vec<String>,
     /// Whether rotation may have deleted older lines.
     is_rotated: bool,
@@ -208,7 +208,7 @@ impl History {
         }
     }
 
-    /// Builds the replay plan from the actions at or after `plan_since`.
+    /// Builds the replay plan from the actions at or after `since`.
     pub(crate) fn plan_since(&self, since: Timestamp) -> Plan {
         let (mut plan, mut devices) = (Plan::default(), BTreeMap::<String, DeviceChanges>::new());
         let pending: Vec<_> = self.pending.iter().map(super::action_and_details).collect();

@@ -36,8 +36,8 @@ fn parse_address(text: &str) -> Result<Address, ConnectError> {
     if host.is_empty() { Err(invalid()) } else { Ok(Address { host: host.to_owned(), port }) }
 }
 
-/// Parses LOCLADDR into the local addresses from which to connect to `partner`. The forms are `parse_address`,
-/// `parse_address(port)`, `parse_address(low,high)` and `(low,high)`. A blank value gives an empty list. Port 0 means any
+/// Parses LOCLADDR into the local addresses from which to connect to `partner`. The forms are `address`,
+/// `address(port)`, `address(low,high)` and `(low,high)`. A blank value gives an empty list. Port 0 means any
 /// port.
 pub(super) fn parse_locladdr(text: &str, partner: IpAddr) -> Result<Vec<SocketAddr>, ConnectError> {
     let text = text.trim();

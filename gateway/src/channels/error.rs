@@ -86,8 +86,9 @@ pub(super) enum ChannelError {
 }
 
 impl ChannelError {
-    /// Converts the core's reason for not opening the transmission queue. HCONN_ERROR means that the core has
-    /// already stopped this channel, such as for an inbound call from the partner.
+    /// Converts the core's reason for refusing access to the transmission queue. HCONN_ERROR is treated as a
+    /// stop, because the core may have ended this channel already, for example for an inbound call from the
+    /// partner.
     pub(super) fn from_queue_reason(reason: Reason) -> Self {
         if reason == Reason::HCONN_ERROR { Self::Stopped { in_doubt: false } } else { Self::Queue(reason) }
     }

@@ -15,7 +15,6 @@ use super::exits::{EXIT_CALL_BYTES, append_available};
 use super::{ChannelServer, named_exits};
 use crate::net::Pipe;
 
-/// The socket of a channel.
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) exits: ChannelExits,
@@ -110,7 +109,6 @@ impl Link {
         Ok(())
     }
 
-    /// Returns the traffic counters.
     pub(super) fn traffic(&self) -> Traffic {
         self.traffic
     }

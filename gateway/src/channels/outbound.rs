@@ -196,8 +196,8 @@ async fn handle_input(caller: &mut Caller, link: &mut Link) -> Result<(), Channe
             Some(bytes) => caller.handle_bytes(clock::now().instant, &bytes)?,
             None => {
                 caller.handle_end_of_stream()?;
-                // A sender that will call back may simply disconnect. So may any other server, so the
-                // remaining addresses are still tried.
+                // A sender that will call back may simply disconnect. Any other server may do the same, so
+                // the remaining addresses are still tried.
                 return Err(ChannelError::CallsBack);
             }
         },

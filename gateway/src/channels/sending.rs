@@ -6,8 +6,8 @@
 //! ```
 //!
 //! The task waits either for the next messages or for the partner's response to a batch, never for both. To
-//! stop waiting for messages, it wakes the pending request and still awaits the response, so that no messages
-//! from the core are dropped.
+//! stop waiting for messages, it cancels the pending request and still awaits the response, so that no
+//! messages from the core are dropped.
 
 use std::time::{Duration, Instant};
 
@@ -255,7 +255,7 @@ impl Sending<'_> {
         let locked = messages.into_iter().map(|(locked, _)| locked).collect();
         let messages = outgoing::prepare_messages(self.channel, locked, &terms, &self.link.exits).await?;
         // Release the memory permit, because a receiver may pause for hours and must not block other
-        // connections. A channel holds at most one group of messages at a time.
+        // connections. A channel holds at most one `NextMessages` in memory at a time.
         drop(permit);
         for ((id, in_batch), message) in entries.into_iter().zip(messages) {
             let data = match message {

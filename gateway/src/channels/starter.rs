@@ -11,7 +11,6 @@ use tracing::Instrument;
 use super::{ChannelServer, outbound};
 use crate::core::{ChannelCommand, Command, Lane, MqscResult, ToChannels};
 
-/// Starts and stops channels.
 pub(crate) struct Starter {
     pub(crate) server: Arc<ChannelServer>,
     pub(crate) requests: mpsc::UnboundedReceiver<ToChannels>,

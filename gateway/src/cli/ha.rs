@@ -1,4 +1,4 @@
-//! `ha status|switch|import|export|accept_restore`: manages a mirrored gateway. These commands connect directly to
+//! `ha status|switch|import|export|restored`: manages a mirrored gateway. These commands connect directly to
 //! the database, so they work on any node, even a stopped one.
 
 mod status;

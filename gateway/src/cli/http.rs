@@ -139,7 +139,8 @@ impl ServiceArgs {
         }
     }
 
-    /// Sends a POST request with no timeout and returns the JSON body. Fails on any status other than 200.
+    /// Sends a POST request, waits indefinitely for the response, and returns its JSON body. Fails on any
+    /// status other than 200.
     pub(super) fn post_and_wait(&self, path: &str, json: &str) -> anyhow::Result<String> {
         self.request_with_timeout(None, "POST", path, json)?.into_success_body()
     }
@@ -397,8 +398,8 @@ pub(super) fn percent_encode(name: &str) -> String {
     utf8_percent_encode(name, NON_ALPHANUMERIC).to_string()
 }
 
-/// Calls `attempt` with each address of `HOST:DEFAULT_PORT` until it succeeds. Returns the last error if it never
-/// does.
+/// Calls `attempt` with each socket address that `address` resolves to, until a call succeeds. Returns the
+/// last error if none does.
 fn first_reachable<T>(
     address: impl ToSocketAddrs,
     mut attempt: impl FnMut(SocketAddr) -> anyhow::Result<T>,

@@ -96,7 +96,8 @@ pub(super) fn run(args: &RunArgs, registry: Registry) -> anyhow::Result<()> {
     service::run(config, invocation, super::check::ensure_usable)
 }
 
-/// Fails if a listener is reachable from other hosts without credentials, unless `--insecure` was given.
+/// Fails if a listener is reachable from other hosts without credentials (or, for the admin listener, without
+/// TLS), unless `--insecure` was given.
 pub(super) fn ensure_not_exposed(config: &Config) -> anyhow::Result<()> {
     // Without --insecure, an MQ listener that has no users admits only certificates that are named in a
     // channel or CHLAUTH record.

@@ -128,7 +128,7 @@ pub(crate) type NextReply = oneshot::Sender<Result<Option<NextMessages>, Reason>
 #[derive(Debug)]
 pub(crate) struct NextMessages {
     pub(crate) luwid: Luwid,
-    /// The sequence number that precedes the batch's first message.
+    /// The sequence number just before the first of these messages that belongs to the batch.
     pub(crate) before: u32,
     /// The messages, each with whether it is persistent.
     pub(crate) messages: Vec<(LockedBody, bool)>,

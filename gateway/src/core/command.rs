@@ -48,9 +48,10 @@ pub(crate) enum Command {
     },
     /// An operator's query about devices or their messages.
     Inspect(super::Inspection),
-    /// Begins shutdown: ends waiting gets and long polls, and refuses new work.
+    /// Begins shutdown: new connections are refused, and calls with a FAIL_IF_QUIESCING option fail,
+    /// including waiting gets.
     Quiesce,
-    /// Ends the grace period: all outstanding and future MQ client calls fail.
+    /// Ends the grace period: all waiting gets fail, as does every later MQ client call except MQDISC.
     Stopping,
     /// The last command. The core submits its batch and exits, and the store is then synced and closed.
     Stop,
@@ -65,7 +66,8 @@ pub(crate) struct ChannelSettings {
     pub(crate) heartbeat_s: u32,
     /// The maximum number of conversations on one socket (SHARECNV).
     pub(crate) conversations: u32,
-    /// The maximum number of instances (MAXINST). The next field is the limit for one address (MAXINSTC).
+    /// The maximum number of instances (MAXINST). `instances_per_client_max` is the limit for one address
+    /// (MAXINSTC).
     pub(crate) instances_max: u32,
     pub(crate) instances_per_client_max: u32,
     /// The idle timeout (DISCINT), or 0 for none.

@@ -97,7 +97,8 @@ impl Core {
                 self.note_refused_put(device, "a put", &written.msg_id, reason);
                 self.area.put_refused(conn, request, sequence, reason, &mut turn.batch, &mut turn.area);
                 if terms.refusal_closes {
-                    // The device will repeat this put forever, along with any later put that was accepted.
+                    // Close the session, because the device will repeat this put forever, and would also
+                    // repeat any later put that was accepted.
                     self.area.closed(conn);
                 }
                 return true;

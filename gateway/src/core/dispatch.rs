@@ -17,8 +17,8 @@ use super::event_loop::{Core, Turn};
 
 impl Core {
     pub(super) fn apply(&mut self, command: Command, turn: &mut Turn) {
-        // Commands from sources, the command server and DISPLAY are served from the open batch, or wait for
-        // their position themselves.
+        // These commands do not make the batch urgent: they are served from the open batch, or their senders
+        // wait for the position themselves.
         turn.urgent |= !matches!(
             command,
             Command::Mq(MqCommand::Call { .. })

@@ -57,7 +57,8 @@ const BATCH_LINGER: Duration = Duration::from_millis(3);
 /// The interval for store maintenance, in which the store may take a checkpoint.
 pub(super) const MAINTAIN_EVERY: Duration = Duration::from_secs(1);
 
-/// The state of the core task: the queue manager, the device store, the journal and the connections to them.
+/// The state of the core task: the queue manager, the device store, the journal and the connections that wait
+/// for their responses.
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(super) store: Box<dyn Store>,
@@ -136,7 +137,8 @@ pub(crate) struct Turn {
     pub(super) async_puts: HashSet<(ConnId, CallId)>,
     /// The time when the batch was opened.
     begun: Instant,
-    /// Whether the batch must be submitted as soon as possible. Otherwise it may stay open for [`BATCH_LINGER`].
+    /// Whether the batch must be submitted as soon as possible. Otherwise it may stay open for
+    /// [`BATCH_LINGER`].
     pub(super) urgent: bool,
     /// Whether compaction relocated messages in this batch. They are readable only after it is submitted.
     pub(super) moved: bool,
@@ -254,8 +256,8 @@ impl Core {
         let mut alarm = clock::Alarm::new();
         let mut turn: Option<Turn> = None;
         while !self.stopped {
-            // The timer is needed only if no response is pending and the committer is idle. Otherwise the end
-            // of the previous batch wakes the loop.
+            // The linger timer is needed only if no response is pending and the committer is idle. Otherwise
+            // the completion of the previous batch wakes the loop.
             let lingers = |turn: &&Turn| turn.mq.is_empty() && self.store.in_flight() == 0;
             let linger_until = turn.as_ref().filter(lingers).map(|turn| turn.begun + BATCH_LINGER);
             let offload = self.next_offload().filter(|_| turn.is_none());

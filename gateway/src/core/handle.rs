@@ -214,8 +214,8 @@ impl CoreHandle {
     }
 }
 
-/// Notifies the core that a connection has closed: through [`DisconnectGuard::notify`], or on drop, for example if its
-/// task panics.
+/// Notifies the core that a connection has closed: through [`DisconnectGuard::notify`], or on drop, for
+/// example if its task panics.
 #[derive(Debug)]
 pub(crate) struct DisconnectGuard {
     core: Arc<CoreHandle>,

@@ -22,8 +22,8 @@ pub(crate) struct Reconfiguration {
     pub(crate) state_factory: Arc<dyn StateFactory>,
     pub(crate) listed: BTreeSet<DeviceName>,
     pub(crate) listed_before: BTreeSet<DeviceName>,
-    /// The removal mode for devices that were taken off the list. If `None`, removals are refused, because
-    /// tokens and marks cannot be restored.
+    /// The removal mode for devices that were taken off the list. If `None`, removals are refused, because a
+    /// removed device's token and high-water marks cannot be restored.
     pub(crate) remove: Option<RemoveMode>,
     pub(crate) dry_run: bool,
 }

@@ -107,7 +107,7 @@ pub(crate) struct Handler<W> {
     /// The number of committed puts of each message, keyed by a digest of its id, put time and data. Used to
     /// detect loops.
     put_counts: HashMap<u64, u32>,
-    /// The digests of the messages put in the open unit of work. They count towards `returned` only if the
+    /// The digests of the messages put in the open unit of work. They are added to `put_counts` only if the
     /// unit commits.
     uncommitted_puts: Vec<u64>,
     pass: u64,

@@ -460,10 +460,10 @@ impl<'a> Connection<'a> {
     }
 }
 
-/// The delivery count from which a message is a suspected poison message, if it is in flight when the device
-/// closes its socket.
+/// A message with at least this many deliveries is a suspected poison message if it is in flight when the
+/// device closes its socket.
 const SUSPECT_DELIVERIES: u8 = 3;
-/// The time for one coalesced write from which a link counts as slow.
+/// A link counts as slow if one coalesced write takes at least this long.
 const SLOW_WRITE: Duration = Duration::from_secs(1);
 
 async fn evicted(pending_login: &mut Option<PendingLogin<'_>>) {

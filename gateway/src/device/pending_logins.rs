@@ -36,7 +36,7 @@ impl PendingLogins {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner).len() as u64
     }
 
-    /// Adds an accepted socket. Evicts the oldest one if the set is full, or if file descriptors are `short`.
+    /// Adds an accepted socket. Evicts the oldest one if the set is full, or if `short` is set.
     pub(super) fn enter(&self, conn: ConnId, short: bool) -> PendingLogin<'_> {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         if waiting.len() >= self.waiting_max || short {

@@ -123,7 +123,7 @@ pub(super) const TMC_ID: [u8; 4] = *b"TMC ";
 const RFH_ID: [u8; 4] = *b"RFH ";
 
 /// Decodes a character-format trigger message (MQTMC or MQTMC2), as written by a trigger monitor. `mq_wire`
-/// only encodes this form.
+/// has no decoder for this form.
 pub(super) fn tmc2(reader: &mut Reader<'_>) -> Result<Vec<Field>, DecodeError> {
     const TITLE: &str = "MQTMC2";
     fn text<const N: usize>(reader: &mut Reader<'_>, name: &'static str) -> Result<Field, DecodeError> {

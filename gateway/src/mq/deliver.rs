@@ -1,8 +1,9 @@
 //! The slow steps between the core's response and the reply to the client: waits for durability, then reads
 //! the message's records within the memory budget for bodies.
 //!
-//! The message is then prepared in this order: undelivered properties are removed, the data is converted, a
-//! descriptor extension is added for version 1 callers, and the length of the client's buffer is applied.
+//! The message is then prepared in this order: properties that the client is not to receive are removed, the
+//! data is converted, a descriptor extension is added for version 1 callers, and the data is truncated to the
+//! client's buffer length.
 
 use std::sync::Arc;
 

@@ -460,7 +460,7 @@ impl Socket<'_> {
                 PendingCall { call, conversation, reply_context: ReplyContext::Nothing, in_unit: false };
             self.pending.insert(id, pending);
             let users = Arc::clone(&self.server.users);
-            // Ignore a password that is not in a readable form.
+            // Ignore the password unless the channel requested it in a readable form.
             let reads = self.channel.as_ref().is_some_and(|channel| channel.reads_passwords);
             self.pending_ops.push(async move {
                 let mut connect = connect;

@@ -26,7 +26,7 @@ const OVERFLOW_MAX: u64 = 64;
 pub(crate) enum SocketKind {
     /// Accepted on an MQ listener.
     Mq,
-    /// Accepted on the device listener.
+    /// Accepted on a device listener: native, MQTT or HTTP.
     Device,
     /// Opened by the service or by an administrator. It is counted, but never refused.
     Own,
@@ -80,8 +80,8 @@ impl State {
         self.limit.saturating_sub(self.reserve() + self.overflow() + self.segments).max(8)
     }
 
-    /// Returns the number of sockets that this listener may have. An eighth is reserved for the other
-    /// listener, so that neither can lock the other out.
+    /// Returns the number of sockets that listeners of this kind may have. An eighth is reserved for the
+    /// other kind, so that MQ clients and devices cannot lock each other out.
     fn share(&self, kind: SocketKind) -> u64 {
         let [mq, devices, own] = self.used;
         let other = if kind == SocketKind::Mq { devices } else { mq };
@@ -142,7 +142,7 @@ impl Descriptors {
         }
     }
 
-    /// Returns `true` if a listener exceeds its share, not counting `evictable` sockets.
+    /// Returns `true` if the listeners of this kind exceed their share, not counting `evictable` sockets.
     pub(crate) fn is_exceeded(&self, kind: SocketKind, evictable: u64) -> bool {
         let state = self.state();
         state.used[kind as usize].saturating_sub(evictable) > state.share(kind)

@@ -6,7 +6,7 @@ use std::time::Duration;
 const FIRST_DELAY: Duration = Duration::from_secs(1);
 const DELAY_MAX: Duration = Duration::from_secs(60);
 
-/// The retry state of one source.
+/// The retry state of one connection, such as that of a source or an outbox.
 #[derive(Debug, Clone)]
 pub(crate) struct Backoff {
     tries: u32,

@@ -50,7 +50,6 @@ pub(crate) enum LinkError {
 }
 
 impl LinkError {
-    /// Returns the error's description.
     pub(crate) fn why(&self) -> &str {
         match self {
             Self::Disconnected(why)

@@ -134,15 +134,17 @@ impl SyncQueue {
     pub(crate) async fn find(&mut self, link: &mut Link) -> Result<SyncLookup, LinkError> {
         match self.browse(link).await? {
             SyncLookup::None if !self.is_settled(link).await? => Ok(SyncLookup::Unsettled),
-            // Browse again, because an old unit of work may have been committed since the first browse. None
-            // can add the message later, because the queue would have been unsettled.
+            // Browse again, because an old unit of work may have been committed since the first browse. No
+            // unit of work can add the message after this browse, because it would have made the queue
+            // unsettled.
             SyncLookup::None => self.browse(link).await,
             found => Ok(found),
         }
     }
 
-    /// Browses for the sync message, which fails to find it while a unit of work holds it. A destructive get
-    /// is avoided, because its unit of work, if left open by a disconnect, would make the queue look cleared.
+    /// Browses for the sync message. The browse finds nothing while an open unit of work has retrieved the
+    /// message. A destructive get is avoided, because its unit of work, if left open by a disconnect, would
+    /// make the queue look cleared.
     async fn browse(&mut self, link: &mut Link) -> Result<SyncLookup, LinkError> {
         let md = Mqmd { correl_id: self.key.correl_id(), ..Mqmd::default() };
         let gmo = Self::correl_id_gmo(GetOptions::BROWSE_FIRST);

@@ -230,8 +230,8 @@ pub(crate) enum DeviceChange {
 /// The destination of [`Operation::MoveDevice`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum MoveTarget {
-    /// This gateway, because the other gateway of an unfinished move is lost. No gateway can have the name that
-    /// represents it in JSON.
+    /// This gateway, because the other gateway of an unfinished move is lost. No gateway can have the name
+    /// that represents it in JSON.
     #[serde(rename = "@here")]
     Adopt,
     #[serde(untagged)]

@@ -19,8 +19,8 @@ use crate::settings::Config;
 #[derive(Debug, Default)]
 pub(super) struct OpenListeners {
     all: Mutex<Vec<ListenerReport>>,
-    /// A problem to report if the admin socket could not be opened, so that local commands depend on the
-    /// admin certificate.
+    /// The problem to report if the admin socket could not be opened. Local commands then depend on the admin
+    /// certificate.
     pub(super) problem: OnceLock<String>,
 }
 

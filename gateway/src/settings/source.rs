@@ -37,8 +37,8 @@ section! {
         /// CAs that sign the queue manager's certificate. If empty, the CAs in `[tls]` are used, or else the
         /// system's.
         ca_file: Option<PathBuf> = None;
-        /// Client certificate. If empty, the certificate in `[tls]` is used if it is valid for client
-        /// authentication.
+        /// Client certificate. If empty, outgoing_cert_file in `[tls]` is used, or else that section's
+        /// cert_file if it is valid for client authentication.
         cert_file: Option<PathBuf> = None;
         /// Private key of this source's own certificate. If empty, it is read from cert_file.
         key_file: Option<PathBuf> = None;

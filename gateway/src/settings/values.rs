@@ -82,7 +82,7 @@ impl Setting for QueuePattern {
 words! {
     /// How devices are created.
     pub enum Onboarding, "\"auto\", \"listed\", \"pattern\", \"open\" or \"registered\"" {
-        /// `pattern` if the device listener is on loopback and developer objects are enabled, otherwise
+        /// `pattern` if all device listeners are on loopback and developer objects are enabled, otherwise
         /// `registered`.
         Auto = "auto";
         /// Only the names in `listed`.

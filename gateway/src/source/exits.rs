@@ -54,7 +54,8 @@ impl Exits {
             }
         }
         outboxes.resize(taken.len(), None);
-        // Skip dead letters bound for an outbox, because a device's put has already run through the exits.
+        // Dead letters bound for an outbox bypass the exits, because a device's put has already run through
+        // them.
         let inbound = taken.iter().zip(&outboxes).filter(|(_, outbox)| outbox.is_none());
         let mut verdicts =
             self.chain.run(inbound.map(|(taken, _)| taken.message.clone()).collect()).await.into_iter();

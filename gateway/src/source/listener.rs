@@ -400,7 +400,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
 /// The outcome of transferring a batch.
 enum BatchOutcome {
     Complete,
-    /// The first `first` messages can be moved as a smaller batch, and then `later` applies.
+    /// A message is blocked. The `first` messages ahead of it can be moved as a smaller batch.
     Blocked {
         first: usize,
         later: Interruption,

@@ -136,8 +136,8 @@ impl RemoteQueue {
             Err(error) => return Err(self.disconnect_and_retry(error.into())),
         };
         let Some(got) = got else {
-            // A successful get resets the back-off, as a commit does. Connecting is not enough, because calls
-            // may still be refused repeatedly.
+            // A get that finds the queue empty resets the back-off, as a commit does. Connecting is not
+            // enough, because calls may still be refused repeatedly.
             self.backoff.reset();
             return Ok(None);
         };
@@ -416,8 +416,8 @@ impl TransmissionQueue for RemoteQueue {
 }
 
 impl RemoteQueue {
-    /// Makes the last calls before MQCMIT: puts the arrival reports and replaces the sync message. Returns
-    /// `false` if the sync message was missing.
+    /// Makes the last calls before MQCMIT: puts the arrival and expiry reports, and replaces the sync
+    /// message. Returns `false` if the sync message was missing.
     async fn finish_unit(&mut self, number: u64, arrivals: Vec<ReportMessage>) -> Result<bool, LinkError> {
         let Some(open) = &mut self.open else {
             return Err(LinkError::Disconnected(CONNECTION_LOST.to_owned()));

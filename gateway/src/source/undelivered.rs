@@ -49,7 +49,7 @@ struct RetryState {
 struct TriedFallbacks {
     /// The reason for the original refusal.
     reason: Reason,
-    /// The message to park until its device is known, if the device was unknown.
+    /// The device name and message to park, if the device was unknown.
     parkable: Option<(DeviceName, Box<DeviceMessage>)>,
     park: bool,
     dead_letter: bool,
@@ -102,8 +102,8 @@ impl UndeliveredHandler {
         let tried = self.tried.entry(transfer.key).or_insert_with(|| TriedFallbacks {
             reason: refused.reason,
             parkable: match &transfer.delivery {
-                // Park only for an unknown device. A known one that is full, or does not accept such
-                // messages, would refuse it again.
+                // Park under the device's name only if it is unknown. A known device that is full, or does
+                // not accept such messages, would refuse the message again.
                 Delivery::Device { device, message } if refused.reason == Reason::UNKNOWN_REMOTE_Q_MGR => {
                     Some((*device, message.clone()))
                 }

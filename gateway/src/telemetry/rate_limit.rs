@@ -20,7 +20,7 @@ pub(super) const INTERVAL: Duration = Duration::from_secs(10);
 /// that could not be written to the audit trail.
 const EXEMPT_FIELD: &str = "line";
 
-/// The target of the `audit` exit. It is exempt because the operator has asked for one line per message.
+/// The log target of the `audit` exit. It is exempt because the operator has asked for one line per message.
 const EXEMPT_TARGET: &str = "audit";
 
 #[derive(Debug, Clone, Default)]

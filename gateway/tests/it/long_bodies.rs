@@ -86,8 +86,8 @@ async fn large_message_uses_one_body_file() {
     assert_eq!(service.store_stat(folder, "body_bytes").await, 3_000_000);
     assert!(service.store_stat(folder, "written_bytes").await < 500_000, "no record repeats it");
 
-    // This queue does not exist, so the message becomes a dead letter, which adds a header but keeps the same
-    // body file.
+    // The gateway has no such queue, so the message becomes a dead letter. That adds a header but keeps the
+    // same body file.
     service.tool(folder, &["amqsput", "NOWHERE", "GATE1", "--persistent", "--file", "down"]).await;
 
     drop(service);

@@ -7,11 +7,11 @@
 //!   `install` allows it to fetch their Debian packages.
 //! - `mqtt`: one MQTT client against both the gateway and mosquitto, and the memory per connected MQTT
 //!   device.
-//! - `measure_idle_memory`: the memory per connected device.
+//! - `idle`: the memory per connected device.
 //! - `storm`: all devices at once compared with 50 at a time, and how fairly they are served.
-//! - `measure_scaling`: the cost of a message with 1,000 to 1,000,000 registered devices.
+//! - `curve`: the cost of a message with 1,000 to 1,000,000 registered devices.
 //! - `tls`: mutual TLS compared with plain connections and with mosquitto, a handshake storm, and memory.
-//! - `fleet_stress`, only if named: a stress test with all faults and five kills of the gateway. Writes a report
+//! - `ordeal`, only if named: a stress test with all faults and five kills of the gateway. Writes a report
 //!   and a chart.
 //! - `mixed`, only if named: the stress test with native, MQTT and HTTP devices.
 //!

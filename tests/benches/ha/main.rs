@@ -6,7 +6,7 @@
 //!   a RabbitMQ quorum queue.
 //! - `takeover`: the time from a kill until the standby is ready, with 1 million waiting messages, compared
 //!   with ordinary restarts.
-//! - `measure_schema_size`, only if named: the size of the schema under a steady load for 20 minutes.
+//! - `size`, only if named: the size of the schema under a steady load for 20 minutes.
 //!
 //! `short` uses a twentieth of the messages and of the time. The data is under `TMPDIR`, which must be on a
 //! disk and needs about 12 GB.

@@ -15,7 +15,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("mqe-exits", &["mq-wire", "user-input"]),
     ("mqe-tls", &["user-input"]),
     ("mq-client", &["mq-channel", "mq-wire", "mqe-tls", "user-input"]),
-    // `pg-mirror` uses only the store's mirror interface, and `mqe` only its batch and key types.
+    // `pg-mirror` uses only the store's mirror interface.
     ("pg-mirror", &["mqe-tls", "store"]),
     ("mqe", &["mq-wire", "store", "store-types"]),
     ("qmgr", &["mq-wire", "mqsc", "store"]),

@@ -13,7 +13,8 @@ use integration_tests::{tools, wait};
 
 use crate::world::{BATCH_REQUESTS, DEAD_LETTER_QUEUE, TIMEOUT, World};
 
-/// The maximum MQGET wait, so that an idle source sends no requests that the proxy would count.
+/// A source setting for the longest MQGET wait, so that an idle source sends no requests that the proxy would
+/// count.
 const LONG_WAIT: &str = "wait_seconds = 300";
 /// A timeout that is much shorter than the time a call waits for its reply.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(20);

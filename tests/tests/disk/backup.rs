@@ -21,8 +21,8 @@ use crate::{DEVICE_SIM, GATEWAY};
 const CONFIG: &str = "[store]\nsegment_bytes = 1048576\n";
 /// A queue that has no getter during the backups.
 const UNREAD_QUEUE: &str = "DEV.QUEUE.2";
-/// `OFFLINE_DEVICE` is a device that stays offline during the backups. `PROBE_DEVICE` is a device whose message uids the test
-/// compares.
+/// `OFFLINE_DEVICE` is a device that stays offline during the backups. `PROBE_DEVICE` is a device whose
+/// message uids the test compares.
 const OFFLINE_DEVICE: &str = "DEV00077";
 const PROBE_DEVICE: &str = "DEV00099";
 

@@ -52,7 +52,8 @@ fn recovers_from_failed_sync_without_restart() {
             let written = |service: &Service| service.status()["store"]["written_bytes"].as_u64().unwrap();
             let broken_at = written(&service);
             let is_broken = break_newest_segment(&mut service, &disk);
-            // At most 8 MiB are allocated ahead, so writing more than that passes all broken blocks.
+            // At most 8 MiB are allocated ahead, so after that many bytes the journal is past all broken
+            // blocks.
             wait::until("a recovery, or another segment", TIMEOUT, || {
                 let is_past_damage = !is_broken || written(&service) > broken_at + (8 << 20);
                 (is_past_damage || recoveries(&service) >= round).then_some(())
@@ -86,8 +87,8 @@ fn exhausted_thin_disk_causes_exit_or_recovery() {
         (putter.put(&[200_000; 5]) == Outcome::Broken).then_some(())
     });
     assert!(!disk.is_read_only(), "ext4 found it first");
-    // Recovery also writes. It succeeds only if it is given blocks that were in use before, so either outcome
-    // is valid.
+    // Recovery also writes, and may or may not be given blocks that already have backing storage. Both a
+    // recovery and an exit are therefore valid.
     let recovered = wait::until("a recovery or the end", TIMEOUT, || {
         if !service.process().is_running() {
             return Some(false);

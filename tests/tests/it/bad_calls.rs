@@ -28,8 +28,8 @@ use crate::GATEWAY;
 /// One recording at FAP level 12 without shared conversations, and one at level 13 with several conversations
 /// on the socket.
 const RECORDINGS: [&str; 2] = ["base-fap12-tsh.jsonl", "jms-syncget.jsonl"];
-/// Limits the FAP level to that of the second recording. With a higher level, its initial data would be
-/// refused.
+/// Limits the FAP level to that of the second recording, so that the service rejects the client's first,
+/// higher offer as the recorded queue manager did.
 const CONFIG: &str = "[queue_manager]\nfap_level_max = 13\n";
 /// Defines the well-behaved client's queue, and allows messages as long as the recorded channel did.
 const SCRIPT: &str = "DEFINE QLOCAL(APP.GOOD)\n\
@@ -447,7 +447,7 @@ fn bad_calls_do_not_affect_other_clients() {
         replies.into_inner(),
         finished.into_inner()
     );
-    // The allocator keeps freed pages for about a minute. A leak would stay.
+    // The allocator returns freed pages only after a delay, so wait. Leaked memory would never be returned.
     wait::until("memory to fall", Duration::from_secs(180), || {
         (service.resident_kib() <= before + GROWTH_KIB_MAX).then_some(())
     });

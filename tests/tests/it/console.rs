@@ -24,7 +24,7 @@ fn add_operator(service: &Service, name: &str, role: &str) -> String {
     run_tool(service, &["operators", "add", name, "--role", role]).trim().to_owned()
 }
 
-/// Returns the console actions recorded in an audit file, each formatted as `add_operator act outcome`.
+/// Returns the console actions recorded in an audit file, each formatted as "operator act outcome".
 fn audited_actions(service: &Service, file: &str) -> Vec<String> {
     let text = std::fs::read_to_string(service.data().join(file)).unwrap();
     let lines = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());

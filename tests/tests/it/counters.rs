@@ -15,7 +15,7 @@ use crate::{DEVICE_SIM, GATEWAY};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Starts a queue manager, a relay that injects faults, and a gateway that stores at most one message per
+/// Starts a queue manager, a proxy that injects faults, and a gateway that stores at most one message per
 /// device.
 fn start_with_fault_relay() -> (Service, FaultProxy, Service) {
     let mut hq = remote::queue_manager(GATEWAY);

@@ -83,7 +83,7 @@ fn moved_device_is_not_listed_as_unseen() {
     }
 }
 
-/// Starts GATE1, GATE2 and GATE3 as peers. `before` is prepended to each peer's address list.
+/// Starts GATE1, GATE2 and GATE3 as peers. `address_prefix` is prepended to each peer's address list.
 fn start_three_gateways(before: &str) -> [Service; 3] {
     let gates = ["GATE1", "GATE2", "GATE3"].map(|name| Service::prepare(GATEWAY).named("QM1", name));
     let peers = gates.each_ref().map(|gate| (gate.names().1, gate.devices()));

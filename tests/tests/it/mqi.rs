@@ -24,7 +24,7 @@ const QUIESCE_FOLDER: &str = "quiesce";
 const REASONS_MIN: usize = 200;
 /// The minimum total number of cases.
 const ROWS_MIN: usize = 400;
-/// The groups of cases that run for non-default protocol levels and byte orders, unless `MQE_TESTS=is_full_run` is
+/// The groups of cases that run for non-default protocol levels and byte orders, unless `MQE_TESTS=full` is
 /// set.
 const SHORT_RUN_GROUPS: &[&str] = &["connect", "group", "inquire", "property"];
 
@@ -189,7 +189,7 @@ fn run_all(name: &str, variant: &ProtocolVariant) {
     run_tables(name, &cases_dir(), variant);
 }
 
-/// Runs all cases if `MQE_TESTS=is_full_run` is set, and otherwise only the groups in [`SHORT_RUN_GROUPS`].
+/// Runs all cases if `MQE_TESTS=full` is set, and otherwise only the groups in [`SHORT_RUN_GROUPS`].
 #[track_caller]
 fn run_all_or_subset(name: &str, variant: &ProtocolVariant) {
     if tools::is_full_run() {

@@ -1,4 +1,4 @@
-//! Runs the scripts in `tests/cases/mqsc` through `runmqsc` and compares the results with `expected.run_json`:
+//! Runs the scripts in `tests/cases/mqsc` through `runmqsc` and compares the results with `expected.json`:
 //! each command's message, the summary lines, the exit status and the final attributes of the objects.
 //! Scripts with a `second_run` entry are run twice.
 

@@ -69,7 +69,7 @@ fn outbox(gateway: &Service) -> Value {
     gateway.source("outbox")
 }
 
-/// Waits until the outbox has `left` entries. All entries that have left it are committed by then.
+/// Waits until the outbox has `depth` entries. The puts of all removed entries are committed by then.
 fn wait_for_outbox_depth(gateway: &Service, left: u64) {
     wait::until("the outbox", TIMEOUT, || (outbox(gateway)["waiting"] == left).then_some(()));
 }

@@ -15,7 +15,8 @@ use crate::GATEWAY;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Starts a service with TLS on the MQ and device listeners. `more` is appended to its `[devices]` section.
+/// Starts a service with TLS on the MQ and device listeners. `extra_config` is appended to its `[devices]`
+/// section.
 fn start_with_tls(pki: &Pki, more: &str) -> Service {
     let config =
         format!("{}[queue_manager]\ntls = true\n[devices]\ntls = true\n{more}\n", pki.config_section());

@@ -389,7 +389,8 @@ fn dspmq_scans_subdirectories() {
     let mut other = Service::prepare(GATEWAY).with_data(folder.path().join("a"));
     other.restart();
     other.stop();
-    // A data directory of an earlier release has no such file, so the name must be read from the store.
+    // Simulate a data directory of an earlier release, in which only the store records the queue manager's
+    // name.
     std::fs::remove_file(folder.path().join("a/endpoints.json")).unwrap();
     std::fs::create_dir(folder.path().join("none")).unwrap();
     let mut command = Command::new(GATEWAY);

@@ -15,11 +15,11 @@
 //! The client never resends a call and never commits implicitly. After a connection breaks, the caller must
 //! determine the outcome of any unfinished work.
 //!
-//! The client proposes FAP 12 and ConvPerSocket 0, which every queue manager accepts. The shared mode would
-//! add heartbeats between calls and several conversations per socket. Neither is needed, because TCP
-//! keep-alive detects a dead host and each connection has its own socket. The shared mode would also rule out
-//! clear-text passwords, because FAP 13 and later protect passwords with an unpublished scheme. FAP 14 adds
-//! nothing that a client needs.
+//! The client proposes FAP 12 and ConvPerSocket 0. Every queue manager is expected to accept these values,
+//! but this has not been verified against IBM MQ. The shared mode would add heartbeats between calls and
+//! several conversations per socket. Neither is needed, because TCP keep-alive detects a dead host and each
+//! connection has its own socket. The shared mode would also rule out clear-text passwords, because FAP 13
+//! and later protect passwords with an unpublished scheme. FAP 14 adds nothing that a client needs.
 
 mod codec;
 mod state;
@@ -128,7 +128,8 @@ pub struct ReservedIds {
     pub base: MsgId,
     /// The number of ids in the range.
     pub granted: u32,
-    /// The zero-based byte offset of the counter within the id. The counter is little-endian.
+    /// The position of the little-endian counter within the id, as the queue manager sent it. IBM's JMS
+    /// client counts this position from 1.
     pub counter_offset: usize,
 }
 

@@ -1,4 +1,4 @@
-//! Connection errors, grouped by which side caused them. Every error closes the connection.
+//! Connection errors, grouped by which side caused them. Every [`ConnectionError`] closes the connection.
 
 use mq_wire::{Ccsid, DecodeError, Reason, SegmentType, SocketActionType, StatusCode};
 
@@ -40,8 +40,8 @@ pub enum ConnectionError {
 }
 
 impl ConnectionError {
-    /// Returns the reason code to report to an application. Handshake failures have specific reason codes,
-    /// and later failures are reported as a broken connection.
+    /// Returns the reason code to report to an application. Refusals and handshake failures have specific
+    /// reason codes. Protocol violations, timeouts and a closed socket are reported as a broken connection.
     pub fn reason(&self) -> Reason {
         match self {
             Self::Refused(code) => refusal_reason(*code),

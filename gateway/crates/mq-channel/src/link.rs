@@ -15,7 +15,7 @@ use mq_wire::{
 use crate::error::PeerError;
 use crate::reassembly::ReassemblyBuffer;
 
-/// The maximum segment size in bytes that both ends announce. It applies until a lower one is negotiated.
+/// The maximum size of a received segment in bytes, until a lower one is negotiated.
 pub(crate) const SEGMENT_BYTES_MAX: u32 = 32_766;
 
 /// The smallest acceptable MaxTransmissionSize. At this size, the longest structures of any call still fit in
@@ -164,9 +164,9 @@ impl Inbound {
         !self.buffer.is_empty() || !self.partial_calls.is_empty()
     }
 
-    /// Returns the time at which the longest-stalled incomplete segment or call last made progress. `last_received`
-    /// is the time at which any data last arrived. Each call on a shared socket has its own time, because
-    /// heartbeats and other conversations' traffic do not advance it.
+    /// Returns the time at which the longest-stalled incomplete segment or call last made progress.
+    /// `last_received` is the time at which any data last arrived. Each call on a shared socket has its own
+    /// time, because heartbeats and other conversations' traffic do not advance it.
     pub(crate) fn stalled_since(&self, last_received: Instant) -> Option<Instant> {
         let segment = (!self.buffer.is_empty()).then_some(last_received);
         self.partial_calls.values().map(|partial| partial.last_received).chain(segment).min()

@@ -8,7 +8,8 @@
 //!
 //! Which end connects is independent of which end sends. A sender or server connects to a receiver or
 //! requester, and sends. A requester connects to a server and receives, or asks a sender to call back. The
-//! handshake ([`Caller`] or [`ChannelResponder`]) therefore produces an [`OpenChannel`], from which either end is created.
+//! handshake ([`Caller`] or [`ChannelResponder`]) therefore produces an [`OpenChannel`], from which either
+//! end is created.
 //!
 //! The application must persist the state that has to survive a crash: the last committed batch and the batch
 //! in doubt. It passes that state to the state machines at startup, and they report when it changes.

@@ -25,7 +25,7 @@ const JMS_PRODUCTS: [&[u8]; 2] = [b"MQJM", b"MQJJ"];
 /// client has been observed to work down to this level.
 const FAP_LEVEL_MIN: u8 = 4;
 
-/// The maximum segment size that both ends announce.
+/// The maximum segment size that the client proposes.
 const MAX_TRANSMISSION_SIZE: u32 = 32_748;
 
 const CAP_1: CapFlags1 =

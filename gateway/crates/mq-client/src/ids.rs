@@ -24,7 +24,8 @@ impl IdPool {
         self.remaining >= count
     }
 
-    /// Returns the next id, and increments the little-endian counter at `counter_offset`.
+    /// Returns the next id, and increments the little-endian counter that starts at the zero-based index
+    /// `counter_offset`.
     pub(crate) fn next(&mut self) -> Option<MsgId> {
         self.remaining = self.remaining.checked_sub(1)?;
         let id = MsgId(self.next);
@@ -46,7 +47,8 @@ mod tests {
         ReservedIds { base: MsgId(base), granted, counter_offset }.into()
     }
 
-    /// As in a recording, 77 AB 00 follows 77 AA 00.
+    /// The byte at the counter offset is incremented first, and carries into the next byte. IBM's client
+    /// starts one byte earlier: it was observed to reach 77 AB 00 from 77 AA 00 after 256 ids, not after one.
     #[test]
     fn id_counter_is_little_endian() {
         let mut base = [7; 24];

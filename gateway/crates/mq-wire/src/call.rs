@@ -35,14 +35,14 @@ pub use stat::{Mqsts, StatBody};
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Call {
-    /// No payload. Used for MQDISC, MQCMIT, MQBACK and their replies, and for other replies whose body was
-    /// omitted.
+    /// No payload. Used for MQDISC, MQCMIT, MQBACK and their replies, and for a failed reply, MQCLOSE reply
+    /// or MQSET reply that has no body.
     Empty,
     /// An MQCONN request or reply.
     Connect(Box<ConnectBody>),
     /// An MQOPEN request or reply.
     Open(Box<OpenBody>),
-    /// An MQCLOSE request.
+    /// An MQCLOSE request, or a reply that echoes it.
     Close(CloseBody),
     /// An MQPUT request.
     Put(Box<PutBody>),

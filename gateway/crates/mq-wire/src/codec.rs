@@ -89,7 +89,7 @@ impl Coding {
     }
 }
 
-/// The name and position of a field in a structure. See each structure's `FIELDS_BYTES`.
+/// The name and position of a field in a structure. See each structure's `FIELDS`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FieldInfo {
     /// The field's name in the structure declaration.

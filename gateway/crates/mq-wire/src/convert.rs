@@ -81,7 +81,8 @@ pub struct ConvertedMessage {
 ///
 /// - Data that is already in the requested form is neither copied nor validated. An empty message is also
 ///   returned unchanged, and keeps its description.
-/// - MQFMT_NONE and formats that are not built in are not converted (reason 2110).
+/// - MQFMT_NONE, application-defined formats, and built-in formats that have no converter here (such as
+///   MQFMT_COMMAND_1) are not converted (reason 2110).
 /// - Headers require a single-byte character set or UTF-8. If UTF-16 is requested, headers are converted to
 ///   the queue manager's character set and encoding, and only the data to UTF-16 (reason 2272).
 /// - If the message fits the buffer before conversion but not after, it is returned unconverted (reason
@@ -154,8 +155,8 @@ struct MessageConverter<'a> {
     first: DataDescription,
     /// The header that precedes the next part.
     header: Option<PrecedingHeader>,
-    /// The state to restore on failure. It is saved before headers that cannot describe the following part
-    /// separately.
+    /// The state to restore on failure. It is saved before a header with `data_inherits_form`, because such a
+    /// header must stay unconverted if the data after it cannot be converted.
     checkpoint: Option<Checkpoint>,
     /// Whether headers were converted to the queue manager's form instead of the requested one.
     partial: bool,
@@ -429,7 +430,7 @@ fn next_description(header: &Header, bytes: &[u8], from: Form) -> DataDescriptio
     }
 }
 
-/// Converts a header that `validate_header` has validated.
+/// Converts a header that has passed `validate_header`.
 fn convert_header(
     header: &Header,
     bytes: &[u8],

@@ -35,8 +35,8 @@ pub fn structures(bytes: &[u8]) {
     for sample in all_samples() {
         for coding in CODINGS {
             let Ok(once) = (sample.decode)(bytes, coding) else { continue };
-            // ID and UID may end in the middle of a name. A name that is invalid UTF-8 grows when it is
-            // encoded, so the structure can then end in the middle of a character.
+            // The ID and UID structures may end in the middle of a name. A name that is invalid UTF-8 grows
+            // when it is encoded, so the structure can then end in the middle of a character.
             if matches!(sample.name, "ID" | "UID")
                 && coding.ccsid == Ccsid::UTF_8
                 && matches!(once.last(), Some(0xC2 | 0xC3))

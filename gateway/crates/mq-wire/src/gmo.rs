@@ -21,11 +21,11 @@ wire_struct! {
         version 2, length 80 {
             /// The identifiers that a message must match.
             match_options: MatchOptions = MatchOptions::MSG_ID.union(MatchOptions::CORREL_ID),
-            /// The group status: blank if not in a group, `G` if in a group, `LATIN_1` if last in a group.
+            /// The group status: blank if not in a group, 'G' if in a group, 'L' if last in a group.
             group_status: u8 = b' ',
-            /// The segment status: blank if not a segment, `S` for a segment, `LATIN_1` for the last segment.
+            /// The segment status: blank if not a segment, 'S' for a segment, 'L' for the last segment.
             segment_status: u8 = b' ',
-            /// Whether segmentation is allowed: blank if inhibited, `A` if allowed.
+            /// Whether segmentation is allowed: blank if inhibited, 'A' if allowed.
             segmentation: u8 = b' ',
             /// Reserved.
             reserved_1: u8 = b' ',

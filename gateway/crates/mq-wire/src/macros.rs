@@ -5,7 +5,7 @@
 /// Declares an MQ structure from its identifier, versions, fields and defaults, as listed in the IBM MQ
 /// reference.
 ///
-/// Generates a type with a `version` field, `Default`, `ID`, `FIELDS_BYTES` (name, offset, length, version),
+/// Generates a type with a `version` field, `Default`, `ID`, `FIELDS` (name, offset, length, version),
 /// `length`, `decode` and `encode`. The declared length of each version is checked against its fields at
 /// compile time.
 #[macro_export]
@@ -104,8 +104,9 @@ macro_rules! wire_struct {
 /// determines which fields are present. Missing fields decode as zeros, and bytes after the last known field
 /// are kept. Encoding reproduces the original length and trailing bytes.
 ///
-/// Generates a type with `length` (the length of the known part), `tail` (the bytes after it), `Default`
-/// (with all fields), `ID`, `LEAST`, `WHOLE`, `FIELDS_BYTES`, `decode` and `encode`.
+/// `least` is the minimum length, and `whole` is the length with all known fields. Generates a type with
+/// `length` (the length of the known part), `tail` (the bytes after it), `Default` (with all fields), `ID`,
+/// `LEAST`, `WHOLE`, `FIELDS`, `decode` and `encode`.
 #[macro_export]
 macro_rules! sized_struct {
     (

@@ -240,13 +240,17 @@ flags! {
     ConnectOptions(u32) {
         /// Run in the queue manager's process.
         FASTPATH_BINDING = 0x1;
-        /// Serialize use of the connection tag within the queue manager.
+        /// Request exclusive use of the connection tag within the queue manager. The connect fails if the tag
+        /// is in use.
         SERIALIZE_CONN_TAG_Q_MGR = 0x2;
-        /// Serialize use of the connection tag within the queue-sharing group.
+        /// Request exclusive use of the connection tag within the queue-sharing group. The connect fails if
+        /// the tag is in use.
         SERIALIZE_CONN_TAG_QSG = 0x4;
-        /// Restrict use of the connection tag within the queue manager.
+        /// Request shared use of the connection tag within the queue manager. The connect fails if the tag is
+        /// in use in another processing scope.
         RESTRICT_CONN_TAG_Q_MGR = 0x8;
-        /// Restrict use of the connection tag within the queue-sharing group.
+        /// Request shared use of the connection tag within the queue-sharing group. The connect fails if the
+        /// tag is in use in another processing scope or on another queue manager.
         RESTRICT_CONN_TAG_QSG = 0x10;
         /// One thread owns the connection.
         HANDLE_SHARE_NONE = 0x20;

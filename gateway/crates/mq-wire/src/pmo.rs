@@ -43,9 +43,11 @@ wire_struct! {
             original_msg_handle: u64 = 0,
             /// Message handle of the new message.
             new_msg_handle: u64 = 0,
-            /// The kind of put (MQACTP_*).
+            /// The type of put (MQACTP_*), which specifies how the new message relates to the original
+            /// message.
             action: i32 = 0,
-            /// The highest subscription level that a publication targets.
+            /// The publication level, from 0 to 9. Only the subscriptions with the highest SubLevel that does
+            /// not exceed this value receive the publication.
             pub_level: i32 = 9,
         }
     }

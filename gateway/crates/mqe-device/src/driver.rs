@@ -22,8 +22,9 @@ use super::status::increment;
 use super::storage::{DeviceStore, Entry};
 use super::{DeviceError, DeviceOptions, Intake, NewPut, Received, Status};
 
-/// The number of consecutive fenced connections at which fencing becomes a fatal error. Fewer are tolerated,
-/// because the HELLO of a broken connection can reach the gateway after that of its replacement.
+/// The number of consecutive connections that may be fenced, that is, taken over by another connection of the
+/// same device, before this becomes a fatal error. Some fencing is tolerated, because the HELLO of a broken
+/// connection can reach the gateway after that of its replacement.
 const FENCED_MAX: u32 = 10;
 
 /// The interval, in unanswered attempts, at which the device dials the configured address instead of the one

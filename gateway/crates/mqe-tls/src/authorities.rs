@@ -234,8 +234,8 @@ impl<'a> PathChecker<'a> {
             rejected.get_or_insert(rejection);
         }
         rejected.map_or(Ok(()), Err)?;
-        // An entry's issuers may be missing from the CA file. Their CRLs can still revoke the entry, and any
-        // that the peer sent are checked for revocation too.
+        // An entry's issuers may be missing from the CA file, but their CRLs can still revoke the entry. If
+        // the peer sent those issuers, they are checked for revocation too.
         let (top, lists) = (&entry.certificate, self.check.lists);
         let is_revoked = match top.is_self_signed() {
             true => lists.revokes(top, Some(&top.key)),

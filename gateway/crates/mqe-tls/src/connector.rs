@@ -55,8 +55,8 @@ impl Server {
 struct Client {
     verifier: ServerVerifier,
     identity: Option<Arc<CertifiedKey>>,
-    /// The shared configuration for default connections. rustls resumes a session only with the verifier that
-    /// created it.
+    /// The configuration that all [`Connector::connect`] calls share, because rustls resumes a session only
+    /// with the verifier that created it.
     resuming: Arc<ClientConfig>,
 }
 
@@ -109,8 +109,8 @@ impl Connector {
     }
 
     fn loaded(&self) -> Arc<LoadedConfig<Client>> {
-        // Ignore errors, because the files may be partly replaced. A caller that needs the error calls
-        // `reload` itself.
+        // Ignore errors, because the files may be in the middle of being replaced. A caller that needs the
+        // error calls `reload` itself.
         let _ = self.reload();
         self.current.loaded()
     }

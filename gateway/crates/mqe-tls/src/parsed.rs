@@ -261,8 +261,8 @@ impl ParsedCert {
             // ignored.
             _ => match extension.oid.as_bytes() {
                 [0x55, 0x1D, 15 | 19 | 30 | 37] => self.extension_flaw = Some(Flaw::Malformed),
-                // Alternative names, distribution points and policies are accepted even if critical, because
-                // no policy is ever required.
+                // Alternative names, distribution points and policy extensions are accepted even if they are
+                // critical. No certificate policy is ever required.
                 [0x55, 0x1D, 17 | 31 | 32 | 33 | 36 | 54] => {}
                 _ if extension.oid == x509_parser::oid_registry::OID_X509_EXT_CERT_TYPE => {}
                 _ if extension.critical => self.extension_flaw = Some(Flaw::CriticalExtension),

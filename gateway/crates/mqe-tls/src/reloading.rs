@@ -55,8 +55,8 @@ pub(crate) struct Reloader<C> {
     files: Files,
     /// The role of the local endpoint.
     role: Role,
-    /// The last load attempt. This lock is held during file I/O instead of `state`, so that handshakes never
-    /// wait for a file.
+    /// The last load attempt. A reload holds this lock during file I/O, and not the lock on `state`, so
+    /// handshakes never wait for a file.
     attempt: Mutex<Attempt>,
     state: Mutex<State<C>>,
 }
@@ -135,8 +135,8 @@ impl<C> Reloader<C> {
     pub(crate) fn reload(&self, build: Build<'_, C>) -> Result<bool, FileError> {
         let mut attempt = lock(&self.attempt);
         let contents = self.files.read().inspect_err(|_| {
-            // The lists in use differ from the last attempt, so force a reload even if the files revert to
-            // that content.
+            // Once new revocation lists are applied, the content of the last attempt is not the one in use.
+            // Force the next reload, even if the files revert to that content.
             if self.reload_lists(build) {
                 attempt.retry_at = Some(0);
             }

@@ -211,8 +211,8 @@ pub enum AreaEffect {
         why: ErrorCode,
     },
     /// A completed message still needs a report, a dead letter or another follow-up action. Read the message,
-    /// perform the action, and call [`Area::report_sent`] in the same unit. Call [`Area::report_failed`] if the action
-    /// cannot be performed yet.
+    /// perform the action, and call [`Area::report_sent`] in the same unit. Call [`Area::report_failed`] if
+    /// the action cannot be performed yet.
     Owes {
         /// The id of the message.
         id: Id,

@@ -2,9 +2,10 @@
 //! clock.
 //!
 //! ```text
-//!  Off ──connected──> Settling ──HELLO──> Greeting ──WELCOME──> Persisting ──persisted, RESUME──> Resuming ──RESUMED──> Ready
-//!   ^                     (all decided)                                                                                  │
-//!   └──────────────────────────────── disconnected, fatal ERROR, timeout ────────────────────────────────────────────────┘
+//!  Disconnected ──connected──> Settling ──HELLO──> Greeting ──WELCOME──> Persisting
+//!       ^                   (all settled)                                    │ persisted, RESUME
+//!       │                                                                    v
+//!       └──── disconnected, fatal ERROR, timeout ──── Ready <──RESUMED── Resuming
 //! ```
 //!
 //! The caller provides a socket and a durable store. It performs the [`Action`]s in order and reports when a
@@ -544,8 +545,8 @@ impl Device {
         self.resuming = stored.iter().copied().chain(released.map(|(uid, _)| *uid)).collect();
         self.refusals_sent = refused.iter().map(|(uid, _)| *uid).collect();
         self.phase = Phase::Resuming;
-        // If a released message were sent again and RESUMED were lost, the next RESUME would count its
-        // release twice.
+        // Send the early GET only if there are no refusals. If a released message were sent again and RESUMED
+        // were lost, the next RESUME would count its release twice.
         let gets_early = self.early_get && self.state.refusals.is_empty();
         self.send(now, &Frame::Resume { stored, refused });
         if gets_early {

@@ -158,8 +158,7 @@ pub struct Welcome {
     pub limits: Limits,
     /// The number of messages waiting for the device.
     pub waiting: u32,
-    /// The identity of the gateway store that assigned the incarnation. The device repeats it in its next
-    /// HELLO.
+    /// The store identity that the device must present in its next HELLO as the issuer of its incarnation.
     pub giver: Option<StoreIdentity>,
     /// The maximum size of a part of a put. 0 means that puts must not be split.
     pub part_bytes: u32,
@@ -335,7 +334,7 @@ pub enum Frame {
     Welcome(Welcome),
     /// 0x82: acknowledges RESUME. The device may forget the uids that it listed as stored or released.
     Resumed {
-        /// The number of messages that this request completed.
+        /// The number of messages that this request deleted from the queue.
         ended: u32,
     },
     /// 0x83: a message for the device, as header, envelope and payload.
@@ -351,7 +350,7 @@ pub enum Frame {
     },
     /// 0x85: acknowledges CONFIRM. The device may forget the confirmed uids.
     Confirmed {
-        /// The number of messages that this request completed.
+        /// The number of messages that this request deleted from the queue.
         ended: u32,
     },
     /// 0x86: acknowledges a rejection. The device may forget the refusal.

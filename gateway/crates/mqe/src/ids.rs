@@ -34,8 +34,8 @@ impl DeviceName {
         Self::new(text).map_err(|_| InvalidDeviceName)
     }
 
-    /// Returns the address of a whole class: `/` followed by its name. MQ names may contain `/`, but device
-    /// names may not.
+    /// Returns the address of a whole class: `/` followed by the class name. It cannot collide with a device
+    /// name, because MQ names may contain `/` but device names may not.
     pub fn of_class(class: &str) -> Result<Self, NameError> {
         Self::new(class)?;
         QMgrName::new(&format!("/{class}")).map(|name| Self(*name.0.as_bytes()))

@@ -91,12 +91,12 @@ pub enum Answer {
     Last(u64, Vec<Uid>),
     /// The move is in progress at the receiver.
     Begun,
-    /// The move has completed at the receiver.
+    /// The move has completed at the receiver. In response to a flush, no messages remain to be forwarded.
     Ended,
     /// A response to `Abandon`: the receiver has no record of the move.
     NeverBegun,
-    /// In response to `Abandon`, the receiver returns what it has received, as the next move. In response to
-    /// a flush, messages are still being forwarded.
+    /// In response to `Abandon`, means that the receiver will return what it has received, as the next move.
+    /// In response to a flush, means that messages are still being forwarded.
     Returning,
     /// The request had no effect for the given reason, and should be retried.
     Refused(String),

@@ -4,8 +4,8 @@
 //! messages.
 //!
 //! Attribute ids come from the attribute table. A command's other parameters are defined in `family`
-//! (commands for one kind of object) and `action` (all other commands). Required parameters must be first and in
-//! the order that the reference gives. A parameter that does not belong to the command is an error.
+//! (commands for one kind of object) and `action` (all other commands). Required parameters must be first and
+//! in the order that the reference gives. A parameter that does not belong to the command is an error.
 //!
 //! # Responses
 //!

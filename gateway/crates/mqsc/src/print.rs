@@ -28,7 +28,7 @@ pub fn print_object(object: &DisplayedObject) -> String {
     format!("{}: {}\n{}", message.with_letter(), message.text(), columns(&displayed_items(object)))
 }
 
-/// Returns the name, type and attributes of an object as DISPLAY shows them, each as `SECURITY_BODY(value)` or a bare
+/// Returns the name, type and attributes of an object as DISPLAY shows them, each as KEYWORD(value) or a bare
 /// keyword.
 pub fn displayed_items(object: &DisplayedObject) -> Vec<String> {
     let kind = object.kind;
@@ -77,7 +77,7 @@ fn record_definition(kind: ObjectKind, name: Name, attributes: &Attributes) -> S
     let word = |attribute| attributes.keyword(attribute).map_or("", Keyword::word);
     if kind == ObjectKind::AuthorityRecord {
         let (entity, of) = (attributes.text(Attribute::ENTITY).unwrap_or_default(), word(Attribute::OBJTYPE));
-        // There is only one queue manager, so its record has no profile.
+        // There is only one queue manager, so the command for its record has no PROFILE parameter.
         let profile = match of {
             "QMGR" => String::new(),
             _ => format!("PROFILE({}) ", quoted(&name.to_string())),

@@ -130,7 +130,7 @@ added! {
     SOCKET = SUBLEVEL;
 }
 
-/// Returns `true` if `word` names an [`AddedAttribute`] attribute.
+/// Returns `true` if `word` is the keyword of an [`AddedAttribute`].
 pub(crate) fn is_added(word: &str) -> bool {
     ADDED.iter().any(|(added, _)| *added == word)
 }

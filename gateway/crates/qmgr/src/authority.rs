@@ -9,13 +9,14 @@
 //!
 //! | Module | Contents |
 //! |---|---|
-//! | `granted` | Sets of authorities, and those that apply to each object type |
+//! | `authority_set` | Sets of authorities, and those that apply to each object type |
 //! | `profile` | Matching and ranking names with wildcards |
 //! | `records` | AUTHREC records, and a user's effective authorities |
 //! | `channels` | CHLAUTH records, and which one applies to a connection |
 //! | `connect`, `partner`, `open`, `command` | The check for each kind of request |
+//! | `on_behalf` | The check for puts whose destination a user's message names |
 //! | `tls` | SSLCIPH, SSLCAUTH and SSLPEER of a channel |
-//! | `refused` | The explanation of a refusal for the operator |
+//! | `refusal` | The explanation of a refusal for the operator |
 //! | `set`, `show` | SET, DELETE and DISPLAY of both kinds of records |
 //!
 //! The caller manages users, groups and passwords ([`Accounts`]). Passwords never reach this crate.

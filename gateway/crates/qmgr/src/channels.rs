@@ -2,7 +2,7 @@
 //! and the batch in doubt. The caller handles sockets and protocol segments.
 //!
 //! ```text
-//!               START, a trigger, the partner                    negotiated
+//!               START, a trigger, the partner                                   negotiated
 //!   (inactive) ───────────────────────────────> INITIALIZING ─> STARTING ─> BINDING ──> RUNNING ─> STOPPING
 //!    ^  ^                                            ^                                     │
 //!    │  └── DISCINT, STATUS(INACTIVE), a receiver's ─┼──────────────── ended ──────────────┤

@@ -9,31 +9,24 @@
 //! Message bodies are not kept in memory. An index entry holds the body's location, and the connection's task
 //! reads it.
 //!
-//! # Calls and effects
+//! # Entry points
 //!
-//! ```text
-//! QueueManager::new(settings, &Recovered, now, &mut Batch) -> Result<Self, StartError>
-//!   .apply(now, conn, call, verb, &mut batch, &mut out)       .closed(now, conn, &mut batch, &mut out)
-//!   .apply_with(now, conn, call, verb, CallExtras, ..)        .cancel_get(conn, call, ..) .interrupt(by, conn, ..)
-//!   .next_scan() -> Option<Scan>                              .scanned(now, Scan, &mut batch, &mut out)
-//!   .mismatched(now, conn, call, get, found, record, ..)
-//!   .poll_timeout() -> Option<Instant>                        .handle_timeout(now, &mut batch, &mut out)
-//!   .record_read(now, conn, call, record, ..)                 .expired_read(now, Id, record, &mut batch, &mut out)
-//!   .quiesce(&mut out) .quiesce_connection(conn, &mut out)    .stopping(&mut out)
-//!   .watch(&QName)   .unwatch(&QName)
-//!   .set_room(store::Room)                                    .moved(&store::Moved) -> bool
-//!   .lock_next(now, &QName, Holder, messages_max, bytes_max) -> Result<Vec<Locked>, Reason>
-//!   .drain(QName, &[mqsc pattern])                            .lock_next_of_drained(now, Holder, messages_max, bytes_max)
-//!   .unlock(now, Holder, &[Id], &mut batch, &mut out)         .take_locked(Holder, &[Id], &mut Commit) -> Vec<bool>
-//!   .put_in_unit(now, &Putter, UnitPut, &Commit, &mut batch) -> Result<PutOutcome, Reason>
-//!   .unit_is_real(now, UnitId, &mut batch, &mut out)          .unit_dropped(UnitId, &mut batch)
-//!   .exception_report(now, &Mqmd, &body, Feedback, &mut Commit, &mut batch) -> Result<Undelivered, Reason>
-//!   .explain_route(QName, QMgrName) -> RouteExplanation       .explain_trigger(now, QName) -> Result<TriggerExplanation, Reason>
-//!   .run_as(user, now, &mqsc command, &mut batch, &mut out)   .may_run(user, &mqsc command)
-//!   .dead_letter_queue() .channel(&ChannelName) .queues() .run(now, &mqsc command, &mut batch, &mut out)
-//!   .tell(Event)                                          .next_commands(now, Holder, messages_max, bytes_max)
-//!   .clear(now, &QName, &mut batch, &mut out)                 .display(now, &mqsc display, Option<DisplayCursor>)
-//! ```
+//! [`QueueManager::new`] restores the state from the store. The main methods are:
+//!
+//! | Purpose | Methods |
+//! |---|---|
+//! | MQI calls | `apply`, `apply_with`, `cancel_get`, `interrupt`, `closed` |
+//! | Timers | `poll_timeout`, `handle_timeout` |
+//! | Records that the caller has read | `record_read`, `expired_read`, `handle_mismatch` |
+//! | Selector scans | `next_scan`, `scanned` |
+//! | Store changes | `set_disk_space`, `moved` |
+//! | Arrival notifications | `watch`, `unwatch`, `drain` |
+//! | Locking messages | `lock_next`, `lock_next_of_drained`, `unlock`, `take_locked` |
+//! | The caller's units of work | `put_in_unit`, `exception_report`, `on_commit`, `unit_dropped` |
+//! | Commands | `run`, `run_as`, `may_run`, `display`, `clear`, `next_commands` |
+//! | Inspection | `queues`, `channel`, `dead_letter_queue`, `explain_route`, `explain_trigger` |
+//! | Event messages | `raise_event` |
+//! | Shutdown | `quiesce`, `quiesce_connection`, `stopping` |
 //!
 //! # Modules
 //!

@@ -312,9 +312,9 @@ impl QueueManager {
         self.put_in_unit_with_file(now, putter, put, None, commit, batch)
     }
 
-    /// Puts a message in the unit of the caller's commit record. It stays hidden until
-    /// [`Self::on_commit`]. If there is a `file`, it holds the rest of the data, and the record refers to
-    /// it instead of copying it.
+    /// Puts a message in the unit of the caller's commit record. It stays hidden until [`Self::on_commit`].
+    /// If there is a `file`, it already holds the tail of the body, and the record refers to it instead of
+    /// repeating those bytes.
     pub fn put_in_unit_with_file(
         &mut self,
         now: Now,

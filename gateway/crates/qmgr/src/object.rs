@@ -91,7 +91,8 @@ pub(crate) struct CachedAttributes {
     pub(crate) rname: QName,
     pub(crate) rqmname: QName,
     pub(crate) xmitq: QName,
-    /// MONQ, followed by STATQ and ACCTQ. `None` means that the queue manager's setting applies.
+    /// The MONQ setting, or `None` if the queue manager's setting applies. The next two fields are STATQ and
+    /// ACCTQ, with the same meaning of `None`.
     pub(crate) monitoring: Option<bool>,
     pub(crate) statistics: Option<bool>,
     pub(crate) accounting: Option<bool>,
@@ -127,8 +128,8 @@ impl CachedAttributes {
         }
     }
 
-    /// Returns `true` if the attributes that determine where messages go, or who may get them, are equal.
-    /// Otherwise open handles become invalid.
+    /// Returns `true` if the attributes that determine where messages go, or who may get them, are equal. A
+    /// change to any of them invalidates open handles.
     pub(crate) fn same_route(&self, other: &Self) -> bool {
         (self.target, self.rname, self.rqmname, self.xmitq, self.transmission)
             == (other.target, other.rname, other.rqmname, other.xmitq, other.transmission)

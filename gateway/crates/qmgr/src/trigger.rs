@@ -1,9 +1,9 @@
 //! Triggering: puts messages on initiation queues to announce that a queue has work.
 //!
 //! The conditions in `condition` are evaluated for each trigger event. A put is evaluated when it is written
-//! (in `put/store`). Other events are recorded with `queue_trigger_event` and evaluated at the end of the call. A
-//! resulting [`Trigger`] waits for the unit of work of the message that caused it, and then for the end of
-//! the call (`trigger`, called by `finish`).
+//! (in `put/store`). Other events are recorded with `queue_trigger_event` and evaluated at the end of the
+//! call. A resulting [`Trigger`] waits for the unit of work of the message that caused it to end. It is then
+//! put by `process_triggers`, which `finish_step` runs at the end of each call.
 //!
 //! Trigger messages are not persistent, and only the TRIGGER attribute survives a restart. The first open of
 //! an initiation queue then triggers all of its queues that have work.
@@ -93,8 +93,8 @@ impl Triggers {
         self.ready.is_empty() && self.pending_events.is_empty() && self.warnings.is_empty()
     }
 
-    /// Resolves the trigger caused by message `id`, which was committed if `committed` is `true` and otherwise
-    /// backed out. Queues the trigger to be put, or returns it if the backout cancels it.
+    /// Resolves the trigger caused by message `id`, which was committed if `committed` is `true` and
+    /// otherwise backed out. Queues the trigger to be put, or returns it if the backout cancels it.
     pub(crate) fn resolve(&mut self, id: Id, committed: bool) -> Option<Trigger> {
         if self.waiting.is_empty() {
             return None;
@@ -144,8 +144,8 @@ impl QueueManager {
         Some(self.directory.get(number)?.trigger_depth())
     }
 
-    /// Evaluates triggering for a put of `messages` segments, starting with `first`, to a queue that had
-    /// `before` qualifying messages.
+    /// Evaluates triggering for a put. `first` is its first stored message, `messages` is its number of
+    /// segments (1 if unsegmented), and `before` is the number of qualifying messages before the put.
     pub(crate) fn evaluate_put_trigger(
         &mut self,
         now: Now,

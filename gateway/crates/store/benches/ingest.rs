@@ -1,9 +1,8 @@
-//! Benchmarks durable ingest, including the index, against a bare loop of write and fdatasync of the same
-//! bytes on the three kinds of file. The two alternate within each run.
+//! Benchmarks durable ingest against a bare loop of write and fdatasync of the same bytes on the three kinds
+//! of baseline file. The two alternate within each run. The store is opened without a queue index.
 //!
-//! Each batch also sets a key, as a device's put updates its mark, so that sled has work to do too. The
-//! store's segments are new here, which corresponds to the `preallocated` baseline. The benchmark has no pass
-//! or fail threshold.
+//! Each batch also sets a key, as a device's put updates its mark. The store's segments are new here, which
+//! corresponds to the `preallocated` baseline. The benchmark has no pass or fail threshold.
 //!
 //! `cargo bench -p store --bench ingest [-- [--short] [--runs N] [--directory PATH]]`
 

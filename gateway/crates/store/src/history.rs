@@ -12,14 +12,14 @@ use crate::packing;
 use crate::table::{Folder, SledFolder, Table, TableError};
 
 const DIRECTORY: &str = "history";
-/// The divisor for the size of one database: it is closed when it reaches this fraction of the age or size
-/// limit.
+/// The number of databases over which the limits are spread. A database is closed when it reaches its share
+/// of the age or size limit.
 const DATABASES: u64 = 4;
 const PACK_EVENTS: usize = 256;
 /// The key of a database's [`Extent`].
 const EXTENT: &[u8] = b"extent1";
-/// A note that is non-empty while sled is being opened. If damage crashes the process at that point, the next
-/// start deletes the history.
+/// The name of a note (see [`Folder`]) that is non-empty while sled is being opened. If damage crashes the
+/// process at that point, the next start deletes the history.
 const OPENING_NOTE: &str = "opening";
 
 /// An event. The first number is its wall-clock time in milliseconds; the caller defines the others.

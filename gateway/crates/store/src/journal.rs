@@ -122,7 +122,8 @@ pub struct Journal {
     index_rebuilds: u64,
     /// Whether the committer has a checkpoint that it has not finished yet.
     checkpoint_in_progress: bool,
-    /// The journal offset of the latest durable checkpoint.
+    /// The journal offset of the latest durable checkpoint. `uncovered_since_ms` is the time at which records
+    /// after the last checkpoint were first noticed.
     last_checkpoint: JournalOffset,
     uncovered_since_ms: Option<u64>,
     /// Snapshot requests that wait for a checkpoint.
@@ -203,8 +204,8 @@ impl Journal {
         Self::begin_start(files, lock, options, index_setup, threads, None)
     }
 
-    /// Begins a new start on a locked directory. For a recovery in a running process, `truncate_at` is the last
-    /// synced offset.
+    /// Begins a new start on a locked directory. For a recovery in a running process, `truncate_at` is the
+    /// last synced offset.
     fn begin_start(
         files: Arc<dyn Files>,
         lock: Arc<dyn Lock>,

@@ -50,8 +50,8 @@ pub(crate) struct Layout {
 const MARK_BLOCKS: u64 = 2;
 
 impl Layout {
-    /// Creates a layout that continues at `position`, in a segment that already has `record` records and `lines`
-    /// bytes of footer lines.
+    /// Creates a layout that continues at `position`, in a segment that already has `record` records and
+    /// `lines` bytes of footer lines.
     pub(crate) fn new(segment_bytes: u64, position: JournalOffset, record: u32, lines: u64) -> Self {
         Self {
             segment_bytes,

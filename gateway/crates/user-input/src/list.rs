@@ -24,7 +24,8 @@ const SENTINEL: &str = "\0";
 /// The headings of a device name column, in lower case and without punctuation.
 const NAME_HEADINGS: &str = "name names device devices devicename devicenames deviceid deviceids id clientid thingname iotcdeviceid \
     gerät geräte gerätename geräteid appareil dispositivo nom nombre nome naam";
-/// Fallback headings, used only if no column matches `NAME_HEADINGS`.
+/// Fallback headings for the device name column. They are used only if no column matches `NAME_HEADINGS`, or
+/// if the matching columns seem to hold row numbers.
 const OTHER_NAME_HEADINGS: &str =
     "serial serialnumber hostname thing things thingid registrationid deveui imei result";
 const TOKEN_HEADINGS: &str = "tokens secret password";

@@ -16,8 +16,8 @@ pub(crate) const BYTE_ORDER_MARK: char = '\u{feff}';
 pub struct Kind {
     name: &'static str,
     pub(crate) bytes_max: u64,
-    /// Whether invalid UTF-8 is decoded as Windows-1252. This is off where a misread character would change a
-    /// path or a secret.
+    /// Whether invalid UTF-8 is decoded as Windows-1252 instead of being rejected. This is off where a
+    /// misread character would change a path or a secret.
     has_fallback: bool,
 }
 

@@ -36,7 +36,7 @@ pub(super) enum Link {
 }
 
 impl Link {
-    /// Returns the `HOST:DEFAULT_PORT` of a request to the service at `address`.
+    /// Returns the host and port to use in a request to the service at `address`.
     pub(super) fn host<'a>(&self, address: &'a str) -> &'a str {
         if matches!(self, Self::Socket(_)) { SOCKET_HOST } else { address }
     }

@@ -8,7 +8,7 @@ use mq_wire::tls::CipherSpec;
 use crate::remote::{Endpoint, certificate_files};
 use crate::settings::{Config, MessageContext, SourceSection};
 
-/// The default channel name. It and `USER` apply when the configuration does not specify them.
+/// The channel name to use if the configuration specifies none. `USER` is the corresponding default user.
 const CHANNEL: &str = "MQE.GATEWAY";
 const USER: &str = "mqegate";
 /// The fallback authority profile for the queues that the gateway may put to, used when a `may_put` pattern

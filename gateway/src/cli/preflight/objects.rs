@@ -22,7 +22,8 @@ const DEFAULT_MAX_DEPTH: i32 = 5000;
 /// The CorrelId of test messages, which no sync message has.
 const PROBE: CorrelId = CorrelId(*b"MQE.PREFLIGHT.PROBE.....");
 
-/// The result of a check step. An error means that the connection is unusable, so no further checks can run.
+/// The result of a check or an MQ call. If a check returns an error, such as a broken connection, the
+/// remaining checks are skipped.
 type CheckResult = Result<(), ClientError>;
 
 impl Preflight<'_> {
@@ -301,7 +302,8 @@ impl Preflight<'_> {
         Ok(false)
     }
 
-    /// Reports a check as passed if `holds` is true, or else with the outcome `otherwise` and the fix.
+    /// Reports a check as passed if `holds` is true. If not, reports it with the outcome `otherwise` and the
+    /// fix.
     fn report_check(
         &mut self,
         holds: bool,

@@ -29,9 +29,9 @@ pub(crate) enum DeviceCommand {
     Puts { conn: mqe::ConnId, puts: Vec<DevicePut> },
     /// The device's socket has closed.
     Closed { conn: mqe::ConnId },
-    /// Returns the record of a message that a device rejected permanently.
+    /// Carries the record of a message that a device rejected permanently.
     Rejected { rejected: Box<RejectedMessage> },
-    /// Returns the record of a message that has a pending report.
+    /// Carries the record of a message that has a pending report.
     PendingReport { owed: Box<PendingReportRecord> },
 }
 

@@ -24,9 +24,9 @@ pub(crate) enum MqCommand {
     Call { conn: ConnId, call: CallId, verb: Verb },
     /// A retrieved message does not have the requested id.
     Mismatched { conn: ConnId, call: CallId, found: Box<qmgr::Mismatch> },
-    /// Returns the record that a get needs before it can complete.
+    /// Carries the record that a get needs before it can complete.
     RecordRead { conn: ConnId, call: CallId, read: ReadRecord },
-    /// Returns the record of an expired message.
+    /// Carries the record of an expired message.
     ExpiredRead { id: Id, read: ReadRecord },
     /// A retrieved message is unreadable, so the commit must not delete it.
     Unreadable { conn: ConnId, ids: Vec<Id> },

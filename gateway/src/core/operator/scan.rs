@@ -154,7 +154,7 @@ impl Core {
 impl From<Totals> for AreaReport {
     fn from(totals: Totals) -> Self {
         let Totals { area, counters, backlog, .. } = totals;
-        // Without devices, only parked messages can have been counted.
+        // With no devices and no counts for parked messages, the counters are omitted.
         let none = area.devices == 0 && counters.iter().all(|sum| *sum == 0);
         let counters = Counter::ALL.iter().map(|counter| counter.name().to_owned()).zip(counters);
         let counters = if none { Default::default() } else { counters.collect() };

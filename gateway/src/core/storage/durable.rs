@@ -1,8 +1,8 @@
 //! Publishes the journal's durable position, and other store notifications, to tasks outside the core.
 //!
-//! Each time the store is opened, at startup or in a recovery, it gets a new channel. A failure is the last
-//! value on its channel, so no waiter can miss it, and a later run can never report an earlier run's position
-//! as durable.
+//! Each time the store is opened, at startup or in a recovery, a new *run* begins with a new channel. A
+//! failure is the last value on its channel, so no waiter can miss it, and a later run never reports an
+//! earlier run's unsynced position as durable.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -28,7 +28,7 @@ const FAILURES_MAX: usize = 100;
 pub(crate) struct Load {
     number: u32,
     last: store::Id,
-    /// The messages that are complete, but are still in the store.
+    /// The messages that have a final outcome, but whose records are still in the store.
     ended: Vec<store::Id>,
 }
 

@@ -315,7 +315,8 @@ async fn failed_load_blocks_only_its_device() {
     gateway.close().await;
 }
 
-/// A power cut can lose the index's record that a device was loaded, while the device's mark is durable.
+/// A power cut can lose the index's record that a device was loaded, although the device's high-water mark is
+/// durable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stale_summary_keeps_message_in_doubt() {
     let directory = tempfile::tempdir().unwrap();

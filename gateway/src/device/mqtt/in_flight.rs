@@ -12,8 +12,8 @@ const BYTES_PER_SECOND_MIN: u32 = 1024;
 /// The maximum number of times that redeliveries halve the assumed rate, so that a slower link eventually
 /// succeeds.
 const HALVINGS_MAX: u8 = 5;
-/// The delivery count from which a silent client is left to the keep-alive timeout. Only other traffic from
-/// the client then proves that it is ignoring the message.
+/// From this delivery count on, a silent client is disconnected only by the keep-alive timeout. Only other
+/// traffic from the client then proves that it is ignoring the message.
 const SUSPECT_DELIVERIES: u8 = 3;
 
 struct InFlightMessage {
@@ -94,8 +94,8 @@ impl InFlight {
         self.sent().any(|sent| sent.deliveries >= SUSPECT_DELIVERIES)
     }
 
-    /// Returns the time after [`Self::last_progress`] within which an acknowledgement is due, or `None` if none
-    /// is expected.
+    /// Returns the time after [`Self::last_progress`] within which an acknowledgement is due, or `None` if
+    /// none is expected.
     pub(super) fn time_to_ack(&self, ack_timeout: Duration) -> Option<Duration> {
         let weighted =
             |sent: Sent| u64::from(sent.bytes) << sent.deliveries.saturating_sub(1).min(HALVINGS_MAX);

@@ -26,8 +26,8 @@ use crate::net::Charge;
 /// The maximum number of packet ids that a client may hold without releasing them. Only 3.1.1 has no stricter
 /// limit of its own.
 const CLAIMS_MAX: usize = 4_096;
-/// The age, in puts, beyond which a claim's put is known to have been accepted. The core has forgotten such a
-/// put, and a refusal would have released the claim.
+/// A claim that is more than this many puts old is treated as accepted. The core has forgotten its put, and a
+/// refusal would have released the claim.
 const CLAIM_AGE_MAX: u64 = 128;
 
 /// The outcome of a publication, ready to be acknowledged.
@@ -67,7 +67,7 @@ pub(super) enum RefusalMode {
     ReasonCode,
     /// MQTT 3.1.1: by a disconnect, but only at QoS 1 and 2, and only if no dead letter can be written.
     LastResort,
-    /// MQTT 3.1.1: by a disconnect, even if the publication only lacks a route or permission.
+    /// MQTT 3.1.1: by a disconnect at any QoS, even if the only problem is a missing route or permission.
     Disconnect,
 }
 

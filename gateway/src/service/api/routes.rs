@@ -1,7 +1,7 @@
 //! Declares every route of the admin API. A handler's argument and result types become its OpenAPI entry.
 //!
-//! [`CoreHandle::query`](crate::core::CoreHandle::query) reads the core's state. A new change to the service is
-//! usually an [`Operation`] and needs no route.
+//! [`CoreHandle::query`](crate::core::CoreHandle::query) reads the core's state. A new change to the service
+//! is usually an [`Operation`] and needs no route.
 
 use std::collections::BTreeMap;
 

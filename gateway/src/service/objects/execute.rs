@@ -21,7 +21,7 @@ use crate::schema::{MqscAnswer, MqscRequest, Page, Problem};
 
 /// The size at which a response is cut short. The client then continues from a cursor.
 const TEXT_BYTES: usize = 64 * 1024;
-/// The number of DISPLAY objects that are collected per wait for durability.
+/// The number of DISPLAY objects to collect before waiting for durability.
 const GATHERED_OBJECTS: usize = 64;
 /// The number of objects at which a page of [`display`] ends.
 const PAGE_OBJECTS: usize = 128;

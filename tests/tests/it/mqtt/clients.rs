@@ -14,7 +14,7 @@ use super::{TIMEOUT, send, start};
 /// Debian's Python, which has the packages that apt installs.
 const PYTHON: &str = "/usr/bin/python3";
 
-/// Starts a process from the space-separated arguments in `line`, followed by those in `more`.
+/// Starts a process from the space-separated arguments in `line`, followed by `extra_args`.
 fn spawn(service: &Service, line: &str, more: &[&str]) -> Process {
     let mut words = line.split_whitespace();
     let program = words.next().unwrap();

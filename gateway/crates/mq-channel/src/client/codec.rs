@@ -228,7 +228,8 @@ impl PendingCall {
         let SpiCall::Reserve(SpiReserve::Reply { granted, counter_offset, base }) = spi.call else {
             return Err(PeerError::Answer(SegmentType::SPI_REPLY));
         };
-        // IBM's client also rejects an empty range and an out-of-range counter offset.
+        // IBM's client also rejects an empty range and an offset of 0. It accepts an offset of 24 for a small
+        // range, whereas this client does not.
         let counter_offset = counter_offset as usize;
         if granted == 0 || !(1..<MsgId as Field>::LENGTH).contains(&counter_offset) {
             return Err(PeerError::Answer(SegmentType::SPI_REPLY));

@@ -202,7 +202,8 @@ impl Conversation {
                 cx.shared.outbound.send_call(Address::from_header(&frame.header), &message);
                 Ok(())
             }
-            // Ignore late credentials for an abandoned conversation, so that the shared socket stays open.
+            // Process and discard late credentials for an abandoned conversation, so that the shared socket
+            // stays open.
             State::Abandoned(_) if is_identity(segment_type) => {
                 Identity::default().handle(&frame, cx)?;
                 Ok(())

@@ -110,7 +110,7 @@ async fn browse_options_reach_queue_manager() {
             let (md, gmo) = (reader.md(), reader.gmo());
             assert_eq!(gmo.number("Options"), bits);
             let body = peer.get_reply_body(&md, &reply_gmo(&gmo), 1, b"x");
-            // A reply with reason 2033 has no DataLength.
+            // Omit DataLength and the data from the reply with reason 2033.
             let end = if codes.0 == 2 { body.len() - 5 } else { body.len() };
             peer.reply(&call, codes.0, codes.1, 2, &body[..end]).await;
         };

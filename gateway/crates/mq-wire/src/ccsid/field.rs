@@ -1,7 +1,9 @@
-//! Fixed-length character fields, which are held in ISO 8859-1 and converted when they are read or written.
+//! Fixed-length character fields, which are kept in memory as ISO 8859-1 and converted when they are read or
+//! written.
 //!
-//! A UTF-8 field with characters outside ISO 8859-1 is held as its UTF-8 bytes, so that it reaches another
-//! UTF-8 peer intact. ISO 8859-1 text is practically never valid UTF-8, which tells the two apart.
+//! A UTF-8 field with characters outside ISO 8859-1 keeps its UTF-8 bytes, so that it reaches another UTF-8
+//! peer intact. The two forms can be distinguished because non-ASCII ISO 8859-1 text is practically never
+//! valid UTF-8.
 
 use std::borrow::Cow;
 

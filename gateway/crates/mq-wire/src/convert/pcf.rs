@@ -99,7 +99,7 @@ fn convert_parameters(
 }
 
 /// Converts the strings of a parameter whose integer fields are already in `out`. The last of those fields
-/// are CodedCharSetId, the count (in a list) and the string length. `cached` caches the transcoder of the last
+/// are CodedCharSetId, the count (in a list) and the string length. `cached` holds the transcoder of the last
 /// parameter that specified its own character set.
 fn convert_strings(
     parameter: &[u8],

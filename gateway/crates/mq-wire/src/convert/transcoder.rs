@@ -157,8 +157,8 @@ impl Transcoder {
         out.resize(end.max(out.len()), 0);
     }
 
-    /// Returns the string up to its first zero, without trailing blanks. Only called for strings that grow,
-    /// which are always single-byte or UTF-8.
+    /// Returns the string up to its first zero, without trailing blanks. Assumes a single-byte or UTF-8
+    /// source, because fixed-length fields are never converted from UTF-16.
     fn trim_padding<'a>(&self, bytes: &'a [u8]) -> &'a [u8] {
         let blank = if self.from.ccsid.is_ebcdic() { 0x40 } else { b' ' };
         let bytes = bytes.split(|byte| *byte == 0).next().unwrap_or_default();

@@ -74,7 +74,7 @@ impl Header {
     }
 
     /// Creates the header of a single-message response. For a response in several messages, set
-    /// `msg_seq_number` and `control` on each.
+    /// `msg_seq_number` on each, and `control` on all but the last.
     pub const fn response(command: CommandId, comp_code: CompCode, reason: Reason) -> Self {
         Self { message_type: Type::RESPONSE, comp_code, reason, ..Self::command(command) }
     }

@@ -40,7 +40,7 @@ fn check(tokens: &[Token], message: &Message) {
 
 fn inquire_q_names() -> Message {
     let header = Header::command(CommandId::INQUIRE_Q_NAMES);
-    // MQQT_ALL.
+    // 1001 is MQQT_ALL.
     let parameters =
         vec![Parameter::text(Selector::CA_Q_NAME, "ORDERS.*"), Parameter::int(Selector::IA_Q_TYPE, 1001)];
     Message { header, parameters }
@@ -289,12 +289,12 @@ fn invalid_parameter_reports_location() {
         check(&words([25, 24, 1, found, 0, 0]), count, "MQCFIL64", "Count", 12, Some(1));
     }
     check(&words([25, 20, 1, 0, 0]), count, "MQCFIL64", "Count", 12, Some(1));
-    // Operators.
+    // Invalid operators.
     let (ints, texts) = (Reason::CCF_CFIF_OPERATOR_ERROR, Reason::CCF_CFSF_OPERATOR_ERROR);
     check(&words([13, 20, 1, 7, 0]), ints, "MQCFIF", "Operator", 12, Some(1));
     check(&words([14, 24, 1, 0, 0, 0]), texts, "MQCFSF", "Operator", 12, Some(1));
     check(&words([15, 20, 1, 30, 0]), Reason::CCF_CFBF_OPERATOR_ERROR, "MQCFBF", "Operator", 12, Some(1));
-    // Character sets.
+    // Unsupported character sets and invalid text.
     let (ccsid, latin_4) = (Reason::CCF_CCSID_ERROR, 914);
     check(&words([4, 24, 1, latin_4, 1, 0]), ccsid, "MQCFST", "CodedCharSetId", 12, Some(1));
     check(&words([4, 24, 1, 1208, 1, 0xFF00_0000]), ccsid, "MQCFST", "String", 20, Some(1));

@@ -61,7 +61,7 @@ impl PropertyControl {
             GetOptions::PROPERTIES_COMPATIBILITY => Self::Compatibility,
             GetOptions::PROPERTIES_IN_HANDLE if !has_handle => return Err(Reason::HMSG_ERROR),
             GetOptions::PROPERTIES_IN_HANDLE => Self::All,
-            // MQGMO_PROPERTIES_AS_Q_DEF.
+            // No property option is set (MQGMO_PROPERTIES_AS_Q_DEF).
             _ if has_handle => Self::All,
             _ => self,
         })

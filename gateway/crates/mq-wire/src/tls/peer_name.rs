@@ -24,12 +24,12 @@ const TYPES: [&str; 16] = [
     "DNQ",
 ];
 
-/// A pattern such as `CN=till-*,O=Example`.
+/// A distinguished name pattern, such as `CN=till-*,O=Example`.
 ///
 /// A name matches if it has every attribute of the pattern, ignoring case. A value can start or end with `*`.
 /// OU and DC can be repeated, and are compared by position. A name that repeats any other attribute of the
-/// pattern does not match. SERIALNUMBER is a hexadecimal number, in which colons, blanks and leading zeros do
-/// not count.
+/// pattern does not match. SERIALNUMBER is a hexadecimal number, in which colons, blanks and leading zeros
+/// are ignored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerName {
     text: String,

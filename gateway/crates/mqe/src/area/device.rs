@@ -421,8 +421,8 @@ impl Device {
         self.count_outcome(entry, outcome, None)
     }
 
-    /// Like [`Self::delete_message`], but keeps the record for a pending report if the sender requested one for the
-    /// delivery or expiry.
+    /// Like [`Self::delete_message`], but keeps the record for a pending report if the sender requested one
+    /// for the delivery or expiry.
     pub(super) fn complete_message(
         &mut self,
         entry: &Entry,

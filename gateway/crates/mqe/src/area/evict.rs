@@ -437,7 +437,8 @@ impl Area {
         Ok(!self.offloaded.contains(number))
     }
 
-    /// Like [`Area::warm`], for an unknown device whose messages are parked. Returns `None` if it has none.
+    /// Like [`Area::warm`], for an unknown device whose messages are parked. Returns `None` if there is no
+    /// park record with this name.
     pub fn warm_parked(&mut self, device: &DeviceName) -> Option<bool> {
         let number = self.devices.number(device).filter(|number| self.is_parked(*number))?;
         self.offloaded.request_load(number);

@@ -3,9 +3,9 @@
 //! The original is accepted like any other message, into the queue of a hidden record under the class's
 //! address. A source therefore transfers one message, however large the class is.
 //!
-//! The oldest original of each class then becomes a pending action ([`PendingReport::Copies`]). The caller reads it
-//! and calls [`Area::fan_out`] until all copies are made. Each step commits its copies in one unit with the
-//! name of the last member served, so that a crash neither skips a member nor gives it two copies.
+//! The oldest original of each class then becomes a pending action ([`PendingReport::Copies`]). The caller
+//! reads it and calls [`Area::fan_out`] until all copies are made. Each step commits its copies in one unit
+//! with the name of the last member served, so that a crash neither skips a member nor gives it two copies.
 
 use std::collections::BTreeMap;
 
@@ -62,8 +62,8 @@ impl Progress {
 }
 
 impl Area {
-    /// Makes the next copies of a message in response to [`PendingReport::Copies`]. The effect is emitted again if
-    /// copies remain.
+    /// Makes the next copies of a message in response to [`PendingReport::Copies`]. The effect is emitted
+    /// again if copies remain.
     pub fn fan_out(
         &mut self,
         now: Now,

@@ -211,7 +211,7 @@ impl Area {
 
     /// Prepares the slots for a new connection.
     fn check_slots(&mut self, number: u32, session: &mut Session, commit: &mut Commit) {
-        // The messages of an abandoned move came back under new ids.
+        // After an abandoned move, the returned messages have new ids.
         let local = self.local_uids(number);
         session.slots.retain_mut(|slot| {
             slot.id = local.get(&self.uid(slot.id)).map_or(slot.id, |uid| uid.id);

@@ -50,7 +50,7 @@ impl Area {
     }
 
     /// Checks that a device can accept a message of `bytes` bytes, removing expired messages if the policy
-    /// allows. Counts the refusal if the device is disabled or full.
+    /// allows. Counts the refusal if the device is disabled, or if it or its class is full.
     pub(super) fn ensure_capacity(
         &mut self,
         number: u32,

@@ -308,7 +308,8 @@ impl Area {
             self.orphan_counters.counts.add(counter, 1);
             commit.set(keys::ORPHAN_COUNTERS, self.orphan_counters.counts.to_bytes());
         }
-        // The reserve of a full disk is only for draining it. The next counter update stores this count too.
+        // The space reserved on a full disk is only for draining the store. The next counter update stores
+        // this count too.
         if !self.is_low_on_disk() {
             batch.commit(commit);
         }

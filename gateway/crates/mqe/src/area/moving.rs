@@ -8,9 +8,9 @@
 //! ```
 //!
 //! An abandoned move is a move back, under the same rules. This module has the parts that operators and
-//! devices see. `send` is the old gateway's side, `receive` the new gateway's, and `state` the state that both
-//! keep. `flush` preserves message order when a device returns by way of a third gateway, and `unreachable_peer` handles
-//! unreachable peers.
+//! devices see. `send` is the old gateway's side, `receive` the new gateway's, and `state` the state that
+//! both keep. `flush` preserves message order when a device returns by way of a third gateway, and
+//! `unreachable_peer` handles unreachable peers.
 
 mod error;
 mod flush;

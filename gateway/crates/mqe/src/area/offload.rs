@@ -1,7 +1,7 @@
 //! Offloads the queues of offline devices to the store's index (store.md#the-queue-index).
 //!
 //! The store already has every entry, so offloading only drops them from memory and gives the store a
-//! [`Summary`]. `offloaded` keeps the counts, and loads the entries again.
+//! [`Summary`]. The `evict` module keeps the counts, and loads the entries again.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

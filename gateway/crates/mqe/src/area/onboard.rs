@@ -212,7 +212,7 @@ impl Area {
     }
 
     /// Returns whether the enrolment limit allows another device. The gateway's own name is never allowed,
-    /// because messages for no device are parked under it.
+    /// because messages that are not addressed to any device are parked under it.
     pub(super) fn has_enrolment_slot(&self, device: &DeviceName) -> bool {
         self.enrolled < self.settings.onboarding.devices_max
             && device.queue_manager() != self.settings.gateway

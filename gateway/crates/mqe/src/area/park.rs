@@ -184,7 +184,7 @@ impl Area {
         })
     }
 
-    /// Enrols a device at an operator's request, and releases its parked messages for delivery. Returns their
+    /// Adds a device at an operator's request, and releases its parked messages for delivery. Returns their
     /// number.
     pub fn park_release(&mut self, device: &DeviceName, batch: &mut Batch) -> Result<u64, OnboardError> {
         let unknown = OnboardError::Unknown { device: *device };

@@ -4,8 +4,8 @@
 //! The message is completed and counted in the same unit that records the pending action. Its record is kept
 //! until the caller has performed that action (exactly-once.md#device-to-mq).
 //!
-//! The caller reads the record, and calls [`Area::report_sent`] in the unit of the action, or [`Area::report_failed`] if
-//! the action failed.
+//! The caller reads the record, and calls [`Area::report_sent`] in the unit of the action, or
+//! [`Area::report_failed`] if the action failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -78,7 +78,6 @@ struct ReportEntry {
     tries: u32,
 }
 
-/// The set of all pending reports.
 #[derive(Debug, Default)]
 pub(super) struct PendingReports {
     all: BTreeMap<Id, ReportEntry>,

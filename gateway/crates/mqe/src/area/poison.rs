@@ -25,7 +25,8 @@ const EXHAUSTED: u8 = u8::MAX;
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Attempts {
     pub(super) releases: u8,
-    /// Whether a release was counted during a connection. If its response was lost, RESUME repeats it.
+    /// Whether the last release was counted from a connected device. If its response was lost, RESUME repeats
+    /// the release, and it must not be counted again.
     was_released_online: bool,
     /// How often the device received the whole message and did not settle it.
     failures: u8,

@@ -515,7 +515,8 @@ impl Area {
             return;
         };
         device.count(counter, count);
-        // The reserve of a full disk is only for draining it. The next counter update stores this count too.
+        // The space reserved on a full disk is only for draining the store. The next counter update stores
+        // this count too.
         if self.disk_space != DiskSpace::Short {
             let key = keys::counters(device.number);
             commit.changes.retain(|change| change.key != key);

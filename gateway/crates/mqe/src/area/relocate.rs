@@ -35,7 +35,7 @@ impl Area {
             return true;
         }
         if device.uncommitted > 0 {
-            // A linear search is fine, because few units are open at once.
+            // Searching every open unit is fine, because few are open at once.
             for unit in self.units.values_mut() {
                 if let Ok(at) = unit.stored.binary_search_by_key(&moved.id, |written| written.entry.id) {
                     unit.stored[at].entry.location = moved.to;

@@ -134,8 +134,8 @@ impl Area {
         }
     }
 
-    /// Forcibly deletes an in-doubt message at an operator's request. A tombstone remains until the device
-    /// reports on the message.
+    /// Forcibly deletes an in-doubt message at an operator's request, and returns whether it was in doubt. A
+    /// tombstone remains until the device reports on the message.
     pub fn force(
         &mut self,
         now: Now,
@@ -158,8 +158,8 @@ impl Area {
         } else {
             let Some(Entry { priority, .. }) = device.find(uid.id) else { return false };
             if !device.active().mark.covers(priority, uid.id) {
-                // The message was never sent, so the uid must refer to another store's message with the same
-                // id.
+                // This message was never sent, so the confirm is for another store's message with the same
+                // id, and must not delete this one.
                 device.count(Counter::Strange, 1);
                 return false;
             }

@@ -25,7 +25,7 @@ pub struct DeviceView {
     pub moving: Option<MoveView>,
     /// The number of waiting messages.
     pub waiting: usize,
-    /// The number of waiting or purged messages whose entries are offloaded (see [`Area::warm`]).
+    /// The number of messages, waiting or being purged, whose entries are offloaded (see [`Area::warm`]).
     pub away: usize,
     /// The number of messages that were sent and are not settled yet.
     pub in_doubt: usize,

@@ -93,8 +93,9 @@ impl DeviceState {
         }
     }
 
-    /// Returns records that rebuild this state, for compacting a file. They do not include message contents,
-    /// so the caller must also keep each [`DeviceRecord::Noted`] that the application has not consumed.
+    /// Returns records that rebuild this state, for compacting a file. They omit the contents of stored
+    /// messages, so the caller must also keep each [`DeviceRecord::Noted`] that the application has not
+    /// consumed.
     pub fn snapshot(&self) -> Vec<DeviceRecord> {
         let (incarnation, session) = (self.incarnation, self.session);
         let mut records = vec![

@@ -24,7 +24,7 @@ fn step(pair: &mut Pair, conn: ConnId) -> bool {
     true
 }
 
-/// The crash tests cover faults in the corresponding steps at the remote queue manager.
+/// Faults at the remote queue manager are covered by the crash tests instead.
 #[test]
 fn fault_at_any_step_leaves_one_copy() {
     let faults: [fn(&mut Pair, ConnId); 4] = [

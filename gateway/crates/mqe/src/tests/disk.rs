@@ -30,8 +30,8 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    /// Starts a batch. Each batch has its own base, so that ids and positions increase across batches and
-    /// crashes.
+    /// Starts a batch. Each batch gets a new start number, as if the store had restarted, so that ids and
+    /// positions increase across batches and crashes.
     pub(super) fn begin(&mut self) -> Batch {
         self.batches += 1;
         Batch::detached(self.batches)

@@ -129,7 +129,7 @@ fn new_devices_must_retry_later() {
     assert!(pair.devices[device].endpoint.is_ready());
 }
 
-/// Connection ids grow without bound, and the jitter that is derived from them must not.
+/// The retry jitter is derived from the connection id, and must stay bounded however large the id grows.
 #[test]
 fn retry_jitter_is_bounded() {
     let mut pair = Pair::new();

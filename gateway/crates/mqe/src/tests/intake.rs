@@ -40,7 +40,6 @@ fn envelope_limit_is_inclusive() {
         message.properties.set("padding", Value::Bytes(Bytes::from(vec![0; length]))).unwrap();
         message
     };
-    // Measure the envelope's overhead near the limit.
     let overhead = padded(ENVELOPE_BYTES_MAX).envelope().len() - ENVELOPE_BYTES_MAX;
     check_largest(Pair::new(), ENVELOPE_BYTES_MAX - overhead, padded);
 }

@@ -13,8 +13,8 @@ use super::random::Rng;
 use crate::area::{Counter, MoveError, NonPersistent, OnboardError, Role, TokenDigest, WhenFull};
 use crate::frame::ErrorCode;
 
-/// The number of link steps after which ASK has its response. The constants below are for BEGIN, the only
-/// batch, and END. One step earlier, the response is in transit.
+/// The number of link steps after which ASK has been answered. The constants below give the same for BEGIN,
+/// the single batch, and END. One step earlier, each response is still in transit.
 const ASKED: usize = 3;
 const BEGUN: usize = 6;
 const SENT: usize = 9;

@@ -104,7 +104,7 @@ pub(super) struct Pair {
     /// If set, evictions fail and evicted entries cannot be read.
     pub(super) index_broken: bool,
     pub(super) evictions: usize,
-    /// Whether a restarted device sends its first GET immediately after RESUME.
+    /// Whether a restarted device sends its first GET immediately after RESUME, without waiting for RESUMED.
     pub(super) gets_early: bool,
     /// The prepared units, each with its message's number and whether it will commit.
     pub(super) prepared: BTreeMap<UnitId, (u32, bool)>,

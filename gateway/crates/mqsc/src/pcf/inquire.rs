@@ -105,8 +105,8 @@ fn pattern(family: &Family, arguments: &mut Arguments<'_>) -> Result<Pattern, Co
         Pattern::new(text, family.max_name_length())
     };
     read.map_err(|error| match error {
-        // A blank object name is invalid. Profiles do not reach this check, because the queue manager's
-        // profile is blank.
+        // A blank object name is invalid. Profiles skip this validation and may be blank, as the queue
+        // manager's profile is.
         NameError::Blank => CommandError::parameter(Reason::CCF_OBJECT_NAME_ERROR, family.name),
         error => name_error(family.name, family.max_name_length(), &error),
     })

@@ -101,8 +101,8 @@ impl Responses {
 
     /// Returns the final responses for the command's outcome.
     ///
-    /// After [`Responses::push_objects`], the outcome is [`Refusal::NoneFound`] if there were no further objects. That
-    /// is an error only if no objects were found earlier.
+    /// After [`Responses::push_objects`], the outcome is [`Refusal::NoneFound`] if there were no further
+    /// objects. That is an error only if no objects were found earlier.
     pub fn finish(mut self, outcome: &Outcome) -> Vec<Message> {
         let mut out = Vec::new();
         match outcome {

@@ -129,8 +129,8 @@ impl Resolver {
                 "PROFILE" => {
                     self.check_duplicate(&parameter.keyword, &word);
                     let Some(value) = self.single_value(parameter) else { return Err(ErrorReported) };
-                    // An earlier release may have stored this profile in upper case, and that record must
-                    // remain deletable.
+                    // SET normalizes `@class` to lower case. DELETE does not, because an earlier release may
+                    // have stored it in upper case, and that record must remain deletable.
                     let is_class = !delete && value.text.eq_ignore_ascii_case("@class");
                     profile = Some(if is_class {
                         Name::checked(ObjectName(Chars::truncated("@class")))

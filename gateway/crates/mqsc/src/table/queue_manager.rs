@@ -123,6 +123,7 @@ const RECORDING: ValueType = Choice(&[(K::MSG, 2), (K::QUEUE, 1), (K::DISABLED, 
 const PUBLISH_MODE: ValueType = Choice(&[(K::ENABLED, 2), (K::COMPAT, 1), (K::DISABLED, 0)]);
 const UNDELIVERED: ValueType = Choice(&[(K::DISCARD, 2), (K::KEEP, 3), (K::NORMAL, 0), (K::SAFE, 1)]);
 const CONTROL: ValueType = Choice(&[(K::QMGR, 0), (K::MANUAL, 2)]);
-/// This type and `EVENT_SCOPE` accept further keywords. See [`ValueType::added_words`].
+/// The SUITEB choices. This type and `EVENT_SCOPE` accept further keywords, which [`ValueType::added_words`]
+/// lists.
 pub(super) const SUITE_B: ValueType = Choice(&[(K::NONE, 1)]);
 pub(super) const EVENT_SCOPE: ValueType = Choice(&[]);

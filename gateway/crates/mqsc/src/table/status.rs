@@ -1,5 +1,5 @@
 //! The read-only status attributes of queues, handles, connections, channels, listeners, services and the
-//! queue manager. Each table is in alphabetical order.
+//! queue manager. Each table is in print order, which is mostly alphabetical.
 
 use Attribute::*;
 use ValueType::{Choice, List, Name};

@@ -197,7 +197,7 @@ impl QueueManager {
             })
             .collect();
         for (what, name) in found {
-            // An object that cannot start is shown as not running, and the caller logs the reason.
+            // Ignore errors. An object that cannot start is shown as not running.
             let _ = self.start_listener_or_service(now, &Start { what, name, ignore_state: true }, out);
         }
     }

@@ -35,7 +35,8 @@ impl QueueManager {
         }
     }
 
-    /// Checks whether the user may run a command. Filter the results of a DISPLAY with [`Self::filter_visible`].
+    /// Checks whether the user may run a command. Filter the results of a DISPLAY with
+    /// [`Self::filter_visible`].
     pub fn may_run(&mut self, user: UserId, command: &Command) -> Result<(), Refusal> {
         self.rules.authorities.cache_user(user, &*self.settings.accounts);
         let first = required_authority(command, |kind, name| self.definition(kind, name).is_some());

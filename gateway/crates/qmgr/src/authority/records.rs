@@ -7,8 +7,8 @@
 //! # Format
 //!
 //! Key: `q` `R`, entity type (u8: 0 user, 1 group), length of the profile (u8), the profile, length of the
-//! object type's keyword (u8), that keyword, the entity. Value: version (u8, 1), the bits of the [`AuthoritySet`]
-//! (u32, little-endian).
+//! object type's keyword (u8), that keyword, the entity. Value: version (u8, 1), the bits of the
+//! [`AuthoritySet`] (u32, little-endian).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -105,8 +105,8 @@ impl RecordKey {
 #[derive(Debug, Default)]
 pub(crate) struct Authorities {
     records: BTreeMap<RecordKey, AuthoritySet>,
-    /// The cached authorities of each user. `accounts_version` is the version of the accounts that they were computed
-    /// with.
+    /// The cached authorities of each user. `accounts_version` is the version of the accounts that they were
+    /// computed with.
     cache: BTreeMap<UserId, UserAuthorities>,
     accounts_version: u64,
 }

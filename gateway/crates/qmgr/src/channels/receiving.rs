@@ -27,7 +27,7 @@ pub struct ChannelMessage {
     pub header: Mqxqh,
     /// The message data.
     pub body: Bytes,
-    /// The file that holds the rest of the data, if any.
+    /// A file that already holds a copy of the tail of `body`, if any.
     pub file: Option<BodyFile>,
 }
 

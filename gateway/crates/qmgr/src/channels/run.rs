@@ -301,7 +301,8 @@ impl QueueManager {
         let end = ChannelEnd { channel: instance.name, sends: instance.sends, partner };
         (instance.negotiated, instance.partner) = (Some(bound), partner);
         instance.state = ChannelState::Running;
-        // This applies to servers too. RESOLVE CHANNEL gives one outcome, so only one batch may be in doubt.
+        // A sending end may have only one batch in doubt, even if it is a server with several partners,
+        // because RESOLVE CHANNEL gives one outcome.
         if end.sends {
             let others = self.channels.sync_states(end.channel, true);
             let mut in_doubt =

@@ -69,8 +69,8 @@ pub(crate) fn select_context<'a>(
     })
 }
 
-/// Writes the context into the descriptor. The default context has no accounting token, because the queue
-/// manager knows no accounts for users, and no application data.
+/// Writes the context into the descriptor. The default context has no application data. It has no accounting
+/// token either, because the queue manager has no accounting information for users.
 pub(crate) fn set_context(now: Now, sender: &Sender<'_>, md: &mut Mqmd) {
     let (put_date, put_time) = put_date_time(now.wall_ms);
     let own = Context {

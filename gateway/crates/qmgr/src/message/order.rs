@@ -11,7 +11,7 @@ const GROUP: MessageFlags = MessageFlags::MSG_IN_GROUP.union(MessageFlags::LAST_
 const SEGMENT: MessageFlags = MessageFlags::SEGMENT.union(MessageFlags::LAST_SEGMENT);
 /// Flags of later MQ versions that must be rejected if they are not supported.
 const REJECTED: u32 = 0x0000_0FFF;
-/// Flags of later MQ versions that are accepted if the message is only passing through.
+/// Flags of later MQ versions that are accepted only if the message is destined for another queue manager.
 const ACCEPTED_IF_XMIT: u32 = 0x000F_F000;
 
 /// A handle's state after a put that left a group or logical message incomplete.
@@ -35,7 +35,8 @@ impl PutOrder {
         if self.next_offset.is_some() { Reason::INCOMPLETE_MSG } else { Reason::INCOMPLETE_GROUP }
     }
 
-    /// Returns [`Self::incomplete_reason`] if the last put was in logical order. A close reports it as a warning.
+    /// Returns [`Self::incomplete_reason`] if the last put was in logical order. A close reports it as a
+    /// warning.
     pub(crate) fn incomplete_warning(&self) -> Option<Reason> {
         self.logical.then(|| self.incomplete_reason())
     }

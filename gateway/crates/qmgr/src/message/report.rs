@@ -194,8 +194,8 @@ impl QueueManager {
     }
 
     /// Like [`Self::report_in_unit`], but returns the reason if neither the reply-to queue nor the
-    /// dead-letter queue accepts the report. A temporary reason from either queue takes precedence, so that
-    /// the caller can drop the unit and try again later.
+    /// dead-letter queue accepts the report, unless the report may be discarded. A temporary reason from
+    /// either queue takes precedence, so that the caller can drop the unit and try again later.
     pub fn try_report_in_unit(
         &mut self,
         now: Now,
@@ -236,7 +236,8 @@ impl QueueManager {
     }
 
     /// Puts the exception report, if requested, of a message that the same unit of work is to discard. If no
-    /// queue accepts the report, this writes nothing and returns the reason, and the message must be kept.
+    /// queue accepts the report and the report may not be discarded, this writes nothing and returns the
+    /// reason, and the message must be kept.
     #[doc(hidden)]
     pub fn report_before_discarding(
         &mut self,

@@ -1,7 +1,7 @@
 //! Event messages in PCF on the SYSTEM.ADMIN.*.EVENT queues (IBM MQ reference, "Event message descriptions").
 //!
-//! Events are raised with [`QueueManager::raise_event`]. They are buffered until the step ends, and put in the same
-//! batch as the step's other writes. As in MQ, an event is lost if its queue refuses it.
+//! Events are raised with [`QueueManager::raise_event`]. They are buffered until the step ends, and put in
+//! the same batch as the step's other writes. As in MQ, an event is lost if its queue refuses it.
 
 mod calls;
 mod commands;

@@ -21,8 +21,8 @@ use crate::queue::QueueObject;
 /// The counters of a local queue.
 #[derive(Debug, Default)]
 pub(crate) struct QueueStats {
-    /// The number of messages put since the reset. `got` and `peak_depth` are the number got and the peak depth
-    /// in the same period.
+    /// The number of messages put since the reset. The next two fields are the number of messages retrieved
+    /// and the peak depth in the same period.
     pub(crate) put: u32,
     pub(crate) got: u32,
     pub(crate) peak_depth: u64,
@@ -106,8 +106,8 @@ fn update_averages(before: Option<(u64, u64)>, us: u64) -> (u64, u64) {
 }
 
 impl QueueManager {
-    /// Updates message ages and performance events after a put, which may be uncommitted. [`QueueStats::record_put`]
-    /// has already counted it.
+    /// Updates message ages and performance events after a put, which may be uncommitted.
+    /// [`QueueStats::record_put`] has already counted it.
     pub(crate) fn monitor_put(&mut self, now: Now, number: u64, id: Id) {
         self.ages.record_arrival(now, id);
         self.raise_performance_events(now, number, Change::Put);

@@ -33,7 +33,8 @@ pub(crate) struct Connection {
     pub(crate) unit: Unit,
     /// The connection's waiting gets, by queue and `Turn`.
     pub(crate) waits: BTreeSet<(u64, Turn)>,
-    /// The earliest round in which the connection's message listeners may still be served.
+    /// The lowest round number with which a message listener's get is still served. See
+    /// `CallExtras::listener_round`.
     pub(crate) listener_round: u64,
     /// Whether the connection is quiescing, so that calls with FAIL_IF_QUIESCING fail (2202).
     pub(crate) quiescing: bool,
@@ -47,7 +48,8 @@ pub(crate) struct Unit {
     pub(crate) id: Option<UnitId>,
     pub(crate) puts: Vec<Id>,
     pub(crate) gets: Vec<Id>,
-    /// A message that the unit has put and retrieved again is in both lists.
+    /// An index of `puts` for the unit's own gets. A message that the unit has put and then retrieved is in
+    /// both `puts` and `gets`.
     pub(crate) own: OwnPuts,
     /// The number of trigger messages that the unit's puts caused.
     pub(crate) triggers: usize,
@@ -86,8 +88,8 @@ pub(crate) struct Handle {
     pub(crate) cursor: Option<Key>,
     /// Whether the last browse was in logical order.
     pub(crate) browsed_logically: Option<bool>,
-    /// The position of destructive gets in their group or logical message. `browse_progress` is the position of
-    /// browses.
+    /// The position of destructive gets in their group or logical message. `browse_progress` is the position
+    /// of browses.
     pub(crate) get_progress: Option<Box<GroupProgress>>,
     pub(crate) browse_progress: Option<Box<GroupProgress>>,
     /// The messages that were browsed with a lock.

@@ -1,4 +1,5 @@
-//! MQGET: validates the call and finds the message. `deliver_message` delivers it, and `offer` serves waiting gets.
+//! MQGET: validates the call and finds the message. The `delivery` module delivers it, and the `offer` module
+//! serves waiting gets.
 
 mod logical;
 mod options;
@@ -39,7 +40,7 @@ pub(crate) struct GetPlan {
     pub(crate) required_hashes: [Option<u64>; 2],
     /// Only messages after this key match.
     pub(crate) after: Option<Key>,
-    /// Only messages that are not marked for these mark owners match.
+    /// Only messages that have no mark in any of these scopes match.
     pub(crate) unmarked_for: Vec<MarkScope>,
     /// The newest message that must be examined before the get can finish. Set only if the handle's selector
     /// applies.

@@ -157,7 +157,7 @@ impl QueueManager {
         local: Option<&LocalQueue>,
         attribute: Attribute,
     ) -> Option<Value> {
-        // Show the effective CHCKCLNT instead of the defined one.
+        // Return the effective CHCKCLNT instead of the defined one.
         if attribute == Attribute::CHCKCLNT && self.are_credentials_required(self.settings.exposed) {
             return definition.attributes.get(attribute).map(|_| Value::Keyword(Keyword::REQUIRED));
         }

@@ -131,8 +131,8 @@ impl Marks {
         expired
     }
 
-    /// Returns the key after which to resume the search, or `None` if the message at `key` is not marked for
-    /// any of `scopes`.
+    /// If the message at `key` is marked for any of `scopes`, returns the key after which to resume the
+    /// search. Returns `None` otherwise.
     pub(crate) fn skip_marked(&mut self, scopes: &[MarkScope], index: &Index, key: Key) -> Option<Key> {
         let mut resume_after = None;
         for scope in scopes {
@@ -146,7 +146,7 @@ impl Marks {
 }
 
 impl MarkSet {
-    /// Returns the key after which the next unmarked message may be found. The message at `key` must be
+    /// Returns the key after which to search for the next unmarked message. The message at `key` must be
     /// marked.
     fn resume_key(&mut self, index: &Index, key: Key) -> Key {
         match self.up_to {

@@ -177,7 +177,7 @@ impl QueueManager {
         out.push(Effect::Answer { conn, call, needs: after_durable, reply });
     }
 
-    /// Cancels the other gets of a listener's round after one of them has been served.
+    /// Cancels a listener's other gets in the same round, after one of them has received a message.
     pub(crate) fn end_round(&mut self, conn: ConnId, plan: &GetPlan, out: &mut Vec<Effect>) {
         if let Some((connection, round)) = self.connections.get_mut(&conn).zip(plan.listener_round) {
             connection.listener_round = round.saturating_add(1);
@@ -190,8 +190,8 @@ impl QueueManager {
         self.cancel_waits(conn, |waiter| waiter.call == call, out);
     }
 
-    /// Cancels the waiting gets of `target` with reason 2107. Connection ids are easy to guess, so `by` must
-    /// act as the same user.
+    /// Cancels the waiting gets of connection `target` with reason 2107. Connection ids are easy to guess, so
+    /// this has no effect unless the requesting connection `by` acts as the same user.
     pub fn interrupt(&mut self, by: ConnId, target: ConnId, out: &mut Vec<Effect>) {
         let user = |conn| self.connections.get(&conn).map(|connection| connection.user);
         if user(by) == user(target) {

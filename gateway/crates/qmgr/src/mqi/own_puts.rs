@@ -39,8 +39,8 @@ pub(crate) struct VisiblePuts {
 }
 
 impl QueueManager {
-    /// Inserts the connection's uncommitted puts that a get or browse may return. `want` includes the browse
-    /// cursor.
+    /// Temporarily inserts into the index those of the connection's uncommitted puts that this get or browse
+    /// may return. The criteria include the browse cursor.
     pub(crate) fn show_own_puts(
         &mut self,
         now: Now,
@@ -96,8 +96,8 @@ impl QueueManager {
         true
     }
 
-    /// Takes the unit's puts back from gets whose records are still being read, because the unit is about to
-    /// end. These gets start again when their read completes.
+    /// Undoes the gets of the unit's own puts whose records are still being read, because the unit is about
+    /// to end. These gets start again when their read completes.
     pub(crate) fn interrupt_reads_of_own_puts(
         &mut self,
         now: Now,
@@ -113,8 +113,8 @@ impl QueueManager {
         self.requeue_read_messages(now, conn, ids, batch, out);
     }
 
-    /// Prepares the backout of a unit: the messages that it has put and retrieved are deleted like its other
-    /// puts.
+    /// Prepares the backout of a unit by undoing the gets of its own puts, so that these messages are
+    /// discarded like its other puts.
     pub(crate) fn back_out_own_gets(&mut self, conn: ConnId) {
         let Some(connection) = self.connections.get(&conn) else { return };
         for id in connection.unit.own.taken.clone() {

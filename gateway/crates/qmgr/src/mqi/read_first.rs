@@ -1,6 +1,6 @@
 //! Handles messages whose records must be read before a get or an expiry can complete, either to build a
-//! report or to verify their ids. The connection's task or the caller reads the records and passes them back.
-//! Until then a retrieved message is held for its call, and the deletion of an expired message is deferred.
+//! report or to verify their ids. The caller reads the records and passes them back. Until then a retrieved
+//! message is held for its call, and the deletion of an expired message is deferred.
 
 use bytes::Bytes;
 use mq_wire::{Coding, Mqmd, Reader, Reason};
@@ -23,8 +23,7 @@ pub(crate) struct PendingRead {
     /// Whether the message requests a COD report.
     pub(crate) cod: bool,
     pub(crate) plan: GetPlan,
-    /// The reply to send once the record has been read. It depends at least on the journal position in
-    /// `after_durable`.
+    /// The reply to send once the record has been read. It must also wait until `after_durable` is durable.
     pub(crate) got: Box<GetResult>,
     pub(crate) after_durable: Option<Position>,
 }

@@ -19,7 +19,8 @@ use crate::queue::LocalQueue;
 use crate::queue::index::Key;
 use crate::selector::{Fields, MessageSelector};
 
-/// The number of messages in one scan. Each get has an equal share, but at least [`SHARE_MIN`].
+/// The target number of messages in one scan. Each handle gets an equal share, but at least [`SHARE_MIN`], so
+/// a scan for many handles can be larger.
 const MESSAGES_MAX: usize = 512;
 const SHARE_MIN: usize = 8;
 

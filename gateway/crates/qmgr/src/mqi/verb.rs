@@ -427,7 +427,8 @@ pub struct GetResult {
     pub place: Location,
     /// The further segments, in order. Their data is appended to that of the first record.
     pub parts: Vec<Part>,
-    /// Whether this is a complete logical message that was put or stored in segments. See [`GetResult::amend`].
+    /// Whether this is a complete logical message that was put or stored in segments. See
+    /// [`GetResult::amend`].
     pub whole: bool,
     /// The number of leading bytes not to deliver: the message properties and the header that contains them.
     pub skip: u32,
@@ -503,7 +504,8 @@ impl IdCheck {
 /// The result of a get that found no message.
 #[derive(Debug, Clone)]
 pub struct NoMessage {
-    /// Reason 2033, or the reason that ended the wait: 2016, 2019, 2041, 2052, 2161, 2162 or 2202.
+    /// Reason 2033, or the reason that ended the wait: 2009, 2016, 2019, 2041, 2052, 2107, 2161, 2162
+    /// or 2202.
     pub reason: Reason,
     /// The options to return to the application.
     pub gmo: Mqgmo,

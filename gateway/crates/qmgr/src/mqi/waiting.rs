@@ -24,7 +24,6 @@ pub(crate) struct Waiter {
 /// A waiter's sequence number, assigned in arrival order.
 pub(crate) type Turn = u64;
 
-/// The waiting gets of one queue.
 #[derive(Debug, Default)]
 pub(crate) struct WaitList {
     waiters: BTreeMap<Turn, Waiter>,

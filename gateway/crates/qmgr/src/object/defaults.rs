@@ -12,9 +12,9 @@ use crate::settings::Settings;
 const DEPTH_MAX: i32 = 999_999_999;
 const LENGTH_MAX: i32 = 104_857_600;
 
-/// The user that applications act as on a queue manager with developer objects.
+/// The user id of applications on a queue manager with developer objects.
 pub(crate) const APP_USER: &str = "app";
-/// The user that devices put messages as.
+/// The user id under which devices put messages.
 pub const DEVICES: &str = "device";
 
 const DEV_AUTH_INFO: &str = "DEV.AUTHINFO";
@@ -147,7 +147,8 @@ pub(crate) fn may_change_kind(name: Name, kind: ObjectKind) -> bool {
 /// kinds, 3 the authorization rules, and 4 the remaining objects of IBM MQ.
 pub(crate) const VERSION: u8 = 4;
 
-/// Returns the default objects that were added after version `installed_version`, which is 0 for a new queue manager.
+/// Returns the default objects that were added after version `installed_version`, which is 0 for a new queue
+/// manager.
 pub(crate) fn objects(settings: &Settings, installed_version: u8) -> Vec<DefaultObject> {
     let mut objects = Vec::new();
     let mut add = |since: u8, kind, name: &str, attributes: &[(Attribute, Value)]| {

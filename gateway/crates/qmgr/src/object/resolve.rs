@@ -1,5 +1,5 @@
 //! Name resolution: maps the names in an object descriptor to a queue on this queue manager. It only reads
-//! definitions, and can optionally record each step. `route` presents the steps to operators.
+//! definitions, and can optionally record each step. The `route` module presents the steps to operators.
 //!
 //! Clusters are not supported, so a name that only a cluster could resolve is unknown (2085, 2087). A queue
 //! manager alias for this queue manager may lead to one local definition of a remote queue, which always
@@ -128,7 +128,7 @@ impl Resolver<'_> {
         }
     }
 
-    /// Routes a destination through the transmission queue `resolve_via`, bypassing normal resolution.
+    /// Routes a destination through the transmission queue `via`, bypassing normal resolution.
     pub(crate) fn resolve_via(
         &self,
         via: QName,

@@ -71,7 +71,8 @@ impl Ages {
         Some(self.time(now.instant).saturating_sub(sample.at))
     }
 
-    /// Returns the record to store, if one is due. It holds the version, then the id and time of each sample.
+    /// Returns the record to store, if one is due. It holds the version (u8), then the id and time of each
+    /// sample (u64 each, little-endian).
     pub(crate) fn encode_if_due(&mut self, now: Now) -> Option<Vec<u8>> {
         let at = self.time(now.instant);
         let newest = self.samples.last().map_or(0, |sample| sample.at);

@@ -14,9 +14,9 @@ impl QueueManager {
         held.or_else(|| self.expired.unread(id)).map(|entry| (entry.place, entry.body_length))
     }
 
-    /// Records that compaction has rewritten a message at a new location. Returns `true` if the queue manager
-    /// holds no reference to the old location. Earlier replies may still refer to the old location, and are
-    /// read from there.
+    /// Records that compaction has rewritten a message at a new location. Always returns `true`, which means
+    /// that the queue manager holds no reference to the old location. Earlier replies may still refer to the
+    /// old location, and are read from there.
     ///
     /// The message is always looked up by key or id, never by a linear search.
     pub fn moved(&mut self, moved: &Moved) -> bool {

@@ -53,7 +53,8 @@ pub(crate) struct Entry {
     pub(crate) place: Location,
     pub(crate) body_length: u32,
     /// The number of the batch that committed the message in this run. Replies that reveal the message wait
-    /// for that batch. 0 means that no wait is needed, and [`Entry::BATCH_OVERFLOW`] that the number does not fit.
+    /// until that batch is durable. 0 means that no wait is needed, and [`Entry::BATCH_OVERFLOW`] that the
+    /// number does not fit in a `u32`.
     pub(crate) batch: u32,
     pub(crate) backouts: u16,
     pub(crate) priority: u8,
@@ -91,7 +92,7 @@ impl Flags {
 }
 
 impl Entry {
-    /// See [`Entry::batch`].
+    /// Marks a batch number that is too large for [`Entry::batch`].
     pub(crate) const BATCH_OVERFLOW: u32 = u32::MAX;
 
     pub(crate) fn persistent(&self) -> bool {
@@ -163,8 +164,9 @@ impl MatchCriteria {
         Self { group_id: Some(group_id), seq_number, offset, ..Self::default() }
     }
 
-    /// Returns the criterion that a new message must match to be worth a search, and whether that criterion
-    /// is exact. If it is not, the message that becomes eligible need not be the new one.
+    /// Returns the key under which a waiting get is indexed, and whether that key expresses all of the
+    /// criteria. Only a new message that matches the key can satisfy the get. If the key is not exact, the
+    /// get must search again, because the new message may make a different one eligible.
     pub(crate) fn match_key(&self) -> (MatchKey, bool) {
         let rest = self.seq_number.is_some() || self.offset.is_some() || self.ready.is_some();
         match (self.at, self.msg_id, self.correl_id, self.group_id) {
@@ -360,8 +362,8 @@ impl Index {
         self.groups = Groups::default();
     }
 
-    /// Returns the first unexpired message after `after` that matches `criteria`. Expired messages found on the
-    /// way are added to `expired`, and the caller must remove them.
+    /// Returns the first unexpired message after `after` that matches `criteria`. Expired messages found on
+    /// the way are added to `expired`, and the caller must remove them.
     pub(crate) fn find(
         &mut self,
         criteria: &MatchCriteria,

@@ -1,8 +1,8 @@
 //! Message expiry. Expired messages are removed when a get reaches them, and by a sweep in bounded steps.
 //!
-//! The sweep runs every second while any message can expire, because expiry uses the wall clock, which may
-//! jump. It visits only expired messages: each queue orders its messages by expiry time, and the sweep orders
-//! the queues by their earliest expiry.
+//! The sweep runs at a fixed interval (one second by default) while any message can expire, because expiry
+//! uses the wall clock, which may jump. It visits only expired messages: each queue orders its messages by
+//! expiry time, and the sweep orders the queues by their earliest expiry.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -16,8 +16,8 @@ use crate::queue::LocalQueue;
 pub(crate) struct Sweep {
     /// The time of the next sweep step, or `None` if no message can expire.
     pub(crate) next_step: Option<Instant>,
-    /// The queues with messages that can expire, ordered by [`LocalQueue::next_expiry`]. The time may be stale if that
-    /// message has since been removed.
+    /// The queues with messages that can expire, ordered by [`LocalQueue::next_expiry`]. The time may be
+    /// stale if that message has since been removed.
     due: BTreeSet<(u64, u64)>,
     /// The total number of queues and messages visited. Tests check this instead of elapsed time.
     pub(crate) steps: u64,

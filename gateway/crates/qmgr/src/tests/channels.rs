@@ -1,4 +1,4 @@
-//! Tests of message channels: one for each state transition, and batches with a restart at each step.
+//! Tests of message channels. They cover each state transition, and batches with a restart at each step.
 
 mod batches;
 mod certificates;

@@ -421,8 +421,8 @@ fn reassembled_message_gets_one_cod_report() {
     assert_eq!(qm.depth("REPORTS"), 0, "it was on the whole of it");
 }
 
-/// Reports on segments represent those segments, in any order, and are reassembled by report type. See
-/// "Reports and segmented messages" in the IBM MQ documentation.
+/// Reports on segments are reassembled like the segments themselves, in any arrival order, and separately for
+/// each report type. See "Reports and segmented messages" in the IBM MQ documentation.
 #[test]
 fn segment_reports_are_reassembled_by_type() {
     let (mut qm, conn, handle, reports) = start();

@@ -78,6 +78,7 @@ pub enum TriggerEvent {
 }
 
 /// A trigger condition. The order is that of the IBM MQ topic "Conditions for a trigger event".
+/// `explain-trigger` shows the conditions as C1 to C10, by their discriminants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Condition {
     /// The queue is a local queue.
@@ -86,15 +87,16 @@ pub enum Condition {
     Priority,
     /// The number of qualifying messages satisfies the trigger type.
     Count,
-    /// No application has the queue open for input.
+    /// The queue is not open for input, and the gateway does not read it. Does not apply to TRIGTYPE(EVERY).
     NotOpen,
     /// Gets are enabled, if the queue is a transmission queue.
     GetEnabled,
     /// The process exists.
     Process,
-    /// The initiation queue exists and allows puts and gets.
+    /// The initiation queue exists, is a local queue other than a transmission queue, and allows puts and
+    /// gets.
     InitiationQueue,
-    /// An application has the initiation queue open for input.
+    /// The initiation queue is open for input, or the gateway reads it.
     Monitor,
     /// Triggering is on.
     TriggerOn,

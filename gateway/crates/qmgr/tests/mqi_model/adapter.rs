@@ -180,7 +180,7 @@ impl Engine {
         }
     }
 
-    /// Reads a record, and asserts that `place` is its current location.
+    /// Reads a record, and asserts that `location` is its current location.
     fn read_record(&self, id: Id, place: Location) -> Record {
         let store = self.store.as_ref().expect("a store");
         store.body(id, self.locations.actual_location(id, place)).read().expect("a record")

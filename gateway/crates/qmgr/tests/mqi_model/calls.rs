@@ -382,7 +382,8 @@ pub(crate) struct Got {
     pub(crate) segment_status: u8,
     pub(crate) token: u64,
     pub(crate) q: String,
-    /// Whether several segments were reassembled. If so, the message flags are not compared.
+    /// Whether several segments were reassembled. If so, the message flags and the original length are not
+    /// compared.
     pub(crate) assembled: bool,
 }
 

@@ -326,7 +326,8 @@ impl Model {
         let Some(at) = messages.iter().position(|m| is_visible(m) && Some(m.priority) == highest) else {
             return false;
         };
-        // A unit's own put that it retrieves is removed by both a commit and a backout.
+        // If a unit retrieves its own put, remove it immediately, because neither a commit nor a backout
+        // would keep it.
         if in_unit && messages[at].state == State::Available {
             messages[at].state = State::GotBy(conn);
         } else {

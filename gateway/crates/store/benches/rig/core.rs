@@ -66,7 +66,7 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    /// Opens the store in `directory` with the gateway's default options.
+    /// Opens the store in `directory` with the default options and without a queue index.
     pub(crate) fn open(directory: &Path) -> (Self, Recovered) {
         let watcher = Arc::new(Watcher::default());
         let watch = Arc::clone(&watcher) as Arc<dyn Watch>;

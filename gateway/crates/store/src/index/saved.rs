@@ -15,8 +15,8 @@ use crate::table::{Table, TableError};
 /// The note that lists the owners loaded after the manifest's checkpoint, whose summaries are therefore
 /// invalid. If it is lost, the message count does not match at startup and the index is rebuilt.
 pub(super) const REOPENED_NOTE: &str = "reopened";
-/// A note that is non-empty while sled is being opened. If damage crashes the process at that point, the next
-/// start discards the index.
+/// The name of a note that is non-empty while sled is being opened. If damage crashes the process at that
+/// point, the next start discards the index.
 const OPENING_NOTE: &str = "opening";
 
 /// The reason why the saved index cannot be used.

@@ -204,8 +204,8 @@ impl JournalView {
 
     /// Returns the valid groups after the checkpoint, or an error that locates the damage.
     ///
-    /// For a recovery in a running process, `truncate_at` is the offset of the last successful sync. All groups
-    /// before it must be valid, and everything after it is ignored.
+    /// For a recovery in a running process, `truncate_at` is the offset of the last successful sync. All
+    /// groups before it must be valid, and everything after it is ignored.
     pub(crate) fn chain(
         &self,
         checkpoint: &Checkpoint,

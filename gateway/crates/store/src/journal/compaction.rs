@@ -68,8 +68,8 @@ impl Compactor {
     /// Starts reading the live records of a segment. The previous segment must be finished.
     pub(crate) fn begin(&mut self, segment: Arc<SegmentFile>, entry: SegmentEntry) {
         match self {
-            // The send cannot fail: the channel is full only while a segment is being read, and closed only
-            // at shutdown.
+            // Ignore a failed send. The channel is full only while a segment is being read, and closed only
+            // once the thread has exited.
             Self::Thread { work, .. } => drop(work.try_send((segment, entry))),
             #[cfg(test)]
             Self::Inline(reading) => *reading = Some(SegmentReader::new(segment, entry)),

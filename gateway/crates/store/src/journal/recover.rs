@@ -27,7 +27,7 @@ use crate::{Id, Location, Recovered, StoreError};
 
 const FORMAT: &str = "format";
 const FORMAT_NEW: &str = "format.new";
-/// The marker file that exists from a restore until the first start after it has completed.
+/// The marker file that a restore creates. It is removed once the first batch after the restore is durable.
 pub(crate) const RESTORED: &str = "restored";
 /// The oldest readable format. Newer formats only add to it (disk-format.md).
 const OLDEST_VERSION: u32 = 1;

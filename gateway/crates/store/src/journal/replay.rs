@@ -105,8 +105,8 @@ impl Replay {
         let alive = self.messages.entries.iter().filter(|entry| entry.is_alive);
         let restored = alive.filter(|entry| !is_covered(summaries, &entry.message)).count() as u64;
         let summed: u64 = summaries.values().map(|summary| summary.messages).sum();
-        // A prepared unit has not deleted anything yet, so the count cannot show whether its pending
-        // deletions were loaded.
+        // A prepared unit has not deleted anything yet, so the count cannot show whether the messages that it
+        // will delete were restored. Check them individually.
         let is_restored =
             |id: &Id| self.messages.get(*id).is_some_and(|message| !is_covered(summaries, message));
         let has_prepared_deletions =

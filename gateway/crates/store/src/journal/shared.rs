@@ -40,7 +40,7 @@ pub(crate) struct PendingCheckpoint {
 pub(crate) enum Job {
     Batch(SubmittedBatch),
     Checkpoint(PendingCheckpoint),
-    /// Writes a final checkpoint and seals the segment. No job follows it.
+    /// Seals the segment, and then writes a final checkpoint. No job follows it.
     Close(PendingCheckpoint),
     /// Removes the spare segments, because the store is idle.
     DropSpares,

@@ -164,7 +164,8 @@ impl Space {
         outcome
     }
 
-    /// Frees a spare segment or a part of the reserve. Returns `false` if nothing could be freed.
+    /// Enters the low-space state, and frees a spare segment or some of the reserve. Returns `false` if
+    /// nothing could be freed.
     fn release(&mut self) -> bool {
         self.low_on_space = true;
         if let Some((path, _)) = self.spares.pop() {

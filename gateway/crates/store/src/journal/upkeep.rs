@@ -17,8 +17,8 @@ use crate::{DiskSpace, Moved, Op, StoreError, UnitId};
 /// checkpoint (store.md#checkpoints-and-compaction).
 const CHECKPOINT_BYTES: u64 = 64 << 20;
 const CHECKPOINT_AFTER_MS: u64 = 60_000;
-/// The minimum interval between early checkpoints, which are taken to free dead segments. It is zero in
-/// tests, so that a simulation seed does not depend on timing.
+/// The minimum interval between early checkpoints, which are taken as soon as they would free half a segment.
+/// It is zero in tests, so that a simulation seed does not depend on timing.
 const EARLY_CHECKPOINT_INTERVAL: Duration = Duration::from_millis(if cfg!(test) { 0 } else { 50 });
 /// The idle time after which a checkpoint is taken, to flush the index's buffer to sled.
 const FLUSH_INDEX_AFTER_MS: u64 = 1_500;

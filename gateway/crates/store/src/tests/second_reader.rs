@@ -195,8 +195,8 @@ fn split_into_pieces(segments: &Segments, position: JournalOffset) -> Result<Vec
         if continues_from < position {
             return Err(damaged_at(spot, "a start group goes on from before the checkpoint's position"));
         }
-        // Interpretation: a start group cannot continue from itself or a later offset. This also ensures that
-        // the search terminates.
+        // A start group cannot continue from itself or a later offset. This also ensures that the search
+        // terminates.
         if continues_from >= spot {
             return Err(damaged_at(spot, "a start group goes on from a place that is not before it"));
         }
@@ -278,9 +278,8 @@ impl<'a> JournalCursor<'a> {
             return Ok(Next::Group(group));
         }
         if start_group {
-            // Interpretation: this is damage, because a start group claims the data from which it continues.
-            // Treating it as the end of the journal would silently discard everything after the start group's
-            // limit.
+            // This is damage, because a start group claims the data from which it continues. Treating it as
+            // the end of the journal would silently discard everything after the start group's limit.
             return Err(damaged_at(spot, "a start group names another group before it than the one found"));
         }
         let highest = limit.map_or(u32::MAX, |limit| limit.segment);

@@ -117,9 +117,9 @@ impl Contents {
     /// Handles a gap in the journal that ends at `at`. `unknown` is `false` if the gap's content was read
     /// elsewhere.
     ///
-    /// If a unit does not appear after the gap and its outcome is recorded nowhere else, it can only have
-    /// been decided in the gap. Unless it is prepared, it is then assumed to be committed, so that no live
-    /// data is omitted.
+    /// If a unit does not appear after the gap and its outcome is recorded nowhere else, then its commit or
+    /// back-out record, if there was one, was in the gap. Unless it is prepared, such a unit is assumed to be
+    /// committed, so that no live data is omitted.
     pub(crate) fn handle_gap(&mut self, at: JournalOffset, unknown: bool, lookahead: &Lookahead) {
         if unknown {
             self.gap = self.gap.max(Some(at));

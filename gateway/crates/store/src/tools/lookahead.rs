@@ -17,11 +17,11 @@ use crate::{Id, Location, StoreError, UnitId};
 /// The outcomes and gaps that the first pass found.
 #[derive(Debug, Default)]
 pub(crate) struct Lookahead {
-    /// The messages whose deletion is recorded only outside the current journal.
+    /// The messages whose deletion was found in a stale group of a removed segment.
     pub(super) dead: HashSet<Id>,
     /// The units that are known to be committed, but whose commit record is not in the journal.
     pub(super) committed: HashSet<UnitId>,
-    /// The units whose back-out is recorded only outside the current journal.
+    /// The units whose back-out was found in a stale group of a removed segment.
     pub(super) backed_out: HashSet<UnitId>,
     /// The units whose commit or back-out record is in the journal.
     decided: HashSet<UnitId>,

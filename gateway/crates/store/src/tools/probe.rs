@@ -10,8 +10,8 @@ use super::stat::supported_version;
 use super::survey::{Options, survey};
 use crate::StoreError;
 
-/// Returns `true` if `directory` is a data directory, even one whose first startup only began to create it. A
-/// backup is not a data directory.
+/// Returns `true` if `directory` is a data directory, even if its creation was interrupted. A backup is not a
+/// data directory.
 pub fn is_data_directory(directory: &Path) -> bool {
     let has = |name: &str| directory.join(name).exists();
     (has("format") || (has(LOCK) && has("journal"))) && !has(manifest::NAME)

@@ -47,7 +47,7 @@ pub(crate) struct Segment {
 /// The result of reading a segment's footer.
 #[derive(Debug)]
 pub(crate) enum Footer {
-    /// The segment has no footer.
+    /// The file does not end with a footer of this segment.
     None,
     /// The file appears to end with a footer of this segment, but the footer is invalid.
     Broken,

@@ -457,7 +457,8 @@ impl BackupWriter<'_> {
         Ok(true)
     }
 
-    /// Reuses a sealed segment of the earlier backup if its footer matches `trailer`.
+    /// Reuses a sealed segment of the earlier backup if its trailer equals `trailer`. A trailer includes the
+    /// checksum of the footer's lines, so it covers the offset and head of every record.
     fn try_reuse_sealed(
         &mut self,
         number: u32,

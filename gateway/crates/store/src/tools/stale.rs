@@ -22,8 +22,8 @@ struct StaleGroups {
     groups: Vec<GroupHeader>,
 }
 
-/// Adds the outcomes in all stale groups to `lookahead`. Returns the numbers of the removed segments that were
-/// found complete.
+/// Adds the outcomes in all stale groups to `lookahead`. Returns the numbers of the removed segments that
+/// were found complete.
 pub(crate) fn read(
     source: &Source,
     journal: &JournalReader,

@@ -34,7 +34,8 @@ pub(crate) struct SegmentInfo {
     /// The end offset of the groups that were read.
     pub(crate) end: u32,
     pub(crate) records: u32,
-    /// The end offset of the last written data: the footer, or the last group even if it is void.
+    /// The end offset of the last written data: the footer, or the last group even if startup would ignore
+    /// it.
     pub(crate) used: u64,
     pub(crate) start: u32,
     pub(crate) sealed: bool,

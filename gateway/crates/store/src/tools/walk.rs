@@ -143,7 +143,7 @@ impl JournalReader {
             if header.position.segment <= position.segment || header.position.offset != 0 || beyond {
                 continue;
             }
-            // A start group that a later header claims was synced, so use it even if it fails verification.
+            // If a header claims this start group, it was synced. Use it even if it now fails verification.
             if !self.is_intact(header)? && claim <= header.position {
                 continue;
             }

@@ -172,8 +172,8 @@ impl Model<'_> {
     fn count_unexplained(&self, message: &Message, copies: &Copies) -> usize {
         let exceptions =
             self.count(message, &Event::Report(ReportKind::Exception)).saturating_sub(copies.dead_letters);
-        // An exception report alone is an outcome only if no dead letter is expected, or if the dead letter
-        // may have expired.
+        // An exception report counts as an outcome on its own only if no dead letter is expected, or if the
+        // dead letter may have expired.
         let ends_alone = self.may_be_discarded(message)
             || self.scenario.has(WhenFullDropOldest)
             || self.may_expire(message);
@@ -195,7 +195,8 @@ impl Model<'_> {
         {
             return None;
         }
-        // Except with these options, a message is discarded only when its exception report is stored.
+        // A message is discarded only when its exception report is stored, unless it has both of these
+        // options.
         let report_is_dispensable =
             message.report.contains(ReportOptions::PASS_DISCARD_AND_EXPIRY | ReportOptions::DISCARD_MSG);
         let may_be_displaced = self.scenario.has(WhenFullDropOldest);

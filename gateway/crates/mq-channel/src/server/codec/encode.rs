@@ -170,8 +170,8 @@ fn reply_message(
     data: Bytes,
     out: Coding,
 ) -> Message {
-    // Every call that reaches this point has a reply type. If not, the client would at least reject the
-    // fallback.
+    // Every call that reaches this point has a reply type. The fallback avoids a panic, and a client would
+    // reject it.
     let segment_type = segment_type.reply().unwrap_or(segment_type);
     let api = ApiHeader { reply_length: 0, comp_code, reason, object_handle };
     Message::new(segment_type, api, body, data, 0, out)
@@ -239,8 +239,9 @@ fn spi_open_reply(header: SpiHeader, original: SpiOpen, od: Mqod, defaults: Open
     Call::Spi(Box::new(SpiBody { header, call: SpiCall::Open(Box::new(open)) }))
 }
 
-/// Builds the capability table of a 9.1.2 queue manager, with which IBM's clients were tested. Omitting
-/// entries has no effect, because clients use those verbs anyway. Positions 9 and 10 are empty.
+/// Builds the capability table of a 9.1.2 queue manager, with which IBM's clients were tested. Omitting an
+/// entry does not disable its verb: IBM's Java client still sends SPI OPEN, and without RESERVE it fails the
+/// put with reason 2195. Positions 9 and 10 are empty.
 fn spi_query_reply(header: SpiHeader, original: &SpiQuery) -> Call {
     const VERSIONS: [(u32, u32, u32, u32); 10] = [
         (1, 2, 2, 2),

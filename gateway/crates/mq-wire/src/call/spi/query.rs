@@ -10,7 +10,7 @@ pub struct SpiQuery {
     pub in_out_version: u32,
     /// Version of SPQI or SPQO.
     pub version: u32,
-    /// The capabilities, ordered by verb number; `None` in a request.
+    /// The capabilities, with verb `n` at index `n - 1`; `None` in a request.
     pub capabilities: Option<Vec<SpiCapability>>,
 }
 

@@ -74,7 +74,7 @@ fn converts_every_parameter_type() {
         I(7001),
         I(4),
         B(b"\xC1\x01\x02\x03"),
-        // Filters.
+        // The filter parameters.
         I(13),
         I(20),
         I(3),

@@ -97,8 +97,8 @@ pub(in crate::area) struct Session {
     pub(super) has_mqtt: bool,
     /// The MQTT session expiry interval, in seconds.
     pub(super) expiry_s: u32,
-    /// When the MQTT connection ended. A session that was connected when the gateway stopped counts from the
-    /// next start.
+    /// When the MQTT connection ended. For a session that was connected when the gateway stopped, this is the
+    /// time of the next start.
     pub(super) ended_ms: Option<u64>,
     /// Whether the gateway is closing the MQTT connection in order to stop. Not stored.
     pub(super) is_stopping: bool,
@@ -197,7 +197,7 @@ impl Session {
             (Some(Protocol::Http), true) => 2,
             (None, _) => 3,
         });
-        // A gateway that keeps only one protocol's state reads this as the expiry of the HTTP session.
+        // Older releases, which keep only one protocol's state, read this as the expiry of the HTTP session.
         out.put_u32(if self.has_mqtt { self.expiry_s } else { u32::MAX });
         out.put_u16(self.last_packet);
         out.put_u32(self.sequenced.0);

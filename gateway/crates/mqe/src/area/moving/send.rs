@@ -99,7 +99,8 @@ impl Area {
         let progress = &mut state.progress;
         progress.has_unacked_batch = false;
         if let Some(flush) = progress.flush.as_deref_mut().filter(|flush| flush.is_sent) {
-            // Any response except `Returning` ends the wait, because older versions do not support flush.
+            // Any response except `Returning` completes the flush, because a release without flush support
+            // responds as it would to a repeated batch.
             (flush.is_sent, flush.is_done) = (false, answer != Answer::Returning);
             if !flush.is_done {
                 return self.retry_later(now, number, "it is still forwarding earlier messages".to_owned());

@@ -29,8 +29,8 @@ fn heap_bytes(queue: &SubQueue) -> usize {
     malloc_size(size_of::<Lanes>()) + slots + more + expiries
 }
 
-/// In a queue of ten or more, a message takes less than 40 bytes, including malloc overhead and the deque's
-/// spare capacity.
+/// In a queue of ten or more, a message without an expiry time takes less than 40 bytes, including malloc
+/// overhead and the deque's spare capacity.
 #[test]
 fn memory_per_message_is_bounded() {
     assert_eq!((size_of::<Slot>(), size_of::<SubQueue>(), size_of::<Lanes>()), (24, 8, 56));

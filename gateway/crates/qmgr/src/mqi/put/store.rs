@@ -141,8 +141,8 @@ impl QueueManager {
         }
         self.check_properties(properties)?;
         self.check_put_enabled(route)?;
-        // The stored data always ends with the body, whichever headers are prepended. A file that is longer
-        // than the body does not match it and is not used.
+        // Headers may be prepended, but the stored data always ends with the body, so the file stays valid. A
+        // file that is longer than the body cannot be its tail, and is not used.
         let file = file.filter(|file| file.length() <= body.len() as u64);
         let (mut md, priority_warning) = self.complete_descriptor(now, sender, route, md, options, start)?;
         md.msg_flags = checked.flags;

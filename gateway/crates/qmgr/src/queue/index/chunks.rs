@@ -137,8 +137,8 @@ impl Chunks {
         }
         let was_last = slot.at == chunk.len();
         if only || slot.at > 0 {
-            // Skip shrinking for a chunk that is drained from the front, unless it is the only one, because
-            // it will soon be dropped.
+            // Do not shrink a chunk that is being drained from the front, because it will soon be dropped.
+            // The exception is the only chunk.
             shrink_if_sparse(chunk);
         }
         if was_last {

@@ -94,11 +94,11 @@ type LogicalMessageId = (GroupId, i32, Option<Feedback>);
 /// The state of a logical message that has at least one segment on the queue.
 #[derive(Debug, Default)]
 struct LogicalMessage {
-    /// The total length of the segments, counting duplicates once. `properties` is the part that is message
-    /// properties.
+    /// The total length of the segments in bytes, counting duplicates once. `properties` is the number of
+    /// these bytes that are message properties.
     bytes: u64,
     properties: u64,
-    /// The offsets and keys of the messages that are its last segment.
+    /// The offset and key of its last segment. There can be several, because of duplicates.
     ends: BTreeSet<(i32, Key)>,
     is_complete: bool,
 }
@@ -272,7 +272,8 @@ impl Groups {
             let member = self.members.get(&(name, *offset, *key))?;
             Some(u64::try_from(*offset).ok()? + u64::from(member.length))
         });
-        // The offsets may include or exclude properties. For an unsegmented message, both sides include them.
+        // Segment offsets may include or exclude the properties, so accept either total. An unsegmented
+        // message always matches the total that includes them.
         let fits = end.is_some_and(|end| end == logical.bytes || end == logical.bytes - logical.properties);
         // Overlapping segments can still add up to the correct length.
         let whole = fits && self.is_contiguous(name);
@@ -517,7 +518,7 @@ mod tests {
         assert!(groups.is_empty() && groups.members.is_empty());
     }
 
-    /// Inserts a thousand segments out of order. The cost of one insertion does not grow with their number.
+    /// Inserts a thousand segments out of order. The message is complete only after the last insertion.
     #[test]
     fn segments_can_arrive_in_any_order() {
         let mut groups = Groups::default();

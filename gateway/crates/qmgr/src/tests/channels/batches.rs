@@ -253,7 +253,7 @@ fn message(queue: &str, in_batch: bool) -> ChannelMessage {
     ChannelMessage { in_batch, header, body: Bytes::from_static(b"data"), file: None }
 }
 
-/// Puts a received message as a channel task without message retries would.
+/// Puts a received message and abandons it on failure, like a channel task that does not retry.
 fn put(qm: &mut Qm, run: ChannelRun, message: ChannelMessage) {
     if let Err(reason) = qm.turn(|qm, now, batch, out| qm.channel_put(now, run, &message, batch, out)) {
         qm.turn(|qm, now, batch, out| qm.channel_abandon_put(now, run, message, reason, batch, out));

@@ -2,8 +2,8 @@
 
 use super::*;
 
-/// Applies the MQSC command `mistake` and checks that a put does not trigger. The explanation must name
-/// `condition` and advise `repair`, which must restore triggering.
+/// Applies the MQSC command `misconfiguration` and checks that a put does not trigger. The explanation must
+/// name `condition` and advise `repair`, which must restore triggering.
 fn check(mistake: &str, condition: Condition, repair: &str) {
     let mut world = fixture("TRIGTYPE(EVERY)");
     let put = |world: &mut Fixture| {

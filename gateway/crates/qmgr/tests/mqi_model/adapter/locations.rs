@@ -59,8 +59,8 @@ impl Locations {
         self.deleted.clear();
     }
 
-    /// Asserts that `place` is the message's current simulated location, and returns its actual location in
-    /// the store.
+    /// Asserts that `location` is the message's current simulated location, and returns its actual location
+    /// in the store.
     pub(crate) fn actual_location(&self, id: Id, place: Location) -> Location {
         let entry = self.live.get(&id).or_else(|| self.deleted.get(&id)).expect("a message that is there");
         assert_eq!(place, entry.moved.to, "{id}: an old place");

@@ -36,8 +36,8 @@ pub(super) struct World {
     pub(super) issued: BTreeSet<Id>,
     open: BTreeMap<UnitId, Unit>,
     state: State,
-    /// The last state that was acknowledged or recovered. `unacknowledged` holds the newer states that may also
-    /// survive, each with the number of the batch that produces it.
+    /// The last state that was acknowledged or recovered. `unacknowledged` holds the newer states that may
+    /// also survive, each with the number of the batch that produces it.
     pub(super) acknowledged: State,
     unacknowledged: Vec<(u64, State)>,
     /// Counts of the situations that the simulation has reached.

@@ -142,7 +142,7 @@ fn missing_or_resized_files_lose_nothing_silently() {
         files.set_content(&path, [bytes.as_slice(), &bytes].concat());
         check(files, "doubled");
         // Truncation of data that no later group claims is undetectable (see "Reading a store" in
-        // disk-format.md). Skip the last segment up to its mark.
+        // disk-format.md). Therefore truncate the last segment only after its mark.
         let last = rig.headers(2).iter().map(|h| h.end().offset as usize).max().unwrap_or(0);
         for length in (0..bytes.len()).step_by(487).chain([1, 4095, 4096, 4097]) {
             if length >= bytes.len() || (path.ends_with("00000002.seg") && length < last) {

@@ -193,7 +193,7 @@ fn close_does_not_modify_replaced_directory() {
     }
 }
 
-/// Without the check, a segment roll would create its file in the other store's directory.
+/// A segment roll must not create its file in the directory of the store that replaced this one.
 #[test]
 fn no_segment_is_created_in_replaced_directory() {
     let parent = tempfile::tempdir().unwrap();

@@ -451,7 +451,7 @@ fn clean_close_leaves_nothing_to_replay() {
 }
 
 /// Covers a race: the core reads the next group's offset for a checkpoint, and the committer goes idle before
-/// it receives the checkpoint. It must not write a mark at that offset.
+/// it receives the checkpoint. The committer must not write a mark at that offset.
 #[test]
 fn idle_mark_does_not_invalidate_checkpoint() {
     for idle_first in [true, false] {

@@ -99,7 +99,7 @@ pub(super) struct Segments {
 impl Segments {
     pub(super) fn new(files: BTreeMap<u32, Vec<u8>>, start: u32, nonce: u64) -> Self {
         let mut starts = BTreeSet::from([(start, nonce)]);
-        // Interpretation: a stale header, which names another segment, does not identify a start.
+        // A stale header, which names another segment, does not identify a start.
         let first = |(segment, file): (&u32, &Vec<u8>)| {
             Header::read(file, JournalOffset { segment: *segment, offset: 0 })
         };
@@ -188,7 +188,7 @@ impl Segments {
         if !reaches || crc32(lines) != checksum || crc32(trailer.get(..36)?) != own {
             return None;
         }
-        // Interpretation: a footer is invalid if its number of lines differs from the trailer's count.
+        // A footer is invalid if its number of lines differs from the trailer's count.
         let mut cursor = Cursor::new(lines);
         let mut lines = Vec::new();
         while !cursor.rest.is_empty() {

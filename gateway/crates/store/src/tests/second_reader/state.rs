@@ -41,8 +41,7 @@ impl<'a> State<'a> {
         match record.content {
             Content::Message(message) => self.add_message(message, unit),
             Content::Keyed { key, value } => {
-                // Interpretation: a key has at most one live committed record, because two could not be
-                // ordered.
+                // A key has at most one live committed record, because two could not be ordered.
                 if !undecided && !self.listed_keys.insert(key) {
                     return Err("the checkpoint lets two values of one key live".into());
                 }
@@ -59,7 +58,7 @@ impl<'a> State<'a> {
             Content::Prepare(_) => {
                 Err("a prepare record lives whose unit the checkpoint does not name as prepared".into())
             }
-            // Interpretation: the dead bit of these kinds is always set.
+            // The dead bit of these kinds is always set.
             Content::Commit { .. } | Content::BackOut | Content::Moved { .. } => {
                 Err("the checkpoint lets a record live of a kind that cannot".into())
             }

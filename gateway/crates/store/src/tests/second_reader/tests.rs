@@ -262,7 +262,8 @@ fn start_group_replaces_unclaimed_tail() {
     old.mark();
     let continues_from = old.next_offset();
     let before = old.previous_checksum;
-    // The start group copies these unclaimed records, except those of the open unit.
+    // The first group below is unclaimed, so the start group copies its records, except those of the open
+    // unit. The groups after it are discarded.
     old.group(&[message(3, 0, b"three"), message(4, 5, b"four"), set("a", "1", 0)]);
     old.group(&[message(5, 0, b"void")]);
     old.roll(2);

@@ -59,7 +59,8 @@ fn snapshot_is_unaffected_by_later_writes() {
     rig.put_with_body_file();
     let expected = current_contents(&mut rig);
     let snapshot = snapshot(&mut rig);
-    // Delete every message in the snapshot, including the one with a body file, before the copy runs.
+    // Before the copy runs, delete all committed messages. This empties the segments that the snapshot refers
+    // to, and makes its body file obsolete.
     let dead: Vec<Stored> = rig.live.drain(..).collect();
     rig.turn(|batch| {
         let mut commit = Commit::default();

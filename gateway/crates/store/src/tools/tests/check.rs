@@ -148,7 +148,8 @@ fn rejects_missing_locked_or_newer_store() {
     assert!(matches!(check(&rig.data()), Err(StoreError::Format { found: 3, .. })));
 }
 
-/// Counting such records one by one would take minutes, and overflow.
+/// Covers a header that declares billions of records. Counting them one by one would take minutes, and
+/// overflow.
 #[test]
 fn huge_record_count_is_reported() {
     let rig = sample(false);
