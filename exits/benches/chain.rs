@@ -124,7 +124,7 @@ async fn bench_sleeping_exit(
             let verdicts = chain.run(numbered.clone()).await;
             for (number, verdict) in verdicts.iter().enumerate() {
                 let Verdict::Pass(message) = verdict else { return Err("a message did not pass".into()) };
-                assert_eq!(message.payload()?, [number as u8], "the order");
+                assert_eq!(message.payload()?, [number as u8], "messages keep their order");
             }
             messages += BATCH as u32;
         }

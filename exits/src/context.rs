@@ -195,8 +195,8 @@ impl ExitUserArea {
         let kept = self.state.take().and_then(|state| state.downcast::<T>().ok());
         let state: Box<T> = kept.unwrap_or_else(|| Box::new(make()));
         let state: &mut Box<dyn Any + Send> = self.state.insert(state);
-        #[expect(clippy::expect_used, reason = "the line above put a value of this very type there")]
-        (**state).downcast_mut().expect("just put there")
+        #[expect(clippy::expect_used, reason = "the previous line stored a value of this type")]
+        (**state).downcast_mut().expect("value was just stored")
     }
 }
 
@@ -218,7 +218,7 @@ mod tests {
         let mut area = ExitUserArea::default();
         *area.state(|| 7_u32) += 1;
         assert_eq!(*area.state(|| 0_u32), 8);
-        assert_eq!(area.state(String::new), "", "another type starts afresh");
+        assert_eq!(area.state(String::new), "", "a different type replaces the value");
         assert_eq!(area.bytes, [0; 16]);
     }
 }

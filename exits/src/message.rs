@@ -308,7 +308,7 @@ mod tests {
             assert_eq!((after.remote_q_name.to_string().as_str(), after.msg_desc.priority), ("OUTBOX", 7));
             assert_eq!(message.payload().unwrap(), b"data");
             assert_eq!(message.payload_coding().unwrap().ccsid, Ccsid::UTF_8);
-            assert_eq!(before.xqh().unwrap().remote_q_name.to_string(), "INBOX", "the clone is as it came");
+            assert_eq!(before.xqh().unwrap().remote_q_name.to_string(), "INBOX", "the clone is unchanged");
         }
     }
 

@@ -171,7 +171,7 @@ mod tests {
             assert!(exit.take(format!("DEV{device}"), now).is_zero());
         }
         assert!(exit.take("NEW1".to_owned(), now).is_zero());
-        assert!(!exit.take("NEW2".to_owned(), now).is_zero(), "it shares with NEW1");
+        assert!(!exit.take("NEW2".to_owned(), now).is_zero(), "NEW2 shares a bucket with NEW1");
         assert_eq!(exit.buckets.lock().unwrap().by_device.len(), DEVICES_MAX + 1);
         let later = now + Duration::from_secs(2);
         for device in ["NEW1", "NEW2", "NEW3"] {

@@ -5,7 +5,7 @@
 //! `cargo bench -p integration-tests --bench channels [-- MESSAGES]`. The data directories are under
 //! `TMPDIR`, which must be on a disk for the results to be meaningful.
 
-#![expect(clippy::unwrap_used, reason = "a bench stops at the first surprise")]
+#![expect(clippy::unwrap_used, reason = "benchmarks panic on failure")]
 
 use std::time::{Duration, Instant};
 

@@ -3,7 +3,7 @@
 //!
 //! `cargo bench -p integration-tests --bench console [-- ROUNDS]`
 
-#![expect(clippy::unwrap_used, reason = "a bench stops at the first surprise")]
+#![expect(clippy::unwrap_used, reason = "benchmarks panic on failure")]
 
 use std::net::SocketAddr;
 use std::process::Command;

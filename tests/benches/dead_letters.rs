@@ -3,7 +3,7 @@
 //!
 //! `cargo bench -p integration-tests --bench dead_letters [-- LETTERS]`
 
-#![expect(clippy::unwrap_used, reason = "a bench stops at the first surprise")]
+#![expect(clippy::unwrap_used, reason = "benchmarks panic on failure")]
 
 use std::process::Command;
 use std::time::{Duration, Instant};

@@ -4,7 +4,7 @@
 //!
 //! `cargo bench -p integration-tests --bench jms`. It needs Java and Maven, which fetches Artemis.
 
-#![expect(clippy::unwrap_used, reason = "a bench stops at the first surprise")]
+#![expect(clippy::unwrap_used, reason = "benchmarks panic on failure")]
 
 use std::collections::BTreeMap;
 use std::time::Duration;

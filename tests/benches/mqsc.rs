@@ -11,7 +11,7 @@
 //! `cargo bench -p integration-tests --bench mqsc [-- [--short]]`. `--short` uses a tenth of the objects. The
 //! data directory is under `TMPDIR`, which must be on a disk for the results to be meaningful.
 
-#![expect(clippy::unwrap_used, reason = "a bench stops at the first surprise")]
+#![expect(clippy::unwrap_used, reason = "benchmarks panic on failure")]
 
 use std::fmt::Write as _;
 use std::fs::File;

@@ -153,7 +153,7 @@ impl FaultProxy {
     /// Waits until a segment is held, and returns it.
     #[track_caller]
     pub fn wait_for_held(&self, within: Duration) -> HeldSegment {
-        wait::until("something that is held", within, || self.try_held())
+        wait::until("a held segment", within, || self.try_held())
     }
 
     /// Returns the held segment, if there is one.

@@ -62,8 +62,8 @@ pub fn run(
     let delivered = |service: &Service| service.status()["area"]["ends"]["delivered"].as_u64().unwrap_or(0);
     let (mut service_kib, mut simulator_kib) = (Vec::new(), 0);
     for kill in 1..=KILLS {
-        wait::until("the time for a kill", TIMEOUT, || {
-            assert!(fleet.is_running(), "the fleet has ended early:\n{}", fleet.log());
+        wait::until("enough deliveries for the next kill", TIMEOUT, || {
+            assert!(fleet.is_running(), "the fleet exited early:\n{}", fleet.log());
             // Poll less often for a large fleet, because `status` visits every device.
             wait::pause(Duration::from_micros(devices * 10));
             (delivered(&service) >= messages * kill / (KILLS + 1)).then_some(())

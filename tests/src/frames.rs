@@ -120,7 +120,7 @@ impl FrameClient {
                 }
             }
             let read = self.stream.read(&mut buffer).unwrap();
-            assert!(read > 0, "the gateway has ended the connection");
+            assert!(read > 0, "the gateway closed the connection");
             self.splitter.extend(&buffer[..read]);
         }
     }

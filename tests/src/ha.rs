@@ -117,7 +117,7 @@ impl Node {
     pub fn wait_until(&mut self, role: Role) {
         wait::until(&format!("node {} is {role:?}", self.name), TIMEOUT, || {
             let now = self.role();
-            assert!(now == role || now != Role::Down, "node {} has ended", self.name);
+            assert!(now == role || now != Role::Down, "node {} has exited", self.name);
             (now == role).then_some(())
         });
     }

@@ -78,7 +78,7 @@ impl Ledger {
         let (sequence, number) = parse_name(&name);
         let newest = state.newest.entry(sequence.to_owned()).or_default();
         if number <= *newest {
-            let line = format!("{name} came after number {newest}");
+            let line = format!("{name} arrived after number {newest}");
             state.errors.push(line);
         } else {
             *newest = number;
@@ -156,17 +156,17 @@ impl Ledger {
         for (name, entry) in &state.entries {
             let Entry { put, received, maybe_received, .. } = entry;
             let Some((put, unit)) = put else {
-                errors.push(format!("{name} came, and nobody put it"));
+                errors.push(format!("{name} arrived, but was never put"));
                 continue;
             };
             if entry.is_missing() {
                 errors.push(format!("{name} is lost"));
             }
             if *received > 1 {
-                errors.push(format!("{name} came {received} times"));
+                errors.push(format!("{name} arrived {received} times"));
             }
             if *put == PutStatus::Refused && received + maybe_received > 0 {
-                errors.push(format!("{name} was refused, and came"));
+                errors.push(format!("{name} was refused, but arrived"));
             }
             if *put == PutStatus::InDoubt {
                 units.entry(*unit).or_default()[usize::from(received + maybe_received > 0)] += 1;
@@ -174,10 +174,10 @@ impl Ledger {
         }
         let torn = units.values().filter(|[absent, present]| *absent > 0 && *present > 0).count();
         if torn > 0 {
-            errors.push(format!("{torn} units of work came in part"));
+            errors.push(format!("{torn} units of work arrived only in part"));
         }
         let shown = errors.iter().take(20).cloned().collect::<Vec<_>>().join("\n");
-        assert!(errors.is_empty(), "{} things are wrong:\n{shown}", errors.len());
+        assert!(errors.is_empty(), "{} ledger errors:\n{shown}", errors.len());
     }
 
     fn state(&self) -> MutexGuard<'_, LedgerState> {
@@ -202,7 +202,7 @@ impl LedgerState {
             (Some(name), Some(size)) if body(name, size) == bytes => Some(name.to_owned()),
             _ => {
                 let begin = String::from_utf8_lossy(&bytes[..bytes.len().min(60)]).into_owned();
-                self.errors.push(format!("a message of {} bytes was changed: {begin:?}", bytes.len()));
+                self.errors.push(format!("a message of {} bytes is corrupted: {begin:?}", bytes.len()));
                 None
             }
         }
@@ -248,7 +248,7 @@ mod tests {
         check(PutStatus::Acknowledged, &[1, 2, 3], false);
         let ledger = Ledger::default();
         ledger.record_put(&["s/1/100".to_owned()], PutStatus::StoredOnDevice);
-        assert_eq!((ledger.missing(), ledger.must_be_stored().len()), (1, 0), "it may not be there yet");
+        assert_eq!((ledger.missing(), ledger.must_be_stored().len()), (1, 0), "the gateway may not have the message yet");
         ledger.record_put(&["s/1/100".to_owned()], PutStatus::Acknowledged);
         assert_eq!((ledger.missing(), ledger.must_be_stored().len()), (1, 1));
         let mut changed = message("s", 1, 100).1;

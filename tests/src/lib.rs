@@ -6,7 +6,7 @@
 //! failed test keeps its directory.
 
 // Test helpers panic on failure, as the tests do.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "helpers of tests fail loudly")]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "test helpers panic on failure")]
 
 pub mod console;
 pub mod delay;

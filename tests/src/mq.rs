@@ -33,7 +33,7 @@ impl Mq {
 
     /// Connects, over TLS if `tls` is given.
     pub fn connect_with(options: &ConnectOptions, tls: Option<&TlsOptions>) -> Result<Self, ClientError> {
-        let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime can be made");
+        let runtime = Builder::new_current_thread().enable_all().build().expect("the runtime starts");
         let connection = runtime.block_on(Connection::connect_with(options, tls))?;
         Ok(Self { runtime, connection })
     }

@@ -190,7 +190,7 @@ impl Client {
         let mut buffer = [0; 4096];
         let count = match self.stream.read(&mut buffer) {
             Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => 0,
-            read => read.expect("the gateway answers"),
+            read => read.expect("the gateway responds"),
         };
         self.input.extend_from_slice(&buffer[..count]);
         count > 0

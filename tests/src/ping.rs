@@ -18,7 +18,7 @@ pub struct Sizes {
 /// It runs until the process exits.
 pub fn echo(sizes: Sizes) -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
-    let address = listener.local_addr().expect("it is bound");
+    let address = listener.local_addr().expect("the listener is bound");
     std::thread::spawn(move || {
         while let Ok((mut stream, _)) = listener.accept() {
             std::thread::spawn(move || {
@@ -42,15 +42,15 @@ pub struct Ping {
 impl Ping {
     /// Connects to an [`echo`] server that was started with the same sizes.
     pub fn connect(address: SocketAddr, sizes: Sizes) -> Self {
-        let stream = TcpStream::connect(address).expect("the echo listens");
-        stream.set_nodelay(true).expect("it is a socket");
+        let stream = TcpStream::connect(address).expect("the echo server listens");
+        stream.set_nodelay(true).expect("TCP_NODELAY can be set");
         Self { stream, request: vec![0; sizes.request], response: vec![0; sizes.response] }
     }
 
     /// Sends one request and reads its response.
     pub fn round_trip(&mut self) {
-        self.stream.write_all(&self.request).expect("the echo reads");
-        self.stream.read_exact(&mut self.response).expect("the echo answers");
+        self.stream.write_all(&self.request).expect("the echo server reads");
+        self.stream.read_exact(&mut self.response).expect("the echo server responds");
     }
 
     /// Makes round trips for the duration `span`, and returns their number.

@@ -297,9 +297,9 @@ impl Cluster {
         command.args(["-p", &self.port(server).to_string()]);
         self.servers[server].process =
             Some(Process::start_tied(&format!("postgres-{server}"), command, self.folder.path()));
-        wait::until("a server that answers", TIMEOUT, || {
+        wait::until("the server to accept queries", TIMEOUT, || {
             let is_running = self.servers[server].process.as_mut().is_some_and(Process::is_running);
-            assert!(is_running, "server {server} has ended");
+            assert!(is_running, "server {server} has exited");
             self.try_sql(server, "SELECT 1").ok()
         });
     }

@@ -72,7 +72,7 @@ impl Process {
         }
         command.stdout(Stdio::piped()).stderr(Stdio::from(stderr));
         let mut child = command.spawn().unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
-        let output = child.stdout.take().expect("it is piped");
+        let output = child.stdout.take().expect("stdout is piped");
         let (sender, lines) = channel();
         std::thread::spawn(move || {
             for line in BufReader::new(output).lines().map_while(Result::ok) {
@@ -136,7 +136,7 @@ impl Process {
     /// Returns the peak resident memory, in KiB.
     pub fn peak_kib(&self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.id())).unwrap();
-        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("it runs");
+        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("the process is running");
         line.trim_end_matches("kB").trim().parse().unwrap()
     }
 
@@ -153,7 +153,7 @@ impl Process {
     pub fn wait(mut self, within: Duration) -> Finished {
         let deadline = Instant::now() + within;
         while self.line(deadline.saturating_duration_since(Instant::now())).is_some() {}
-        let what = format!("the end of {}", self.name);
+        let what = format!("the exit of {}", self.name);
         let status = wait::until(&what, within, || self.child.try_wait().unwrap());
         self.exit_status = Some(status);
         Finished { status, stdout: std::mem::take(&mut self.stdout), stderr: self.log() }
@@ -181,7 +181,7 @@ impl Process {
     pub fn freeze(&self) {
         self.signal(Signal::STOP);
         let stat = format!("/proc/{}/stat", self.child.id());
-        wait::until("a process that is held", Duration::from_secs(10), || {
+        wait::until("the process to stop", Duration::from_secs(10), || {
             let stat = std::fs::read_to_string(&stat).unwrap();
             stat.rsplit(") ").next().is_some_and(|rest| rest.starts_with('T')).then_some(())
         });
@@ -202,7 +202,7 @@ impl Process {
 
     /// Sends a signal to the process.
     pub fn signal(&self, signal: Signal) {
-        let id = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw).expect("a process has a number");
+        let id = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw).expect("the process id is valid");
         rustix::process::kill_process(id, signal).unwrap();
     }
 

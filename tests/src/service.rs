@@ -116,12 +116,12 @@ impl Service {
     /// Starts or restarts the service with the same data and addresses, and waits for its `ready` line.
     #[track_caller]
     pub fn restart(&mut self) {
-        assert!(self.process.is_none(), "it runs");
+        assert!(self.process.is_none(), "the service is running");
         let mut process = self.spawn();
         self.starts += 1;
         let line = process.line(START_TIMEOUT);
         let Some(line) = line else {
-            panic!("the service ended instead of being ready:\n{}", process.wait(STOP_TIMEOUT).stderr);
+            panic!("the service exited before it was ready:\n{}", process.wait(STOP_TIMEOUT).stderr);
         };
         let (queue_manager, gateway) = self.names;
         let expected = format!(
@@ -139,7 +139,7 @@ impl Service {
     /// Starts or restarts the service without waiting, and leaves its output unread.
     #[track_caller]
     pub fn launch(&mut self) {
-        assert!(self.process.is_none(), "it runs");
+        assert!(self.process.is_none(), "the service is running");
         self.process = Some(self.spawn());
         self.starts += 1;
     }
@@ -183,15 +183,15 @@ impl Service {
     /// Kills the service with SIGKILL.
     #[track_caller]
     pub fn kill(&mut self) {
-        let mut process = self.process.take().expect("it runs");
-        assert!(process.is_running(), "the service had ended by itself");
+        let mut process = self.process.take().expect("the service is running");
+        assert!(process.is_running(), "the service had already exited");
         process.kill();
     }
 
     /// Sends SIGTERM and waits for the service to exit.
     #[track_caller]
     pub fn stop(&mut self) -> Finished {
-        let process = self.process.take().expect("it runs");
+        let process = self.process.take().expect("the service is running");
         process.terminate();
         process.wait(STOP_TIMEOUT)
     }
@@ -199,12 +199,12 @@ impl Service {
     /// Waits for the service to exit without being signalled.
     #[track_caller]
     pub fn wait_for_exit(&mut self) -> Finished {
-        self.process.take().expect("it was started").wait(STOP_TIMEOUT)
+        self.process.take().expect("the service was started").wait(STOP_TIMEOUT)
     }
 
     /// Returns the running process.
     pub fn process(&mut self) -> &mut Process {
-        self.process.as_mut().expect("it runs")
+        self.process.as_mut().expect("the service is running")
     }
 
     /// Returns the temporary folder, which holds the data directory, the log and the test's own files.
@@ -229,12 +229,12 @@ impl Service {
 
     /// Returns the address of the MQTT listener.
     pub fn mqtt(&self) -> SocketAddr {
-        self.protocols.expect("it was prepared with_protocols")[0]
+        self.protocols.expect("with_protocols was called")[0]
     }
 
     /// Returns the address of the HTTP device listener.
     pub fn http(&self) -> SocketAddr {
-        self.protocols.expect("it was prepared with_protocols")[1]
+        self.protocols.expect("with_protocols was called")[1]
     }
 
     /// Returns the address of the admin listener.
@@ -346,7 +346,7 @@ impl Service {
         stream.read_to_string(&mut response)?;
         let status = response.split(' ').nth(1).and_then(|status| status.parse().ok());
         let body = response.split_once("\r\n\r\n").map(|(_, body)| body.to_owned());
-        status.zip(body).ok_or_else(|| std::io::Error::other(format!("no HTTP: {response:?}")))
+        status.zip(body).ok_or_else(|| std::io::Error::other(format!("not an HTTP response: {response:?}")))
     }
 
     /// Returns the response of `/status`.
@@ -427,7 +427,7 @@ impl Service {
     /// Returns the resident memory, in KiB.
     pub fn resident_kib(&mut self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.process().id())).unwrap();
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("VmRSS is there");
+        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("the status has VmRSS");
         line.trim().trim_end_matches("kB").trim().parse().unwrap()
     }
 }

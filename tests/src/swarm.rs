@@ -60,7 +60,7 @@ pub async fn map_concurrent<T: Send + 'static, R: Send + 'static, F: Future<Outp
         }
     };
     let all = (0..concurrency).map(worker).collect::<JoinSet<_>>().join_all();
-    tokio::time::timeout(TIMEOUT, all).await.expect("all are done in time").into_iter().flatten().collect()
+    tokio::time::timeout(TIMEOUT, all).await.expect("all tasks finish in time").into_iter().flatten().collect()
 }
 
 /// Returns the destination device of each message of one sender, in sending order. Its devices are served
@@ -206,13 +206,13 @@ impl LeanDevice {
             let is_open =
                 read(self.stream.as_mut().unwrap(), |bytes| protocol.handle_bytes(Instant::now(), bytes))
                     .await;
-            assert!(is_open, "the gateway has hung up");
+            assert!(is_open, "the gateway closed the connection");
             let now = Instant::now();
             while let Some(action) = protocol.poll_action() {
                 match action {
                     Action::Persist { token, .. } => protocol.persisted(now, token),
                     Action::Deliver { head, .. } => {
-                        messages = messages.checked_sub(1).expect("no more come than were put");
+                        messages = messages.checked_sub(1).expect("no more messages arrive than were put");
                         protocol.stored(now, head.uid);
                         on_message();
                     }

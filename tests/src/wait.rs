@@ -13,7 +13,7 @@ pub fn until<T>(what: &str, within: Duration, mut condition: impl FnMut() -> Opt
         if let Some(found) = condition() {
             return found;
         }
-        assert!(Instant::now() < deadline, "not within {within:?}: {what}");
+        assert!(Instant::now() < deadline, "timed out after {within:?} waiting for: {what}");
         pause(POLL_INTERVAL);
     }
 }

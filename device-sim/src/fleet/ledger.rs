@@ -355,10 +355,10 @@ mod tests {
         let ids = |sequences: &[u32]| -> Vec<String> {
             sequences.iter().map(|sequence| format!("{STREAM}/{sequence}")).collect()
         };
-        assert_eq!(found.lost.ids, ids(lost), "lost of {arrivals:?}");
-        assert_eq!(found.duplicated.ids, ids(duplicated), "duplicated of {arrivals:?}");
-        assert_eq!(found.reordered.ids, ids(reordered), "reordered of {arrivals:?}");
-        assert_eq!(found.phantom.ids, ids(phantom), "phantom of {arrivals:?}");
+        assert_eq!(found.lost.ids, ids(lost), "lost, for arrivals {arrivals:?}");
+        assert_eq!(found.duplicated.ids, ids(duplicated), "duplicated, for arrivals {arrivals:?}");
+        assert_eq!(found.reordered.ids, ids(reordered), "reordered, for arrivals {arrivals:?}");
+        assert_eq!(found.phantom.ids, ids(phantom), "phantom, for arrivals {arrivals:?}");
         let is_clean = [lost, duplicated, reordered, phantom].iter().all(|found| found.is_empty());
         assert_eq!(found.is_exact(), is_clean);
     }

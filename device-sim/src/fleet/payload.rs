@@ -137,7 +137,7 @@ mod tests {
                 changed[at] ^= 1;
                 let expected = if at < PREFIX.len() { Unreadable::Foreign } else { Unreadable::Damaged };
                 assert_eq!(Label::read(&changed), Err(expected), "byte {at}");
-                assert!(Label::read(&payload[..at]).is_err(), "cut at {at}");
+                assert!(Label::read(&payload[..at]).is_err(), "truncated at {at}");
             }
         }
     }

@@ -183,7 +183,7 @@ impl RunState {
 }
 
 /// Creates a histogram for up to an hour in microseconds, with three significant digits.
-#[expect(clippy::expect_used, reason = "1 < 3,600,000,000 and 3 digits are within what a histogram takes")]
+#[expect(clippy::expect_used, reason = "1 < 3,600,000,000 and 3 digits are valid histogram bounds")]
 pub(super) fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, 3_600_000_000, 3).expect("the bounds are fixed")
 }

@@ -48,7 +48,7 @@ async fn reply_to_requests(
     until: usize,
 ) -> Result<(), DeviceError> {
     while requests.len() < until {
-        let received = device.next(TIMEOUT).await?.expect("a message within the time");
+        let received = device.next(TIMEOUT).await?.expect("a message arrives before the timeout");
         let text = String::from_utf8(received.message.payload.to_vec()).unwrap();
         device.answer(&[received.uid], vec![new_put(&format!("re: {text}"))]).await?;
         requests.push(text);
@@ -114,7 +114,7 @@ async fn disconnect_at_every_byte(cut: fn(u64) -> Cut) {
             break;
         }
     }
-    assert!(at > 200, "a conversation of {at} bytes is too short to be one");
+    assert!(at > 200, "the exchange has only {at} bytes");
 }
 
 #[tokio::test]
@@ -171,7 +171,7 @@ struct AppState {
 impl AppState {
     async fn reply_to_requests(&mut self, device: &mut Device) {
         while self.texts.len() < 3 {
-            let received = device.next(TIMEOUT).await.unwrap().expect("a message within the time");
+            let received = device.next(TIMEOUT).await.unwrap().expect("a message arrives before the timeout");
             let text = String::from_utf8(received.message.payload.to_vec()).unwrap();
             self.texts.push(text.clone());
             self.open = Some(received.uid);
@@ -222,7 +222,7 @@ async fn crash_at_any_write_delivers_once() {
         while crash_at(write, is_synced).await {
             write += 1;
         }
-        assert!(write >= 5, "{write} writes are no conversation");
+        assert!(write >= 5, "the exchange made only {write} writes");
     }
 }
 

@@ -140,7 +140,7 @@ impl Core {
                 }
                 AreaEffect::Close { conn, .. } => self.send(conn, Outgoing::Close),
                 // No message in these tests requests a report.
-                AreaEffect::Owes { id, .. } => unreachable!("{id} owes something"),
+                AreaEffect::Owes { id, .. } => unreachable!("{id} has a pending report"),
                 AreaEffect::DeadLetter { device, uid, place, .. } => {
                     let record = self.store.body(uid.id, place).read().unwrap();
                     let mut dead = false;

@@ -5,7 +5,7 @@
     clippy::unwrap_used,
     clippy::expect_used,
     clippy::panic,
-    reason = "in a test that is a failure like any other"
+    reason = "a panic in a test is an ordinary failure"
 )]
 
 mod conversation;

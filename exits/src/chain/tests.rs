@@ -188,7 +188,7 @@ async fn run<T: AsRef<str>>(chain: &Chain, payloads: &[T]) -> Vec<String> {
     let describe = |(verdict, sent): (Verdict, &T)| match verdict {
         Verdict::Pass(message) => payload(&message),
         Verdict::Undelivered { message, reason, why } => {
-            assert_eq!(payload(&message), sent.as_ref(), "it is the message as it came");
+            assert_eq!(payload(&message), sent.as_ref(), "the verdict holds the original message");
             format!("undelivered {}: {why}", reason.0)
         }
         Verdict::CloseChannel { why } => format!("closed: {why}"),
@@ -201,7 +201,7 @@ async fn run<T: AsRef<str>>(chain: &Chain, payloads: &[T]) -> Vec<String> {
 async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let until = Instant::now() + DEADLINE;
     while !condition() {
-        assert!(Instant::now() < until, "{what}: not in time");
+        assert!(Instant::now() < until, "timed out waiting until {what}");
         tokio::task::yield_now().await;
     }
 }
@@ -239,7 +239,7 @@ async fn order_is_kept_despite_varying_delays() {
     assert_eq!(numbers, (1..=180).collect());
     for call in &calls {
         let text = &payloads[(usize::try_from(call.number).unwrap() - 1) % payloads.len()];
-        assert_eq!(&call.payload, text, "numbers are those of arrival");
+        assert_eq!(&call.payload, text, "messages are numbered in order of arrival");
     }
     chain.term().await;
 }
@@ -280,7 +280,7 @@ async fn dry_run_has_no_side_effects() {
     };
     for _ in 0..3 {
         let dry = to(Origin::dry_run("route", Direction::FromMq));
-        let Verdict::Pass(passed) = chain.dry_run(dry).await.unwrap() else { panic!("it passes") };
+        let Verdict::Pass(passed) = chain.dry_run(dry).await.unwrap() else { panic!("the dry run should pass") };
         assert_eq!(passed.xqh().unwrap().remote_q_name.to_string(), "ORDERS");
     }
     assert!(chain.status().exits.iter().all(|exit| exit.calls == 0));
@@ -301,11 +301,11 @@ async fn instances_have_separate_state() {
     for name in ["one", "two"] {
         let mut calls_of_instance = [0; 3];
         for call in probe.calls_of(name) {
-            assert_eq!(call.earlier_calls, calls_of_instance[call.instance], "counts from 0, one by one");
+            assert_eq!(call.earlier_calls, calls_of_instance[call.instance], "each instance counts its own calls");
             calls_of_instance[call.instance] += 1;
         }
         assert_eq!(calls_of_instance.iter().sum::<usize>(), 120);
-        assert!(calls_of_instance.iter().all(|calls| *calls > 0), "all work: {calls_of_instance:?}");
+        assert!(calls_of_instance.iter().all(|calls| *calls > 0), "every instance is used: {calls_of_instance:?}");
     }
     assert_eq!((probe.created.load(SeqCst), probe.inits.load(SeqCst)), (6, 6));
     chain.term().await;
@@ -383,7 +383,7 @@ async fn on_failure_stop_holds_remaining_messages() {
     let chain = chain(&probe, vec![stopping], 2).await;
     let stopped = "stopped: exit one: no room";
     assert_eq!(run(&chain, &["a", "fail", "b", "c"]).await, ["a!", stopped, stopped, stopped]);
-    assert_eq!(run(&chain, &["b"]).await, ["b!"], "a source that is started again goes on");
+    assert_eq!(run(&chain, &["b"]).await, ["b!"], "a restarted source continues");
 }
 
 #[tokio::test]
@@ -397,7 +397,7 @@ async fn async_timeout_keeps_the_instance() {
     );
     let status = chain.status();
     assert_eq!((status.exits[0].timeouts, status.abandoned, status.instances), (1, 0, 1));
-    assert_eq!(probe.calls_of("one")[2].earlier_calls, 2, "it is the same instance");
+    assert_eq!(probe.calls_of("one")[2].earlier_calls, 2, "the instance is reused");
     chain.term().await;
 }
 
@@ -414,13 +414,13 @@ async fn hung_instance_is_abandoned_and_replaced() {
     assert_eq!((status.exits[0].timeouts, status.exits[1].timeouts, status.instances), (1, 0, 1));
     assert_eq!((status.abandoned, status.abandoned_now, status.stopped), (1, 1, None));
     let calls = probe.calls_of("one");
-    assert_eq!((calls[2].instance, calls[2].earlier_calls), (1, 0), "another instance with its own memory");
+    assert_eq!((calls[2].instance, calls[2].earlier_calls), (1, 0), "a new instance with its own user area");
     assert_eq!(run(&chain, &["c"]).await, ["c!!"]);
 
     probe.release.store(true, SeqCst);
     eventually("the thread returns", || chain.status().abandoned_now == 0).await;
-    assert_eq!(probe.terms.load(SeqCst), 2, "its exits are ended all the same");
-    assert_eq!(run(&chain, &["d"]).await, ["d!!"], "what it returned too late is nobody's");
+    assert_eq!(probe.terms.load(SeqCst), 2, "the abandoned instance's exits are shut down");
+    assert_eq!(run(&chain, &["d"]).await, ["d!!"], "the abandoned instance's result is ignored");
     chain.term().await;
     assert_eq!(probe.terms.load(SeqCst), 4);
 }
@@ -432,7 +432,7 @@ async fn on_failure_pass_skips_hung_exit() {
         ExitConfig { time_limit: Duration::from_millis(20), on_failure: OnFailure::Pass, ..exit("two") };
     let chain = chain(&probe, vec![exit("one"), passing, exit("three")], 2).await;
     assert_eq!(run(&chain, &["a", "two: spin", "b"]).await, ["a!!!", "two: spin!!", "b!!!"]);
-    assert_eq!(probe.calls_of("one").len(), 3, "exits before it are not called again");
+    assert_eq!(probe.calls_of("one").len(), 3, "earlier exits are not called again");
     probe.release.store(true, SeqCst);
     chain.term().await;
 }
@@ -474,14 +474,14 @@ async fn suppress_responses_are_applied() {
     assert_eq!(
         run(&chain, &["two: refuse", "one: leave", "a"]).await,
         ["undelivered 268: exit two: not wanted", "one: leave!!", "a!"],
-        "an exit that leaves is not called again"
+        "a suppressed exit is not called again"
     );
     assert_eq!((probe.calls_of("one").len(), probe.calls_of("two").len()), (2, 3));
     let status = chain.status();
     assert!(status.exits[0].suppressed && !status.exits[1].suppressed);
     assert_eq!((status.exits[1].refused, status.exits[1].errors), (1, 0));
     chain.term().await;
-    assert_eq!(probe.terms.load(SeqCst), 2, "also that of the exit that left");
+    assert_eq!(probe.terms.load(SeqCst), 2, "the suppressed exit is shut down too");
 }
 
 #[tokio::test]
@@ -504,7 +504,7 @@ async fn start_error(kind: &str, data: &str) -> String {
     };
     let error = start(&probe, vec![exit("one"), bad], 2).await.unwrap_err().to_string();
     // The exits that the first instance did start must be shut down.
-    eventually("the end", || probe.terms.load(SeqCst) >= probe.inits.load(SeqCst)).await;
+    eventually("the exits are shut down", || probe.terms.load(SeqCst) >= probe.inits.load(SeqCst)).await;
     error
 }
 
@@ -538,7 +538,7 @@ async fn hung_init_times_out() {
     let error = start(&probe, vec![spinning], 2).await.unwrap_err();
     assert!(matches!(error, ExitError::Late { .. }), "{error}");
     probe.release.store(true, SeqCst);
-    eventually("the end", || probe.terms.load(SeqCst) == 1).await;
+    eventually("the exits are shut down", || probe.terms.load(SeqCst) == 1).await;
 }
 
 #[tokio::test]
@@ -550,7 +550,7 @@ async fn reload_switches_exits_between_batches() {
         let chain = Arc::clone(&chain);
         async move { run(&chain, &["sleep 50", "a", "b"]).await }
     });
-    eventually("the batch is at work", || !old.calls_of("old").is_empty()).await;
+    eventually("the batch is running", || !old.calls_of("old").is_empty()).await;
     chain.reload(start(&new, vec![exit("new")], 1).await.unwrap()).await;
     assert_eq!(running.await.unwrap().len(), 3);
     assert_eq!((old.calls_of("old").len(), old.terms.load(SeqCst)), (3, 2));
@@ -575,11 +575,11 @@ async fn shared_state_survives_unchanged_reload() {
     let chain = start(one).await;
     assert!(passes(&chain).await && !passes(&chain).await);
     chain.reload(start(one).await).await;
-    assert!(!passes(&chain).await, "the same limit goes on");
+    assert!(!passes(&chain).await, "an unchanged limit keeps its state");
     chain.reload(start(two).await).await;
     assert!(passes(&chain).await && passes(&chain).await && !passes(&chain).await);
     chain.reload(start(one).await).await;
-    assert!(passes(&chain).await, "nobody had the old one any more");
+    assert!(passes(&chain).await, "the old state was dropped with its last instance");
 }
 
 #[tokio::test]
@@ -588,7 +588,7 @@ async fn dropping_chain_terminates_exits() {
     let chain = chain(&probe, vec![exit("one")], 2).await;
     run(&chain, &["a"]).await;
     drop(chain);
-    eventually("the end", || probe.terms.load(SeqCst) == 2).await;
+    eventually("the exits are shut down", || probe.terms.load(SeqCst) == 2).await;
 }
 
 #[tokio::test]
@@ -596,7 +596,7 @@ async fn cancelled_batch_skips_remaining_messages() {
     let probe: Arc<Probe> = Arc::default();
     let chain = chain(&probe, vec![exit("one")], 1).await;
     let batch = vec![message("take 1"); 10_000];
-    let first_call = eventually("the first call", || !probe.calls_of("one").is_empty());
+    let first_call = eventually("the exit is called", || !probe.calls_of("one").is_empty());
     tokio::select! {
         _ = chain.run(batch) => panic!("10,000 messages were quicker than one"),
         () = first_call => {}

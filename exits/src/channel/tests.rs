@@ -224,7 +224,7 @@ async fn close_or_failure_ends_the_channel() {
 }
 
 #[tokio::test]
-#[expect(clippy::await_holding_lock, reason = "it is what the exits hang on")]
+#[expect(clippy::await_holding_lock, reason = "holding the lock is what blocks the exits")]
 async fn hung_exit_uses_at_most_two_threads() {
     let (host, probe) = host(Duration::from_millis(500));
     let host = Arc::new(host);

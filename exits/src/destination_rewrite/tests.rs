@@ -40,7 +40,7 @@ fn rewritten(before: &[u8], options: &RewriteOptions) -> (Outcome, Vec<u8>) {
     let outcome = rewrite(&mut after, options, &[]);
     assert_eq!(before.len(), after.len());
     if !matches!(outcome, Outcome::Rewritten { .. }) {
-        assert_eq!(before, after, "unchanged is byte-identical");
+        assert_eq!(before, after, "a header that is not rewritten is unchanged");
     }
     (outcome, after)
 }
@@ -110,14 +110,14 @@ fn rewrites_table_of_names() {
 #[test]
 fn options_change_the_rewrite() {
     let missing = RewriteOptions { prefix: "DEV".into(), prefix_if_missing: true, ..any_qmgr() };
-    check("prefix there", &missing, "Q%DEV7", "GW1", REWRITTEN, "Q", "DEV7");
+    check("prefix present", &missing, "Q%DEV7", "GW1", REWRITTEN, "Q", "DEV7");
     check("prefix missing", &missing, "Q%7", "GW1", REWRITTEN, "Q", "DEV7");
     let suffix = RewriteOptions { suffix: ".QM".into(), ..any_qmgr() };
     check("suffix", &suffix, "Q%7", "GW1", REWRITTEN, "Q", "7.QM");
     let lenient = RewriteOptions { strict: false, ..any_qmgr() };
     check("not strict", &lenient, "IN BOX%DEV 42", "GW1", REWRITTEN, "IN BOX", "DEV 42");
     let slash = RewriteOptions { separator: b'/', ..any_qmgr() };
-    check("published separator", &slash, "INBOX/DEV1", "GW1", REWRITTEN, "INBOX", "DEV1");
+    check("slash separator", &slash, "INBOX/DEV1", "GW1", REWRITTEN, "INBOX", "DEV1");
     let zeros = RewriteOptions { blank_fill: false, ..any_qmgr() };
     let (outcome, after) = rewritten(&header("Q%D", "GW1"), &zeros);
     assert_eq!((outcome, &after[8..11], &after[56..59]), (REWRITTEN, &b"Q\0\0"[..], &b"D\0\0"[..]));

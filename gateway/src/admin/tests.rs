@@ -258,7 +258,7 @@ async fn connections_over_limit_wait() {
     // Each round trip gives the server a chance to serve the second connection while the first is still open.
     for _ in 0..50 {
         check_health(&mut holder).await;
-        assert!(!waiter.is_finished(), "served beside the first");
+        assert!(!waiter.is_finished(), "the second connection was served while the first was open");
     }
     drop(holder);
     assert!(waiter.await.unwrap().starts_with("HTTP/1.1 200 "));

@@ -134,7 +134,7 @@ mod tests {
         drop(first);
         let again = enter(1).unwrap();
         drop((again, _second, _third, _other));
-        assert!(instances.lock().is_empty(), "nothing is left of those that went");
+        assert!(instances.lock().is_empty(), "closed connections leave no entries");
         assert_eq!(instances.enter(channel, client(1), 0, 9).unwrap_err(), InstanceLimit::Channel);
         assert!(instances.lock().is_empty());
     }

@@ -144,7 +144,7 @@ impl Harness {
     fn call(&mut self, verb: Verb) -> Reply {
         self.calls += 1;
         self.turn(Command::Mq(MqCommand::Call { conn: APPLICATION, call: CallId(self.calls), verb }));
-        match self.responses.try_recv().expect("the store is in memory: every call is answered at once").reply
+        match self.responses.try_recv().expect("the in-memory store responds immediately").reply
         {
             MqReply::Plain(reply) => reply,
             MqReply::Got(got, _) => Reply::Got(got),
@@ -290,7 +290,7 @@ fn transfer_writes_one_commit_record() {
         .filter_map(|op| if let Op::Commit(commit) = op { commit.unit.map(|_| commit) } else { None })
         .collect();
     assert_eq!((ahead, commits.len()), (2, 1), "{ops:?}");
-    assert_eq!(commits[0].kills.len(), 2, "the old ones die with it");
+    assert_eq!(commits[0].kills.len(), 2, "the commit deletes the originals");
     assert_eq!((harness.depth("GATE1"), harness.waiting("DEV1"), harness.waiting("DEV2")), (0, 1, 1));
 }
 
@@ -458,9 +458,9 @@ fn message_stays_locked_without_dead_letter_queue() {
     let result = harness.transfer_or_dead_letter(Harness::deliveries(&locked));
     assert_eq!(result.refused[0].reason, Reason::UNKNOWN_OBJECT_NAME);
     assert_eq!((result.moved, result.remaining.len()), (0, 2));
-    assert_eq!(harness.lock().len(), 0, "it stays locked, out of the way of others");
+    assert_eq!(harness.lock().len(), 0, "the refused message stays locked");
     harness.turn(Command::Source(SourceCommand::Unlock { holder: HOLDER }));
-    assert_eq!(harness.lock().len(), 2, "and can be tried again");
+    assert_eq!(harness.lock().len(), 2, "unlocked messages can be retried");
 }
 
 #[test]
@@ -521,7 +521,7 @@ fn large_display_runs_in_steps() {
         }));
     }
     let Ok(mqsc::Command::Display(display)) = mqsc::read_command("DISPLAY QLOCAL(MANY*) CURDEPTH") else {
-        panic!("it is a DISPLAY")
+        panic!("expected a DISPLAY command")
     };
     let (display, mut after, mut lengths) = (Arc::new(display), None, Vec::new());
     loop {
@@ -564,7 +564,7 @@ fn large_device_scan_runs_in_steps() {
     harness.core.area.remove_device(&first, &mut turn.batch, &mut turn.area).unwrap();
     harness.core.submit(turn);
     (0..2).for_each(|_| harness.core.step_device_scan());
-    assert!(status.try_recv().is_err(), "it begins again");
+    assert!(status.try_recv().is_err(), "the scan restarts");
     (0..3).for_each(|_| harness.core.step_device_scan());
     assert_eq!(status.try_recv().unwrap().area.devices, 2_499);
     (0..3).for_each(|_| harness.core.step_device_scan());

@@ -153,7 +153,7 @@ fn retry_restores_original_message() {
     assert_eq!((put.md.format, put.data), (FormatName::STRING, Bytes::from_static(b"order")));
     let put = rules[1].put(&letter).unwrap().unwrap();
     assert_eq!((put.md, put.data.len()), (letter.md.clone(), 177));
-    assert!(rules[2].put(&letter).is_err(), "nobody wants a reply");
+    assert!(rules[2].put(&letter).is_err(), "the message has no reply-to queue");
 }
 
 #[test]

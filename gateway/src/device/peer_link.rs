@@ -272,7 +272,7 @@ mod tests {
         let [first, second] = [b"one", b"two"].map(|body| caller.seal(body).slice(LENGTH_BYTES..));
         assert!(link_end(b"other", b"1", false).open(first.clone()).is_err(), "another secret");
         assert!(link_end(b"secret", b"2", false).open(first.clone()).is_err(), "another link");
-        assert!(caller.open(first.clone()).is_err(), "sent back");
+        assert!(caller.open(first.clone()).is_err(), "reflected to its sender");
         assert!(called.open(second.clone()).is_err(), "out of order");
         for at in 0..first.len() {
             let mut changed = first.to_vec();

@@ -21,7 +21,7 @@ use crate::core::{Bodies, CoreHandle, MemoryPermit, MqReply, Records};
 use crate::system;
 
 /// The result of completing a response.
-#[expect(clippy::large_enum_variant, reason = "moved once or twice; a box would be one allocation a call")]
+#[expect(clippy::large_enum_variant, reason = "rarely moved, and boxing would allocate on every call")]
 #[derive(Debug)]
 pub(super) enum DeliveryResult {
     /// The reply is ready to send.

@@ -256,7 +256,7 @@ struct Channel {
 }
 
 /// The result of a background operation.
-#[expect(clippy::large_enum_variant, reason = "moved once or twice; a box would be one allocation a call")]
+#[expect(clippy::large_enum_variant, reason = "rarely moved, and boxing would allocate on every call")]
 enum Completion {
     /// A reply is ready.
     Delivered { id: CallId, pending: PendingCall, delivered: DeliveryResult },

@@ -194,7 +194,7 @@ async fn round_trip(running: &TestService, name: &str) -> (Vec<String>, Vec<Stri
     let mut device = Device::open(options).await.unwrap();
     let mut delivered = Vec::new();
     while !acknowledged.iter().all(|text| delivered.contains(text)) {
-        let received = device.next(TIMEOUT).await.unwrap().expect("what was acknowledged comes");
+        let received = device.next(TIMEOUT).await.unwrap().expect("acknowledged messages are delivered");
         let text = String::from_utf8(received.message.payload.to_vec()).unwrap();
         let queue = QName::new("DEV.QUEUE.1").unwrap();
         let put = NewPut {
@@ -263,7 +263,7 @@ async fn reject_message(running: &TestService) -> (Vec<String>, Vec<String>) {
     let mut device = Device::open(options).await.unwrap();
     let mut refused = Vec::new();
     while !refused.contains(&acknowledged) {
-        let received = device.next(TIMEOUT).await.unwrap().expect("what was acknowledged comes");
+        let received = device.next(TIMEOUT).await.unwrap().expect("acknowledged messages are delivered");
         let text = String::from_utf8(received.message.payload.to_vec()).unwrap();
         match device.reject(received.uid, mq_wire::Reason::FORMAT_ERROR).await {
             Ok(()) => refused.push(text),
@@ -355,5 +355,5 @@ async fn until(condition: impl AsyncFn() -> bool) {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(TIMEOUT, ask).await.expect("it does not come about");
+    tokio::time::timeout(TIMEOUT, ask).await.expect("timed out waiting for the condition");
 }

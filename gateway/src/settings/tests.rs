@@ -85,7 +85,7 @@ fn every_template_key_has_a_comment() {
     let mut commented = false;
     for line in uncommented_template().lines() {
         if line.contains(" = ") && !line.starts_with('#') {
-            assert!(commented, "no sentence above {line}");
+            assert!(commented, "no comment above {line}");
         }
         commented = line.starts_with("# ");
     }

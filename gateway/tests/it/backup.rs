@@ -44,7 +44,7 @@ impl Service {
     }
 
     /// Requests a backup, and returns the response's status and body.
-    #[expect(clippy::unwrap_used, reason = "without an answer there is nothing to test")]
+    #[expect(clippy::unwrap_used, reason = "without a response there is nothing to test")]
     fn backup(&self, to: &Path, incremental: bool) -> (u16, String) {
         let token = std::fs::read_to_string(self.data.join("admin.token")).unwrap();
         let body = serde_json::json!({ "to": to, "incremental": incremental }).to_string();

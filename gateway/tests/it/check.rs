@@ -47,7 +47,7 @@ fn reports_all_errors_with_locations() {
         assert!(errors.contains(part), "{part:?} is not in:\n{errors}");
     }
     let left: Vec<_> = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
-    assert_eq!(left.len(), 2, "check left something behind: {left:?}");
+    assert_eq!(left.len(), 2, "check created files: {left:?}");
 }
 
 #[test]
@@ -108,5 +108,5 @@ fn exit_status_distinguishes_usage_errors() {
     check(&["status"], 1, "no admin token in mqe-data/admin.token");
     check(&["mqrc", "MQRC_NOT_AUTHORISED"], 1, "did you mean `NOT_AUTHORIZED`?");
     check(&["amqsput", "Q", "--connect", "nonsense"], 1, "CHANNEL/TCP/host(port)");
-    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0, "a refusal left something behind");
+    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0, "a failed command created files");
 }

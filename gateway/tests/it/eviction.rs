@@ -73,7 +73,7 @@ impl Service {
     }
 
     /// Polls `status` until the device store's statistics satisfy the predicate.
-    #[expect(clippy::unwrap_used, reason = "without the figures there is nothing to test")]
+    #[expect(clippy::unwrap_used, reason = "without the statistics there is nothing to test")]
     async fn wait_for_stats(
         &self,
         folder: &Path,
@@ -91,7 +91,7 @@ impl Service {
             }
         };
         let result = tokio::time::timeout(TIMEOUT, until).await;
-        assert!(result.is_ok(), "it does not come to that: {}", report["area"]);
+        assert!(result.is_ok(), "timed out waiting for the statistics: {}", report["area"]);
         report
     }
 }
@@ -100,7 +100,7 @@ fn name(device: u64) -> String {
     format!("DEV{device:05}")
 }
 
-#[expect(clippy::unwrap_used, reason = "without the figures there is nothing to test")]
+#[expect(clippy::unwrap_used, reason = "without the statistics there is nothing to test")]
 async fn status(folder: &Path) -> Output {
     let mut command = Command::new(PROGRAM);
     command

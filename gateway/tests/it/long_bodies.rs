@@ -47,7 +47,7 @@ impl Service {
     }
 
     /// Returns one of the store's statistics.
-    #[expect(clippy::unwrap_used, reason = "without the figure there is nothing to test")]
+    #[expect(clippy::unwrap_used, reason = "without the statistic there is nothing to test")]
     async fn store_stat(&self, folder: &Path, name: &str) -> u64 {
         let output = self.tool(folder, &["status", "--json"]).await;
         let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -64,7 +64,7 @@ impl Service {
                 }
             }
         };
-        assert!(tokio::time::timeout(TIMEOUT, waiting).await.is_ok(), "it does not come to the device");
+        assert!(tokio::time::timeout(TIMEOUT, waiting).await.is_ok(), "timed out waiting for the device's message");
     }
 }
 
@@ -84,7 +84,7 @@ async fn large_message_uses_one_body_file() {
     service.until_waiting(folder, "DEV1").await;
     assert_eq!(service.store_stat(folder, "body_files").await, 1, "the device's record names the same file");
     assert_eq!(service.store_stat(folder, "body_bytes").await, 3_000_000);
-    assert!(service.store_stat(folder, "written_bytes").await < 500_000, "no record repeats it");
+    assert!(service.store_stat(folder, "written_bytes").await < 500_000, "the body is not copied into a journal record");
 
     // The gateway has no such queue, so the message becomes a dead letter. That adds a header but keeps the
     // same body file.
@@ -94,7 +94,7 @@ async fn large_message_uses_one_body_file() {
     let service = Service::start(folder);
     let options = DeviceOptions::new(service.devices.clone(), "DEV1".parse().unwrap());
     let mut device = Device::open(options).await.unwrap();
-    let received = device.next(TIMEOUT).await.unwrap().expect("it comes");
+    let received = device.next(TIMEOUT).await.unwrap().expect("the message is delivered");
     assert!(received.message.payload == down, "{} bytes", received.message.payload.len());
 
     let up = bytes(2_000_000);

@@ -70,7 +70,7 @@ impl Service {
         lines.lines().map(id).collect()
     }
 
-    #[expect(clippy::unwrap_used, reason = "without the figure there is nothing to test")]
+    #[expect(clippy::unwrap_used, reason = "without the statistic there is nothing to test")]
     fn recoveries(&self, folder: &Path) -> u64 {
         let output = self.tool(folder, &["status", "--json"]);
         let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -106,13 +106,13 @@ fn recovers_in_process_from_failed_write() {
     assert!(log.contains("the store has recovered; resuming service"), "{log}");
     let got = service.ids(folder, &["amqsget", "DEV.QUEUE.1", "--wait", "0", "--json"]);
     let unique: BTreeSet<String> = got.iter().cloned().collect();
-    assert_eq!(unique.len(), got.len(), "nothing comes twice");
+    assert_eq!(unique.len(), got.len(), "no message is duplicated");
     assert!(acknowledged.is_subset(&unique), "nothing that was acknowledged is lost");
     let text = String::from_utf8_lossy(&service.tool(folder, &["status"]).stdout).into_owned();
     assert!(text.contains("PROBLEM: the store recovered from"), "{text}");
     assert!(
         service.tool(folder, &["dmpmqcfg", "-t", "qmgr"]).status.success(),
-        "commands are done as before"
+        "commands still work after the recovery"
     );
 
     // The original process is still running, and printed `ready` only once.

@@ -42,7 +42,7 @@ struct Socket {
     read: Vec<u8>,
 }
 
-#[expect(clippy::unwrap_used, clippy::panic, reason = "in a test that is a failure like any other")]
+#[expect(clippy::unwrap_used, clippy::panic, reason = "a panic is an ordinary test failure")]
 impl Socket {
     /// Negotiates the channel, and connects conversation 1.
     fn connect(service: &Service) -> Self {
@@ -176,7 +176,7 @@ fn put_wakes_get_in_another_conversation() {
     }
     socket.call(1, SegmentType::MQGET, waits, get(GetOptions::WAIT, -1));
     let out = socket.open(3, "DEV.QUEUE.1");
-    assert_eq!(socket.depth(3, out), 0, "it is served while the other one waits");
+    assert_eq!(socket.depth(3, out), 0, "conversation 3 is served while conversation 1 waits");
     socket.call(5, SegmentType::MQCMIT, 0, Call::Empty);
     assert_eq!(socket.response(5).0.reason, Reason::NONE);
     socket.call(3, SegmentType::MQPUT, out, put(PutOptions::NO_SYNCPOINT, b"hello"));
@@ -199,7 +199,7 @@ fn conversations_have_separate_units_and_handles() {
     let out = socket.open(3, "DEV.QUEUE.1");
     let (api, _) = socket.round_trip(3, SegmentType::MQPUT, out, put(PutOptions::SYNCPOINT, b"one"));
     assert_eq!(api.reason, Reason::NONE);
-    assert_eq!(socket.depth(1, watcher), 1, "it is there, though nobody can get it");
+    assert_eq!(socket.depth(1, watcher), 1, "the uncommitted message counts towards the depth");
     // Another conversation's handle is invalid.
     let (api, _) = socket.round_trip(1, SegmentType::MQPUT, out + 1, put(PutOptions::SYNCPOINT, b"two"));
     assert_eq!(api.reason, Reason::HOBJ_ERROR);
@@ -221,7 +221,7 @@ fn conversations_have_separate_units_and_handles() {
     let watcher = socket.open(1, "DEV.QUEUE.1");
     let begun = Instant::now();
     while socket.depth(1, watcher) != 0 {
-        assert!(begun.elapsed() < TIME_MAX, "it is not backed out");
+        assert!(begun.elapsed() < TIME_MAX, "the puts were not backed out");
     }
 }
 
@@ -273,7 +273,7 @@ fn stalled_client_is_disconnected_without_blocking_others() {
         };
         assert_eq!(other.depth(1, handle), 0, "others are served meanwhile");
     }
-    assert!(disconnected, "a client that takes nothing is still connected");
+    assert!(disconnected, "a client that does not read is still connected");
 }
 
 #[test]

@@ -308,7 +308,7 @@ impl Client {
 
     async fn fill(&mut self, bytes: usize) {
         while self.input.len() < bytes {
-            assert!(self.exchange().await, "the broker has hung up");
+            assert!(self.exchange().await, "the broker closed the connection");
         }
     }
 

@@ -18,7 +18,7 @@
 //! `short` uses a tenth of the devices. The data is under `TMPDIR`, which must be on a disk for the results
 //! to be meaningful.
 
-#![expect(clippy::unwrap_used, reason = "a bench stops at the first surprise")]
+#![expect(clippy::unwrap_used, reason = "benchmarks panic on failure")]
 
 mod brokers;
 mod mqtt;

@@ -13,7 +13,7 @@
 //!
 //! The arguments `baseline`, `slow-link` and `latency` run the comparisons with another build instead.
 
-#![expect(clippy::unwrap_used, reason = "a bench stops at the first surprise")]
+#![expect(clippy::unwrap_used, reason = "benchmarks panic on failure")]
 
 mod baseline;
 

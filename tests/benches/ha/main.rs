@@ -11,7 +11,7 @@
 //! `short` uses a twentieth of the messages and of the time. The data is under `TMPDIR`, which must be on a
 //! disk and needs about 12 GB.
 
-#![expect(clippy::unwrap_used, reason = "a bench stops at the first surprise")]
+#![expect(clippy::unwrap_used, reason = "benchmarks panic on failure")]
 
 mod ingest;
 mod rabbitmq;

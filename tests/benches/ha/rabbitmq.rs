@@ -82,11 +82,11 @@ fn start_node(folder: &Path, node: usize, names_port: &str) -> (Process, u16) {
         .env("RUNNING_UNDER_SYSTEMD", "true");
     let mut process = Process::start(&name, command, folder);
     wait::until(&format!("RabbitMQ {name}"), TIMEOUT, || {
-        assert!(process.is_running(), "{name} has ended: {}", process.log());
+        assert!(process.is_running(), "{name} has exited: {}", process.log());
         wait::pause(Duration::from_millis(100));
         let log = std::fs::read_to_string(file("logs").join(format!("{name}@localhost.log"))).ok()?;
         log.contains("Server startup complete").then(|| {
-            assert!(node == 1 || log.contains("selected for auto-clustering"), "{name} is alone:\n{log}");
+            assert!(node == 1 || log.contains("selected for auto-clustering"), "{name} did not join the cluster:\n{log}");
         })
     });
     (process, port)

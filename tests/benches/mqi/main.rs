@@ -13,7 +13,7 @@
 //! `cargo bench -p integration-tests --bench mqi [-- [--short] [PART]...]`. All parts run if none is named.
 //! `--short` uses a tenth of the messages. The data directory is under `TMPDIR`.
 
-#![expect(clippy::unwrap_used, clippy::panic, reason = "a bench stops at the first surprise")]
+#![expect(clippy::unwrap_used, clippy::panic, reason = "benchmarks panic on failure")]
 
 mod idle;
 mod long;

@@ -58,7 +58,7 @@ pub(crate) fn run_java() {
     let args: Vec<String> = numbers.map(|number| number.to_string()).collect();
     let finished = java.run_measured("RoundTrip", &args, service.folder(), JAVA_TIMEOUT).succeeded();
     let values: Vec<f64> = finished.stdout.split_whitespace().map(|value| value.parse().unwrap()).collect();
-    let [put, put_ping, get, get_ping] = values[..] else { panic!("four figures: {}", finished.stdout) };
+    let [put, put_ping, get, get_ping] = values[..] else { panic!("expected four numbers: {}", finished.stdout) };
     print("MQPUT", "IBM's classes for Java", put_sizes, put, put_ping);
     print("MQGET", "IBM's classes for Java", get_sizes, get, get_ping);
 }

@@ -46,7 +46,7 @@ impl HeldSegment {
         // Copy the request's transport header, then add an API header with the handle, and no options.
         let mut close = self.segment[..header].to_owned();
         close.resize(header + 20, 0);
-        let length = u32::try_from(close.len()).expect("it is short");
+        let length = u32::try_from(close.len()).expect("the length fits in a u32");
         close[type_offset(&self.segment)] = MQCLOSE;
         close[4..8].copy_from_slice(&length.to_be_bytes());
         close[header..header + 4].copy_from_slice(&length.to_be_bytes());
@@ -60,7 +60,7 @@ impl HeldSegment {
         self.disconnect_client();
         let connection = Arc::clone(&self.connection);
         self.release();
-        wait::until("the end of an old unit of work", TIMEOUT, || {
+        wait::until("the old connection to close", TIMEOUT, || {
             connection.closed.load(Ordering::SeqCst).then_some(())
         });
     }

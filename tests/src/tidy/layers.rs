@@ -113,7 +113,7 @@ fn check_manifest(package: &Package, packages: &[Package]) -> Vec<String> {
         return Vec::new();
     }
     let Some(allowed) = allowed(package) else {
-        return vec![format!("{folder}Cargo.toml: {name} has no place in the layers yet: give it one")];
+        return vec![format!("{folder}Cargo.toml: {name} has no place in the layers yet: add it to MAY_USE")];
     };
     let mut problems = Vec::new();
     for dependency in dependencies {

@@ -61,7 +61,7 @@ pub fn manifest_violations(files: &[File]) -> Vec<String> {
         for (name, dependencies) in dependency_tables(&table) {
             let foreign = dependencies.iter().filter(|(_, dependency)| !from_workspace(dependency));
             problems.extend(foreign.map(|(dependency, _)| {
-                format!("{path}: {dependency} in [{name}] must be taken from the workspace: versions stand in the root manifest")
+                format!("{path}: {dependency} in [{name}] must be taken from the workspace: versions belong in the root manifest")
             }));
         }
         if !table.get("lints").is_some_and(from_workspace) {

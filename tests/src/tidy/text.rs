@@ -17,7 +17,7 @@ pub fn headers_and_lengths(files: &[File]) -> Vec<String> {
         let lines = text.lines().filter(|line| !is_row(line)).count();
         if lines > RUST_LINES_MAX {
             problems
-                .push(format!("{path}: {lines} lines, at most {RUST_LINES_MAX} are allowed: find the seam"));
+                .push(format!("{path}: {lines} lines, at most {RUST_LINES_MAX} are allowed: split the file"));
         }
     }
     problems
@@ -39,7 +39,7 @@ pub fn placeholders(files: &[File]) -> Vec<String> {
         for code in [&source.product, &source.tests] {
             for Path { line, path } in Source::macros(code) {
                 if matches!(path.as_str(), "todo" | "unimplemented") {
-                    flag(line, &format!("{path}! is no implementation"));
+                    flag(line, &format!("{path}! is not allowed: implement it"));
                 }
             }
             for (index, line) in code.lines().enumerate() {

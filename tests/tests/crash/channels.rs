@@ -64,7 +64,7 @@ fn check_faults_at(step: Step) {
         // Waits until all messages are sent and confirmed. A requester does not reconnect automatically, so
         // it is started again.
         let settle = |[one, two]: &[Service; 2]| {
-            wait::until(&format!("{name} at rest"), TIMEOUT, || {
+            wait::until(&format!("{name} to be idle"), TIMEOUT, || {
                 if kind.is_requested() {
                     channel.start(one, two);
                 }
@@ -127,7 +127,7 @@ fn channel_chain_delivers_exactly_once_across_kills() {
     });
     eprintln!("crash_channels: {kills} kills, {put} messages in {:?}", begun.elapsed());
     let expected: Vec<usize> = (0..put).collect();
-    assert!(got == expected, "lost, doubled or out of order: {:?}", first_difference(&got, &expected));
+    assert!(got == expected, "lost, duplicated or out of order: {:?}", first_difference(&got, &expected));
     for service in &chain {
         assert!(!service.log().contains("AMQ9526"), "{}", service.log());
     }

@@ -32,7 +32,7 @@ fn assert_resumes(mut world: World, expected: &[&str], what: &str) {
     world.gateway.restart();
     world.assert_delivers(&[expected, &["behind"]].concat(), what);
     world.wait_until_running();
-    assert_eq!(world.app.drain(SYNC_QUEUE).len(), 2, "{what}: one for each direction");
+    assert_eq!(world.app.drain(SYNC_QUEUE).len(), 2, "{what}: one sync message for each direction");
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn outbox_without_sync_message_waits_for_operator() {
         });
         let received: Vec<_> = world.app.drain("DEV.QUEUE.1").into_iter().map(|got| got.data).collect();
         assert_eq!(received, ["one", "two", "three"], "{decision}");
-        assert_eq!(world.app.drain(SYNC_QUEUE).len(), 2, "{decision}: one for each direction");
+        assert_eq!(world.app.drain(SYNC_QUEUE).len(), 2, "{decision}: one sync message for each direction");
     }
 }
 
@@ -87,7 +87,7 @@ fn cleared_transmission_queue_causes_no_duplicates() {
     world.app.get_one(queue, Duration::ZERO);
     world.app.close(queue).unwrap();
     assert_eq!(world.app.drain(SYNC_QUEUE).len(), 2);
-    assert_resumes(world, &["two"], "the first one taken away, and the sync queue cleared");
+    assert_resumes(world, &["two"], "first message removed, and the sync queue cleared");
 }
 
 #[test]

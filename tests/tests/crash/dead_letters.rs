@@ -58,7 +58,7 @@ fn handler_retries_exactly_once_across_kills() {
     eprintln!(
         "crash_dead_letters: {kills} kills, {kills_with_backlog} of them with letters left, {put} letters"
     );
-    assert!(got.iter().copied().eq(0..put), "lost, doubled or out of order: {} of {put}", got.len());
+    assert!(got.iter().copied().eq(0..put), "lost, duplicated or out of order: {} of {put}", got.len());
     assert!(kills_with_backlog > 0);
 }
 
@@ -74,7 +74,7 @@ fn start_handler(service: &Service) -> Process {
 /// arrived to `got`.
 fn get_numbers(service: &Service, got: &mut Vec<u64>) {
     let readers = format!("DISPLAY QSTATUS({DEAD_LETTER_QUEUE}) IPPROCS");
-    wait::until("the end of the handler's work", TIMEOUT, || {
+    wait::until("the handler's connection to close", TIMEOUT, || {
         service.mqsc(&readers).contains("IPPROCS(0)").then_some(())
     });
     let mut app = app(service);

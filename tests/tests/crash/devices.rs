@@ -199,7 +199,7 @@ fn wait_for_records(
 /// Waits until the store has compacted and reused segments, or the fleets have finished.
 #[track_caller]
 fn wait_for_maintenance(service: &Service, fleets: &mut [RunningFleet], maintenance: &mut Maintenance) {
-    wait::until("upkeep of the store", PROGRESS_TIMEOUT, || {
+    wait::until("store maintenance", PROGRESS_TIMEOUT, || {
         maintenance.sample(service);
         let is_finished = fleets.iter_mut().all(|(fleet, _)| !fleet.is_running());
         (is_finished || maintenance.current.has_all()).then_some(())

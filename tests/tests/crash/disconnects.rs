@@ -75,7 +75,7 @@ fn disconnect_at_any_request_delivers_exactly_once() {
             disconnects += u32::from(rounds.world.proxy.all_fired());
         }
     }
-    eprintln!("cuts: {disconnects} of {} rounds were cut", rounds.round);
+    eprintln!("disconnects: {disconnects} of {} rounds were disconnected", rounds.round);
     // The highest request numbers may not be reached in a round.
     assert!(2 * disconnects > rounds.round);
     rounds.finish();

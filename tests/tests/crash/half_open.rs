@@ -80,7 +80,7 @@ fn source_waits_for_half_open_connection() {
     for is_done in [true, false] {
         let faults = (1..=BATCH_REQUESTS).flat_map(|n| [Fault::HoldRequest(n), Fault::HoldReply(n)]);
         for fault in faults.chain([Fault::HoldCommit(1)]) {
-            let what = format!("{fault:?}, done: {is_done}");
+            let what = format!("{fault:?}, forwarded: {is_done}");
             world.proxy.arm(fault, None);
             put_batch(&mut world);
             let held = world.proxy.wait_for_held(TIMEOUT);
@@ -158,7 +158,7 @@ fn half_open_outbox_connection_causes_no_duplicates() {
     let mut world = World::new(LONG_WAIT);
     for is_done in [true, false] {
         for fault in (1..=PUT_REQUESTS).flat_map(|n| [Fault::HoldRequest(n), Fault::HoldReply(n)]) {
-            let what = format!("{fault:?}, done: {is_done}");
+            let what = format!("{fault:?}, forwarded: {is_done}");
             world.proxy.arm(fault, None);
             world.device().push("DEV.QUEUE.1", &["up".to_owned()]);
             let held = world.proxy.wait_for_held(TIMEOUT);

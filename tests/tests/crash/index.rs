@@ -122,7 +122,7 @@ fn delivers_from_sled_after_restart() {
     assert_eq!(
         [&area["messages"], &area["evicted_devices"], &area["index_bytes"]],
         [5, 2, 0],
-        "none is in memory"
+        "no device is in memory"
     );
     assert!(index["reused"] == true && index["rebuilds"] == 0 && index["entries_read"] == 0, "{index}");
     assert_eq!(pull_payloads(&service, "DEV00001", 3), ["one", "two", "three"]);

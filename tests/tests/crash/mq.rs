@@ -59,7 +59,7 @@ fn java_client_gets_exactly_once_across_kills() {
 #[track_caller]
 fn read_progress(ledger: &mut Process, within: Duration) -> u64 {
     let line = ledger.line(within);
-    let line = line.unwrap_or_else(|| panic!("the ledger ended early:\n{}", ledger.log()));
+    let line = line.unwrap_or_else(|| panic!("the Java ledger exited early:\n{}", ledger.log()));
     let mut got = parse_progress(&line);
     while let Some(line) = ledger.try_line() {
         got = parse_progress(&line);
@@ -71,5 +71,5 @@ fn read_progress(ledger: &mut Process, within: Duration) -> u64 {
 fn parse_progress(line: &str) -> u64 {
     line.strip_prefix("got ")
         .and_then(|number| number.parse().ok())
-        .unwrap_or_else(|| panic!("not progress: {line}"))
+        .unwrap_or_else(|| panic!("not a progress line: {line}"))
 }

@@ -61,7 +61,7 @@ fn drain_jobs(mq: &mut Mq, got: &mut BTreeSet<u64>) -> Result<(), ClientError> {
     let jobs = mq.open("JOBS", "", OpenOptions::INPUT_SHARED)?;
     while let Some(message) = mq.get(jobs, GetOptions::NO_SYNCPOINT, Duration::ZERO)? {
         let text = std::str::from_utf8(&message.data).unwrap();
-        assert!(got.insert(text.parse().unwrap()), "{text} came twice");
+        assert!(got.insert(text.parse().unwrap()), "{text} arrived twice");
     }
     mq.close(jobs)
 }
@@ -97,6 +97,6 @@ fn waiting_messages_trigger_again_after_kill() {
         first = ledger.acknowledged.iter().chain(&ledger.received).max().map_or(first, |last| last + 1);
         mq.disconnect().unwrap();
     }
-    assert!(left > 0, "no kill came while a message waited");
+    assert!(left > 0, "no kill happened while a message was waiting");
     service.stop();
 }

@@ -41,7 +41,7 @@ fn source_waits_for_unfinished_unit() {
         }
         world.assert_delivers(&["one", "two"], &format!("committed: {commits}"));
         world.put(&["three"]);
-        world.assert_delivers(&["three"], "it goes on");
+        world.assert_delivers(&["three"], "the source continues");
     }
 }
 
@@ -112,5 +112,5 @@ fn standby_takes_over_after_old_unit_ends() {
 fn wait_for_retry(standby: &Service) {
     let next = || standby.source("remote")["next_try_ms"].as_u64();
     let before = next();
-    wait::until("another try", TIMEOUT, || next().filter(|_| next() != before));
+    wait::until("another attempt", TIMEOUT, || next().filter(|_| next() != before));
 }

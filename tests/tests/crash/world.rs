@@ -97,7 +97,7 @@ impl World {
         } else {
             drop(held);
         }
-        let queue = wait::until("the end of the old connection", TIMEOUT, || {
+        let queue = wait::until("the old connection to close", TIMEOUT, || {
             self.app.open("GATE1", "", OpenOptions::INPUT_EXCLUSIVE).ok()
         });
         self.app.close(queue).unwrap();

@@ -58,7 +58,7 @@ fn assert_restores(backup: &Path, must: &[String], others: &Ledger) -> String {
     app.put_one(&format!("ORDERS%{PROBE_DEVICE}"), "GATE1", "after").unwrap();
     let pulled = Device::new(DEVICE_SIM, service.devices(), PROBE_DEVICE, service.folder()).pull(2);
     let uids: Vec<&str> = pulled.iter().map(|message| message["uid"].as_str().unwrap()).collect();
-    assert_ne!(store_identity(uids[0]), store_identity(uids[1]), "the same identity: {pulled:#?}");
+    assert_ne!(store_identity(uids[0]), store_identity(uids[1]), "the store identity did not change: {pulled:#?}");
 
     let ledger = Arc::new(Ledger::expecting(must, others));
     let options = service.connect_options("DEV.APP.SVRCONN");
@@ -68,7 +68,7 @@ fn assert_restores(backup: &Path, must: &[String], others: &Ledger) -> String {
     devices.start(UNREAD_QUEUE, 0, 0);
     let mut getters =
         ["DEV.QUEUE.1", UNREAD_QUEUE, "DEV.QUEUE.3"].map(|queue| Getter::new(&options, queue, &ledger));
-    wait::until("all that is there", TIMEOUT, || {
+    wait::until("the restored store to drain", TIMEOUT, || {
         for getter in &mut getters {
             while getter.get(20, std::time::Duration::ZERO)? > 0 {}
         }
@@ -115,7 +115,7 @@ fn online_backup_contains_acknowledged_messages() {
     // The original store has kept running, and its uids are unchanged.
     let pulled = Device::new(DEVICE_SIM, service.devices(), PROBE_DEVICE, service.folder()).pull(1);
     uids.push(pulled[0]["uid"].as_str().unwrap().to_owned());
-    assert!(uids.iter().all(|uid| uid == &uids[0]), "a message of before has another name: {uids:?}");
+    assert!(uids.iter().all(|uid| uid == &uids[0]), "the uid of an earlier message changed: {uids:?}");
     let mut devices = Devices::new(service.devices(), &[OFFLINE_DEVICE.to_owned()], &ledger);
     devices.start(UNREAD_QUEUE, 0, 0);
     let getters_end = Arc::new(AtomicBool::new(false));

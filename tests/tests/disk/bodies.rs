@@ -43,7 +43,7 @@ fn body_file_lives_as_long_as_message() {
         wait::pause(Duration::from_micros(rng.random_range(0..100_000)));
         service.kill();
         service.restart();
-        assert!(body_file_count(&service) > 0, "the message lives and its file is gone");
+        assert!(body_file_count(&service) > 0, "the body file of a live message was deleted");
         assert_eq!(putter.put(&[500]), Outcome::Broken, "the connection was killed");
         // The device pulls the message and puts a large one of its own. Kill the service meanwhile.
         devices.start(QUEUE, 1, LARGE_BODY_BYTES);
@@ -67,7 +67,7 @@ fn body_file_lives_as_long_as_message() {
         let (to, data) = (format!("backup-{round}"), service.data().display().to_string());
         run_cli(&["store", "backup", &to, "--data", &data], service.folder()).succeeded();
         fs::remove_dir_all(service.folder().join(&to)).unwrap();
-        wait::until("an empty folder of bodies", CHECKPOINT_TIMEOUT, || {
+        wait::until("the body files to be deleted", CHECKPOINT_TIMEOUT, || {
             (body_file_count(&service) == 0).then_some(())
         });
         assert_eq!(service.status()["store"]["body_files"], 0);

@@ -86,10 +86,10 @@ fn exhausted_thin_disk_causes_exit_or_recovery() {
     wait::until("a write that fails", TIMEOUT, || {
         (putter.put(&[200_000; 5]) == Outcome::Broken).then_some(())
     });
-    assert!(!disk.is_read_only(), "ext4 found it first");
+    assert!(!disk.is_read_only(), "ext4 hit the error before the store did");
     // Recovery also writes, and may or may not be given blocks that already have backing storage. Both a
     // recovery and an exit are therefore valid.
-    let recovered = wait::until("a recovery or the end", TIMEOUT, || {
+    let recovered = wait::until("a recovery or an exit", TIMEOUT, || {
         if !service.process().is_running() {
             return Some(false);
         }
@@ -105,7 +105,7 @@ fn exhausted_thin_disk_causes_exit_or_recovery() {
         assert!(line.starts_with("mqe-gateway: ") && line.contains("cannot write the journal"), "{line}");
         service.restart();
     }
-    eprintln!("thin disk: {}", if recovered { "recovered" } else { "ended and started again" });
+    eprintln!("thin disk: {}", if recovered { "recovered" } else { "exited and restarted" });
     wait::until("a put", TIMEOUT, || (putter.put(&[500]) == Outcome::Committed).then_some(()));
     wait::until("all messages", TIMEOUT, || {
         getter.get(10, Duration::ZERO)?;

@@ -109,8 +109,8 @@ fn draining_continues_while_intake_is_paused() {
     wait::until("a session of the device", TIMEOUT, || {
         service.device("DEV00009").filter(|device| device["connected"] == true)
     });
-    assert_eq!(from_devices.get(3, Duration::from_millis(300)), Some(0), "a put was taken without room");
-    assert_eq!(local.get(2, Duration::ZERO), Some(2), "a get without room");
+    assert_eq!(from_devices.get(3, Duration::from_millis(300)), Some(0), "a put was accepted on a full disk");
+    assert_eq!(local.get(2, Duration::ZERO), Some(2), "a get on a full disk");
     assert_eq!(putters[0].put(&SMALL), Outcome::Full);
 
     // Kill the service while the disk is full, and use up the remaining space before the restart.
@@ -121,10 +121,10 @@ fn draining_continues_while_intake_is_paused() {
     assert_eq!(putters[0].put(&SMALL), Outcome::Broken, "the connection was killed");
     assert_eq!(putters[0].put(&SMALL), Outcome::Full);
     assert_eq!(local.get(2, Duration::ZERO), None, "the connection was killed");
-    assert_eq!(local.get(2, Duration::ZERO), Some(2), "a get without room");
+    assert_eq!(local.get(2, Duration::ZERO), Some(2), "a get on a full disk");
     let arrived = ledger.arrived();
     devices.start(FROM_DEVICES, 0, 0);
-    wait::until("messages of devices without room", TIMEOUT, || {
+    wait::until("deliveries to devices on a full disk", TIMEOUT, || {
         (ledger.arrived() >= arrived + 20).then_some(())
     });
 
@@ -134,14 +134,14 @@ fn draining_continues_while_intake_is_paused() {
         from_devices.get(20, Duration::ZERO)?;
         (ledger.missing() == 0).then_some(())
     });
-    wait::until("intake by itself", TIMEOUT, || (putters[0].put(&SMALL) == Outcome::Committed).then_some(()));
+    wait::until("intake to resume", TIMEOUT, || (putters[0].put(&SMALL) == Outcome::Committed).then_some(()));
     assert!(!is_disk_full(&service));
 
     wait::until("the last message", TIMEOUT, || is_drained(&service).then_some(()));
     devices.stop();
     busy.stop();
     eprintln!(
-        "disk full: {} taken, {} refused",
+        "disk full: {} acknowledged, {} refused",
         ledger.count(PutStatus::Acknowledged),
         ledger.count(PutStatus::Refused)
     );
@@ -165,14 +165,14 @@ fn intake_resumes_when_external_file_is_deleted() {
         assert_eq!(putter.put(&SMALL), Outcome::Committed);
     }
     // First leave too little space for a large body, and then none at all.
-    wait::until("a long body without room", TIMEOUT, || {
+    wait::until("a large body to be refused", TIMEOUT, || {
         disk.fill(1 << 20);
         (putters[0].put(&LARGE) == Outcome::Full).then_some(())
     });
     let foreign = disk.fill(0);
     fill(&mut putters);
     assert!(is_disk_full(&service));
-    assert_eq!(local.get(1, Duration::ZERO), Some(1), "a get without room");
+    assert_eq!(local.get(1, Duration::ZERO), Some(1), "a get on a full disk");
     // Stopping and starting need no free space.
     let stopped = service.stop();
     assert_eq!(stopped.status.code(), Some(0), "{}", stopped.stderr);
@@ -180,12 +180,12 @@ fn intake_resumes_when_external_file_is_deleted() {
     disk.fill(0);
     service.restart();
     for putter in &mut putters {
-        assert_eq!(putter.put(&SMALL), Outcome::Broken, "the connection was ended");
+        assert_eq!(putter.put(&SMALL), Outcome::Broken, "the connection was closed");
     }
     fill(&mut putters);
     assert!(is_disk_full(&service));
     fs::remove_file(foreign).unwrap();
-    wait::until("intake by itself", TIMEOUT, || (putters[0].put(&SMALL) == Outcome::Committed).then_some(()));
+    wait::until("intake to resume", TIMEOUT, || (putters[0].put(&SMALL) == Outcome::Committed).then_some(()));
     assert!(!is_disk_full(&service));
     wait::until("all messages", TIMEOUT, || {
         while local.get(20, Duration::ZERO)? > 0 {}
@@ -244,7 +244,7 @@ fn kills_on_full_disk_lose_nothing() {
             wait::until("all messages", TIMEOUT, || {
                 (ledger.missing() == 0 && is_drained(&service)).then_some(())
             });
-            wait::until("room", TIMEOUT, || (!is_disk_full(&service)).then_some(()));
+            wait::until("free space", TIMEOUT, || (!is_disk_full(&service)).then_some(()));
         }
         devices.stop();
         drained.store(true, Ordering::Relaxed);
@@ -254,7 +254,7 @@ fn kills_on_full_disk_lose_nothing() {
     }
     let counts =
         [PutStatus::Acknowledged, PutStatus::Refused, PutStatus::InDoubt].map(|put| ledger.count(put));
-    eprintln!("disk full: {rounds} rounds, {} starts, taken/refused/doubtful {counts:?}", service.starts());
+    eprintln!("disk full: {rounds} rounds, {} starts, acknowledged/refused/in doubt {counts:?}", service.starts());
     ledger.assert_exact();
     service.stop();
     assert_clean(&service.data(), service.folder());

@@ -2,7 +2,7 @@
 //! systems. They are short by default, and run the full counts with `MQE_TESTS=full`.
 
 // Test helpers panic on failure, as the tests do.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails loudly")]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests panic on failure")]
 
 mod backup;
 mod bodies;

@@ -70,7 +70,7 @@ impl Workload {
         }
         let counts =
             [PutStatus::Acknowledged, PutStatus::Refused, PutStatus::InDoubt].map(|put| ledger.count(put));
-        eprintln!("{name}: taken/refused/doubtful {counts:?}");
+        eprintln!("{name}: acknowledged/refused/in doubt {counts:?}");
         ledger.assert_exact();
     }
 }

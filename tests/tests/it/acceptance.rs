@@ -53,7 +53,7 @@ fn echo(service: &Service, count: usize) -> Vec<Received> {
 /// Waits for `count` messages from the device, and returns them.
 fn wait_for_echoes(app: &mut Mq, count: usize) -> Vec<GetResult> {
     let mut all = Vec::new();
-    wait::until("what comes back", TIMEOUT, || {
+    wait::until("the echoed messages", TIMEOUT, || {
         all.extend(app.drain(UPLINK_QUEUE));
         (all.len() == count).then_some(())
     });
@@ -82,7 +82,7 @@ fn expiry_counts_down_at_every_hop() {
         put(&mut app, expiry, text);
     }
     let queue = app.open("GATE1", "", OpenOptions::BROWSE).unwrap();
-    let left = wait::until("the end of the short one, and time", TIMEOUT, || {
+    let left = wait::until("the first message to expire and the second to count down", TIMEOUT, || {
         let first = app.get(queue, GetOptions::BROWSE_FIRST, Duration::ZERO).unwrap()?;
         (first.data.ends_with(b"a minute") && first.md.expiry < 598).then_some(first.md.expiry)
     });
@@ -108,7 +108,7 @@ fn expiry_counts_down_at_every_hop() {
     put(&mut app, 600, "a minute again");
     service.wait_until_transferred();
     let expired_at = wall_ms() + 200;
-    wait::until("the end of the first one", TIMEOUT, || (wall_ms() > expired_at).then_some(()));
+    wait::until("the first message to expire", TIMEOUT, || (wall_ms() > expired_at).then_some(()));
     let mut device = FrameClient::connect(service.devices(), DEVICE, Incarnation(0), SessionId(0));
     device.send(&Frame::Get { messages: 10, bytes: 1 << 20, wait_ms: 0 });
     let frame = device.receive();

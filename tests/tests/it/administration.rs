@@ -48,7 +48,7 @@ fn invalid_comment_is_reported_with_line_number() {
         let (out, status) =
             runmqsc(&service, with_line_7(comment).replace("P68.", &format!("P68.{number}.")));
         assert_eq!(status, 10, "{out}");
-        assert_eq!(out.matches("AMQ8006I").count(), 20, "the others are done: {out}");
+        assert_eq!(out.matches("AMQ8006I").count(), 20, "the other commands ran: {out}");
         assert!(out.contains("line 7, column 1: ") && out.contains("comments begin with *"), "{out}");
         assert!(out.contains("One command has a syntax error."), "{out}");
     }
@@ -163,7 +163,7 @@ fn operator_sees_event_and_stops_connection() {
     assert_eq!(status, 0, "{out}");
     let put = app.put(handle, integration_tests::mq::persistent(), PutOptions::NO_SYNCPOINT, "x");
     assert_eq!(reason(put), Reason::CONNECTION_BROKEN);
-    assert_eq!(service.depth("DEV.QUEUE.1"), 0, "it was backed out");
+    assert_eq!(service.depth("DEV.QUEUE.1"), 0, "the put was backed out");
 }
 
 #[test]

@@ -139,7 +139,7 @@ fn tools_log_in_and_refusal_logs_remedy() {
     assert!(String::from_utf8_lossy(&refused.stderr).contains("2035"));
     let log = service.log();
     let line =
-        log.lines().find(|line| line.contains("may not open queue DEV.QUEUE.1")).expect("a line about it");
+        log.lines().find(|line| line.contains("may not open queue DEV.QUEUE.1")).expect("the refusal is logged");
     let (_, remedy) = line.split_once("to allow it: ").unwrap();
     tool_mqsc(&service, remedy);
     assert!(run(&["amqsput", "DEV.QUEUE.1", "--user", "ann"], SECRET).status.success());

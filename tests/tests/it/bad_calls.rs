@@ -266,7 +266,7 @@ impl Player {
                 Ok(0) => return self.stats,
                 Err(error) if error.kind() == ErrorKind::ConnectionReset => return self.stats,
                 Ok(_) => {}
-                Err(error) => panic!("the service does not end the conversation: {error}"),
+                Err(error) => panic!("the service did not close the connection: {error}"),
             }
         }
     }
@@ -277,7 +277,7 @@ fn play(to: SocketAddr, steps: &[Step], pieces: Pieces) -> ReplayStats {
     let mut player = Player::connect(to);
     for (number, step) in steps.iter().enumerate() {
         let sent = player.send(&step.bytes, pieces);
-        assert!(sent && player.wait_for_reply(step, TIMEOUT), "{pieces:?}: no answer to step {number}");
+        assert!(sent && player.wait_for_reply(step, TIMEOUT), "{pieces:?}: no reply to step {number}");
     }
     player.close()
 }
@@ -442,7 +442,7 @@ fn bad_calls_do_not_affect_other_clients() {
     assert_eq!(app.drain("APP.GOOD").len(), 1);
     let after = service.resident_kib();
     eprintln!(
-        "bad_calls: {} answers, {} of {CONVERSATIONS} went on to MQDISC, {rounds} good rounds; \
+        "bad_calls: {} replies, {} of {CONVERSATIONS} reached MQDISC, {rounds} good rounds; \
          memory {before} KiB before, {after} KiB after",
         replies.into_inner(),
         finished.into_inner()

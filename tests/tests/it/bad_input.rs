@@ -56,7 +56,7 @@ fn device_bytes() -> Vec<u8> {
     let mut device = mqe::device_end::Device::new(now, settings, mqe::device_end::DeviceState::default());
     device.connected(now);
     let bytes: Vec<u8> = std::iter::from_fn(|| device.poll_output()).flatten().collect();
-    assert!(bytes.len() > 8, "HELLO is said");
+    assert!(bytes.len() > 8, "the device sends HELLO");
     bytes
 }
 
@@ -113,7 +113,7 @@ fn read_to_end(stream: &mut TcpStream) {
             Ok(0) => return,
             Ok(_) => {}
             Err(error) if error.kind() == ErrorKind::ConnectionReset => return,
-            Err(error) => panic!("the service does not end a bad connection: {error}"),
+            Err(error) => panic!("the service did not close a bad connection: {error}"),
         }
     }
 }
@@ -201,7 +201,7 @@ fn bad_connections_close_without_affecting_others() {
 
     let log = service.log();
     let silent: Vec<&u16> = reported.iter().filter(|port| !logs_close_reason(&log, **port)).collect();
-    assert!(silent.is_empty(), "{} of {} ended without a reason in the log", silent.len(), reported.len());
+    assert!(silent.is_empty(), "{} of {} closed without a reason in the log", silent.len(), reported.len());
     assert!(!log.contains("panicked"), "{log}");
 }
 
@@ -234,7 +234,7 @@ fn incomplete_handshakes_time_out() {
         stream.write_all(bytes).unwrap();
         let port = stream.local_addr().unwrap().port();
         read_to_end(&mut stream);
-        assert!(begun.elapsed() >= Duration::from_millis(900), "{what}: ended after {:?}", begun.elapsed());
+        assert!(begun.elapsed() >= Duration::from_millis(900), "{what}: closed after {:?}", begun.elapsed());
         drop(stream);
         wait::until(what, CLOSE_TIMEOUT, || logs_close_reason(&service.log(), port).then_some(()));
     }

@@ -141,7 +141,7 @@ fn alter_and_start_validate_exits() {
     service.mqsc(&format!("{alter} SCYEXIT('/opt/exits/sec(Check)')"));
     assert!(service.try_mqsc("START CHANNEL(DEV.APP.SVRCONN)").0.contains("AMQ9535"));
     let connect = || Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).map(drop);
-    assert_eq!(reason(connect()), Reason::CHANNEL_NOT_AVAILABLE, "an exit that is missing lets nobody in");
+    assert_eq!(reason(connect()), Reason::CHANNEL_NOT_AVAILABLE, "a missing exit must refuse all connections");
     for (list, accepted) in [("from=10.*", false), ("from=127.0.0.1", true)] {
         service.mqsc(&format!("{alter} SCYEXIT('allow-partners') SCYDATA('{list}')"));
         assert_eq!(connect().is_ok(), accepted, "{list}");

@@ -89,7 +89,7 @@ fn sender_honours_batchint_convert_and_discint() {
     // The data is put in EBCDIC, and must arrive in the code page of the partner's headers.
     let md = Mqmd { ccsid: Ccsid(500), ..persistent() };
     from.put_md("DEV.QUEUE.1", "QM.TWO", md.clone(), &b"\x96\x95\x85"[..]).unwrap();
-    wait::until("a batch that gathers", TIMEOUT, || {
+    wait::until("a partly filled batch", TIMEOUT, || {
         one.mqsc("DISPLAY CHSTATUS(ONE.TWO) CURMSGS").contains("CURMSGS(1)").then_some(())
     });
     assert_eq!(two.depth("DEV.QUEUE.1"), 0);
@@ -139,7 +139,7 @@ fn resolve_explains_and_settles_in_doubt_batch() {
     from.put_one("DEV.QUEUE.1", "QM.TWO", "in doubt").unwrap();
     cuts.arm(Fault::DisconnectAfter(2), None);
     channel.start(&one, &two);
-    wait::until("a doubt", TIMEOUT, || one.log().contains("when the confirmation").then_some(()));
+    wait::until("an in-doubt batch", TIMEOUT, || one.log().contains("when the confirmation").then_some(()));
     channel.wait_until(&one, "INACTIVE");
     let resolve = ["channels", "resolve", "ONE.TWO"];
     let output = run_tool(&one, &[&resolve[..], &["--dry-run"]].concat());
@@ -247,9 +247,9 @@ fn delivery_is_exactly_once_across_disconnects() {
         one.mqsc(&format!("STOP CHANNEL({name}) MODE(FORCE) STATUS(INACTIVE) IGNSTATE(YES)"));
         channel.wait_until(&one, "INACTIVE");
     }
-    assert_eq!(to.drain("DEV.QUEUE.1").len(), 0, "nothing comes twice");
+    assert_eq!(to.drain("DEV.QUEUE.1").len(), 0, "no message is duplicated");
     // Not every fault fires, because some rounds finish before they reach the later segment numbers.
-    assert!(cut >= 16, "{cut} cuts");
+    assert!(cut >= 16, "{cut} faults fired");
 }
 
 #[test]
@@ -296,14 +296,14 @@ fn maxinst_refuses_clients_without_leaking_sockets() {
         service.mqsc(&format!("ALTER CHANNEL(DEV.APP.SVRCONN) CHLTYPE(SVRCONN) {limits}"));
         for _ in 0..tools::count(100, 5) {
             let mut five: Vec<Mq> =
-                (0..5).map(|_| wait::until("a place", TIMEOUT, || connect().ok())).collect();
+                (0..5).map(|_| wait::until("a free channel instance", TIMEOUT, || connect().ok())).collect();
             assert_eq!(reason(connect().map(drop)), Reason::CHANNEL_NOT_AVAILABLE);
             assert_eq!(service.mqsc("DISPLAY CHSTATUS(DEV.APP.*)").matches("STATUS(RUNNING)").count(), 5);
             five[0].open("DEV.QUEUE.1", "", OpenOptions::OUTPUT).unwrap();
         }
         wait_for_log(&service, named);
     }
-    wait::until("as few sockets as before", TIMEOUT, || (sockets() <= before).then_some(()));
+    wait::until("the sockets are closed", TIMEOUT, || (sockets() <= before).then_some(()));
 }
 
 #[test]
@@ -313,7 +313,7 @@ fn forced_stop_disconnects_idle_clients() {
     let connect = || Mq::connect(&service.connect_options("DEV.APP.SVRCONN"));
     let (mut idle, mut other) = (connect().unwrap(), app(&service));
     service.mqsc("STOP CHANNEL(DEV.APP.SVRCONN) MODE(FORCE) STATUS(INACTIVE)");
-    wait::until("its place", TIMEOUT, || connect().ok()).commit().unwrap();
+    wait::until("a free channel instance", TIMEOUT, || connect().ok()).commit().unwrap();
     assert_eq!(reason(idle.commit()), Reason::CONNECTION_BROKEN);
     other.commit().unwrap();
 }

@@ -93,7 +93,7 @@ fn rules_retry_forward_and_discard_dead_letters() {
     ] {
         assert!(output.contains(part), "{output}");
     }
-    assert_eq!(service.depth(DEAD), all, "a dry run touches nothing");
+    assert_eq!(service.depth(DEAD), all, "a dry run changes nothing");
 
     let (status, output) = status_and_output(&tool(&service, &["runmqdlq", DEAD, "QM1", "-f", "dead.rules"]));
     assert_eq!(status, 4, "{output}");
@@ -198,7 +198,7 @@ fn handler_service_starts_and_stops_with_qmgr() {
     assert_eq!(linked::get_texts(&mut connect_admin(&service), "DEV.QUEUE.1", 1), ["by itself"]);
     let waits =
         || service.mqsc("DISPLAY CHSTATUS(DEV.ADMIN.SVRCONN)").contains("SUBSTATE(MQGET)").then_some(());
-    wait::until("a handler that waits", TIMEOUT, waits);
+    wait::until("the handler is waiting in MQGET", TIMEOUT, waits);
     service.stop();
     assert!(!service.log().contains("exit status: 8"), "{}", service.log());
 }

@@ -52,7 +52,7 @@ fn bad_addresses_are_dead_lettered_without_blocking() {
         assert_eq!(got.md.persistence, Persistence::PERSISTENT, "{queue}");
         assert_eq!(&body[..], format!("bad {index}").as_bytes(), "{queue}");
     }
-    let status = wait::until("what is on disk in the counts", TIMEOUT, || {
+    let status = wait::until("the counters include the discarded message", TIMEOUT, || {
         Some(service.status()).filter(|status| status["sources"][0]["discarded"] == 1)
     });
     assert_eq!(status["sources"][0]["state"], "RUNNING", "{status:#}");

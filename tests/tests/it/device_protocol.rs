@@ -78,7 +78,7 @@ fn idle_sockets_do_not_lock_out_devices() {
         assert_eq!(device.get(1)[0].1, queue);
     }
     silent[0].set_read_timeout(Some(TIMEOUT)).unwrap();
-    assert_eq!((&silent[0]).read(&mut [0]).unwrap(), 0, "the oldest has given way");
+    assert_eq!((&silent[0]).read(&mut [0]).unwrap(), 0, "the oldest idle socket is closed");
     // Logged-in devices do count towards the connection limit.
     let mut third = FrameClient::open(service.devices());
     third.send(&Frame::Hello(Hello::new("DEV3".parse().unwrap())));
@@ -93,7 +93,7 @@ fn half_open_connection_times_out_and_redelivers() {
     let mut device = connect(&service, "DEV1");
     let got = device.get(1);
     assert!(matches!(device.receive(), Frame::Error { code: ErrorCode::TIMED_OUT, .. }));
-    wait::until("the end of the session", TIMEOUT, || {
+    wait::until("the session is closed", TIMEOUT, || {
         (service.device("DEV1")?["connected"] == false).then_some(())
     });
     assert_eq!(device.reconnect(service.devices(), "DEV1").get(1), got);
@@ -107,7 +107,7 @@ fn flooding_device_does_not_block_others() {
     flood.set_nonblocking(true).unwrap();
     let requests =
         Frame::Get { messages: u32::MAX, bytes: u32::MAX, wait_ms: 0 }.to_bytes(RequestId(1)).repeat(10_000);
-    assert!((0..300).any(|_| flood.write_all(&requests).is_err()), "the gateway takes in all of it");
+    assert!((0..300).any(|_| flood.write_all(&requests).is_err()), "the gateway applies no backpressure");
     let mut good = connect(&service, "DEV2");
     // The message exceeds the burst size, so it also has to wait for the rate limiter.
     let text = "x".repeat(130_000);

@@ -57,9 +57,9 @@ fn indirect_puts_require_put_authority() {
         is_refused("a report");
     }
     send_command(&mut eve, CommandId::PING_Q_MGR, Vec::new(), "PAYMENTS");
-    is_refused("an answer of the command server");
+    is_refused("a reply of the command server");
     eve.put_one("PAYMENTS", "GATE1", "pay eve").unwrap();
-    is_refused("by way of the gateway");
+    is_refused("a put routed through the gateway");
 }
 
 #[test]

@@ -70,7 +70,7 @@ fn stop_keeps_only_committed_work() {
     let left = app.drain("DEV.QUEUE.1");
     let texts: Vec<_> = left.iter().map(|got| String::from_utf8_lossy(&got.data).into_owned()).collect();
     assert_eq!(texts, ["first", "second"]);
-    assert_eq!(left[0].md.backout_count, 1, "the stop backed its get out");
+    assert_eq!(left[0].md.backout_count, 1, "the shutdown backed out the GET");
 }
 
 #[test]

@@ -59,7 +59,7 @@ fn ha_report(node: &Service) -> Value {
 /// Waits until the node is a standby that reports `problem`.
 #[track_caller]
 fn wait_for_standby_problem(node: &Service, problem: &str) {
-    wait::until(&format!("a standby that says {problem:?}"), TIMEOUT, || {
+    wait::until(&format!("a standby that reports {problem:?}"), TIMEOUT, || {
         let report: Value = serde_json::from_str(&node.try_get("/ha").ok()?.1).ok()?;
         (report["role"] == "standby" && report["problem"].as_str()?.contains(problem)).then_some(())
     });

@@ -150,9 +150,9 @@ fn payload_numbers(messages: &[Value]) -> BTreeSet<usize> {
     let payload = |message: &Value| message["payload"].as_str().unwrap().to_owned();
     let numbers: Vec<usize> =
         messages.iter().map(|message| payload(message).split_once(':').unwrap().0.parse().unwrap()).collect();
-    assert!(numbers.is_sorted(), "the order is lost: {numbers:?}");
+    assert!(numbers.is_sorted(), "messages are out of order: {numbers:?}");
     let set: BTreeSet<usize> = numbers.iter().copied().collect();
-    assert_eq!(set.len(), numbers.len(), "a message came twice: {numbers:?}");
+    assert_eq!(set.len(), numbers.len(), "a message is duplicated: {numbers:?}");
     set
 }
 

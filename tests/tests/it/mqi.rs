@@ -46,24 +46,24 @@ struct Row {
 
 #[test]
 fn mqi_without_shared_conversations() {
-    run_all("shape A", &ProtocolVariant { sharing: 0, config: "" });
+    run_all("unshared conversations", &ProtocolVariant { sharing: 0, config: "" });
 }
 
 #[test]
 fn mqi_with_shared_conversations() {
-    run_all("shape B", &ProtocolVariant { sharing: 10, config: "" });
+    run_all("shared conversations", &ProtocolVariant { sharing: 10, config: "" });
 }
 
 #[test]
 fn mqi_at_fap_13() {
     let variant = ProtocolVariant { sharing: 10, config: "[queue_manager]\nfap_level_max = 13\n" };
-    run_all_or_subset("shape B, FAP 13", &variant);
+    run_all_or_subset("shared conversations, FAP 13", &variant);
 }
 
 #[test]
 fn mqi_big_endian() {
     let variant = ProtocolVariant { sharing: 10, config: "[queue_manager]\nbyte_order = \"big\"\n" };
-    run_all_or_subset("shape B, big-endian", &variant);
+    run_all_or_subset("shared conversations, big-endian", &variant);
 }
 
 /// Runs the cases in the subfolders, each of which needs a differently configured queue manager.
@@ -103,7 +103,7 @@ fn case_tables_are_well_formed() {
     let rows: Vec<Row> = all.iter().flat_map(|folder| rows(folder)).collect();
     let mut ids = BTreeSet::new();
     for row in &rows {
-        assert!(ids.insert(&row.id), "{} is there twice", row.id);
+        assert!(ids.insert(&row.id), "{} is duplicated", row.id);
         assert!(row.completion <= 2, "{}: completion code {}", row.id, row.completion);
         assert_eq!(row.completion == 0, row.reason == 0, "{}: {}/{}", row.id, row.completion, row.reason);
         assert!(is_source_reference(&row.section), "{}: no section: {:?}", row.id, row.section);
@@ -122,14 +122,14 @@ fn every_reason_code_is_accounted_for() {
     let (mut numbers, mut with_cases, mut without_cases) = (BTreeSet::new(), 0, 0);
     for line in table.lines().skip(1) {
         let fields: Vec<&str> = line.split('\t').collect();
-        let [number, name, ids, why] = fields[..] else { panic!("four fields: {line}") };
+        let [number, name, ids, why] = fields[..] else { panic!("expected four fields: {line}") };
         let reason: u32 = number.parse().unwrap();
-        assert!(numbers.insert(reason), "{reason} is there twice");
-        assert!(!name.is_empty() && ids.is_empty() != why.is_empty(), "cases, or why there are none: {line}");
+        assert!(numbers.insert(reason), "{reason} is duplicated");
+        assert!(!name.is_empty() && ids.is_empty() != why.is_empty(), "expected either cases or an explanation: {line}");
         for id in ids.split_whitespace() {
             let row = rows.iter().find(|row| row.id == id);
             let row = row.unwrap_or_else(|| panic!("{reason} {name}: there is no case {id}"));
-            assert_eq!(row.reason, reason, "{id} is of another reason");
+            assert_eq!(row.reason, reason, "{id} has a different reason code");
         }
         if ids.is_empty() {
             without_cases += 1;
@@ -138,7 +138,7 @@ fn every_reason_code_is_accounted_for() {
         }
     }
     assert!(numbers.len() >= REASONS_MIN, "{} reasons", numbers.len());
-    println!("{} reasons: {with_cases} with cases, {without_cases} with why there are none", numbers.len());
+    println!("{} reasons: {with_cases} with cases, {without_cases} with an explanation", numbers.len());
 }
 
 /// Returns whether `text` names the source of an expected result.
@@ -172,7 +172,7 @@ fn parse_table(text: &str) -> Vec<Row> {
     let row = |line: &str| {
         let cells: Vec<&str> = line.split('\t').collect();
         let [id, _verb, _options, _state, completion, reason, section] = cells[..] else {
-            panic!("not seven cells: {line}");
+            panic!("expected seven cells: {line}");
         };
         Row {
             id: id.to_owned(),
@@ -229,11 +229,11 @@ fn run_rows(
     let passed: BTreeSet<String> =
         ended.stdout.lines().filter_map(|line| line.strip_prefix("ok ")).map(str::to_owned).collect();
     let failed: Vec<&str> = ended.stdout.lines().filter(|line| line.starts_with("FAILED")).collect();
-    println!("{name}: {} rows, {} as the table says, {} not", expected_ids.len(), passed.len(), failed.len());
+    println!("{name}: {} rows, {} passed, {} failed", expected_ids.len(), passed.len(), failed.len());
     let missing: Vec<&String> = expected_ids.difference(&passed).collect();
     assert!(
         failed.is_empty() && missing.is_empty() && ended.status.success(),
-        "{name}: {failed:#?}\nnot good: {missing:?}\n{}",
+        "{name}: {failed:#?}\nnot passed: {missing:?}\n{}",
         ended.stderr
     );
 }

@@ -89,7 +89,7 @@ fn scripts_give_expected_responses() {
             }
         }
     }
-    assert!(failures.is_empty(), "{} wrong:\n{}", failures.len(), failures.join("\n"));
+    assert!(failures.is_empty(), "{} failures:\n{}", failures.len(), failures.join("\n"));
     assert!(commands > 330, "{commands}");
 }
 
@@ -115,7 +115,7 @@ fn check(
         let counts = ["read", "syntax_errors", "not_processed"].map(|key| expected[key].as_u64().unwrap());
         if session.summary() != counts {
             failures.push(format!(
-                "{file}: closing {:?}, {counts:?} expected\n{}",
+                "{file}: summary {:?}, {counts:?} expected\n{}",
                 session.summary(),
                 session.out
             ));
@@ -148,7 +148,7 @@ fn check_command(
         anyhow::bail!("{message} is missing:\n{response}");
     }
     if expected["outcome"] == "accepted-not-enforced" && !response.contains("not enforced") {
-        anyhow::bail!("should say that it is not enforced:\n{response}");
+        anyhow::bail!("should report that it is not enforced:\n{response}");
     }
     for piece in expected["shows"].as_array().into_iter().flatten() {
         if !response.contains(piece.as_str().unwrap()) {
@@ -221,7 +221,7 @@ fn check_second_run(session: &RunmqscOutput, expected: &Value, file: &str, failu
         let message = command["msg"].as_str().filter(|_| command["sure"] != false);
         if message.is_some_and(|message| !response.contains(message)) {
             failures.push(format!(
-                "{file}, again, command {}: {} is missing:\n{response}",
+                "{file}, second run, command {}: {} is missing:\n{response}",
                 command["n"], command["msg"]
             ));
         }

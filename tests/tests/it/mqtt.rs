@@ -208,7 +208,7 @@ fn qos_0_delivery_requires_class_opt_in() {
     // Publish more than the flow control credit allows, and then close the connection.
     (0..200).for_each(|_| strict.send(Packet::Publish(publish(OUT, QoS::AtMostOnce, 0, "fire"))));
     drop(strict);
-    wait::until("all of them", TIMEOUT, || (service.depth("DEV.QUEUE.1") == 200).then_some(()));
+    wait::until("all 200 messages", TIMEOUT, || (service.depth("DEV.QUEUE.1") == 200).then_some(()));
     assert_eq!(app(&service).drain("DEV.QUEUE.1")[0].md.persistence, Persistence::NOT_PERSISTENT);
 }
 

@@ -173,7 +173,7 @@ fn lists_sources_and_exits() {
     app.put_one("NOWHERE", "GATE1", "dead").unwrap();
     device(&gateway, "DEV00001").pull(2);
     device(&gateway, "DEV00001").push("DEV.QUEUE.1", &["up".to_owned()]);
-    wait::until("all of it", TIMEOUT, || {
+    wait::until("the source and outbox counters", TIMEOUT, || {
         let [remote, outbox] = ["remote", "outbox"].map(|kind| gateway.source(kind));
         (remote["moved"] == 2
             && remote["parked"] == 1

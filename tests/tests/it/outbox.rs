@@ -125,7 +125,7 @@ fn put_wait_acknowledges_after_remote_commit() {
         let taken = gateway.device("DEV00001").unwrap()["counters"]["put_taken"].as_u64();
         assert_eq!(taken.unwrap_or(0), 0, "{what}");
     };
-    waiting(&gateway, "three puts that wait");
+    waiting(&gateway, "three waiting puts");
     gateway.kill();
     gateway.restart();
     waiting(&gateway, "the same three puts, with the device connected again");
@@ -153,7 +153,7 @@ fn expired_put_is_reported_and_counted() {
     put(&gateway, "DEV00001", "DEV.QUEUE.1", &["late".to_owned(), "late, with a report".to_owned()], late);
     put(&gateway, "DEV00001", "DEV.QUEUE.1", &["in time".to_owned()], |_| {});
     let moved = || (outbox(&gateway)["moved"] == 1).then_some(());
-    wait::until("the one in time", TIMEOUT, moved);
+    wait::until("the unexpired put", TIMEOUT, moved);
     let mut app = app(&hq);
     assert_eq!(drain_texts(&mut app, "DEV.QUEUE.1"), ["in time"]);
     let reports = app.drain("DEV.QUEUE.2");
@@ -217,8 +217,8 @@ fn oversized_put_is_parked_or_refused() {
     gateway.restart();
     gateway.wait_until_source("outbox", "RUNNING");
     put(&gateway, "DEV00001", "DEV.QUEUE.1", &[text_of_length(100_000), "behind it".to_owned()], |_| {});
-    wait::until("the one behind it", TIMEOUT, || (hq.depth("DEV.QUEUE.1") == 1).then_some(()));
-    wait::until("the long one", TIMEOUT, || (outbox(&gateway)["parked"] == 1).then_some(()));
+    wait::until("the next message", TIMEOUT, || (hq.depth("DEV.QUEUE.1") == 1).then_some(()));
+    wait::until("the oversized message is parked", TIMEOUT, || (outbox(&gateway)["parked"] == 1).then_some(()));
     assert!(run_tool(&gateway, &["park", "list"]).contains("GATE1"));
 
     let waiting = self::gateway(&hq, "put_wait = true", "");
@@ -272,7 +272,7 @@ fn oversized_message_blocks_source_until_maxmsgl_raised() {
     });
     assert!(reason.contains("GATE1") && reason.contains("DEV.ADMIN.SVRCONN"), "{reason}");
     assert!(gateway.status()["problems"].to_string().contains("MAXMSGL"));
-    assert_eq!(hq.depth("GATE1"), 2, "they are kept");
+    assert_eq!(hq.depth("GATE1"), 2, "both messages stay on the queue");
     hq.stop();
     define(&hq, &set_maxmsgl(200_000));
     hq.restart();
@@ -300,12 +300,12 @@ fn corrupt_entry_blocks_its_device_until_dropped() {
         let problems = status["problems"].as_array().unwrap().clone();
         problems.iter().map(Value::to_string).find(|problem| problem.contains("sources drop hq"))
     };
-    let problem_text = wait::until("what to do", TIMEOUT, || problem(&gateway));
+    let problem_text = wait::until("a problem that names the drop command", TIMEOUT, || problem(&gateway));
     let id = problem_text.rsplit("sources drop hq ").next().unwrap().split('`').next().unwrap().to_owned();
     run_tool(&gateway, &["sources", "drop", "hq", &id]);
     wait_for_outbox_depth(&gateway, 0);
     assert_eq!(drain_texts(&mut app, "DEV.QUEUE.1"), ["behind it"]);
-    wait::until("no problem any more", TIMEOUT, || problem(&gateway).is_none().then_some(()));
+    wait::until("the problem is cleared", TIMEOUT, || problem(&gateway).is_none().then_some(()));
     assert!(gateway.log().contains("was dropped and its message is lost"));
     // Repeating the command fails, so it cannot drop another entry.
     let again =

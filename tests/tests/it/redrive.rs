@@ -109,5 +109,5 @@ fn refused_letter_is_retried_once_per_run() {
     assert!(predicted_puts(&dry) == 20 && dry.contains("return if the cause persists"), "{dry}");
     let real = run_tool(&service, &["re-drive"]);
     assert!(real.contains(": 20 put, ") && real.contains("return if the cause persists"), "{real}");
-    wait::until("the letters", TIMEOUT, || (service.depth(DEAD) == 20).then_some(()));
+    wait::until("the dead letters", TIMEOUT, || (service.depth(DEAD) == 20).then_some(()));
 }

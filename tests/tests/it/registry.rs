@@ -184,7 +184,7 @@ fn removes_device_with_messages_in_each_mode() {
     // The exit status is not checked, because the device may be notified of its removal before it
     // disconnects.
     assert!(device(&service, "DEV2").start_pull(&["--max", "1"]).wait(TIMEOUT).stdout.contains("ORDERS"));
-    wait::until("the end of the drain", TIMEOUT, || service.device("DEV2").is_none().then_some(()));
+    wait::until("the drained device is removed", TIMEOUT, || service.device("DEV2").is_none().then_some(()));
     let area = &service.status()["area"];
     let ends = &area["ends"];
     assert_eq!(

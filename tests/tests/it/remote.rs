@@ -88,14 +88,14 @@ fn senders_get_coa_cod_and_exception_reports() {
     assert_eq!(device(&gateway, "DEV00001").pull(1)[0]["payload"], "some text");
     expect(Feedback::COD, "some text", "the report on delivery");
     put(&mut sender, "ORDERS%PUMP9", md(ReportOptions::COA));
-    expect(Feedback::COA, "", "the report on arrival of what is parked");
+    expect(Feedback::COA, "", "the COA for a parked message");
     run_tool(&gateway, &["park", "release", "--device", "PUMP9"]);
     assert_eq!(device(&gateway, "PUMP9").pull(1)[0]["payload"], "some text");
     assert_eq!(hq.depth("DEV.QUEUE.2"), 0, "it arrived once");
     put(&mut sender, "NOWHERE", md(ReportOptions::EXCEPTION | ReportOptions::DISCARD_MSG));
     expect(Feedback(Reason::UNKNOWN_OBJECT_NAME.0), "", "the report of an exception");
-    assert_eq!(hq.depth(DEAD), 0, "discarded, as the sender wants it");
-    wait::until("the count of it", TIMEOUT, || (gateway.source("remote")["discarded"] == 1).then_some(()));
+    assert_eq!(hq.depth(DEAD), 0, "discarded, as the sender requested");
+    wait::until("the discard is counted", TIMEOUT, || (gateway.source("remote")["discarded"] == 1).then_some(()));
     assert_eq!(gateway.source("remote")["dead_lettered"], 0);
 }
 
@@ -151,7 +151,7 @@ fn compat_rule_retries_then_stops_source() {
     gateway.wait_until_source("remote", "STOPPED");
     let reason = gateway.source("remote")["reason"].as_str().unwrap().to_owned();
     assert!(reason.contains("by rule") && reason.contains("ORDERS%PUMP7"), "{reason}");
-    assert_eq!(hq.depth("GATE1"), 2, "it and what is behind it");
+    assert_eq!(hq.depth("GATE1"), 2, "the blocked message and the one after it");
     assert_eq!(device(&gateway, "DEV00001").pull(1)[0]["payload"], "before");
     run_tool(&gateway, &["devices", "add", "PUMP7"]);
     run_tool(&gateway, &["sources", "start", "hq"]);

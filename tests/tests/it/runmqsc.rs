@@ -239,7 +239,7 @@ fn dump_recreates_same_objects() {
     let one = dump(&service, &["-t", "queue", "-n", "K.L", "-o", "1line"]);
     assert_eq!((one.lines().count(), one.contains("MAXDEPTH(7)")), (2, true), "{one}");
     service.stop();
-    assert_eq!(dump(&service, &[]), dumped, "of a stopped queue manager");
+    assert_eq!(dump(&service, &[]), dumped, "the dump of a stopped queue manager");
 }
 
 #[test]

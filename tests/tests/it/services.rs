@@ -49,7 +49,7 @@ fn service_programs_start_and_stop() {
     let (first, sleeps) = (running(&service, "MONITOR"), running(&service, "SLEEPS"));
     assert!(service_pid(&service, "ONCE").is_none());
     mqsc(&service, "STOP SERVICE(SLEEPS)");
-    wait::until("the end of SLEEPS", TIMEOUT, || {
+    wait::until("SLEEPS has exited", TIMEOUT, || {
         (service_pid(&service, "SLEEPS").is_none() && !is_alive(sleeps)).then_some(())
     });
 
@@ -58,7 +58,7 @@ fn service_programs_start_and_stop() {
     wait_for_lines(&service.folder().join("started"), 1);
 
     service.stop();
-    assert!(!is_alive(first), "it ends with the queue manager");
+    assert!(!is_alive(first), "the monitor must exit with the queue manager");
     service.restart();
     assert_ne!(running(&service, "MONITOR"), first);
     put_trigger(&mut connect_admin(&service), &trigger_for(&program, ""));
@@ -68,7 +68,7 @@ fn service_programs_start_and_stop() {
 
     // A service that cannot start logs the reason, and is not shown as running.
     mqsc(&service, "DEFINE SERVICE(GONE) SERVTYPE(SERVER) STARTCMD('/no/such/program')\nSTART SERVICE(GONE)");
-    wait::until("why it does not start", TIMEOUT, || {
+    wait::until("the start failure is logged", TIMEOUT, || {
         service.log().contains("/no/such/program").then_some(())
     });
     assert!(service_pid(&service, "GONE").is_none());

@@ -37,7 +37,7 @@ fn fleet_reports_despite_unwritable_stderr() {
         let mut command = simulator(&service, &args);
         let mut fleet =
             command.env("RUST_LOG", "trace").stdout(Stdio::null()).stderr(stderr).spawn().unwrap();
-        assert!(wait::until("the fleet ends", TIMEOUT, || fleet.try_wait().unwrap()).success());
+        assert!(wait::until("the fleet exits", TIMEOUT, || fleet.try_wait().unwrap()).success());
         let report = std::fs::read(service.folder().join("fleet.json")).unwrap();
         let report: Value = serde_json::from_slice(&report).unwrap();
         let connects = &report["connect_latency"];

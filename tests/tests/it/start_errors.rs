@@ -26,9 +26,9 @@ fn run(folder: &Path, args: &[&str]) -> Finished {
 #[track_caller]
 fn assert_start_failed(ended: &Finished, status: i32, parts: &[&str]) {
     assert_eq!(ended.status.code(), Some(status), "{}", ended.stderr);
-    assert_eq!(ended.stdout, "", "nothing is for standard output");
+    assert_eq!(ended.stdout, "", "standard output must be empty");
     let errors: Vec<&str> = ended.stderr.lines().filter(|line| line.starts_with("mqe-gateway: ")).collect();
-    assert_eq!(errors.len(), 1, "one line says it:\n{}", ended.stderr);
+    assert_eq!(errors.len(), 1, "expected exactly one error line:\n{}", ended.stderr);
     for part in parts {
         assert!(errors[0].contains(part), "{part:?} is not in: {}", errors[0]);
     }
@@ -80,7 +80,7 @@ fn rejects_invalid_configuration() {
         fs::write(folder.path().join("mqe-gateway.toml"), config).unwrap();
         assert_start_failed(&run(folder.path(), &["run", "--data", "data"]), status, parts);
         assert_check_failed(&run(folder.path(), &["check"]), parts);
-        assert!(!folder.path().join("data").exists(), "a start that was refused left something behind");
+        assert!(!folder.path().join("data").exists(), "a refused start must not create the data directory");
     };
     check("[queue_manager]\nname = \"QM1\n", 1, &["mqe-gateway.toml:2:"]);
     check("[devises]\n", 1, &["mqe-gateway.toml:1:", "devises", "devices"]);

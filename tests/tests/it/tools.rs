@@ -369,7 +369,7 @@ fn dspmq_shows_quiescing_and_immediate_stop() {
     app.get(handle, GetOptions::SYNCPOINT, Duration::ZERO).unwrap().unwrap();
     service.process().terminate();
     let quiescing = dspmq_line("QM1", "Quiescing");
-    wait::until("a service that quiesces", TIMEOUT, || {
+    wait::until("the service is quiescing", TIMEOUT, || {
         (run_tool(&service, &["dspmq"]) == quiescing).then_some(())
     });
     service.process().terminate();

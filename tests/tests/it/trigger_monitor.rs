@@ -35,7 +35,7 @@ pub(crate) fn start_monitor(service: &Service, name: &str, args: &[&str]) -> Pro
         .args(["--connect", &service.server("DEV.ADMIN.SVRCONN")]);
     command.current_dir(service.folder());
     let process = Process::start(name, command, service.folder());
-    wait::until("a monitor that waits", TIMEOUT, || {
+    wait::until("the monitor is waiting for trigger messages", TIMEOUT, || {
         process.log().contains("waiting for trigger messages").then_some(())
     });
     process
@@ -141,7 +141,7 @@ fn failed_start_is_dead_lettered() {
     }
     let (header, data) = dead_letter(&letters[cases.len()]);
     assert_eq!((header.reason, &data[..]), (Reason(Feedback::TM_ERROR.0), &b"not a trigger message"[..]));
-    wait::until("the end of the program in the log", TIMEOUT, || {
+    wait::until("the program's exit is logged", TIMEOUT, || {
         monitor.log().contains("exit status: 3").then_some(())
     });
     assert!(monitor.log().contains("--shell"), "{}", monitor.log());
@@ -202,7 +202,7 @@ fn monitors_share_queue_and_reconnect() {
     service.kill();
     service.restart();
     let waits = |monitor: &Process| monitor.log().matches("waiting for trigger messages").count() == 2;
-    wait::until("both monitors again", TIMEOUT, || monitors.iter().all(waits).then_some(()));
+    wait::until("both monitors have reconnected", TIMEOUT, || monitors.iter().all(waits).then_some(()));
     let pipe = service.folder().join("pipe");
     rustix::fs::mkfifoat(rustix::fs::CWD, &pipe, rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR).unwrap();
     let program = write_script(&service, "waits", "echo started >> log; head -c 1 pipe; echo ended >> log");

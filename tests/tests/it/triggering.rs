@@ -200,7 +200,7 @@ fn unmet_conditions_start_no_program() {
     let started = |queue: &str| {
         monitor.log().lines().any(|line| line.contains("program started") && line.contains(queue))
     };
-    wait::until("a program for what is urgent", TIMEOUT, || started("UNMET.F").then_some(()));
+    wait::until("a program for the urgent message", TIMEOUT, || started("UNMET.F").then_some(()));
 
     // With the dead-letter queue inhibited, each trigger message is discarded with a warning, and the monitor
     // continues.
@@ -209,7 +209,7 @@ fn unmet_conditions_start_no_program() {
         put(&mut app, &format!("UNMET.{queue}"), "another message");
     }
     let discarded = || monitor.log().matches("trigger message discarded").count();
-    wait::until("two warnings of the monitor", TIMEOUT, || (discarded() == 2).then_some(()));
+    wait::until("two warnings from the monitor", TIMEOUT, || (discarded() == 2).then_some(()));
     app.put_md("UNMET.F", "", Mqmd { priority: 5, ..persistent() }, "urgent").unwrap();
     wait::until("another program", TIMEOUT, || {
         (monitor.log().matches("queue=UNMET.F").count() > 2).then_some(())

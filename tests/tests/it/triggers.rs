@@ -60,7 +60,7 @@ fn explain_trigger_lists_unmet_conditions() {
         "{report:#}"
     );
     let trigger = admin.get_one(init, TIMEOUT);
-    assert_eq!(trigger.data.len(), 684, "the one for the message that waited");
+    assert_eq!(trigger.data.len(), 684, "a trigger message for the message that was already queued");
 
     let error = expect_refusal(&service, &["explain-trigger", "NOT.DEFINED"]);
     assert!(error.contains("NOT.DEFINED") && error.contains("2085"), "{error}");

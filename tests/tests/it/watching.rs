@@ -112,7 +112,7 @@ fn device_list_filters_sorts_and_pages() {
     assert_contains(metrics, "mqe_devices_with_messages 4\n");
 
     drop(connected);
-    wait::until("the close", TIMEOUT, || (service.device("DEV0")?["connected"] == false).then_some(()));
+    wait::until("the disconnect", TIMEOUT, || (service.device("DEV0")?["connected"] == false).then_some(()));
     let before = run_json(&service, "devices list");
     assert!(before[0]["last_seen_ms"].is_u64() && before[1]["oldest_ms"].is_u64(), "{before}");
     service.stop();
@@ -210,7 +210,7 @@ fn reading_message_requires_audit_entry() {
     fs::write(service.data().join("admin.token"), "0".repeat(64)).unwrap();
     assert_contains(expect_refusal(&service, &["status"]), "invalid token");
     let access = || fs::read_to_string(service.data().join("audit-access.jsonl")).ok();
-    wait::until("the line", TIMEOUT, || access().filter(|lines| lines.contains("invalid token")));
+    wait::until("the audit entry", TIMEOUT, || access().filter(|lines| lines.contains("invalid token")));
 }
 
 #[test]
@@ -231,7 +231,7 @@ fn removing_in_doubt_message_requires_force() {
     assert_contains(expect_refusal(&service, &["messages", "DEV1", "--remove", &ids[2]]), "--force");
     run_tool(&service, &["messages", "DEV1", "--remove", &ids[2], "--force"]);
     assert_contains(run_tool(&service, &["devices", "purge", "DEV1"]), "0 messages");
-    assert_eq!(run_tool(&service, &["park", "purge"]), "", "an act that changes nothing is answered too");
+    assert_eq!(run_tool(&service, &["park", "purge"]), "", "a command that changes nothing still gets a response");
     service.kill();
     service.restart();
     let device = service.device("DEV1").unwrap();
@@ -306,7 +306,7 @@ fn trace_finds_message_by_any_id() {
         "the message is waiting for DEV2",
     );
     assert_contains(expect_refusal(&service, &["trace", &delivered]), "the history goes back to");
-    assert_eq!(run_json(&service, "messages DEV2"), waiting, "with its age");
+    assert_eq!(run_json(&service, "messages DEV2"), waiting, "the message's age survives too");
 }
 
 #[test]

@@ -91,7 +91,7 @@ impl ClientConfig {
 }
 
 /// An event that a client connection reports to its caller.
-#[expect(clippy::large_enum_variant, reason = "moved once or twice; a box would be one allocation a call")]
+#[expect(clippy::large_enum_variant, reason = "rarely moved, and boxing would allocate on every call")]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClientEvent {
     /// The connection is established and accepts calls.

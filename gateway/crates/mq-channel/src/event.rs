@@ -14,7 +14,7 @@ pub struct CallId {
 }
 
 /// An event that the caller of a server connection must handle.
-#[expect(clippy::large_enum_variant, reason = "moved once or twice; a box would be one allocation a call")]
+#[expect(clippy::large_enum_variant, reason = "rarely moved, and boxing would allocate on every call")]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// A client requests a channel. Respond with `channel_accepted` or `channel_refused`.

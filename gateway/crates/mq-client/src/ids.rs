@@ -61,7 +61,7 @@ mod tests {
         assert_eq!(all[0x56], [0x77, 0x00, 0x01]);
         all.sort_unstable();
         all.dedup();
-        assert_eq!(all.len(), 300, "none comes twice");
+        assert_eq!(all.len(), 300, "all ids are distinct");
     }
 
     #[test]

@@ -10,9 +10,9 @@ pub use reason::Reason;
 constants! {
     /// A completion code.
     pub struct CompCode, "MQCC_" {
-        OK = 0, "done";
-        WARNING = 1, "done in part; the reason says what";
-        FAILED = 2, "not done; the reason says why";
+        OK = 0, "the call succeeded";
+        WARNING = 1, "the call partly succeeded; see the reason code";
+        FAILED = 2, "the call failed; see the reason code";
     }
 }
 
@@ -22,8 +22,8 @@ constants! {
         REQUEST = 1, "a request";
         REPLY = 2, "a reply";
         REPORT = 4, "a report";
-        DATAGRAM = 8, "a message that awaits no reply";
-        MQE_FIELDS_FROM_MQE = 112, "fields that come from MQ Everyplace";
+        DATAGRAM = 8, "a message that requires no reply";
+        MQE_FIELDS_FROM_MQE = 112, "fields from MQ Everyplace";
         MQE_FIELDS = 113, "fields for MQ Everyplace";
     }
 }
@@ -33,15 +33,15 @@ constants! {
     pub struct Persistence, "MQPER_" {
         NOT_PERSISTENT = 0, "lost when the queue manager restarts";
         PERSISTENT = 1, "survives restarts";
-        AS_Q_DEF = 2, "as the queue's definition says";
-        AS_PARENT = -1, "as the topic above says";
+        AS_Q_DEF = 2, "taken from the queue's definition";
+        AS_PARENT = -1, "inherited from the parent topic";
     }
 }
 
 constants! {
     /// An application type.
     pub struct ApplType, "MQAT_" {
-        UNKNOWN = -1, "not known";
+        UNKNOWN = -1, "unknown application type";
         NO_CONTEXT = 0, "no context";
         CICS = 1, "CICS transaction";
         ZOS = 2, "z/OS application";
@@ -93,39 +93,39 @@ constants! {
     pub struct Selector, "MQ" {
         IA_APPL_TYPE = 1, "application type";
         IA_CODED_CHAR_SET_ID = 2, "character set of the queue manager";
-        IA_CURRENT_Q_DEPTH = 3, "messages on the queue";
+        IA_CURRENT_Q_DEPTH = 3, "number of messages on the queue";
         IA_DEF_INPUT_OPEN_OPTION = 4, "default share option";
         IA_DEF_PERSISTENCE = 5, "default persistence";
         IA_DEF_PRIORITY = 6, "default priority";
-        IA_DEFINITION_TYPE = 7, "how the queue was made";
-        IA_HARDEN_GET_BACKOUT = 8, "whether backout counts survive";
+        IA_DEFINITION_TYPE = 7, "how the queue was defined";
+        IA_HARDEN_GET_BACKOUT = 8, "whether backout counts survive a restart";
         IA_INHIBIT_GET = 9, "whether gets are inhibited";
         IA_INHIBIT_PUT = 10, "whether puts are inhibited";
-        IA_MAX_HANDLES = 11, "handles a connection may have";
+        IA_MAX_HANDLES = 11, "maximum number of open handles per connection";
         IA_USAGE = 12, "normal or transmission queue";
-        IA_MAX_MSG_LENGTH = 13, "longest message";
-        IA_MAX_PRIORITY = 14, "highest priority";
-        IA_MAX_Q_DEPTH = 15, "most messages on the queue";
-        IA_MSG_DELIVERY_SEQUENCE = 16, "by priority or first in first out";
+        IA_MAX_MSG_LENGTH = 13, "maximum message length";
+        IA_MAX_PRIORITY = 14, "maximum priority";
+        IA_MAX_Q_DEPTH = 15, "maximum queue depth";
+        IA_MSG_DELIVERY_SEQUENCE = 16, "delivery order: priority or FIFO";
         IA_OPEN_INPUT_COUNT = 17, "handles open for getting";
         IA_OPEN_OUTPUT_COUNT = 18, "handles open for putting";
         IA_Q_TYPE = 20, "type of the queue";
         IA_BACKOUT_THRESHOLD = 22, "backouts after which an application should move the message";
-        IA_SHAREABILITY = 23, "whether several may get";
-        IA_TRIGGER_CONTROL = 24, "whether triggers are made";
+        IA_SHAREABILITY = 23, "whether the queue can be shared for input";
+        IA_TRIGGER_CONTROL = 24, "whether triggering is enabled";
         IA_TRIGGER_INTERVAL = 25, "milliseconds after which FIRST triggers again";
-        IA_TRIGGER_MSG_PRIORITY = 26, "lowest priority that triggers";
-        IA_TRIGGER_TYPE = 28, "when triggers are made";
-        IA_TRIGGER_DEPTH = 29, "depth that triggers";
+        IA_TRIGGER_MSG_PRIORITY = 26, "minimum priority of a message that causes a trigger";
+        IA_TRIGGER_TYPE = 28, "the condition for a trigger event";
+        IA_TRIGGER_DEPTH = 29, "queue depth that causes a trigger";
         IA_SYNCPOINT = 30, "whether syncpoint is available";
-        IA_COMMAND_LEVEL = 31, "level of the commands";
+        IA_COMMAND_LEVEL = 31, "command level";
         IA_PLATFORM = 32, "platform";
-        IA_MAX_UNCOMMITTED_MSGS = 33, "most messages in a unit of work";
+        IA_MAX_UNCOMMITTED_MSGS = 33, "maximum number of messages in a unit of work";
         IA_DIST_LISTS = 34, "whether distribution lists are supported";
         IA_DEF_BIND = 61, "default binding";
         IA_DEF_PUT_RESPONSE_TYPE = 184, "default put response";
         IA_DEF_READ_AHEAD = 188, "default read-ahead";
-        IA_PROPERTY_CONTROL = 190, "how properties are given";
+        IA_PROPERTY_CONTROL = 190, "how message properties are returned";
         IA_BASE_TYPE = 193, "type of an alias's target";
         IA_ADVANCED_CAPABILITY = 273, "whether advanced capability is licensed";
         CA_BASE_OBJECT_NAME = 2002, "target of an alias";
@@ -165,9 +165,9 @@ mod tests {
         name: fn(T) -> Option<&'static str>,
         meaning: fn(T) -> Option<&'static str>,
     ) {
-        assert_eq!(all.iter().collect::<BTreeSet<_>>().len(), all.len(), "a number stands twice");
+        assert_eq!(all.iter().collect::<BTreeSet<_>>().len(), all.len(), "duplicate code number");
         let names: BTreeSet<_> = all.iter().map(|code| name(*code).unwrap()).collect();
-        assert_eq!(names.len(), all.len(), "a name stands twice");
+        assert_eq!(names.len(), all.len(), "duplicate code name");
         assert!(all.iter().all(|code| !meaning(*code).unwrap().is_empty()));
     }
 

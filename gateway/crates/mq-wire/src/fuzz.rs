@@ -25,7 +25,7 @@ pub fn segment(bytes: &[u8]) {
         decoded.encode(&mut Writer::as_read(&mut out, header.coding()));
         assert!(
             Body::decode(&header, &out.freeze(), fap_level) == Ok(decoded),
-            "what was written differs from what was read"
+            "the value changed in a round trip"
         );
     }
 }
@@ -45,7 +45,7 @@ pub fn structures(bytes: &[u8]) {
             }
             assert!(
                 (sample.decode)(&once, coding) == Ok(once),
-                "{}: what was written differs from what was read",
+                "{}: the value changed in a round trip",
                 sample.name
             );
         }
@@ -114,14 +114,14 @@ pub fn properties(bytes: &[u8]) {
         );
         for control in (0..5).filter_map(PropertyControl::of) {
             let delivered = deliver(control, GetOptions::empty(), false, description, &data);
-            assert!(delivered.is_ok_and(|(_, rest)| rest.len() <= data.len()), "{control:?} makes it longer");
+            assert!(delivered.is_ok_and(|(_, rest)| rest.len() <= data.len()), "{control:?} lengthened the message");
         }
         let properties = parse_properties(description, &data);
         let (rest_description, rest) = without_properties(description, &data);
-        assert!(parse_properties(rest_description, &rest).is_empty(), "properties are left");
+        assert!(parse_properties(rest_description, &rest).is_empty(), "properties remain after removal");
         assert!(
             without_properties(rest_description, &rest) == (rest_description, rest.clone()),
-            "it differs the second time"
+            "removing properties is not idempotent"
         );
         let (again_description, again) = prepend_properties(&properties, rest_description, &rest);
         assert!(
@@ -142,7 +142,7 @@ pub fn commands(bytes: &[u8]) {
         match Message::decode(coding, bytes) {
             Ok(message) => {
                 let again = Message::decode(coding, &message.encode(coding));
-                assert!(again == Ok(message), "what was written differs from what was read");
+                assert!(again == Ok(message), "the value changed in a round trip");
             }
             Err(error) => assert!(error.error.offset <= bytes.len(), "{error}"),
         }

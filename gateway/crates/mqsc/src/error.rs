@@ -26,7 +26,7 @@ pub struct SyntaxError {
 
 /// The kind of a [`SyntaxError`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[expect(missing_docs, reason = "the sentences say what the fields are")]
+#[expect(missing_docs, reason = "the error messages describe the fields")]
 pub enum SyntaxErrorKind {
     #[error(
         "{} is not a command; commands begin with ALTER, CLEAR, DEFINE, DELETE, DISPLAY, END, MOVE, PING, REFRESH, RESET, RESOLVE, SET, START or STOP{}",

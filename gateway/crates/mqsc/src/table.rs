@@ -552,10 +552,10 @@ mod tests {
             let mut selectors = Vec::new();
             for row in rows(*kind) {
                 let name = format!("{kind} {}", row.attribute);
-                assert!(!attributes.contains(&row.attribute), "{name} stands twice");
+                assert!(!attributes.contains(&row.attribute), "{name} is listed twice");
                 attributes.push(row.attribute);
                 if let Some(selector) = row.selector() {
-                    assert!(!selectors.contains(&selector), "{name}: selector {selector} stands twice");
+                    assert!(!selectors.contains(&selector), "{name}: selector {selector} is used twice");
                     selectors.push(selector);
                     assert_eq!(row_by_selector(*kind, selector).map(Row::attribute), Some(row.attribute));
                 }

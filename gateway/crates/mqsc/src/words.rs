@@ -7,7 +7,7 @@ macro_rules! words {
     ($(#[$meta:meta])* pub enum $name:ident { $($word:ident)+ }) => {
         $(#[$meta])*
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        #[allow(missing_docs, reason = "the words explain themselves to who knows MQSC; the rest is in the tables")]
+        #[allow(missing_docs, reason = "the variants are MQSC keywords, which the tables describe")]
         pub enum $name { $($word),+ }
 
         impl $name {

@@ -4,7 +4,7 @@
 //!
 //! `cargo bench -p qmgr --bench get [messages ...]`
 
-#![allow(clippy::unwrap_used, clippy::panic, clippy::print_stdout, reason = "a measurement")]
+#![allow(clippy::unwrap_used, clippy::panic, clippy::print_stdout, reason = "benchmark code")]
 
 use std::time::{Duration, Instant};
 

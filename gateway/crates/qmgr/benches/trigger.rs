@@ -4,7 +4,7 @@
 //!
 //! `cargo bench -p qmgr --bench trigger [-- --short]`, where `--short` runs a tenth of the puts.
 
-#![allow(clippy::unwrap_used, clippy::panic, clippy::print_stdout, reason = "a measurement")]
+#![allow(clippy::unwrap_used, clippy::panic, clippy::print_stdout, reason = "benchmark code")]
 
 use std::time::{Duration, Instant};
 

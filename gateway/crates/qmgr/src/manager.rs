@@ -141,7 +141,7 @@ impl QueueManager {
     }
 
     /// Like [`Self::apply`], with the extra options that JMS uses.
-    #[expect(clippy::too_many_arguments, reason = "a call, and where its effects go")]
+    #[expect(clippy::too_many_arguments, reason = "takes the call's parameters and both output buffers")]
     pub fn apply_with(
         &mut self,
         now: Now,

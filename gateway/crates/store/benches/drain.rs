@@ -7,7 +7,7 @@
 //!
 //! `cargo bench -p store --bench drain [-- [--short] [--runs N] [--directory PATH]]`
 
-#![expect(clippy::unwrap_used, reason = "a bench stops at the first surprise")]
+#![expect(clippy::unwrap_used, reason = "a benchmark panics on any error")]
 
 mod rig;
 
@@ -40,7 +40,7 @@ fn main() {
     let slices = args.pick([3200, 1500], [640, 150]);
     let devices = slices.iter().sum::<usize>() * IN_FLIGHT.len() * args.runs;
     println!(
-        "{devices} devices with {DEVICE_MESSAGES} messages of {BODY_BYTES} bytes; times are of a commit"
+        "{devices} devices with {DEVICE_MESSAGES} messages of {BODY_BYTES} bytes; times are per commit"
     );
     let (mut core, _) = Core::open(&args.path("store"));
     let ids = core.load(devices * DEVICE_MESSAGES, devices, &rig::body(BODY_BYTES));
@@ -74,12 +74,12 @@ fn main() {
     println!(
         "{:>7} {:>7} {:>10} {:>9} {:>7} {:>7} | {:>28} | {:>28} | {:>28}",
         "devices",
-        "flying",
+        "pending",
         "msg/s",
         "syncs/msg",
         "p50 ms",
         "p99 ms",
-        "floor growing msg/s, ratio",
+        "growing file msg/s, ratio",
         "preallocated msg/s, ratio",
         "overwritten msg/s, ratio"
     );

@@ -6,7 +6,7 @@
 //!
 //! `cargo bench -p store --bench ingest [-- [--short] [--runs N] [--directory PATH]]`
 
-#![expect(clippy::unwrap_used, reason = "a bench stops at the first surprise")]
+#![expect(clippy::unwrap_used, reason = "a benchmark panics on any error")]
 
 mod rig;
 
@@ -25,16 +25,16 @@ const OWNERS: u64 = 10_000;
 fn main() {
     let Some(args) = Args::parse("ingest") else { return };
     let slice = Duration::from_millis(args.pick(250, 60));
-    println!("body and {} bytes of envelope; ratio is ours / floor of the same run", rig::ENVELOPE_BYTES);
+    println!("body and {} bytes of envelope; ratio is store / baseline in the same run", rig::ENVELOPE_BYTES);
     println!(
         "{:>6} {:>6} {:>7} {:>10} {:>7} {:>9} | {:>28} | {:>28} | {:>28}",
         "body",
         "batch",
-        "flying",
+        "pending",
         "msg/s",
         "MB/s",
         "syncs/msg",
-        "floor growing msg/s, ratio",
+        "growing file msg/s, ratio",
         "preallocated msg/s, ratio",
         "overwritten msg/s, ratio"
     );

@@ -7,7 +7,7 @@
 //!
 //! `cargo bench -p store --bench restart [-- [--short] [--runs N] [--directory PATH]]`
 
-#![expect(clippy::unwrap_used, reason = "a bench stops at the first surprise")]
+#![expect(clippy::unwrap_used, reason = "a benchmark panics on any error")]
 
 mod rig;
 

@@ -12,7 +12,7 @@
 //! `cargo bench -p store --bench space [-- [--short] [--long] [--runs N] [--directory PATH]]`. Each part runs
 //! once.
 
-#![expect(clippy::unwrap_used, reason = "a bench stops at the first surprise")]
+#![expect(clippy::unwrap_used, reason = "a benchmark panics on any error")]
 
 mod rig;
 
@@ -51,7 +51,7 @@ fn measure_reclaim(args: &Args) {
     let begun = Instant::now();
     core.delete_all(&ids);
     println!(
-        "1. {} MiB of bodies stored in {stored_s:.1} s and drained in {:.1} s, then at rest",
+        "1. {} MiB of bodies stored in {stored_s:.1} s and drained in {:.1} s, then idle",
         bytes >> 20,
         { begun.elapsed().as_secs_f64() }
     );
@@ -144,7 +144,7 @@ fn measure_churn(args: &Args, bytes: u64) {
     let seconds = begun.elapsed().as_secs_f64();
     println!(
         "2. {:.1} GiB of bodies through the store in {seconds:.1} s ({:.0} msg/s), {WINDOW_MESSAGES} messages live, \
-         and {retained} that never die",
+         and {retained} that are never deleted",
         bytes as f64 / (1 << 30) as f64,
         stored as f64 / seconds
     );
@@ -159,7 +159,7 @@ fn measure_churn(args: &Args, bytes: u64) {
     };
     print_stats("at the end", &mut samples, &core);
     println!(
-        "{:>22}: disk {:.1} MiB, beyond 1.15 x live: {:.2} segments at most, {:.2} in the middle",
+        "{:>22}: disk {:.1} MiB, beyond 1.15 x live: {:.2} segments at most, {:.2} median",
         "meanwhile",
         samples.disk_max as f64 / (1 << 20) as f64,
         samples.excess_max,
@@ -167,7 +167,7 @@ fn measure_churn(args: &Args, bytes: u64) {
     );
     let stat = core.stat();
     println!(
-        "{:>22}: {:.2}% of the bytes written ({:.1} MiB) by compaction, {} segments emptied by it, {} written again, \
+        "{:>22}: {:.2}% of the bytes written ({:.1} MiB) by compaction, {} segments emptied by it, {} recycled, \
          {} checkpoints",
         "writes",
         stat.moved_bytes as f64 * 100.0 / stat.written_bytes as f64,
@@ -178,7 +178,7 @@ fn measure_churn(args: &Args, bytes: u64) {
     );
     for seconds in [args.pick(5, 2), args.pick(15, 2), args.pick(40, 10)] {
         core.idle(Duration::from_secs(seconds));
-        print_stats(&format!("{seconds} s of rest later"), &mut samples, &core);
+        print_stats(&format!("{seconds} s more of idling"), &mut samples, &core);
     }
     print_files(&directory);
     core.close();

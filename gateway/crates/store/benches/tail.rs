@@ -13,7 +13,7 @@
 //!
 //! `cargo bench -p store --bench tail [-- [--short] [--runs N] [--directory PATH]]`
 
-#![expect(clippy::unwrap_used, reason = "a bench stops at the first surprise")]
+#![expect(clippy::unwrap_used, reason = "a benchmark panics on any error")]
 
 mod rig;
 
@@ -82,11 +82,11 @@ impl Latencies {
 fn main() {
     let Some(args) = Args::parse("tail") else { return };
     println!(
-        "{:<12} {:>5} | {:>22} | {:>30} | {:>9} {:>9} | {:>20} | did",
-        "beside",
+        "{:<12} {:>5} | {:>22} | {:>30} | {:>9} {:>9} | {:>20} | work done",
+        "load",
         "batch",
         "quiet ms p50, p99, max",
-        "with it ms p50, p99, max",
+        "loaded ms p50, p99, max",
         "p50 ratio",
         "p99 ratio",
         "touched, their p99"
@@ -140,7 +140,7 @@ fn measure(args: &Args, load: Load, batch_messages: usize) {
     };
     println!(
         "{:<12} {batch_messages:>5} | {p50:>6.2}, {p99:>6.2}, {max:>6.2} | {busy_p50:>8.2}, {busy_p99:>8.2}, {busy_max:>10.2} | \
-         {:>9.2} {:>9.2} | {:>10.1}%, {:>7.2} | {:.0} {unit} a slice",
+         {:>9.2} {:>9.2} | {:>10.1}%, {:>7.2} | {:.0} {unit} per slice",
         load.name(),
         rig::ratio(&busy.p50, &quiet.p50),
         rig::ratio(&busy.p99, &quiet.p99),

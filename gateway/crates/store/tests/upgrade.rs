@@ -4,7 +4,7 @@
 //! starts, and committed, backed-out, prepared and open units. One was closed cleanly, and the other was
 //! copied while it was open.
 
-#![expect(clippy::unwrap_used, clippy::panic, reason = "whatever does not go as it should fails the test")]
+#![expect(clippy::unwrap_used, clippy::panic, reason = "any error fails the test")]
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

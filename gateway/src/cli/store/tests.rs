@@ -90,5 +90,5 @@ fn backup_restore_and_salvage_round_trip() {
     open(Path::new(&saved)).close().unwrap();
     std::fs::write(folder.path().join("data/checkpoint"), "x").unwrap();
     let error = command(&format!("store check --data {data}")).unwrap_err();
-    assert!(error.downcast_ref::<AlreadyReported>().is_some(), "what is wrong was said already: {error:#}");
+    assert!(error.downcast_ref::<AlreadyReported>().is_some(), "the damage should already have been reported: {error:#}");
 }

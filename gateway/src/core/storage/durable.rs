@@ -147,9 +147,9 @@ mod tests {
         for durable in [&old, &new] {
             assert_eq!(durable.wait(Some(at(3, 5))).await, Ok(()));
             assert!(!durable.is_durable(at(3, 6)));
-            assert!(durable.is_durable(at(2, 99)), "what was recovered is on disk");
+            assert!(durable.is_durable(at(2, 99)), "recovered positions are durable");
         }
-        assert_eq!(old.wait(Some(at(4, 1))).await, Err(NotDurable), "it knows nothing of the next start");
+        assert_eq!(old.wait(Some(at(4, 1))).await, Err(NotDurable), "the old receiver ignores the next run");
         assert_eq!(new.wait(Some(at(4, 9))).await, Ok(()));
         assert!(old.failure().is_some() && new.failure().is_none());
     }

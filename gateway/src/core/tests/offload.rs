@@ -82,7 +82,7 @@ impl OffloadingCore {
                 }
             }
         };
-        tokio::time::timeout(TIMEOUT, evicted).await.expect("they stay in memory")
+        tokio::time::timeout(TIMEOUT, evicted).await.expect("the queues were not offloaded")
     }
 
     /// Sends each device one sequentially numbered message, through the transmission queue.
@@ -171,7 +171,7 @@ impl TestDevice {
     }
 
     async fn receive(&mut self) -> ToDevice {
-        let answer = *tokio::time::timeout(TIMEOUT, self.responses.recv()).await.expect("no answer").unwrap();
+        let answer = *tokio::time::timeout(TIMEOUT, self.responses.recv()).await.expect("no response").unwrap();
         match &answer {
             ToDevice::Frame { after_durable, .. } => self.core.durable(*after_durable).await.unwrap(),
             ToDevice::Message { after_durable, .. } => self.core.durable(Some(*after_durable)).await.unwrap(),
@@ -283,7 +283,7 @@ async fn offloaded_queues_survive_recovery() {
     drop(first);
     let status = gateway.wait_for_offload(3).await;
     assert_eq!((status.store.recoveries, status.area.messages), (1, 5));
-    assert!(status.area.evictions >= before + 3, "all were in memory again");
+    assert!(status.area.evictions >= before + 3, "recovery loaded all queues");
     assert_eq!(take_all(&gateway, 1).await, [0, 3]);
     assert_eq!(take_all(&gateway, 2).await, [1, 4]);
     assert_eq!(take_all(&gateway, 3).await, [2]);

@@ -159,7 +159,7 @@ impl Device {
     async fn receive_responses(&mut self, link: &mut Link) -> Result<(), Disconnected> {
         while self.decided.len() < PUTS as usize {
             match link.frame().await? {
-                Frame::PutAnswer(sequence, PutOutcome::Busy(_)) => panic!("{sequence} is told BUSY"),
+                Frame::PutAnswer(sequence, PutOutcome::Busy(_)) => panic!("{sequence} got BUSY"),
                 Frame::PutAnswer(sequence, outcome) => drop(self.decided.insert(sequence.0, outcome)),
                 frame => panic!("{frame:?}"),
             }
@@ -206,13 +206,13 @@ async fn run_scenario(root: &CoreHandle) -> (RemoteQueueManager, Device) {
         }
         for (sequence, outcome) in &device.decided {
             assert_eq!(*outcome, PutOutcome::Taken);
-            assert!(hq.queue.contains(&sequence.to_string()), "{sequence} was told before it was there");
+            assert!(hq.queue.contains(&sequence.to_string()), "{sequence} was acknowledged before it arrived");
         }
         if device.decided.len() == PUTS as usize {
             return (hq, device);
         }
     }
-    panic!("it does not come to an end");
+    panic!("the scenario did not finish");
 }
 
 #[tokio::test]

@@ -47,7 +47,7 @@ impl Harness {
     }
 
     fn receive_message(&mut self) -> (Box<qmgr::GetResult>, Records) {
-        match self.responses.try_recv().expect("it is answered").reply {
+        match self.responses.try_recv().expect("expected a response").reply {
             MqReply::Got(got, records) => (got, records),
             MqReply::Plain(other) => panic!("{other:?}"),
         }
@@ -105,14 +105,14 @@ async fn mass_expiry_stays_within_budget() {
             while lanes.round(|command| held.push(command)) > 0 {}
         }
         let bytes: usize = held.iter().map(body_bytes).sum();
-        assert!(bytes <= BUDGET_BYTES, "{bytes} bytes are under way");
+        assert!(bytes <= BUDGET_BYTES, "{bytes} bytes are in flight");
         reported += held.len();
         for command in held {
             harness.turn(command);
         }
     }
     assert_eq!((harness.depth("DEV.QUEUE.1"), harness.depth("DEV.QUEUE.2")), (0, MESSAGES as u64));
-    assert!(harness.core.wiring.bodies.try_acquire(BUDGET_BYTES).is_some(), "all of it was given back");
+    assert!(harness.core.wiring.bodies.try_acquire(BUDGET_BYTES).is_some(), "all permits were released");
 }
 
 #[tokio::test]
@@ -242,7 +242,7 @@ async fn reads_only_needed_segments() {
         let (_, _, got, records) = get_three_segments(GetOptions::BROWSE_FIRST, buffer_bytes);
         let needed = got.deliver_length as usize;
         assert_eq!((got.body_length, needed), (12, 12.min(buffer_bytes as usize)));
-        assert_eq!(records.bytes_up_to(needed, 12), text.len(), "what its share is for");
+        assert_eq!(records.bytes_up_to(needed, 12), text.len(), "the size of the memory permit");
         assert_eq!(records.read_up_to(needed).await.unwrap().body, text);
     }
 }

@@ -186,7 +186,7 @@ async fn run_application(root: &CoreHandle, disk: &Disk) -> Acknowledgements {
                 empty = true;
                 break;
             };
-            let body = disk.body_of(id).expect("only what is on disk can be got");
+            let body = disk.body_of(id).expect("a retrieved message is on disk");
             let number = u64::from_be_bytes(body[..].try_into().unwrap());
             let count = acks.got.entry(number).or_default();
             match app.call(Verb::Commit).await {
@@ -215,7 +215,7 @@ async fn journal_failure_causes_no_loss_or_duplicate() {
         let acks = run_application(&live.root, &live.disk).await;
         for number in 0..acks.tried {
             let (got, unknown) = acks.got.get(&number).copied().unwrap_or_default();
-            assert!(got <= 1, "{number} came {got} times, failure at {fail_at}");
+            assert!(got <= 1, "{number} was delivered {got} times, failure at {fail_at}");
             if acks.put.contains(&number) {
                 assert!(got == 1 || unknown, "{number} is lost, failure at {fail_at}");
             }
@@ -272,7 +272,7 @@ async fn non_persistent_calls_skip_disk_wait() {
     persistent.send(put("DEV.QUEUE.2", 1, PutOptions::NO_SYNCPOINT)).await.unwrap();
     for number in 2..5 {
         let Verb::Put1(mut put) = put("DEV.QUEUE.1", number, PutOptions::NO_SYNCPOINT) else {
-            panic!("a put is a put")
+            panic!("expected an MQPUT1")
         };
         put.md.persistence = mq_wire::Persistence::NOT_PERSISTENT;
         app.call(Verb::Put1(put)).await.unwrap();
@@ -284,7 +284,7 @@ async fn non_persistent_calls_skip_disk_wait() {
         assert_eq!((answer.after_durable, records.first.is_cached()), (None, true));
         assert_eq!(records.first.read().unwrap().body[..], number.to_be_bytes());
     }
-    assert_eq!(live.disk.messages(), [], "the other one waits");
+    assert_eq!(live.disk.messages(), [], "the persistent put is not synced yet");
     live.disk.hold(false);
     persistent.receive().await.unwrap();
     assert!(live.disk.messages().iter().any(|message| message.persistent));
@@ -331,7 +331,7 @@ async fn unrecoverable_failures_stop_core() {
     let root = live.root.connection();
     let why = live.failed().await;
     assert!(why.contains("store recovery failed") && why.contains("input/output error"), "{why}");
-    assert!(root.live_connection().await.is_err(), "nobody waits for a core that is gone");
+    assert!(root.live_connection().await.is_err(), "connecting to a stopped core fails");
 }
 
 #[tokio::test]

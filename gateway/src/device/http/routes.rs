@@ -223,7 +223,7 @@ fn message_response(Delivery { packet, head, message, permits, .. }: Delivery) -
     /// A payload that holds its memory permits until it has been written.
     struct PayloadWithPermits(
         Bytes,
-        #[expect(dead_code, reason = "given back when it is dropped")] Vec<MemoryPermit>,
+        #[expect(dead_code, reason = "released on drop")] Vec<MemoryPermit>,
     );
     impl AsRef<[u8]> for PayloadWithPermits {
         fn as_ref(&self) -> &[u8] {

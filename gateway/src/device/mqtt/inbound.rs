@@ -50,7 +50,7 @@ impl Entry {
     }
 }
 
-#[expect(clippy::large_enum_variant, reason = "nearly every entry is open")]
+#[expect(clippy::large_enum_variant, reason = "nearly every entry is pending")]
 enum State {
     /// Has no outcome yet. The flag is set while the put is with the core.
     Pending(Submission, bool),

@@ -60,7 +60,7 @@ fn interleaved_uploads_finish_within_budget() {
                 assert!(budget.report().bytes as usize <= (32 * MIB).max(longest + 4 * MIB), "seed {seed}");
                 partial.received < partial.expected
             });
-            assert!(has_moved, "seed {seed}: every upload waits");
+            assert!(has_moved, "seed {seed}: all uploads are blocked");
         }
         assert_eq!((budget.report().bytes, budget.report().waiting), (0, 0));
     }

@@ -61,7 +61,7 @@ impl Administrator {
                 match_options: MatchOptions::CORREL_ID,
                 ..Mqgmo::default()
             };
-            let got = self.connection.get_whole(self.responses, md, gmo).await.unwrap().expect("an answer");
+            let got = self.connection.get_whole(self.responses, md, gmo).await.unwrap().expect("a response");
             assert_eq!((got.md.msg_type, got.md.format), (MsgType::REPLY, FormatName::ADMIN));
             let answer = Message::decode(CODING, &got.data).unwrap();
             let is_last = answer.header.control == Control::Last;

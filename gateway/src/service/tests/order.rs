@@ -43,7 +43,7 @@ impl RawDevice {
                 return frame;
             }
             let read = tokio::time::timeout(TIMEOUT, self.stream.read(&mut buffer)).await.unwrap().unwrap();
-            assert!(read > 0, "the connection has ended");
+            assert!(read > 0, "the connection was closed");
             self.splitter.extend(&buffer[..read]);
         }
     }

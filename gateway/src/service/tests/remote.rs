@@ -63,7 +63,7 @@ async fn receive_and_reply(gateway: &TestService) -> Vec<String> {
     let mut device = Device::open(options).await.unwrap();
     let mut delivered = Vec::new();
     while delivered.len() < TEXTS.len() {
-        let received = device.next(TIMEOUT).await.unwrap().expect("it comes");
+        let received = device.next(TIMEOUT).await.unwrap().expect("the message is delivered");
         let text = String::from_utf8(received.message.payload.to_vec()).unwrap();
         let queue = QName::new("DEV.QUEUE.1").unwrap();
         let message = sim::text_message(queue, format!("answer to {text}"));

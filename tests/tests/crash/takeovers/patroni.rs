@@ -65,7 +65,7 @@ impl Drop for Member {
         if let Some(server) = lock.lines().next().and_then(|line| Pid::from_raw(line.parse().ok()?))
             && rustix::process::kill_process(server, Signal::QUIT).is_ok()
         {
-            wait::until("the end of PostgreSQL", TIMEOUT, || {
+            wait::until("PostgreSQL to exit", TIMEOUT, || {
                 (!self.directory.join("postmaster.pid").exists()).then_some(())
             });
         }

@@ -72,7 +72,7 @@ fn haproxy_moves_devices_off_frozen_node() {
     assert!(poll(http).is_some_and(|response| response.starts_with("HTTP/1.1 20")));
 
     nodes[0].freeze();
-    assert_eq!(poll(http), None, "the request to the frozen node is cut");
+    assert_eq!(poll(http), None, "the request to the frozen node is disconnected");
     assert_eq!(nodes.active(), 1);
     for device in ["Q%DEV1", "Q%DEV2"] {
         app(&nodes[1]).put_one(device, "GATE1", "after").unwrap();

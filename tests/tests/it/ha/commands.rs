@@ -188,7 +188,7 @@ fn kill_at_step(cluster: &Cluster, node: &Node, args: &[&str], step: usize) -> b
     let hold = Breakpoint::at(cluster, "UPDATE ON head", &format!("nextval('counter') = {step}"));
     let folder = process::folder();
     let mut running = Process::start("ha", node.ha_command(args), folder.path());
-    let is_held = wait::until("the command is held or done", TIMEOUT, || {
+    let is_held = wait::until("the command is blocked or has finished", TIMEOUT, || {
         hold.is_reached().then_some(true).or((!running.is_running()).then_some(false))
     });
     if is_held {

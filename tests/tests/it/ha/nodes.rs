@@ -40,7 +40,7 @@ fn acknowledged_puts_survive_node_loss() {
                 {
                 }
             });
-            wait::until("the step is held", TIMEOUT, || hold.is_reached().then_some(()));
+            wait::until("the step is blocked", TIMEOUT, || hold.is_reached().then_some(()));
             nodes[active].destroy();
             hold.finish(commits);
             churn.join().unwrap();
@@ -62,7 +62,7 @@ fn next_standby_takes_over_after_failed_takeover() {
     put(&nodes[0], "kept");
     let hold = Breakpoint::at(&cluster, "INSERT ON file", "NEW.id >> 32 > 1");
     nodes[0].destroy();
-    wait::until("the winner's first step is held", TIMEOUT, || hold.is_reached().then_some(()));
+    wait::until("the winner's first step is blocked", TIMEOUT, || hold.is_reached().then_some(()));
     let winner = cluster.sql(0, "SELECT node FROM mqe_gate1.head");
     nodes.0.iter_mut().find(|node| node.name() == winner).unwrap().destroy();
     // The killed node's PostgreSQL backend still locks the `head` row, so the next standby has to terminate
@@ -111,7 +111,7 @@ fn diverged_files_are_repaired_from_database() {
     segment.unwrap().write_all_at(b"damage", 200).unwrap();
     let hold = Breakpoint::at(&cluster, "INSERT ON extent", "position('only local' IN NEW.bytes) > 0");
     let pending = begin_put(&nodes[0], "only local");
-    wait::until("the step is held", TIMEOUT, || hold.is_reached().then_some(()));
+    wait::until("the step is blocked", TIMEOUT, || hold.is_reached().then_some(()));
     nodes[0].kill();
     hold.finish(false);
     assert!(!pending.join().unwrap());

@@ -15,7 +15,7 @@ const ORDERS: usize = 300;
 /// `prefix` in a line.
 fn read_until(application: &mut Process, prefix: &str, seen: &mut BTreeSet<String>, count: usize) {
     while seen.len() < count {
-        let line = application.line(TIMEOUT).expect("the application ended");
+        let line = application.line(TIMEOUT).expect("the application exited");
         seen.extend(line.split_once(prefix).map(|(_, order)| order.to_owned()));
     }
 }

@@ -79,7 +79,7 @@ fn will_precedes_publications_of_next_connection() {
         client = connect_with_will(&service, OUT, online());
     }
     expect!(client, Packet::PubAck(_));
-    assert_eq!(service.depth("DEV.DEAD.LETTER.QUEUE"), 1, "the will that had to wait");
+    assert_eq!(service.depth("DEV.DEAD.LETTER.QUEUE"), 1, "the blocked will is dead-lettered");
     let expected = [&["online", "online"][..], &["offline", "online"].repeat(29)].concat();
     assert_eq!(get_texts(&mut app(&service), "DEV.QUEUE.1", 60), expected);
 }

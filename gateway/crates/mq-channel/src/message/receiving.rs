@@ -69,7 +69,7 @@ struct PartialMessage {
 }
 
 /// An event that the caller of a receiving end must handle.
-#[expect(clippy::large_enum_variant, reason = "nearly all of them are messages")]
+#[expect(clippy::large_enum_variant, reason = "nearly all events are messages")]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReceivingEvent {
     /// A complete message has arrived.

@@ -370,7 +370,7 @@ mod tests {
             assert_eq!(is_fast(build_response(&partner(false), &terms()).unwrap()), fast);
             assert!(
                 is_fast(build_response(&partner(true), &terms()).unwrap()),
-                "they are received from anybody"
+                "fast messages are accepted from any peer"
             );
         }
     }

@@ -22,7 +22,7 @@ pub(crate) use encode::failure_reply;
 pub(crate) use malformed::{malformed_open_reply, reason_for_decode_error, reject_truncated};
 
 /// The result of decoding a call.
-#[expect(clippy::large_enum_variant, reason = "moved once or twice; a box would be one allocation a call")]
+#[expect(clippy::large_enum_variant, reason = "rarely moved, and boxing would allocate on every call")]
 #[derive(Debug)]
 pub(crate) enum DecodedCall {
     /// A request to pass to the caller. For MQCONN, the credentials are not filled in yet.

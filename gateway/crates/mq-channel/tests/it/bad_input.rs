@@ -95,7 +95,7 @@ fn unexpected_segment_closes_connection() {
             while pair.server.poll_output().is_some() {}
             assert!(pair.server.is_finished(), "{segment_type} in {state}: {error}");
             assert_eq!(pair.server.poll_timeout(), None);
-            assert_eq!(pair.server.handle_bytes(pair.time, b"more"), Ok(()), "nothing is read any more");
+            assert_eq!(pair.server.handle_bytes(pair.time, b"more"), Ok(()), "input after the close is ignored");
         }
     }
 }
@@ -364,6 +364,6 @@ fn truncated_conversation_is_broken_connection() {
             feed(&mut server, now, &segment[..count]).unwrap();
             left -= count;
         }
-        assert!(matches!(server.handle_end_of_stream(), Err(ConnectionError::Closed(_))), "cut at {cut}");
+        assert!(matches!(server.handle_end_of_stream(), Err(ConnectionError::Closed(_))), "truncated at {cut}");
     }
 }

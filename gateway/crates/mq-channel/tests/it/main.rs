@@ -4,7 +4,7 @@
     clippy::unwrap_used,
     clippy::expect_used,
     clippy::panic,
-    reason = "in a test that is a failure like any other"
+    reason = "a panic is an ordinary test failure"
 )]
 
 mod bad_input;

@@ -51,7 +51,7 @@ fn feed<'a>(config: &Arc<ServerConfig>, segments: impl IntoIterator<Item = &'a [
         }
         while server.poll_output().is_some() {}
         if outcome.is_err() {
-            assert!(server.is_finished(), "what is wrong ends the connection");
+            assert!(server.is_finished(), "an error closes the connection");
             assert_eq!(server.poll_timeout(), None);
             return;
         }

@@ -226,7 +226,7 @@ fn compare_replies(file: &str) {
         }
         compared += 1;
     }
-    assert!(compared > 30, "{file}: {compared} answers were compared");
+    assert!(compared > 30, "{file}: {compared} replies were compared");
 }
 
 #[test]

@@ -258,7 +258,7 @@ fn split_calls_may_be_interleaved() {
         assert_eq!((received, data), (conversation, Bytes::from(vec![conversation as u8; 5000])));
         socket.reply(call, put_ok());
         let (header, _) = socket.next_segment();
-        assert_eq!((header.conversation_id, header.request_id), (conversation, 9), "as it was asked");
+        assert_eq!((header.conversation_id, header.request_id), (conversation, 9), "the reply echoes the request's ids");
     }
 }
 
@@ -270,15 +270,15 @@ fn conversations_end_independently() {
     let pending_get = socket.waiting_get(3);
     socket.send_action(3, SocketActionType::END).unwrap();
     assert_eq!(socket.server.poll_event(), Some(Event::ConversationEnded { conversation: 3 }));
-    assert!(socket.is_silent(), "there is no answer");
+    assert!(socket.is_silent(), "ending a conversation gets no response");
     socket.reply(pending_get, Reply::failed(Reason::NO_MSG_AVAILABLE));
-    assert!(socket.is_silent(), "nobody waits for it any more");
+    assert!(socket.is_silent(), "a late reply is discarded");
     // The conversation id can be reused.
     socket.start(3);
     socket.connect(3);
     assert!(
         socket.server.reply(socket.time, pending_get, Reply::DONE).is_err(),
-        "that call is not of this one"
+        "the call belongs to the previous conversation with this id"
     );
 }
 
@@ -370,7 +370,7 @@ fn heartbeats_apply_to_whole_socket() {
     // A response resets the timer.
     socket.advance_time(1);
     socket.send(&segment_with(header, 0x30, &Body::Status(None))).unwrap();
-    assert!(socket.is_silent(), "an answer is not answered");
+    assert!(socket.is_silent(), "a heartbeat response gets no response");
     assert_eq!(socket.server.poll_timeout(), Some(socket.time + Duration::from_secs(25)));
     // Without a response, the connection times out.
     socket.advance_time(25);
@@ -404,7 +404,7 @@ fn disconnect_interval_ends_idle_conversations() {
     assert_eq!(socket.server.poll_timeout(), Some(socket.time + Duration::from_secs(10)));
     socket.advance_time(10);
     assert_eq!(socket.server.handle_timeout(socket.time), Err(ConnectionError::Idle));
-    assert!(socket.expect_reply(3).0 == SegmentType::MQGET_REPLY && socket.is_silent(), "just closed");
+    assert!(socket.expect_reply(3).0 == SegmentType::MQGET_REPLY && socket.is_silent(), "the socket closes without a STATUS");
 }
 
 #[test]
@@ -504,12 +504,12 @@ fn calls_after_async_puts_are_queued() {
         socket.call(1, SegmentType::MQPUT, async_put(PutOptions::NO_SYNCPOINT, length));
     }
     socket.call(1, SegmentType::MQCMIT, Call::Empty);
-    assert!(!socket.server.wants_input(), "enough is held");
+    assert!(!socket.server.wants_input(), "reads pause when the queue is full");
     for _ in 0..rounds {
         let open: Vec<_> = (0..batch_size).map(|_| socket.expect_call()).collect();
         for (_, call, request) in open {
             assert!(matches!(request, Request::Put { .. }), "{request:?}");
-            assert_eq!(socket.server.poll_event(), None, "before all that are open are done");
+            assert_eq!(socket.server.poll_event(), None, "no further call starts until the batch is complete");
             socket.reply(call, put_ok());
         }
     }

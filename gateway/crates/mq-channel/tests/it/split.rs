@@ -122,7 +122,7 @@ fn server_rejects_oversized_message() {
             while let Some(bytes) = pair.client.poll_output() {
                 small.server.handle_bytes(small.time, &bytes).unwrap();
             }
-            assert_eq!(small.server.poll_event(), None, "the owner is not asked");
+            assert_eq!(small.server.poll_event(), None, "the call does not reach the caller");
             while let Some(bytes) = small.server.poll_output() {
                 pair.client.handle_bytes(pair.time, &bytes).unwrap();
             }

@@ -33,7 +33,7 @@ fn negotiation_takes_two_rounds() {
     assert_eq!(flags, [(SegmentType::INITIAL_DATA, 0x02), (SegmentType::INITIAL_DATA, 0x00)]);
     let types: Vec<_> = pair.to_server.iter().map(|(header, _)| header.segment_type).collect();
     let (id, uid, conn) = (SegmentType::INITIAL_DATA, SegmentType::USERID, SegmentType::MQCONN);
-    assert_eq!(types, [id, id, uid, conn], "no answer is awaited after USERID");
+    assert_eq!(types, [id, id, uid, conn], "no response is awaited after USERID");
     let (call, request) = pair.expect_call();
     let Request::Connect(connect) = request else { panic!() };
     assert_eq!((connect.user.as_str(), &connect.password), ("app", &None));
@@ -68,7 +68,7 @@ fn mqconn_reply_reports_password_failure() {
     pair.drive();
     assert_eq!(pair.client.poll_event(), Some(ClientEvent::Refused(Reason::NOT_AUTHORIZED)));
     assert!(pair.client.is_finished());
-    assert_eq!(pair.server.poll_event(), Some(Event::Ended), "the client's STATUS has come");
+    assert_eq!(pair.server.poll_event(), Some(Event::Ended), "the client's STATUS has arrived");
     assert!(pair.server.is_finished());
 }
 
@@ -318,7 +318,7 @@ fn rejects_second_proposal_exceeding_offer() {
     assert!(second_round(|id| id.channel_name = "B".parse().unwrap()).is_err());
     let without = InitialData { cap_flags_2: CapFlags2::from_bits_retain(0x11), ..java_proposal() };
     let with = InitialData { fap_level: 12, conv_per_socket: 0, ..java_proposal() };
-    assert!(negotiate(&[without, with]).is_err(), "SPIREQUEST comes too late");
+    assert!(negotiate(&[without, with]).is_err(), "SPIREQUEST cannot be added in the second proposal");
     assert_eq!(second_round(|id| id.max_transmission_size = 4096).unwrap().max_transmission_size, 4096);
 }
 
@@ -405,6 +405,6 @@ fn debug_output_omits_passwords() {
         }
         shown += &format!("{:?} {:?}", pair.client, pair.server);
     }
-    assert!(shown.contains("Calling"), "it came to MQCONN");
+    assert!(shown.contains("Calling"), "the handshake reached MQCONN");
     assert!(!shown.contains("passw0rd"));
 }

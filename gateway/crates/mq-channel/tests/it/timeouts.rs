@@ -112,7 +112,7 @@ fn heartbeats_are_sent_only_during_waiting_get() {
         assert_eq!(seen, (SegmentType::HEARTBEAT, 0x01, 28));
         let (response, _) = pair.to_server.last().unwrap();
         assert_eq!((response.segment_type, response.control_flags_1.bits()), (SegmentType::HEARTBEAT, 0x30));
-        assert_eq!(pair.server.poll_event(), None, "the answer is swallowed");
+        assert_eq!(pair.server.poll_event(), None, "a heartbeat response produces no event");
         // Data received at the same instant as the heartbeat does not count as a response, so advance the
         // time slightly.
         pair.server.handle_bytes(pair.time + std::time::Duration::from_millis(1), &[]).unwrap();
@@ -145,7 +145,7 @@ fn get_deadline_includes_wait_interval() {
 
     let mut pair = Pair::new().connect(ChannelTerms { heartbeat_s: 0, ..ChannelTerms::default() });
     pair.client.call(pair.time, waiting_get(-1)).unwrap();
-    assert_eq!(pair.client.poll_timeout(), None, "for ever is for ever");
+    assert_eq!(pair.client.poll_timeout(), None, "an unlimited wait has no deadline");
 }
 
 #[test]

@@ -131,7 +131,7 @@ fn distribution_lists_are_not_supported() {
     pair.server.handle_bytes(pair.time, &segment(SegmentType::MQOPEN, 0x30, &body)).unwrap();
     assert_eq!(pair.server.poll_event(), None);
     assert_eq!(pair.server.poll_output().unwrap()[36..40], 2044_u32.to_le_bytes());
-    assert_eq!(pair.round_trip(Request::Commit, Reply::DONE).1, Reply::DONE, "the connection goes on");
+    assert_eq!(pair.round_trip(Request::Commit, Reply::DONE).1, Reply::DONE, "the connection remains usable");
 }
 
 #[test]
@@ -318,7 +318,7 @@ fn api_misuse_returns_usage_error() {
     let error = pair.server.reply(pair.time, call, wrong).unwrap_err();
     assert_eq!(error, UsageError::WrongReply("MQCMIT").into());
     assert!(pair.try_drive().is_err(), "the client finds the connection broken");
-    assert_eq!(pair.server.reply(pair.time, call, Reply::DONE), Ok(()), "too late, and no harm");
+    assert_eq!(pair.server.reply(pair.time, call, Reply::DONE), Ok(()), "a late reply is ignored");
 
     let mut pair = Pair::connected();
     let request = Request::Get { handle: 2, md: Mqmd::default(), gmo: Mqgmo::default(), buffer_length: 2 };

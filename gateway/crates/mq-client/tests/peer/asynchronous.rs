@@ -77,7 +77,7 @@ async fn async_puts_use_reserved_ids_without_replies() {
             let od = reader.od();
             let put = reader.put();
             assert_eq!((od.text("ObjectName"), put.pmo.number("Options")), ("ONE", ASYNC));
-            assert_ne!(put.md.bytes("MsgId"), [9; 24], "a new one was asked for");
+            assert_ne!(put.md.bytes("MsgId"), [9; 24], "a new MsgId was requested");
             assert_ne!(put.md.bytes("CorrelId"), [0; 24]);
             // A synchronous put sets SYNC_RESPONSE and gets a reply.
             let call = peer.expect_call(0x86).await;
@@ -98,7 +98,7 @@ async fn async_puts_use_reserved_ids_without_replies() {
                 ids.push(put.md.msg_id.0);
             }
             assert_eq!(ids[0], base);
-            assert_eq!(ids[1][21..], [0x77, 0x00, 0x01], "counted with carry to the right");
+            assert_eq!(ids[1][21..], [0x77, 0x00, 0x01], "the counter carries into the next byte");
             assert_eq!(
                 ids[2..],
                 [[0x42; 24], {

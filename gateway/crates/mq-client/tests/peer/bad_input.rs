@@ -119,18 +119,18 @@ fn feed(segment_type: u8, bytes: &[u8], now: Instant) -> bool {
     while let Some(output) = client.poll_output() {
         sent += output.len();
     }
-    assert!(sent < 100_000, "{sent} bytes in answer to one segment");
+    assert!(sent < 100_000, "{sent} bytes in response to one segment");
     let understood = client.poll_event().is_some();
     while client.poll_event().is_some() {}
     if fed.is_err() {
-        assert!(client.poll_timeout().is_none(), "it is over");
+        assert!(client.poll_timeout().is_none(), "a failed connection has no timer");
         assert!(client.handle_bytes(now, bytes).is_ok() && client.poll_event().is_none());
         return false;
     }
     // A waiting client must have a deadline. Between calls it needs none.
     match client.poll_timeout() {
         Some(at) => assert!(client.handle_timeout(at.max(now) + Duration::from_secs(1)).is_err()),
-        None => assert!(understood || client.terms().is_some() || client.is_finished(), "it hangs"),
+        None => assert!(understood || client.terms().is_some() || client.is_finished(), "the client waits without a deadline"),
     }
     understood
 }

@@ -148,7 +148,7 @@ impl Conversation {
     /// Reads the next segment, and checks the invariants of its header.
     pub(crate) async fn segment(&mut self) -> Option<Segment> {
         let segment = Segment::read(&mut self.socket).await?;
-        assert_eq!(segment.coding, self.coding(), "byte order and CCSID of the queue manager's first answer");
+        assert_eq!(segment.coding, self.coding(), "byte order and CCSID of the queue manager's first response");
         match (segment.header, self.shared) {
             (Header::Tsh, false) | (Header::Tshc, true) => (),
             (Header::Tshm { conversation: 1, .. }, true) => {
@@ -193,8 +193,8 @@ impl Conversation {
 
     /// Reads the next call, which must be of this type.
     pub(crate) async fn expect_call(&mut self, segment_type: u8) -> Call {
-        let call = self.next_call().await.unwrap_or_else(|| panic!("call {segment_type:02X}, not the end"));
-        assert_eq!(call.segment_type, segment_type, "the call that comes next");
+        let call = self.next_call().await.unwrap_or_else(|| panic!("call {segment_type:02X}, not the end of the stream"));
+        assert_eq!(call.segment_type, segment_type, "the type of the next call");
         call
     }
 
@@ -207,7 +207,7 @@ impl Conversation {
                     assert_eq!(
                         (segment.cf1 & 0x01, segment.body.len()),
                         (1, 0),
-                        "a heartbeat that wants an answer"
+                        "a heartbeat that requests a response"
                     );
                     self.heartbeat(0x30).await;
                 }
@@ -227,7 +227,7 @@ impl Conversation {
                 filled + 4 > max_segment_bytes,
                 "{filled} of {max_segment_bytes} bytes: a segment that is not the last is full"
             );
-            let more = self.segment().await.expect("the call goes on");
+            let more = self.segment().await.expect("a continuation segment");
             assert_eq!((more.segment_type, more.header), (first.segment_type, header));
             assert_eq!(more.cf1 & !0x20, 0, "a continuation has LAST at most");
             last = more.cf1 & 0x20 != 0;
@@ -331,9 +331,9 @@ impl Conversation {
 
     /// Waits for the response to a heartbeat, which must not have CONFIRM_REQUEST.
     pub(crate) async fn expect_heartbeat_response(&mut self) {
-        let response = self.segment().await.expect("the client answers the heartbeat");
+        let response = self.segment().await.expect("the client responds to the heartbeat");
         assert_eq!((response.segment_type, response.body.len()), (segment::HEARTBEAT, 0));
-        assert_eq!(response.cf1 & 0x01, 0, "an answer asks for none");
+        assert_eq!(response.cf1 & 0x01, 0, "a response must not have CONFIRM_REQUEST");
         let expected = if self.shared { Header::Tshc } else { Header::Tsh };
         assert_eq!(response.header, expected);
         self.heartbeats_answered += 1;
@@ -457,7 +457,7 @@ fn check_second_proposal(
     assert_eq!(second.header, header, "TSHM from the second initial data on, if shared");
     assert_eq!(second.segment_type, segment::INITIAL_DATA);
     assert!(matches!(second.cf1, 0x01 | 0x31), "ControlFlags1 {:02X}", second.cf1);
-    assert_eq!(second.coding, setting.coding, "byte order and CCSID of the answer");
+    assert_eq!(second.coding, setting.coding, "byte order and CCSID of the response");
     let fap = response.number("FapLevel");
     let length = match fap {
         0..=8 => 128,
@@ -476,7 +476,7 @@ fn check_second_proposal(
         "CapFlags2",
         "CCSID",
     ] {
-        assert_eq!(id.number(name), response.number(name), "{name} is taken over");
+        assert_eq!(id.number(name), response.number(name), "{name} is adopted");
     }
     for name in ["ECapFlags1", "ErrFlags1", "ECapFlags2", "ErrFlags2"] {
         assert_eq!(id.number(name), 0, "{name}");
@@ -487,7 +487,7 @@ fn check_second_proposal(
         assert_eq!(id.number("ECapFlags3"), 0);
     }
     if length > 160 && setting.response_bytes.is_none_or(|bytes| bytes > 160) {
-        assert_eq!(id.text("QMId"), QM_ID, "the queue manager's identifier comes back");
+        assert_eq!(id.text("QMId"), QM_ID, "the queue manager's identifier is echoed");
     }
     id
 }

@@ -176,7 +176,7 @@ async fn reports_accepted_and_failed_truncation() {
                 Err(ClientError::TooLongForBuffer { total_length, start }) => {
                     assert_eq!((reason, total_length, start.data), (2080, 500, Bytes::from("begi")));
                     check_full_md(&start.md, 1);
-                    assert_eq!(start.gmo.msg_token, MsgToken(TOKEN), "with which it can be asked for again");
+                    assert_eq!(start.gmo.msg_token, MsgToken(TOKEN), "the token for retrying the get");
                 }
                 Err(error) => {
                     assert_eq!((reason, total), (2080, 200_000_000));
@@ -247,7 +247,7 @@ async fn buffer_grows_to_fit_message() {
             let mut reader = call.body_reader(&peer);
             let (md, gmo, length) = (reader.md(), reader.gmo(), reader.number());
             assert_eq!((length, gmo.number("Options"), md.number("Priority")), (buffer, 0x21, u32::MAX));
-            assert_eq!(md.bytes("MsgId"), [0; 24], "not what the last answer brought");
+            assert_eq!(md.bytes("MsgId"), [0; 24], "the retry does not reuse the previous reply's id");
             intervals.push(gmo.number("WaitInterval"));
             let data = vec![buffer as u8; total.min(buffer as usize)];
             let codes = if total > buffer as usize { (1, 2080) } else { (0, 0) };
@@ -274,7 +274,7 @@ async fn buffer_growth_stops_when_retry_cannot_help() {
             let call = peer.expect_call(0x85).await;
             let mut reader = call.body_reader(&peer);
             let (_, gmo) = (reader.md(), reader.gmo());
-            assert_eq!(gmo.number("WaitInterval"), u32::MAX, "no end is no end");
+            assert_eq!(gmo.number("WaitInterval"), u32::MAX, "an unlimited wait stays unlimited");
             if total == 0 {
                 return peer.fail(&call, 2033).await;
             }
@@ -302,7 +302,7 @@ async fn cancelled_get_makes_connection_unusable() {
     let body = peer.get_reply_body(&full_md(1), &Fields::new(1), 4, b"late");
     peer.reply(&call, 0, 0, 2, &body).await;
     let error = connection.get(2, Mqmd::default(), Mqgmo::default(), 10).await.unwrap_err();
-    assert!(matches!(error, ClientError::Unusable), "the late answer is not taken for this one's: {error}");
+    assert!(matches!(error, ClientError::Unusable), "the late reply must not complete this call: {error}");
     assert!(matches!(connection.commit().await, Err(ClientError::Unusable)));
     drop(connection);
     peer.expect_eof().await;

@@ -171,7 +171,7 @@ async fn sends_credentials_in_clear_text() {
         let (user, password) = peer.credentials.clone().unwrap();
         assert_eq!(user, "renée", "CCSID {}", peer.setting.coding.ccsid);
         assert_eq!(password, "Pass w0rd, a longer one than twelve {}");
-        assert_eq!(peer.user.as_ref().unwrap().text("Password"), "", "not there, too");
+        assert_eq!(peer.user.as_ref().unwrap().text("Password"), "", "USERID has no password");
         drop(connection);
         peer.expect_eof().await;
     }
@@ -224,7 +224,7 @@ async fn unacceptable_response_fails_negotiation() {
                         continue;
                     }
                     rounds += 1;
-                    assert!(rounds < 10, "it goes on for ever");
+                    assert!(rounds < 10, "negotiation does not terminate");
                     let id = fault(ID.read_truncated(&request.body, 0, request.coding));
                     let body = ID.write_truncated(&id, request.body.len(), request.coding);
                     Segment { cf1: 0x02, body, ..request }.write(&mut socket).await;

@@ -155,7 +155,7 @@ async fn put_transfers_all_fields_in_every_version() {
                 assert_eq!(call.handle, 2);
                 check_md(&put.md, md_version as u32);
                 assert_eq!(put.pmo.version, pmo_version as u32);
-                assert_eq!(put.pmo.number("Options"), 0x1FFC_FFFE, "every bit goes through");
+                assert_eq!(put.pmo.number("Options"), 0x1FFC_FFFE, "every option bit is sent");
                 assert_eq!((put.pmo.number("Timeout"), put.pmo.number("Context")), (u32::MAX, 77));
                 assert_eq!(put.data, b"\x00\x01\xFE\xFFdata");
                 if pmo_version >= 2 {

@@ -68,7 +68,7 @@ impl<'a> BodyReader<'a> {
     }
 
     pub(crate) fn end(self) {
-        assert!(self.rest.len() <= self.padding, "{} bytes that nobody reads", self.rest.len());
+        assert!(self.rest.len() <= self.padding, "{} unread bytes", self.rest.len());
     }
 
     fn structure(&mut self, layout: &crate::layout::Layout) -> Fields {

@@ -123,5 +123,5 @@ impl Header {
 
 /// Awaits socket I/O, and fails the test if it times out.
 pub(crate) async fn with_timeout<T>(work: impl Future<Output = T>) -> T {
-    timeout(IO_TIMEOUT, work).await.expect("the client keeps the peer waiting")
+    timeout(IO_TIMEOUT, work).await.expect("timed out waiting for the client")
 }

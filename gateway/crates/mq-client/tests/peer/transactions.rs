@@ -124,7 +124,7 @@ async fn commit_on_closed_connection_is_not_sent() {
             }
             assert!(matches!(error, ClientError::OutcomeUnknown { .. }), "{error}");
             tries += 1;
-            assert!(tries < 100, "the end is never seen");
+            assert!(tries < 100, "the close is never detected");
         }
     }
 }

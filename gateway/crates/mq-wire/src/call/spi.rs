@@ -23,14 +23,14 @@ const TITLE: &str = "SPI";
 constants! {
     /// An SPI verb, which identifies the operation.
     pub struct SpiVerb(u32), "" {
-        QUERY = 1, "which verbs there are";
-        PUT = 2, "put with options of its own";
+        QUERY = 1, "list the supported verbs";
+        PUT = 2, "put with SPI-specific options";
         GET = 3, "get in batches";
-        ACTIVATE = 4, "let a deferred message go";
-        SYNCPOINT = 5, "not known";
+        ACTIVATE = 4, "release a deferred message";
+        SYNCPOINT = 5, "purpose unknown";
         RESERVE = 6, "reserve message identifiers";
         SUBSCRIBE = 7, "subscribe";
-        NOTIFY = 11, "end a waiting get";
+        NOTIFY = 11, "cancel a waiting get";
         OPEN = 12, "open a queue";
     }
 }

@@ -30,19 +30,19 @@ impl FormatName {
 }
 
 formats! {
-    ADMIN = b"MQADMIN ", "a command or its answer";
-    CHANNEL_COMPLETED = b"MQCHCOM ", "the end of a channel";
+    ADMIN = b"MQADMIN ", "a PCF command or response";
+    CHANNEL_COMPLETED = b"MQCHCOM ", "a channel-completed message";
     CICS = b"MQCICS  ", "a CICS header";
-    COMMAND_1 = b"MQCMD1  ", "an answer to an older command";
-    COMMAND_2 = b"MQCMD2  ", "an answer to an older command";
+    COMMAND_1 = b"MQCMD1  ", "an MQSC command reply";
+    COMMAND_2 = b"MQCMD2  ", "an MQSC command reply";
     DEAD_LETTER_HEADER = b"MQDEAD  ", "an MQDLH";
     DIST_HEADER = b"MQHDIST ", "a distribution header";
-    EMBEDDED_PCF = b"MQHEPCF ", "a command with a header of its own";
+    EMBEDDED_PCF = b"MQHEPCF ", "an embedded PCF header (MQEPH)";
     EVENT = b"MQEVENT ", "an event";
     IMS = b"MQIMS   ", "an IMS header";
-    IMS_VAR_STRING = b"MQIMSVS ", "a string for IMS";
+    IMS_VAR_STRING = b"MQIMSVS ", "IMS variable-length strings";
     MD_EXTENSION = b"MQHMDE  ", "an MQMDE";
-    PCF = b"MQPCF   ", "a command in a queue of its user";
+    PCF = b"MQPCF   ", "a user-defined message in PCF format";
     REF_MSG_HEADER = b"MQHREF  ", "a reference message";
     RF_HEADER = b"MQHRF   ", "an MQRFH";
     RF_HEADER_2 = b"MQHRF2  ", "an MQRFH2";

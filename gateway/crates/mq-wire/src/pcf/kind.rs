@@ -6,30 +6,30 @@ constants! {
     /// The type of a PCF structure: a message type in a header, or a parameter type.
     pub struct Type, "MQCFT_" {
         COMMAND = 1, "message: a command";
-        RESPONSE = 2, "message: an answer, or one of several";
+        RESPONSE = 2, "message: a response, or one message of a response";
         EVENT = 7, "message: an event";
-        USER = 8, "message: of an application";
+        USER = 8, "message: user-defined";
         TRACE_ROUTE = 10, "message: trace-route";
         REPORT = 12, "message: an activity report";
-        COMMAND_XR = 16, "message: a command that takes z/OS answers, which name who answers";
-        XR_MSG = 17, "message: a part of such an answer";
-        XR_ITEM = 18, "message: an item of such an answer";
-        XR_SUMMARY = 19, "message: the end of such an answer";
+        COMMAND_XR = 16, "message: a command that accepts extended (z/OS) responses";
+        XR_MSG = 17, "message: an informational or error message in an extended response";
+        XR_ITEM = 18, "message: an item in an extended response";
+        XR_SUMMARY = 19, "message: the summary that ends an extended response";
         STATISTICS = 21, "message: statistics";
         ACCOUNTING = 22, "message: accounting";
         APP_ACTIVITY = 26, "message: an activity trace";
         STATUS = 27, "message: status between queue managers";
         INTEGER = 3, "MQCFIN, an integer";
-        STRING = 4, "MQCFST, text";
-        INTEGER_LIST = 5, "MQCFIL, integers";
-        STRING_LIST = 6, "MQCFSL, texts";
-        BYTE_STRING = 9, "MQCFBS, bytes";
-        INTEGER_FILTER = 13, "MQCFIF, a condition on an integer";
-        STRING_FILTER = 14, "MQCFSF, a condition on text";
-        BYTE_STRING_FILTER = 15, "MQCFBF, a condition on bytes";
+        STRING = 4, "MQCFST, a string";
+        INTEGER_LIST = 5, "MQCFIL, a list of integers";
+        STRING_LIST = 6, "MQCFSL, a list of strings";
+        BYTE_STRING = 9, "MQCFBS, a byte string";
+        INTEGER_FILTER = 13, "MQCFIF, an integer filter";
+        STRING_FILTER = 14, "MQCFSF, a string filter";
+        BYTE_STRING_FILTER = 15, "MQCFBF, a byte string filter";
         GROUP = 20, "MQCFGR, a group of parameters";
-        INTEGER64 = 23, "MQCFIN64, an integer of 64 bits";
-        INTEGER64_LIST = 25, "MQCFIL64, integers of 64 bits";
+        INTEGER64 = 23, "MQCFIN64, a 64-bit integer";
+        INTEGER64_LIST = 25, "MQCFIL64, a list of 64-bit integers";
     }
 }
 

@@ -74,17 +74,17 @@ constants! {
     /// apply only to text. The command server must check that.
     pub struct Operator, "MQCFOP_" {
         LESS = 1, "less than the value";
-        EQUAL = 2, "the value";
-        NOT_GREATER = 3, "the value or less";
+        EQUAL = 2, "equal to the value";
+        NOT_GREATER = 3, "less than or equal to the value";
         GREATER = 4, "greater than the value";
-        NOT_EQUAL = 5, "not the value";
-        NOT_LESS = 6, "the value or greater";
-        CONTAINS = 10, "a list that has the value";
-        EXCLUDES = 13, "a list that has not the value";
-        LIKE = 18, "fits the pattern";
-        NOT_LIKE = 21, "does not fit the pattern";
-        CONTAINS_GEN = 26, "a list that has what fits the pattern";
-        EXCLUDES_GEN = 29, "a list that has nothing that fits the pattern";
+        NOT_EQUAL = 5, "not equal to the value";
+        NOT_LESS = 6, "greater than or equal to the value";
+        CONTAINS = 10, "the list contains the value";
+        EXCLUDES = 13, "the list does not contain the value";
+        LIKE = 18, "matches the pattern";
+        NOT_LIKE = 21, "does not match the pattern";
+        CONTAINS_GEN = 26, "an item in the list matches the pattern";
+        EXCLUDES_GEN = 29, "no item in the list matches the pattern";
     }
 }
 

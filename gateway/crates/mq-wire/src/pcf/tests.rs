@@ -463,7 +463,7 @@ fn truncation_and_corruption_are_handled_safely() {
     for coding in [BIG, LITTLE, EBCDIC] {
         let good = full_sample(coding);
         for length in 0..good.len() {
-            assert!(Message::decode(coding, &good[..length]).is_err(), "cut at {length}");
+            assert!(Message::decode(coding, &good[..length]).is_err(), "truncated at {length}");
         }
         for at in 0..good.len() {
             for value in [0, 1, 4, 16, 0x7F, 0x80, 0xFF] {

@@ -172,9 +172,9 @@ constants! {
     /// The type of a NOTIFICATION.
     pub struct NotificationCode(u32), "" {
         CONN_STATE = 3, "the client starts, suspends or stops its listeners";
-        CONN_STATE_REPLY = 4, "answer to CONN_STATE";
+        CONN_STATE_REPLY = 4, "reply to CONN_STATE";
         Q_STATE = 5, "the client registers or removes the listener of a handle";
-        Q_STATE_REPLY = 6, "answer to Q_STATE";
+        Q_STATE_REPLY = 6, "reply to Q_STATE";
         TXN_ALLOWED = 8, "the client is ready for a message under syncpoint";
         CHECK_MSG = 11, "the request is complete";
     }

@@ -6,8 +6,8 @@ constants! {
     /// The operation of a SOCKET_ACTION.
     pub struct SocketActionType(u32), "" {
         START = 1, "the client starts a conversation";
-        END = 2, "the client ends a conversation; there is no answer";
-        STARTED = 8, "the server's answer to a start";
+        END = 2, "the client ends a conversation; there is no reply";
+        STARTED = 8, "the server's reply to START";
     }
 }
 

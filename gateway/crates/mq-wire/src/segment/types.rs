@@ -3,21 +3,21 @@
 constants! {
     /// The type of a segment.
     pub struct SegmentType(u8), "" {
-        INITIAL_DATA = 0x01, "proposal or answer when a channel starts";
-        RESYNC = 0x02, "which batch was the last one, on message channels";
+        INITIAL_DATA = 0x01, "proposed or accepted parameters when a channel starts";
+        RESYNC = 0x02, "the last or in-doubt batch, on message channels";
         RESET = 0x03, "a new sequence number, on message channels";
         MESSAGE = 0x04, "a message, on message channels";
-        STATUS = 0x05, "a code, or plain consent";
+        STATUS = 0x05, "a status code, or an acknowledgement";
         SECURITY = 0x06, "data of a security exit";
-        PING = 0x07, "is to be sent back";
-        USERID = 0x08, "who the client says it is";
-        HEARTBEAT = 0x09, "sign of life";
+        PING = 0x07, "data for the peer to echo";
+        USERID = 0x08, "the user identity that the client asserts";
+        HEARTBEAT = 0x09, "a heartbeat";
         CONAUTH_INFO = 0x0A, "user and password";
-        RENEGOTIATE_DATA = 0x0B, "never seen";
+        RENEGOTIATE_DATA = 0x0B, "not observed in practice";
         SOCKET_ACTION = 0x0C, "start and end of conversations on a shared socket";
-        ASYNC_MESSAGE = 0x0D, "a message that was asked for by REQUEST_MSGS";
-        REQUEST_MSGS = 0x0E, "asks for messages";
-        NOTIFICATION = 0x0F, "a state of a handle";
+        ASYNC_MESSAGE = 0x0D, "a message requested by REQUEST_MSGS";
+        REQUEST_MSGS = 0x0E, "a request for messages";
+        NOTIFICATION = 0x0F, "a state change of a handle or conversation";
         MQCONN = 0x81, "connect";
         MQDISC = 0x82, "disconnect";
         MQOPEN = 0x83, "open";
@@ -32,22 +32,22 @@ constants! {
         SPI = 0x8C, "a verb of the system programming interface";
         MQSTAT = 0x8D, "status of asynchronous puts";
         MQSUB = 0x8E, "subscribe";
-        MQSUBRQ = 0x8F, "ask for retained publications";
-        MQCONN_REPLY = 0x91, "answer to connect";
-        MQDISC_REPLY = 0x92, "answer to disconnect";
-        MQOPEN_REPLY = 0x93, "answer to open";
-        MQCLOSE_REPLY = 0x94, "answer to close";
-        MQGET_REPLY = 0x95, "answer to get";
-        MQPUT_REPLY = 0x96, "answer to put";
-        MQPUT1_REPLY = 0x97, "answer to open, put, close";
-        MQSET_REPLY = 0x98, "answer to set attributes";
-        MQINQ_REPLY = 0x99, "answer to inquire attributes";
-        MQCMIT_REPLY = 0x9A, "answer to commit";
-        MQBACK_REPLY = 0x9B, "answer to back out";
-        SPI_REPLY = 0x9C, "answer to a verb of the system programming interface";
-        MQSTAT_REPLY = 0x9D, "answer to status";
-        MQSUB_REPLY = 0x9E, "answer to subscribe";
-        MQSUBRQ_REPLY = 0x9F, "answer to ask for retained publications";
+        MQSUBRQ = 0x8F, "request retained publications";
+        MQCONN_REPLY = 0x91, "reply to connect";
+        MQDISC_REPLY = 0x92, "reply to disconnect";
+        MQOPEN_REPLY = 0x93, "reply to open";
+        MQCLOSE_REPLY = 0x94, "reply to close";
+        MQGET_REPLY = 0x95, "reply to get";
+        MQPUT_REPLY = 0x96, "reply to put";
+        MQPUT1_REPLY = 0x97, "reply to open, put, close";
+        MQSET_REPLY = 0x98, "reply to set attributes";
+        MQINQ_REPLY = 0x99, "reply to inquire attributes";
+        MQCMIT_REPLY = 0x9A, "reply to commit";
+        MQBACK_REPLY = 0x9B, "reply to back out";
+        SPI_REPLY = 0x9C, "reply to a verb of the system programming interface";
+        MQSTAT_REPLY = 0x9D, "reply to status";
+        MQSUB_REPLY = 0x9E, "reply to subscribe";
+        MQSUBRQ_REPLY = 0x9F, "reply to request retained publications";
         XA_START = 0xA1, "start a branch";
         XA_END = 0xA2, "end a branch";
         XA_OPEN = 0xA3, "open the resource manager";
@@ -58,16 +58,16 @@ constants! {
         XA_FORGET = 0xA8, "forget a branch";
         XA_RECOVER = 0xA9, "list prepared branches";
         XA_COMPLETE = 0xAA, "wait for an asynchronous verb";
-        XA_START_REPLY = 0xB1, "answer to start a branch";
-        XA_END_REPLY = 0xB2, "answer to end a branch";
-        XA_OPEN_REPLY = 0xB3, "answer to open the resource manager";
-        XA_CLOSE_REPLY = 0xB4, "answer to close the resource manager";
-        XA_PREPARE_REPLY = 0xB5, "answer to prepare a branch";
-        XA_COMMIT_REPLY = 0xB6, "answer to commit a branch";
-        XA_ROLLBACK_REPLY = 0xB7, "answer to roll a branch back";
-        XA_FORGET_REPLY = 0xB8, "answer to forget a branch";
-        XA_RECOVER_REPLY = 0xB9, "answer to list prepared branches";
-        XA_COMPLETE_REPLY = 0xBA, "answer to wait for an asynchronous verb";
+        XA_START_REPLY = 0xB1, "reply to start a branch";
+        XA_END_REPLY = 0xB2, "reply to end a branch";
+        XA_OPEN_REPLY = 0xB3, "reply to open the resource manager";
+        XA_CLOSE_REPLY = 0xB4, "reply to close the resource manager";
+        XA_PREPARE_REPLY = 0xB5, "reply to prepare a branch";
+        XA_COMMIT_REPLY = 0xB6, "reply to commit a branch";
+        XA_ROLLBACK_REPLY = 0xB7, "reply to roll a branch back";
+        XA_FORGET_REPLY = 0xB8, "reply to forget a branch";
+        XA_RECOVER_REPLY = 0xB9, "reply to list prepared branches";
+        XA_COMPLETE_REPLY = 0xBA, "reply to wait for an asynchronous verb";
     }
 }
 

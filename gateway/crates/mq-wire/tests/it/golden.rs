@@ -1,6 +1,6 @@
 //! Checks that recorded conversations of IBM's Java classes (tests/golden/wire) round-trip byte for byte.
 
-#![expect(clippy::unwrap_used, clippy::panic, reason = "what is wrong with a recording fails the test")]
+#![expect(clippy::unwrap_used, clippy::panic, reason = "an invalid recording must fail the test")]
 
 use std::path::PathBuf;
 
@@ -60,7 +60,7 @@ fn round_trip_recording(file: &str, fap_level: u8) -> (usize, usize) {
             // Only empty bodies, such as heartbeats, may remain opaque.
             assert!(
                 !opaque || body.is_empty(),
-                "{}: {} has no structure",
+                "{}: {} was not decoded",
                 segment.location,
                 segment.type_name
             );

@@ -24,13 +24,13 @@ fn truncated_samples_are_rejected_unless_legal() {
         for length in 0..bytes.len() {
             match decode(&bytes[..length], coding) {
                 Ok(shorter) => {
-                    assert!(legal_at(length), "{name} cut at {length} in {coding:?}");
-                    assert_eq!(shorter, bytes[..length], "{name} cut at {length} in {coding:?}");
+                    assert!(legal_at(length), "{name} truncated at {length} in {coding:?}");
+                    assert_eq!(shorter, bytes[..length], "{name} truncated at {length} in {coding:?}");
                 }
                 Err(error) => {
-                    assert!(!legal_at(length), "{name} cut at {length} in {coding:?}: {error}");
+                    assert!(!legal_at(length), "{name} truncated at {length} in {coding:?}: {error}");
                     assert!(!error.structure.is_empty() && !error.field.is_empty(), "{name}: {error:?}");
-                    assert!(error.offset <= length, "{name} cut at {length}: {error}");
+                    assert!(error.offset <= length, "{name} truncated at {length}: {error}");
                 }
             }
         }

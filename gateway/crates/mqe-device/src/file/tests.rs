@@ -100,14 +100,14 @@ async fn truncated_file_keeps_complete_writes() {
         fs::write(&path, &whole[..cut]).unwrap();
         let writes = ends.iter().filter(|end| **end <= cut).count() - 1;
         let mut store = FileStore::open(directory.path(), device()).unwrap();
-        assert_eq!(*store.content(), content(&history[..writes]), "cut at {cut}");
-        assert_eq!(store.length(), ends[writes], "cut at {cut}");
+        assert_eq!(*store.content(), content(&history[..writes]), "truncated at {cut}");
+        assert_eq!(store.length(), ends[writes], "truncated at {cut}");
         // The store accepts further writes after recovery.
         store.write(noted(99, b"later")).await.unwrap();
         let expected = observable(store.content());
         drop(store);
         let store = FileStore::open(directory.path(), device()).unwrap();
-        assert_eq!(observable(store.content()), expected, "cut at {cut}");
+        assert_eq!(observable(store.content()), expected, "truncated at {cut}");
     }
 }
 

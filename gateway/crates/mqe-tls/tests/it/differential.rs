@@ -188,35 +188,35 @@ async fn known_openssl_differences_still_hold() {
     check("any entry is a trust point, as with -partial_chain", true, [&[&below], &[&issuing]], "", "").await;
     let old = issuing.reissue(expired(ca("issuing")), Some(&root));
     check(
-        "what a pinned certificate sends is ignored",
+        "intermediates sent with a pinned certificate are ignored",
         true,
         [&[&below, &old], &[&below]],
         "",
         "-partial_chain",
     )
     .await;
-    check("a CA needs no list", true, [&[&below, &issuing], &[&root]], &root.crl(&[]), all).await;
+    check("a CA does not need a CRL", true, [&[&below, &issuing], &[&root]], &root.crl(&[]), all).await;
     let outdated = pem("X509 CRL", &root.crl_until(days(-1), &[]));
-    check("a late list does not lock out a fleet", true, [&[&direct], &[&root]], &outdated, all).await;
+    check("an overdue CRL does not reject every certificate", true, [&[&direct], &[&root]], &outdated, all).await;
     let narrow = root.reissue(with(ca("root"), |params| params.key_usages = vec![Usage::KeyCertSign]), None);
-    check("a list counts without cRLSign", true, [&[&direct], &[&narrow]], &root.crl(&[]), all).await;
+    check("a CRL applies even if its CA lacks cRLSign", true, [&[&direct], &[&narrow]], &root.crl(&[]), all).await;
     let hosts = constraints(true, GeneralSubtree::DnsName("example.test".to_owned()));
     let constrained = Cert::new(with(ca("root"), |params| params.name_constraints = hosts), None);
     let dotted = constrained.issue(with(leaf("other.test"), |params| params.subject_alt_names.clear()));
     check("a common name is not a host name", true, [&[&dotted], &[&constrained]], "", "").await;
 
     let two = root.crl(&[]) + &root.crl(&[&direct]);
-    check("all lists of a CA count", false, [&[&direct], &[&root]], &two, all).await;
+    check("all CRLs of a CA apply", false, [&[&direct], &[&root]], &two, all).await;
     let (lists, partial) = (root.crl(&[&issuing]) + &issuing.crl(&[]), "-partial_chain -crl_check");
-    check("a list counts without its CA", false, [&[&below], &[&issuing]], &lists, partial).await;
+    check("a CRL applies even if its CA is not in the CA file", false, [&[&below], &[&issuing]], &lists, partial).await;
 
     // The remaining cases are limitations of webpki, which rejects what it cannot check.
     let old = root.issue(leaf("end")).into_version_1(Some(&root));
     check("version 1", false, [&[&old], &[&root]], "", "").await;
     let authority = root.issue(with(ca("end"), |params| params.key_usages.clear()));
-    check("a CA as the end's own certificate", false, [&[&authority], &[&root]], "", "").await;
+    check("a CA certificate used as the end entity", false, [&[&authority], &[&root]], "", "").await;
     let other_spelling = respelled(&issuing, "issuing").issue(leaf("end"));
-    check("another spelling of a sent CA", false, [&[&other_spelling, &issuing], &[&root]], "", "").await;
+    check("a differently encoded name of a sent CA", false, [&[&other_spelling, &issuing], &[&root]], "", "").await;
     let subjects = constraints(true, GeneralSubtree::DirectoryName(name("Example", None)));
     let sent = issuing.reissue(with(ca("issuing"), |params| params.name_constraints = subjects), Some(&root));
     check("a sent CA that constrains subjects", false, [&[&below, &sent], &[&root]], "", "").await;

@@ -1,6 +1,6 @@
 //! Tests of certificate files, and of handshakes between an acceptor and a connector on loopback.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails loudly")]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests may panic")]
 
 mod builder;
 mod differential;

@@ -268,6 +268,6 @@ mod tests {
         old.extend([2; 10]);
         let counts = Counts::from_bytes(&old).unwrap().get();
         assert_eq!((counts.get(Counter::Accepted), counts.get(Counter::Delivered)), (0, 2));
-        assert!(Counts::from_bytes(&[0x80]).is_none(), "cut");
+        assert!(Counts::from_bytes(&[0x80]).is_none(), "truncated input is rejected");
     }
 }

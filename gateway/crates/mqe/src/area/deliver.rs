@@ -37,7 +37,7 @@ struct GetResult {
 
 impl Area {
     /// Handles a GET. If no message is available, the request waits for up to `wait_ms`.
-    #[expect(clippy::too_many_arguments, reason = "the body of GET, and where it goes")]
+    #[expect(clippy::too_many_arguments, reason = "takes the fields of GET, plus the batch and effects")]
     pub fn get(
         &mut self,
         now: Now,

@@ -66,7 +66,7 @@ pub struct TraceEntry {
 }
 
 /// The final outcome of a message, to be recorded in the history.
-#[must_use = "give it to `History::ended`, or `trace` will not know of it"]
+#[must_use = "pass it to `History::record_completion`, or it will be missing from `trace`"]
 pub(super) struct Completion {
     pub(super) number: u32,
     pub(super) id: Id,

@@ -113,7 +113,7 @@ impl Lane {
 #[derive(Debug)]
 #[expect(
     clippy::box_collection,
-    reason = "what few devices have takes a pointer of all the others, not a list's head"
+    reason = "few devices use these fields, and a box is smaller than an empty collection"
 )]
 struct Lanes {
     /// The lane with the highest priority. Never empty.

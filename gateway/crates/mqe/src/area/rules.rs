@@ -5,7 +5,7 @@ use super::{Area, AreaSettings, Classes, LoginSettings, Onboarding, ParkLimits};
 /// The reloadable authentication settings and limits. Each field corresponds to the same field of
 /// [`AreaSettings`].
 #[derive(Debug, Clone)]
-#[expect(missing_docs, reason = "explained once, in the settings")]
+#[expect(missing_docs, reason = "the fields are documented in `AreaSettings`")]
 pub struct FleetRules {
     pub onboarding: Onboarding,
     pub logins: LoginSettings,

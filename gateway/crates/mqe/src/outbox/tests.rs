@@ -167,12 +167,12 @@ fn sync_message_resolves_disconnect_at_any_step() {
         let of = |device: char| {
             world.mq.queue.iter().filter(|text| text.starts_with(device)).cloned().collect::<Vec<_>>()
         };
-        assert_eq!(of('a'), ["a1", "a2", "a3"], "cut {cut} crash {crash}");
-        assert_eq!(of('b'), ["b1", "b2"], "cut {cut} crash {crash}");
+        assert_eq!(of('a'), ["a1", "a2", "a3"], "stage {cut} crash {crash}");
+        assert_eq!(of('b'), ["b1", "b2"], "stage {cut} crash {crash}");
         found.sort();
         assert_eq!(found.len(), 5);
         world.crash();
-        assert_eq!(world.outbox.depth(HQ), Depth::default(), "cut {cut} crash {crash}");
+        assert_eq!(world.outbox.depth(HQ), Depth::default(), "stage {cut} crash {crash}");
     }
 }
 
@@ -254,7 +254,7 @@ fn full_or_unknown_target_refuses_puts() {
     let mut batch = world.store.begin();
     let unit = batch.new_unit();
     let letter = OutboxEntry { kind: EntryKind::DeadLetter(Reason::Q_FULL), ..entry(1, "a letter") };
-    assert!(world.outbox.put(HQ, None, &letter, unit, &mut batch).is_ok(), "ends are not refused");
+    assert!(world.outbox.put(HQ, None, &letter, unit, &mut batch).is_ok(), "dead letters are exempt from the limit");
     assert!(matches!(
         world.outbox.put("nobody", None, &letter, unit, &mut batch),
         Err(OutboxError::NoTarget { .. })

@@ -53,7 +53,7 @@ impl Disk {
                         let newest = self.locations.remove(id);
                         let kept = self.old_locations.remove(id).unwrap_or_default();
                         let known = newest == Some(*place) || (newest.is_some() && kept.contains(place));
-                        assert!(known, "{id} dies twice, or elsewhere");
+                        assert!(known, "{id} is deleted twice, or at the wrong location");
                     }
                 }
                 _ => {}
@@ -191,7 +191,7 @@ impl Disk {
                 unit.and_then(|unit| self.prepared.remove(&unit));
                 self.messages.extend(committed.into_iter().map(|entry| (entry.id, entry)));
                 for kill in kills {
-                    assert!(self.messages.remove(&kill.id).is_some(), "{} dies twice", kill.id);
+                    assert!(self.messages.remove(&kill.id).is_some(), "{} is deleted twice", kill.id);
                 }
                 for change in changes {
                     match change.value {
@@ -205,7 +205,7 @@ impl Disk {
                 self.prepared.remove(&unit);
             }
             Op::Prepare(prepare) => drop(self.prepared.insert(prepare.unit, prepare.note)),
-            Op::Keyed(..) | Op::Moved(_) => unreachable!("the area does not use them"),
+            Op::Keyed(..) | Op::Moved(_) => unreachable!("`Area` does not use these operations"),
         }
     }
 }

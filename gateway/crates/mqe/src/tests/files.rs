@@ -31,7 +31,7 @@ fn record_references_payload_file() {
     assert_eq!(
         stored_body_and_file(&long),
         (plain.payload.clone(), Some(4_000)),
-        "the body is whole, the file its end"
+        "the body is the whole payload, and the file holds its tail"
     );
     // The file is not part of what the device receives.
     let again = DeviceMessage::from_envelope(&long.envelope(), long.payload.clone()).unwrap();

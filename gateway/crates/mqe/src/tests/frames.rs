@@ -199,7 +199,7 @@ fn device_records_survive_torn_tail() {
     state.snapshot().iter().for_each(|record| again.apply(record));
     assert_eq!(state, again);
     file[ends[3] + 9] ^= 1;
-    assert_eq!(Records::new(&file).count(), 3, "a flipped bit ends it");
+    assert_eq!(Records::new(&file).count(), 3, "reading stops at a corrupted record");
 }
 
 fn events(endpoint: &mut DeviceConnection) -> Vec<DeviceEvent> {
@@ -264,7 +264,7 @@ fn answers_pings_and_closes_when_idle() {
         endpoint.handle_bytes(time, &Frame::Ping.to_bytes(RequestId(request)));
     }
     assert_eq!(events(&mut endpoint), []);
-    assert_eq!(sent_frames(&mut endpoint), [Frame::Pong], "one answers all");
+    assert_eq!(sent_frames(&mut endpoint), [Frame::Pong], "one PONG answers all PINGs");
     // An unknown frame type gets an error response, and the connection stays open.
     endpoint.handle_bytes(time, &[0, 0, 0, 5, 0x70, 0, 0, 0, 9]);
     assert_eq!(events(&mut endpoint), []);

@@ -36,7 +36,7 @@ fn put_history_commits_with_put() {
         pair.crash_gateway();
         pair.connect(0);
         pair.settle();
-        assert_eq!(pair.in_mq(), [1], "once, after {syncs} syncs");
+        assert_eq!(pair.in_mq(), [1], "put exactly once after {syncs} syncs");
         assert_eq!(pair.view().counters.get(Counter::PutTaken), 1);
         assert!(pair.devices[0].endpoint.is_settled());
     }
@@ -131,9 +131,9 @@ fn refusal_is_recorded_in_put_history() {
             assert_eq!(pair.in_mq(), [2]);
             assert_eq!(pair.devices[0].put_outcomes[0], (Sequence(1), refused));
         } else {
-            assert_eq!(pair.in_mq(), [1, 2], "order holds");
+            assert_eq!(pair.in_mq(), [1, 2], "order is preserved");
         }
-        assert!(pair.devices[0].endpoint.is_settled(), "no gap locks the device out");
+        assert!(pair.devices[0].endpoint.is_settled(), "a sequence gap does not block the device");
     }
 }
 
@@ -149,7 +149,7 @@ fn busy_blocks_puts_already_in_exits() {
     pair.finish_next_put();
     pair.put_mode = PutMode::Accept;
     pair.settle();
-    assert_eq!(pair.in_mq(), [], "those behind wait for the first");
+    assert_eq!(pair.in_mq(), [], "later puts wait for the first");
     pair.advance(Duration::from_secs(2));
     pair.device_timeout(0);
     pair.settle();
@@ -166,7 +166,7 @@ fn busy_refuses_later_puts_in_session() {
     pair.put_mode = PutMode::Hold;
     // The device has not read BUSY yet, and sends its next put.
     send_puts(&mut pair, conn, &[2]);
-    assert!(pair.in_exits.is_empty(), "answered at once, no exit sees it");
+    assert!(pair.in_exits.is_empty(), "the put gets BUSY without reaching the exits");
     pair.put_mode = PutMode::Accept;
     pair.sync_all();
     assert_eq!(pair.in_mq(), []);
@@ -194,14 +194,14 @@ fn device_respects_put_credit() {
     let conn = connect_and_settle(&mut pair);
     pair.put_mode = PutMode::Hold;
     send_puts(&mut pair, conn, &[1, 2, 3, 4, 5]);
-    assert_eq!(pair.in_exits.len(), 2, "no sequence at or above the lowest unanswered one + credit");
+    assert_eq!(pair.in_exits.len(), 2, "the device stays within its credit");
     pair.put_mode = PutMode::Accept;
     pair.finish_next_put();
     pair.put_mode = PutMode::Hold;
     pair.sync_all();
     pair.carry_to_device(conn, 10_000);
     pair.carry_to_gateway(conn, 10_000);
-    assert_eq!(pair.in_exits.len(), 1, "the device's disk does not have the answer yet");
+    assert_eq!(pair.in_exits.len(), 1, "the device has not persisted the response yet");
     pair.put_mode = PutMode::Accept;
     pair.settle();
     assert_eq!(pair.in_mq(), [1, 2, 3, 4, 5]);
@@ -246,7 +246,7 @@ fn device_sends_put_only_when_durable() {
     pair.crash_device(0);
     pair.connect(0);
     pair.settle();
-    assert_eq!(pair.in_mq(), [], "the application was never told that it is safe");
+    assert_eq!(pair.in_mq(), [], "the put was lost before it was reported as durable");
     let next = pair.put(0, 2);
     assert_eq!(next, Sequence(1));
     pair.settle();
@@ -274,7 +274,7 @@ fn put_history_is_per_incarnation() {
         pair.settle();
     }
     assert_eq!(pair.in_mq().len(), 15);
-    assert_eq!(pair.disk.values(b"dP").len(), 8, "the last eight are kept");
+    assert_eq!(pair.disk.values(b"dP").len(), 8, "the last eight put histories are kept");
     pair.crash_gateway();
     pair.connect(0);
     pair.settle();

@@ -40,7 +40,7 @@ fn repeated_confirm_waits_for_durable_deletion() {
     pair.sync_all();
     pair.carry_to_gateway(conn, 1000);
     assert_eq!(pair.view().counters.get(Counter::Delivered), 2);
-    assert!(pair.disk.pending() > 0, "the end of 2 is not on disk");
+    assert!(pair.disk.pending() > 0, "the deletion of message 2 is not durable");
     // The device reconnects, and reports the message again in RESUME.
     let conn = pair.connect(0);
     pair.carry_to_gateway(conn, 1000);
@@ -49,7 +49,7 @@ fn repeated_confirm_waits_for_durable_deletion() {
     while pair.device_sync(0) {}
     pair.carry_to_gateway(conn, 1000);
     pair.carry_to_device(conn, 1000);
-    assert!(!pair.devices[0].endpoint.is_ready(), "RESUMED may not say what is not durable");
+    assert!(!pair.devices[0].endpoint.is_ready(), "RESUMED waits until the deletion is durable");
     // The crash loses the deletion. The device still has the uid noted, so the message is neither lost nor
     // duplicated.
     pair.crash_gateway();
@@ -80,11 +80,11 @@ fn empty_get_waits_for_durable_expiry() {
         pair.turn(|area, now, batch, out| area.get(now, conn, RequestId(3), 10, 1 << 20, 0, batch, out));
         !pair.links[&conn].down.is_empty()
     };
-    assert!(!get(&mut pair), "none was said before the end was on disk");
+    assert!(!get(&mut pair), "END was sent before the deletion was durable");
     assert_eq!(pair.view().counters.get(Counter::Expired), 1);
     pair.sync_all();
-    assert!(!pair.links[&conn].down.is_empty(), "it is said then");
-    assert!(get(&mut pair), "and again at once");
+    assert!(!pair.links[&conn].down.is_empty(), "END is sent after the sync");
+    assert!(get(&mut pair), "a second GET is answered immediately");
 }
 
 /// For each request that changes state, the response is sent only when the change is durable.
@@ -150,7 +150,7 @@ fn resumed_waits_for_durability() {
     pair.carry_to_gateway(conn, 1000);
     assert_eq!(pair.view().counters.get(Counter::Delivered), 1);
     assert!(pair.links[&conn].down.is_empty(), "RESUMED waits");
-    assert_eq!(pair.devices[0].endpoint.state().noted.len(), 1, "and the note stays");
+    assert_eq!(pair.devices[0].endpoint.state().noted.len(), 1, "the device still remembers the uid");
     pair.crash_gateway();
     pair.connect(0);
     pair.settle();
@@ -198,14 +198,14 @@ fn confirming_unsent_uid_deletes_nothing() {
     });
     assert_eq!(pair.view().waiting, 1);
     pair.turn(|area, now, batch, out| area.confirm(now, conn, RequestId(3), &[uid], batch, out));
-    assert_eq!(pair.view().waiting, 1, "still there");
+    assert_eq!(pair.view().waiting, 1, "the message is still waiting");
     assert_eq!(pair.view().counters.get(Counter::Strange), 1);
     let foreign = crate::Uid { store: StoreIdentity([9; 16]), id: uid.id };
     pair.turn(|area, now, batch, out| {
         area.get(now, conn, RequestId(4), 1, 1, 0, batch, out);
         area.confirm(now, conn, RequestId(5), &[foreign], batch, out);
     });
-    assert_eq!(pair.view().in_doubt, 1, "handed out, and another store's number does not end it");
+    assert_eq!(pair.view().in_doubt, 1, "a uid from another store does not delete the message");
     assert_eq!(pair.view().counters.get(Counter::Strange), 2);
 }
 
@@ -222,7 +222,7 @@ fn restored_store_uses_new_identity() {
     assert_eq!(listed, [old, new]);
     pair.crash_gateway();
     let listed: Vec<_> = pair.area.messages(&device_name(0)).unwrap().map(|view| view.uid).collect();
-    assert_eq!(listed, [old, new], "also after another start");
+    assert_eq!(listed, [old, new], "the uids survive another restart");
 }
 
 /// Each deletion and counter changes in the transaction that causes it. Wherever the crash occurs, the
@@ -265,7 +265,7 @@ fn devices_enrol_by_pattern_up_to_the_cap() {
     pair.offer(other, &message(5, 0)).unwrap();
     pair.sync_all();
     pair.crash_gateway();
-    assert!(pair.area.device(&other).unwrap().listed, "the list survives");
+    assert!(pair.area.device(&other).unwrap().listed, "the explicit enrolment survives a restart");
     // An unknown device cannot enrol by logging in either.
     let device = pair.add_device(2);
     pair.connect(device);
@@ -289,7 +289,7 @@ fn device_is_removed_only_when_empty() {
     assert_eq!(pair.area.device_count(), 0);
     let counted = pair.area.unknown_counters();
     let ends = [Counter::Accepted, Counter::Delivered].map(|counter| counted.get(counter));
-    assert_eq!(ends, [1, 1], "what became of its messages stays in the sums");
+    assert_eq!(ends, [1, 1], "the removed device's counts stay in the totals");
     pair.enqueue(2, 0);
     assert_eq!(pair.view().counters.get(Counter::Accepted), 1, "a new device of the same name");
 }

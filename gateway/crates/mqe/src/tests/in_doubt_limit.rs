@@ -21,7 +21,7 @@ fn dead_letter_unblocks_pending_get() {
         let reason = mq_wire::Reason::UNKNOWN_OBJECT_NAME;
         area.reject(conn, RequestId(61), one, reason, batch, out);
     });
-    assert_eq!(pair.in_doubt().into_iter().collect::<Vec<_>>(), [one], "there is no room");
+    assert_eq!(pair.in_doubt().into_iter().collect::<Vec<_>>(), [one], "the in-doubt limit is reached");
     pair.advance(Duration::from_secs(1));
     pair.send_pending_report();
     pair.gateway_timeout();

@@ -51,7 +51,7 @@ impl Pair {
         for moved in ids.map(|id| self.disk.relocate(id)).collect::<Vec<_>>() {
             let kept = !self.area.moved(&moved);
             let any_offloaded = self.area.devices(None).any(|view| view.away > 0);
-            assert!(any_offloaded || !kept, "the old place is kept");
+            assert!(any_offloaded || !kept, "the old location is still referenced");
             self.disk.record_old_location(&moved, kept);
         }
         self.disk.submit(&batch);
@@ -87,7 +87,7 @@ impl Pair {
                     assert_eq!(
                         ids(&from_store),
                         ids(&entries),
-                        "what the store has of device number {number}"
+                        "the store's entries for device number {number}"
                     );
                     if self.index_broken {
                         entries = from_store;

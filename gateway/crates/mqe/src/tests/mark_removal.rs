@@ -28,7 +28,7 @@ fn idle_device_mark_is_removed() {
     pair.settle();
     assert_eq!(pair.received(0), [1]);
     run_timers(&mut pair);
-    assert_eq!(marks(&pair), 1, "it is still there");
+    assert_eq!(marks(&pair), 1, "the mark stays while the device is connected");
     disconnect(&mut pair);
     run_timers(&mut pair);
     assert_eq!(marks(&pair), 0);

@@ -122,7 +122,7 @@ fn recovers_million_messages() {
     assert_eq!(waiting, (DEVICES * MESSAGES_PER_DEVICE) as usize);
     if let (Some(idle), Some(bytes)) = (idle_bytes, bytes) {
         let message = (bytes - idle * f64::from(DEVICES)) / f64::from(DEVICES * MESSAGES_PER_DEVICE);
-        println!("recovered: {idle:.0} bytes an idle device, {message:.1} a message");
+        println!("recovered: {idle:.0} bytes per idle device, {message:.1} per message");
     }
 }
 
@@ -142,13 +142,13 @@ fn accepts_million_messages() {
             area.seal_unit(now(), unit, &mut commit);
             assert!(
                 commit.changes.iter().all(|change| change.key.starts_with(b"dS")),
-                "no counter, only when it came"
+                "only the arrival time is written, not the counters"
             );
             area.on_commit(now(), unit, &mut batch, &mut Vec::new());
         }
     }
     if let Some((end, start)) = resident_bytes().zip(start) {
-        println!("taken in: {:.1} bytes a message", (end - start) / f64::from(DEVICES * MESSAGES_PER_DEVICE));
+        println!("accepted: {:.1} bytes per message", (end - start) / f64::from(DEVICES * MESSAGES_PER_DEVICE));
     }
     let waiting: usize = area.devices(None).map(|view| view.waiting).sum();
     assert_eq!(waiting, (DEVICES * MESSAGES_PER_DEVICE) as usize);

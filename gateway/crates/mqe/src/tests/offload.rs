@@ -67,7 +67,7 @@ fn offline_queue_is_offloaded_until_login() {
     pair.devices[0].decision = super::pair::Decision::Hold;
     pair.settle();
     run_background_work(&mut pair);
-    assert_eq!(offloaded_counts(&pair), [0, 10, 10], "a connected one is not at rest");
+    assert_eq!(offloaded_counts(&pair), [0, 10, 10], "a connected device is not offloaded");
     // A new message for an offloaded device is in memory at first, and is offloaded later.
     pair.offer(device_name(1), &message(100, 9)).unwrap();
     pair.sync_all();
@@ -82,7 +82,7 @@ fn offline_queue_is_offloaded_until_login() {
     let received: BTreeSet<u32> = pair.received(device).into_iter().collect();
     let given = (0..30).filter(|number| number % 3 == 1).chain([100, 101]).collect::<BTreeSet<u32>>();
     assert_eq!((pair.received(device).len(), received), (12, given));
-    assert_eq!(pair.received(device)[0], 100, "by priority, whatever was where");
+    assert_eq!(pair.received(device)[0], 100, "priority order spans offloaded and in-memory entries");
     assert_eq!(offloaded_counts(&pair), [0, 0, 10]);
     pair.crash_gateway();
     assert_eq!(offloaded_counts(&pair), [0, 0, 10], "a start does not load offloaded queues");
@@ -146,7 +146,7 @@ fn expiry_reloads_evicted_entries() {
     }
     let expired: u64 = pair.area.devices(None).map(|view| view.counters.get(Counter::Expired)).sum();
     assert_eq!(expired, 3);
-    assert_eq!(offloaded_counts(&pair).iter().sum::<usize>(), 20, "and the others are away again");
+    assert_eq!(offloaded_counts(&pair).iter().sum::<usize>(), 20, "the remaining entries are evicted again");
 }
 
 #[test]
@@ -193,7 +193,7 @@ fn offloaded_messages_survive_compaction() {
         let index = if device == 0 { 0 } else { pair.add_device(device) };
         pair.connect(index);
         pair.settle();
-        assert_eq!(pair.received(index).len(), 10, "the disk knows the places of all ends");
+        assert_eq!(pair.received(index).len(), 10, "every deletion uses a location that the disk knows");
     }
 }
 
@@ -240,7 +240,7 @@ fn failed_eviction_is_retried_later() {
     assert_eq!((offloaded_counts(&pair), pair.evictions), (vec![0, 0, 0], 0));
     pair.index_broken = false;
     run_background_work(&mut pair);
-    assert_eq!(pair.evictions, 0, "not at once");
+    assert_eq!(pair.evictions, 0, "the eviction is not retried immediately");
     pair.advance(Duration::from_secs(30));
     run_background_work(&mut pair);
     assert_eq!(offloaded_counts(&pair).iter().sum::<usize>(), 20);

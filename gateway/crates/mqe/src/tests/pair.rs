@@ -365,7 +365,7 @@ impl Pair {
                 Frame::Reject { uid, reason } => area.reject(conn, request, uid, reason, batch, out),
                 Frame::Release(uid) => area.release(now, conn, request, uid, batch, out),
                 Frame::Defer { uid, delay_ms } => area.defer(now, conn, request, (uid, delay_ms), batch, out),
-                other => panic!("no request: {other:?}"),
+                other => panic!("not a request: {other:?}"),
             }),
         }
     }
@@ -608,7 +608,7 @@ impl Pair {
                 return;
             }
         }
-        panic!("it does not come to rest");
+        panic!("the pair does not settle");
     }
 
     fn step_link(&mut self, conn: ConnId) -> bool {

@@ -99,13 +99,13 @@ fn uploads_respect_newest_session_and_budget() {
     let (new, partial) = welcome(uploads, 0, 2, 1);
     assert_eq!(partial, Some((Sequence(1), 1)));
     assert_eq!((add(uploads, old, 1, 0), add(uploads, new, 1, 0)), (Err(PartError::OutOfPlace(1)), Ok(None)));
-    assert_eq!(welcome(uploads, 0, 3, 2).1, None, "another store of the device");
+    assert_eq!(welcome(uploads, 0, 3, 2).1, None, "a new incarnation does not resume the put");
     let (other, partial) = welcome(uploads, 1, 4, 1);
     assert_eq!(
         (partial, add(uploads, other, 0, 29), add(uploads, other, 0, 30)),
         (None, Err(PartError::NoRoom), Ok(None))
     );
-    assert_eq!(welcome(uploads, 0, 5, 1).1, None, "it has given way");
+    assert_eq!(welcome(uploads, 0, 5, 1).1, None, "the stale put was evicted");
 }
 
 #[test]

@@ -170,7 +170,7 @@ fn parked_messages_are_dead_lettered_after_timeout() {
     pair.sync_all();
     pair.crash_gateway();
     pair.gateway_timeout();
-    assert_eq!(pending_reports(&pair), over, "the debt survives");
+    assert_eq!(pending_reports(&pair), over, "the pending dead letter survives a crash");
     pair.send_pending_report();
     pair.advance(Duration::from_secs(60));
     (0..2).for_each(|_| pair.gateway_timeout());
@@ -275,7 +275,7 @@ fn park_expiry_pauses_after_clock_jump() {
     pair.gateway_timeout();
     pair.gateway_timeout();
     assert!(pair.area.sweep_paused_until().is_some());
-    assert!(pair.area.poll_timeout().is_some_and(|at| at > pair.time), "nothing can be done now");
+    assert!(pair.area.poll_timeout().is_some_and(|at| at > pair.time), "no work is due during the pause");
     assert_eq!((pending_reports(&pair), pair.area.parked_totals().0), (Vec::new(), 2));
     // After the pause, the new wall clock time is trusted.
     pair.advance(Duration::from_secs(600));

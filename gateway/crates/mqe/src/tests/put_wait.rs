@@ -38,10 +38,10 @@ fn accepted(sequence: u64) -> (Sequence, PutOutcome) {
 fn response_waits_for_outbox_entry() {
     let mut pair = pair_with_put_wait();
     put(&mut pair, &[1]);
-    assert_eq!(pair.devices[0].put_outcomes, [], "it is not in MQ");
+    assert_eq!(pair.devices[0].put_outcomes, [], "the put has not reached MQ");
     assert_eq!(pair.view().counters.get(Counter::PutTaken), 0);
     pair.complete_outbox_entry(None);
-    assert_eq!(pair.devices[0].put_outcomes, [], "its end is not durable");
+    assert_eq!(pair.devices[0].put_outcomes, [], "the entry's completion is not durable");
     pair.settle();
     assert_eq!(pair.devices[0].put_outcomes, [accepted(1)]);
     assert_eq!((pair.in_mq(), pair.view().counters.get(Counter::PutTaken)), (vec![1], 1));
@@ -66,18 +66,18 @@ fn repeated_put_waits_after_any_fault() {
             fault(&mut pair);
             pair.connect(0);
             pair.settle();
-            assert_eq!(pair.devices[0].put_outcomes, [], "break {number}: not before it is in MQ");
+            assert_eq!(pair.devices[0].put_outcomes, [], "fault {number}: no response before the put reaches MQ");
         }
         drain(&mut pair);
-        assert_eq!(pair.devices[0].put_outcomes, [accepted(1)], "break {number}");
+        assert_eq!(pair.devices[0].put_outcomes, [accepted(1)], "fault {number}");
         fault(&mut pair);
         pair.connect(0);
         pair.settle();
         drain(&mut pair);
-        assert_eq!(pair.in_mq(), [1, 2], "break {number}: each once");
-        assert_eq!(pair.devices[0].put_outcomes.last(), Some(&accepted(2)), "break {number}");
-        assert_eq!(pair.view().counters.get(Counter::PutTaken), 2, "break {number}");
-        assert!(pair.devices[0].endpoint.is_settled(), "break {number}");
+        assert_eq!(pair.in_mq(), [1, 2], "fault {number}: each once");
+        assert_eq!(pair.devices[0].put_outcomes.last(), Some(&accepted(2)), "fault {number}");
+        assert_eq!(pair.view().counters.get(Counter::PutTaken), 2, "fault {number}");
+        assert!(pair.devices[0].endpoint.is_settled(), "fault {number}");
     }
 }
 
@@ -203,7 +203,7 @@ fn put_from_lost_store_gets_no_response() {
     pair.settle();
     put(&mut pair, &[2]);
     drain(&mut pair);
-    assert_eq!((pair.in_mq(), pair.devices[0].put_outcomes.clone()), (vec![1], vec![]), "the old store's");
+    assert_eq!((pair.in_mq(), pair.devices[0].put_outcomes.clone()), (vec![1], vec![]), "the lost store's put gets no response");
     drain(&mut pair);
     assert_eq!((pair.in_mq(), pair.devices[0].put_outcomes.clone()), (vec![1, 2], vec![accepted(1)]));
 }

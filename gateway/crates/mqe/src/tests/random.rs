@@ -239,7 +239,7 @@ impl Run {
         assert_eq!(
             received.len(),
             pair.received(0).len(),
-            "seed {seed}: something came twice: {:?}",
+            "seed {seed}: duplicate delivery: {:?}",
             pair.received(0)
         );
         assert_eq!(received.len() as u64, count(Counter::Delivered), "seed {seed}");
@@ -271,10 +271,10 @@ impl Run {
         assert_eq!(faults, [], "seed {seed}");
 
         let puts = pair.in_mq();
-        assert!(puts.windows(2).all(|pair| pair[0] < pair[1]), "seed {seed}: order or double: {puts:?}");
+        assert!(puts.windows(2).all(|pair| pair[0] < pair[1]), "seed {seed}: puts reordered or duplicated: {puts:?}");
         let acknowledged: BTreeSet<u64> =
             pair.devices[0].put_outcomes.iter().map(|(sequence, _)| sequence.0).collect();
-        assert!(acknowledged.len() <= puts.len(), "seed {seed}: told OK and nowhere");
+        assert!(acknowledged.len() <= puts.len(), "seed {seed}: an acknowledged put was lost");
         if !self.faults.device_crashes {
             assert_eq!(puts, (1..self.next_put).collect::<Vec<_>>(), "seed {seed}");
         }

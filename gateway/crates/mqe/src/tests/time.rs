@@ -53,7 +53,7 @@ fn clock_jump_pauses_sweep() {
     assert_eq!(expired(&pair), 0, "not yet");
     pair.advance(Duration::from_secs(300));
     pair.gateway_timeout();
-    assert_eq!(expired(&pair), 3, "ten minutes later the new time is taken as the right one");
+    assert_eq!(expired(&pair), 3, "the new time is trusted after ten minutes");
 }
 
 #[test]

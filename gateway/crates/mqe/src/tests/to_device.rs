@@ -49,7 +49,7 @@ fn delivery_waits_for_durable_mark() {
     pair.sync_all();
     let conn = connect_until_get(&mut pair);
     assert_eq!(pair.view().in_doubt, 1);
-    assert!(pair.links[&conn].down.is_empty(), "the mark is not on disk: nothing leaves");
+    assert!(pair.links[&conn].down.is_empty(), "nothing is sent before the mark is durable");
     pair.sync_all();
     assert!(!pair.links[&conn].down.is_empty());
     // The device stores the message and the gateway crashes. The message stays in doubt, and does not expire.
@@ -59,7 +59,7 @@ fn delivery_waits_for_durable_mark() {
     pair.crash_gateway();
     assert_eq!(pair.view().in_doubt, 1);
     sweep(&mut pair);
-    assert_eq!(pair.view().counters.get(Counter::Expired), 0, "no end as expired while the device has it");
+    assert_eq!(pair.view().counters.get(Counter::Expired), 0, "a message in doubt does not expire");
     pair.connect(0);
     pair.settle();
     assert_eq!(pair.view().counters.get(Counter::Delivered), 1);
@@ -77,10 +77,10 @@ fn mark_is_kept_per_priority() {
     pair.sync_all();
     pair.crash_gateway();
     let urgent = pair.ledger.uid(2).unwrap();
-    assert_eq!(pair.in_doubt().into_iter().collect::<Vec<_>>(), [urgent], "just what was handed out");
+    assert_eq!(pair.in_doubt().into_iter().collect::<Vec<_>>(), [urgent], "only the sent message is in doubt");
     sweep(&mut pair);
     let view = pair.view();
-    assert_eq!(view.counters.get(Counter::Expired), 1, "the one never handed out is not kept from expiry");
+    assert_eq!(view.counters.get(Counter::Expired), 1, "the unsent message expires");
     assert_eq!(view.in_doubt, 1);
 }
 
@@ -93,7 +93,7 @@ fn device_confirms_only_after_storing() {
     pair.carry_to_device(conn, 1000);
     pair.carry_to_gateway(conn, 1000);
     pair.sync_all();
-    assert_eq!(pair.view().in_doubt, 1, "the device's disk has not got it: no confirm");
+    assert_eq!(pair.view().in_doubt, 1, "no confirm before the message is stored");
     pair.crash_device(0);
     assert_eq!(pair.received(0), []);
     pair.connect(0);
@@ -112,11 +112,11 @@ fn device_remembers_uid_until_acknowledged() {
     while pair.device_sync(0) {}
     // CONFIRM has been sent, but never arrives.
     assert!(!pair.links[&conn].up.is_empty());
-    assert_eq!(pair.devices[0].endpoint.state().noted.len(), 1, "the note stays until the answer");
+    assert_eq!(pair.devices[0].endpoint.state().noted.len(), 1, "the uid is remembered until CONFIRMED");
     pair.close_at_gateway(conn);
     pair.connect(0);
     pair.settle();
-    assert_eq!(pair.received(0), [1], "not a second time");
+    assert_eq!(pair.received(0), [1], "the message is not delivered twice");
     assert_eq!(pair.view().counters.get(Counter::Delivered), 1);
     assert!(pair.devices[0].endpoint.state().noted.is_empty());
 }
@@ -143,10 +143,10 @@ fn older_session_is_fenced() {
         pair.carry_to_device(new, 1000);
         while pair.device_sync(other) {}
     }
-    assert_eq!(pair.view().in_doubt, 1, "handed to the second one");
+    assert_eq!(pair.view().in_doubt, 1, "the message is sent to the second device");
     pair.carry_to_gateway(old, 1000);
     pair.sync_all();
-    assert_eq!(pair.view().in_doubt, 1, "the older session's confirm ends nothing");
+    assert_eq!(pair.view().in_doubt, 1, "the older session's confirm deletes nothing");
     pair.carry_to_device(old, 10_000);
     assert_eq!(pair.close_code(0), Some(ErrorCode::FENCED));
 }
@@ -163,7 +163,7 @@ fn device_ignores_old_connection() {
     let new = pair.connect(0);
     pair.carry_to_device(old, 10_000);
     while pair.device_sync(0) {}
-    assert_eq!(pair.received(0), [], "what the old connection still holds never comes");
+    assert_eq!(pair.received(0), [], "data on the old connection is ignored");
     // RESUME returns the message to waiting, so it can expire.
     pair.devices[0].decision = Decision::Hold;
     pair.carry_to_gateway(new, 1000);
@@ -187,7 +187,7 @@ fn hello_waits_for_undecided_messages() {
     pair.carry_to_device(old, 1000);
     assert_eq!(pair.devices[0].undecided.len(), 1);
     let new = pair.connect(0);
-    assert!(pair.links[&new].up.is_empty(), "RESUME could not name it yet");
+    assert!(pair.links[&new].up.is_empty(), "HELLO waits for the undecided message");
     pair.devices[0].decision = Decision::Store;
     pair.apply_decision(0);
     pair.run_device(0);
@@ -236,7 +236,7 @@ fn welcome_waits_for_durable_incarnation() {
     pair.close_at_device(other);
     pair.connect(0);
     pair.settle();
-    assert_ne!(pair.devices[0].endpoint.state().incarnation, one, "two stores, two numbers");
+    assert_ne!(pair.devices[0].endpoint.state().incarnation, one, "each store gets its own incarnation");
 }
 
 #[test]
@@ -246,7 +246,7 @@ fn device_persists_incarnation_before_resume() {
     pair.carry_to_gateway(conn, 1000);
     pair.sync_all();
     pair.carry_to_device(conn, 1000);
-    assert!(pair.links[&conn].up.is_empty(), "no RESUME before the device's disk has the number");
+    assert!(pair.links[&conn].up.is_empty(), "no RESUME before the incarnation is persisted");
     pair.device_sync(0);
     assert!(!pair.links[&conn].up.is_empty());
 }
@@ -274,7 +274,7 @@ fn older_incarnation_is_refused_until_reset() {
     pair.close_at_device(0);
     pair.connect(other);
     pair.settle();
-    assert_eq!(pair.close_code(other), Some(ErrorCode::INCARNATION), "once only");
+    assert_eq!(pair.close_code(other), Some(ErrorCode::INCARNATION), "a reset admits only one older store");
 }
 
 #[test]
@@ -362,18 +362,18 @@ fn forced_removal_leaves_tombstone() {
     assert_eq!(forced, Ok(true));
     pair.sync_all();
     pair.crash_gateway();
-    assert_eq!((pair.view().tombstones, pair.view().in_doubt), (1, 0), "it survives");
+    assert_eq!((pair.view().tombstones, pair.view().in_doubt), (1, 0), "the tombstone survives a crash");
     pair.connect(0);
     pair.settle();
     let view = pair.view();
-    assert_eq!(view.counters.get(Counter::Late), 1, "what the device says of it is not lost");
+    assert_eq!(view.counters.get(Counter::Late), 1, "the late confirm is counted");
     assert_eq!((view.tombstones, view.counters.get(Counter::Forced)), (0, 1));
     assert_eq!(view.counters.get(Counter::Delivered), 0);
     pair.crash_gateway();
-    assert_eq!(pair.view().tombstones, 0, "settled for good");
+    assert_eq!(pair.view().tombstones, 0, "the tombstone's removal is durable");
     pair.connect(0);
     pair.settle();
-    assert_eq!(pair.view().counters.get(Counter::Late), 1, "and counted once");
+    assert_eq!(pair.view().counters.get(Counter::Late), 1, "the late confirm is counted only once");
 }
 
 #[test]
@@ -391,7 +391,7 @@ fn resend_of_rejected_message_is_ignored() {
     pair.sync_all();
     pair.devices[0].decision = Decision::Store;
     pair.settle();
-    assert_eq!(pair.received(0), [], "dead-lettered, and not delivered too");
+    assert_eq!(pair.received(0), [], "the message is dead-lettered and not delivered");
     assert_eq!(pair.dead_letters(), 1);
     assert_eq!(pair.view().counters.get(Counter::Rejected), 1);
     assert!(pair.devices[0].endpoint.is_settled());
@@ -412,7 +412,7 @@ fn resend_of_released_message_is_ignored() {
     pair.gateway_timeout();
     pair.devices[0].decision = Decision::Store;
     pair.settle();
-    assert_eq!(pair.received(0), [], "expired once it waited again, and not delivered too");
+    assert_eq!(pair.received(0), [], "the released message expires and is not delivered");
     assert_eq!(pair.view().counters.get(Counter::Expired), 1);
     assert!(pair.devices[0].endpoint.is_settled());
 }
@@ -507,7 +507,7 @@ fn failed_dead_letter_is_retried() {
         }
         pair.connect(0);
         pair.settle();
-        assert_eq!((pair.received(0).len(), pair.dead_letters()), (0, 1), "by time: {by_time}");
+        assert_eq!((pair.received(0).len(), pair.dead_letters()), (0, 1), "after timeout: {by_time}");
         assert!(pair.devices[0].endpoint.is_settled());
     }
 }
@@ -534,13 +534,13 @@ fn resume_settles_all_in_doubt_messages() {
     connect_until_get(&mut pair);
     pair.sync_all();
     assert_eq!(pair.view().counters.get(Counter::Delivered), 2);
-    assert_eq!(pair.view().in_doubt, 2, "handed out again");
+    assert_eq!(pair.view().in_doubt, 2, "the other two are sent again");
     let again: Vec<u8> = pair.area.messages(&device_name(0)).unwrap().map(|view| view.deliveries).collect();
     assert_eq!(again, [2, 2], "marked as sent before");
     pair.crash_gateway();
     connect_until_get(&mut pair);
     let again: Vec<u8> = pair.area.messages(&device_name(0)).unwrap().map(|view| view.deliveries).collect();
-    assert_eq!(again, [2, 2], "also when another run had sent them");
+    assert_eq!(again, [2, 2], "marked as sent before, even after a restart");
     pair.devices[0].decision = Decision::Store;
     pair.connect(0);
     pair.settle();
@@ -569,7 +569,7 @@ fn resume_clears_mark() {
     assert_eq!(
         pair.view().counters.get(Counter::Expired),
         1,
-        "the first is not kept from expiry for nothing"
+        "the first message is not in doubt, so it expires"
     );
 }
 
@@ -598,7 +598,7 @@ fn resume_clears_mark_durably() {
     pair.crash_gateway();
     assert_eq!((pair.view().in_doubt, pair.view().waiting), (0, 1));
     sweep(&mut pair);
-    assert_eq!(pair.view().counters.get(Counter::Expired), 1, "not kept from expiry for nothing");
+    assert_eq!(pair.view().counters.get(Counter::Expired), 1, "the message is not in doubt, so it expires");
 }
 
 /// The core refuses requests of an older connection that were read before it was closed, but arrive after the
@@ -631,7 +631,7 @@ fn core_refuses_requests_of_fenced_session() {
         }
     }
     assert_eq!(fenced, 4);
-    assert_eq!(pair.view().in_doubt, 1, "nothing ended");
+    assert_eq!(pair.view().in_doubt, 1, "nothing was deleted");
     // The late close of the older connection does not end the newer session either.
     pair.turn(|area, _, _, _| area.closed(old));
     assert_eq!(pair.view().session.map(|(conn, _)| conn), Some(ConnId(100)));
@@ -666,7 +666,7 @@ fn disconnect_discards_unreported_messages() {
     assert!(pair.devices[0].undecided.is_empty());
     pair.connect(0);
     pair.settle();
-    assert!(pair.devices[0].endpoint.is_ready(), "HELLO does not wait for what nobody decides");
+    assert!(pair.devices[0].endpoint.is_ready(), "HELLO does not wait for discarded messages");
     assert_eq!(pair.received(0), [1]);
     assert_eq!(pair.view().counters.get(Counter::Delivered), 1);
 }

@@ -209,7 +209,7 @@ impl Model {
     fn device_steps(self, at: usize, world: &World, step: &mut StepVisitor) {
         let Gateway { role, ref queue, .. } = world.gateways[at];
         let is_online = world.session == Some(at);
-        for (name, is_acknowledged) in [("resume", true), ("resume, answer lost", false)] {
+        for (name, is_acknowledged) in [("resume", true), ("resume, response lost", false)] {
             step(name, role == Role::Home, &|w| {
                 w.gateways[at].resume(&world.notes, self);
                 w.session = is_acknowledged.then_some(at);
@@ -218,13 +218,13 @@ impl Model {
         }
         for (index, entry) in queue.iter().enumerate().filter(|_| is_online) {
             let is_noted = world.notes.contains(&entry.uid);
-            step("hand out", !entry.is_in_doubt, &|w| w.gateways[at].queue[index].is_in_doubt = true);
+            step("deliver", !entry.is_in_doubt, &|w| w.gateways[at].queue[index].is_in_doubt = true);
             step("device stores", entry.is_in_doubt && !is_noted, &|w| {
                 w.outcomes[entry.uid.message].deliveries += 1;
                 w.notes.insert(entry.uid);
             });
             // A lost confirm is not modelled, because it is equivalent to not sending one.
-            for (name, is_acknowledged) in [("confirm", true), ("confirm, answer lost", false)] {
+            for (name, is_acknowledged) in [("confirm", true), ("confirm, response lost", false)] {
                 step(name, is_noted, &|w| {
                     w.gateways[at].queue.remove(index);
                     w.notes.retain(|uid| !is_acknowledged || *uid != entry.uid);
@@ -243,7 +243,7 @@ impl Model {
             });
         }
         if let Some(answer) = link.response {
-            step("answer arrives", true, &|w| w.gateways[at].handle_response(answer, self));
+            step("response arrives", true, &|w| w.gateways[at].handle_response(answer, self));
         } else if let Some(request) = link.request {
             let is_fenced =
                 self.has(Rule::LateBeginIsFenced) || !matches!(stale_request, Some(Request::Begin(_)));
@@ -254,7 +254,7 @@ impl Model {
             });
         } else if let Some((name, request)) = world.gateways[at].next_request(self) {
             step(name, self.has_delays, &|w| w.gateways[at].send(request, self));
-            for (name, arrivals) in [(name, 2), ("answer lost", 1), ("request lost", 0)] {
+            for (name, arrivals) in [(name, 2), ("response lost", 1), ("request lost", 0)] {
                 step(name, !self.has_delays, &|w| {
                     w.gateways[at].send(request, self);
                     let arrived = w.gateways[at].link.request.take().filter(|_| arrivals > 0);

@@ -2,7 +2,7 @@
 //! `examples/device.py` gets and puts messages over a connection that drops at CONFIRM, and each message
 //! arrives exactly once.
 
-#![expect(clippy::unwrap_used, clippy::panic, reason = "a test may fail loudly, its helpers too")]
+#![expect(clippy::unwrap_used, clippy::panic, reason = "test helpers may panic")]
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};

@@ -7,7 +7,7 @@
 //! Regenerate the page with `MQE_UPDATE=1 cargo test -p mqsc references`.
 
 // Test helpers may panic, like the tests themselves.
-#![allow(clippy::unwrap_used, reason = "a test fails loudly")]
+#![allow(clippy::unwrap_used, reason = "tests may panic")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -89,7 +89,7 @@ fn evidence() -> BTreeMap<(String, String), Vec<Evidence>> {
             for word in words.split_whitespace() {
                 let all: &mut Vec<Evidence> = found.entry((family.clone(), word.to_owned())).or_default();
                 let like = |other: &Evidence| std::mem::discriminant(other) == std::mem::discriminant(&entry);
-                assert!(!all.iter().any(like), "{family}: {word} stands twice");
+                assert!(!all.iter().any(like), "{family}: {word} is listed twice");
                 all.push(entry.clone());
             }
         }
@@ -191,7 +191,7 @@ fn references_cover_every_attribute() {
                     Some(Evidence::None(reason)) => format!("no effect: {reason}"),
                     None => {
                         let needs = if has_effect { "a test" } else { "a reason" };
-                        problems.push(format!("{family}: {attribute} of a {kind} has not {needs}"));
+                        problems.push(format!("{family}: {attribute} of a {kind} lacks {needs}"));
                         continue;
                     }
                 };
@@ -212,7 +212,7 @@ fn references_cover_every_attribute() {
     for (family, word) in evidence.keys().filter(|key| !used.contains(*key)) {
         problems.push(format!("{family}: there is no {word}"));
     }
-    assert!(problems.is_empty(), "{} wrong:\n{}", problems.len(), problems.join("\n"));
+    assert!(problems.is_empty(), "{} problems:\n{}", problems.len(), problems.join("\n"));
     let path = root().join("gateway/docs/reference/attributes.md");
     if std::env::var_os("MQE_UPDATE").is_some() {
         fs::write(&path, &page).unwrap();
@@ -220,7 +220,7 @@ fn references_cover_every_attribute() {
     let written = fs::read_to_string(&path).unwrap_or_default();
     assert!(
         written == page,
-        "gateway/docs/reference/attributes.md is not what the tables say: see the text of this file"
+        "gateway/docs/reference/attributes.md is out of date; run `MQE_UPDATE=1 cargo test -p mqsc references`"
     );
 }
 

@@ -72,7 +72,7 @@ fn check(located: &LocatedCommand, expected: &Json, counts: &mut Counts) -> Resu
     };
     counts.parsed += 1;
     if error && expected["class"] == "syntax" && !unsure.contains("outcome") {
-        return Err(format!("understood, {} expected", expected["msg"]).into());
+        return Err(format!("parsed successfully, {} expected", expected["msg"]).into());
     }
     if !error && let (Some(message), Json::String(_)) = (command.success_message(), &expected["msg"]) {
         check_equal("message", &Json::from(message.to_string()), &expected["msg"])?;
@@ -142,7 +142,7 @@ fn check_content(command: &Command, expected: &Json) -> Result<(), Box<dyn Error
 fn check_effect(command: &Command, expected: &Json) -> Result<(), Box<dyn Error>> {
     let reports_no_effect = command.effect() != Effect::Now || !command.without_effect().is_empty();
     if expected["outcome"] == "accepted-not-enforced" && !reports_no_effect {
-        return Err("should say that it has no effect".into());
+        return Err("should be reported as having no effect".into());
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Tests that PCF commands parse to the same commands as their MQSC equivalents, and that responses can be
 //! parsed back.
-#![expect(clippy::unwrap_used, clippy::panic, reason = "what is answered otherwise fails the test")]
+#![expect(clippy::unwrap_used, clippy::panic, reason = "an unexpected response fails the test")]
 
 use mq_wire::pcf::{
     CommandId, Control, Header, Message, Operator, Parameter, ParameterId as P, ParameterValue,
@@ -273,7 +273,7 @@ fn responses_are_numbered_and_last_is_flagged() {
     let inquire = message(CommandId::INQUIRE_Q, vec![text(P::CA_Q_NAME, "*")]);
     let (_, mut responses) = read(&inquire).unwrap();
     let mut parsed = responses.push_objects(&[displayed_queue("A", 1), displayed_queue("B", 2)]);
-    assert_eq!(parsed.len(), 1, "the newest may be the last, and waits");
+    assert_eq!(parsed.len(), 1, "the newest response is held back because it may be the last");
     parsed.extend(responses.push_objects(&[displayed_queue("C", 3)]));
     parsed.extend(responses.finish(&Outcome::Displayed(Vec::new())));
     let headers: Vec<_> = parsed.iter().map(|m| (m.header.msg_seq_number, m.header.control)).collect();

@@ -164,7 +164,7 @@ impl QueueManager {
     }
 
     /// Changes an existing object. The routing of a queue that is in use changes only with `force`.
-    #[expect(clippy::too_many_arguments, reason = "what DEFINE with REPLACE and ALTER have in common")]
+    #[expect(clippy::too_many_arguments, reason = "shared by DEFINE REPLACE and ALTER")]
     fn change_object(
         &mut self,
         now: Now,

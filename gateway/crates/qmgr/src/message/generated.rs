@@ -80,7 +80,7 @@ impl QueueManager {
     }
 
     /// Like [`Self::dead_letter`], but names another application, such as a channel agent, in the MQDLH.
-    #[expect(clippy::too_many_arguments, reason = "the same, and who does it")]
+    #[expect(clippy::too_many_arguments, reason = "like `dead_letter`, plus the putting application")]
     pub(crate) fn dead_letter_as(
         &mut self,
         now: Now,

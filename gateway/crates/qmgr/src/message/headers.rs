@@ -229,7 +229,7 @@ mod tests {
         assert_eq!(super::check(&native, &chain), Ok(()));
         let mut second = chain.clone();
         second[172 + 7] = 9;
-        assert_eq!(super::check(&native, &second), Err(Reason::RFH_ERROR), "each one is looked at");
+        assert_eq!(super::check(&native, &second), Err(Reason::RFH_ERROR), "every header is checked");
         for length in 0..172 {
             assert_eq!(super::check(&native, &chain[..length]), Err(Reason::DLH_ERROR));
         }

@@ -179,7 +179,7 @@ impl QueueManager {
     /// Puts the requested report, if any, for a message that has left this queue manager's queues. The report
     /// joins the unit of work of the caller's commit record. `expiry` is the message's remaining lifetime in
     /// tenths of a second.
-    #[expect(clippy::too_many_arguments, reason = "the message, the report on it, and where it is written")]
+    #[expect(clippy::too_many_arguments, reason = "takes the message, the report kind and the outputs")]
     pub fn report_in_unit(
         &mut self,
         now: Now,
@@ -277,7 +277,7 @@ impl QueueManager {
     /// tenths of a second. Returns whether a persistent report was committed.
     #[expect(
         clippy::too_many_arguments,
-        reason = "the message, how it was got, and where things are written"
+        reason = "takes the message, its syncpoint mode and the outputs"
     )]
     pub(crate) fn report_cod(
         &mut self,
@@ -328,7 +328,7 @@ impl QueueManager {
 
     /// Writes a message's deletion and its report atomically. Returns whether a persistent report was
     /// written.
-    #[expect(clippy::too_many_arguments, reason = "the message, the report on it, and where it is written")]
+    #[expect(clippy::too_many_arguments, reason = "takes the message, the report kind and the outputs")]
     fn delete_with_report(
         &mut self,
         now: Now,
@@ -358,7 +358,7 @@ impl QueueManager {
 
     /// Generates a report, writes it in `unit` if given, and adds it to `held`. If no queue accepts the
     /// report, counts it as dropped, and returns the reason unless the report allows being discarded.
-    #[expect(clippy::too_many_arguments, reason = "the message, the report on it, and where it is written")]
+    #[expect(clippy::too_many_arguments, reason = "takes the message, the report kind and the outputs")]
     pub(crate) fn report(
         &mut self,
         now: Now,
@@ -377,7 +377,7 @@ impl QueueManager {
     }
 
     /// Puts a report to its reply-to queue, or else to the dead-letter queue.
-    #[expect(clippy::too_many_arguments, reason = "the message, the report on it, and where it is written")]
+    #[expect(clippy::too_many_arguments, reason = "takes the message, the report kind and the outputs")]
     #[expect(clippy::result_large_err, reason = "both callers consume the error at once")]
     fn put_report(
         &mut self,

@@ -38,7 +38,7 @@ pub struct Event {
 
 /// A reason qualifier (MQRQ), which refines an event's reason code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the names say it")]
+#[allow(missing_docs, reason = "the variant names are self-explanatory")]
 pub enum Qualifier {
     ConnectNotAuthorized = 1,
     OpenNotAuthorized = 2,

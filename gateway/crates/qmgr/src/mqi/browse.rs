@@ -60,7 +60,7 @@ impl QueueManager {
     }
 
     /// Locks the messages from [`Self::reveal_locked`] again after the call, or releases them to other gets.
-    #[expect(clippy::too_many_arguments, reason = "a call and its outcome, and where its effects go")]
+    #[expect(clippy::too_many_arguments, reason = "takes the call, its outcome and both output buffers")]
     pub(crate) fn relock_or_release(
         &mut self,
         now: Now,

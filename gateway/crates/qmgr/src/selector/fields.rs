@@ -142,12 +142,12 @@ fn id_text(id: &[u8; 24]) -> Option<String> {
     (*id != [0; 24]).then(|| format!("ID:{}", hex::encode(id)))
 }
 
-#[expect(clippy::unnecessary_wraps, reason = "the type of a getter")]
+#[expect(clippy::unnecessary_wraps, reason = "must match the return type of Getter")]
 fn text(value: impl std::fmt::Display) -> Option<Value> {
     Some(Value::Text(value.to_string()))
 }
 
-#[expect(clippy::unnecessary_wraps, reason = "the type of a getter")]
+#[expect(clippy::unnecessary_wraps, reason = "must match the return type of Getter")]
 fn integer(value: impl Into<i64>) -> Option<Value> {
     Some(Value::Integer(value.into()))
 }

@@ -87,13 +87,13 @@ fn mqset_validates_and_persists_attributes() {
     assert_eq!(qm.put(conn, handle, "x"), Reason::PUT_INHIBITED);
     let inquired = inquire(&mut qm, conn, handle, &[10, 29, 2023]).unwrap();
     assert_eq!((&inquired.integers[..], text(&inquired.characters)), (&[1, 5][..], format!("{:64}", "data")));
-    assert_eq!(set(&mut qm, &[15], &[1], ""), Reason::SELECTOR_ERROR, "MAXDEPTH is not for MQSET");
+    assert_eq!(set(&mut qm, &[15], &[1], ""), Reason::SELECTOR_ERROR, "MQSET cannot change MAXDEPTH");
     assert_eq!(set(&mut qm, &[9], &[7], "").0, 2020);
     assert_eq!(set(&mut qm, &[9], &[], ""), Reason::INT_ATTR_COUNT_ERROR);
     assert_eq!(set(&mut qm, &[2023], &[], "short").0, 2006);
     assert_eq!(set(&mut qm, &[28], &[9], "").0, 2078);
     let qm = qm.restart();
-    assert!(!qm.qm.directory.by_name(QName::new("Q").unwrap()).unwrap().attrs.put_enabled, "it is durable");
+    assert!(!qm.qm.directory.by_name(QName::new("Q").unwrap()).unwrap().attrs.put_enabled, "the change survives a restart");
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn maxhands_limits_open_handles() {
     assert_eq!(refused, Reason::HANDLE_NOT_AVAILABLE);
     qm.close(conn, first, CloseOptions::empty());
     let again = qm.open_all(conn, "DEV.QUEUE.1");
-    assert_ne!(again, first, "a number is not used again at once");
+    assert_ne!(again, first, "handle numbers are not reused immediately");
     assert_eq!(qm.close(conn, first, CloseOptions::empty()), Reason::HOBJ_ERROR);
 }
 
@@ -148,7 +148,7 @@ fn open_enforces_default_permissions() {
     assert_eq!(open(app, "GATE1", "ORDERS%DEV00042", OpenOptions::OUTPUT), None);
     assert_eq!(open(app, "", "SYSTEM.ADMIN.COMMAND.QUEUE", OpenOptions::OUTPUT), refused);
     assert_eq!(open(app, "", "SYSTEM.ADMIN.COMMAND.QUEUE", OpenOptions::INQUIRE), refused);
-    assert_eq!(open(app, "", "COMMANDS", OpenOptions::OUTPUT), None, "the alias is what is asked about");
+    assert_eq!(open(app, "", "COMMANDS", OpenOptions::OUTPUT), None, "permissions are checked on the alias");
     assert_eq!(
         open(app, "", "SYSTEM.PROTECTION.POLICY.QUEUE", OpenOptions::BROWSE),
         Some(Reason::UNKNOWN_OBJECT_NAME)

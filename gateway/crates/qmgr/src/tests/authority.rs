@@ -63,7 +63,7 @@ fn check_table(name: &str, mut run_row: impl FnMut(&mut Qm, &Row) -> String) {
     for cells in lines {
         let row = Row { heading: heading.clone(), cells };
         let id = row.get("id").to_owned();
-        assert!(ids.insert(id.clone()), "{id} is there twice");
+        assert!(ids.insert(id.clone()), "duplicate row id {id}");
         let mut qm = Qm::with_settings(Settings {
             dev_objects: row.get("objects") == "dev",
             accounts: Arc::new(TestAccounts),
@@ -99,13 +99,13 @@ fn try_remedy(
 ) -> Result<(), Box<dyn Error>> {
     let (mut found, mut tried) = (found.to_owned(), Vec::new());
     while found == "2035" {
-        let remedy = qm.refused.last().map(|refused| refused.remedy.clone()).ok_or("nobody was told")?;
+        let remedy = qm.refused.last().map(|refused| refused.remedy.clone()).ok_or("no refusal was logged")?;
         // Other remedies, such as supplying a password or using another name, are not commands.
         if !remedy.starts_with("SET ") {
             return Ok(());
         }
         if tried.contains(&remedy) {
-            return Err(format!("this does not help: {remedy}").into());
+            return Err(format!("the remedy had no effect: {remedy}").into());
         }
         let outcome = qm.mqsc(&remedy);
         if !matches!(outcome, Outcome::Done { .. }) {

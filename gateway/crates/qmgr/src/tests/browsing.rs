@@ -29,7 +29,7 @@ fn browse_first_and_next_move_cursor() {
     assert_eq!(
         browse(&mut qm, conn, handle, GetOptions::BROWSE_NEXT).unwrap(),
         "a",
-        "next begins at the first"
+        "BROWSE_NEXT starts at the first message"
     );
     assert_eq!(browse(&mut qm, conn, handle, GetOptions::BROWSE_NEXT).unwrap(), "b");
     assert_eq!(browse(&mut qm, conn, handle, GetOptions::BROWSE_MSG_UNDER_CURSOR).unwrap(), "b");
@@ -56,7 +56,7 @@ fn message_under_cursor_is_consumed_once() {
     assert_eq!(taken.unwrap(), "b");
     assert_eq!(browse(&mut qm, conn, handle, GetOptions::MSG_UNDER_CURSOR), none);
     assert_eq!(browse(&mut qm, conn, handle, GetOptions::BROWSE_MSG_UNDER_CURSOR), none);
-    assert_eq!(browse(&mut qm, conn, handle, GetOptions::BROWSE_NEXT).unwrap(), "c", "the place is kept");
+    assert_eq!(browse(&mut qm, conn, handle, GetOptions::BROWSE_NEXT).unwrap(), "c", "the cursor keeps its position");
     qm.backout(conn);
     assert_eq!(qm.drain(conn, handle), ["a", "b", "c"]);
 }

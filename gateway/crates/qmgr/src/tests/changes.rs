@@ -116,8 +116,8 @@ fn commit_survives_disconnect_before_reply() {
     qm.put_sync(conn, handle, "b");
     let call = qm.send(conn, Verb::Commit);
     qm.closed(conn);
-    assert!(qm.take_response(call).after_durable.is_some(), "it is told when it is on disk");
-    assert_eq!(qm.depth("Q"), 2, "what was committed is not backed out with the connection");
+    assert!(qm.take_response(call).after_durable.is_some(), "the reply waits until the commit is durable");
+    assert_eq!(qm.depth("Q"), 2, "a disconnect does not back out committed puts");
     assert_eq!(qm.restart().depth("Q"), 2);
 }
 

@@ -51,7 +51,7 @@ fn clearing_records(qm: &Qm) -> usize {
 
 /// Checks that a step is due, and runs it.
 fn step(qm: &mut Qm) {
-    assert!(qm.qm.poll_timeout().is_some_and(|at| at <= qm.now.instant), "it is asked for at once");
+    assert!(qm.qm.poll_timeout().is_some_and(|at| at <= qm.now.instant), "the next step is due immediately");
     qm.turn(QueueManager::handle_timeout);
 }
 
@@ -67,7 +67,7 @@ fn small_queue_is_cleared_in_one_step() {
     };
     let response = qm.take_response(call);
     assert_eq!(reason(&response.reply), Reason::NO_MSG_AVAILABLE);
-    assert!(response.after_durable.is_some(), "that there is none depends on the command");
+    assert!(response.after_durable.is_some(), "the reply waits until the CLEAR is durable");
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn large_queue_is_cleared_in_steps() {
     assert_eq!(
         (qm.qm.clearing(), stored_messages(&qm), clearing_records(&qm)),
         (0, 1, 0),
-        "the key goes with the last step"
+        "the last step removes the clearing record"
     );
     assert_eq!(qm.drain(conn, handle), ["new"]);
 }
@@ -188,7 +188,7 @@ fn closed_dynamic_queues_are_purged_in_steps() {
         }
     }
     assert_eq!(qm.close(conn, temporary, CloseOptions::empty()), Reason::NONE);
-    assert_eq!((clearing_records(&qm), qm.qm.clearing() as usize), (0, MANY), "no restart finds any of them");
+    assert_eq!((clearing_records(&qm), qm.qm.clearing() as usize), (0, MANY), "a temporary queue needs no clearing record");
     assert_eq!(qm.close(conn, permanent, CloseOptions::DELETE_PURGE), Reason::NONE);
     assert_eq!((clearing_records(&qm), qm.qm.clearing() as usize), (1, 2 * MANY));
     for _ in 0..2 * STEPS {
@@ -213,7 +213,7 @@ fn clear_requires_unused_local_queue() {
     assert!(matches!(clear(&mut qm, "NOT.THERE"), Err(Refusal::NotFound { .. })));
     let conn = qm.connect();
     let handle = qm.open_all(conn, "A");
-    assert!(matches!(clear(&mut qm, "Q"), Err(Refusal::InUse { .. })), "open, by whatever name");
+    assert!(matches!(clear(&mut qm, "Q"), Err(Refusal::InUse { .. })), "open through an alias");
     qm.get(conn, handle, GetOptions::SYNCPOINT).unwrap();
     qm.put_sync(conn, handle, "x");
     qm.close(conn, handle, CloseOptions::empty());
@@ -221,7 +221,7 @@ fn clear_requires_unused_local_queue() {
     qm.commit(conn);
     assert_eq!(qm.depth("Q"), 3);
     clear(&mut qm, "Q").unwrap();
-    clear(&mut qm, "Q").expect("an empty one too");
+    clear(&mut qm, "Q").expect("an empty queue can be cleared");
     assert_eq!(qm.restart().depth("Q"), 0);
 }
 

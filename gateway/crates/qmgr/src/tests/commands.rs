@@ -141,7 +141,7 @@ fn new_queue_manager_has_default_objects() {
     assert_eq!(
         display_lines(&mut qm, "DISPLAY QUEUE(DEV*)"),
         expected[..4],
-        "what was deleted stays deleted"
+        "deleted default objects are not recreated"
     );
     let all = display_lines(&mut qm, "DISPLAY QLOCAL(GATE1) ALL");
     assert!(
@@ -176,7 +176,7 @@ fn large_display_is_paginated() {
     assert_eq!((lengths.iter().max(), names.len()), (Some(&4), 2_500 + start));
     assert!(names.is_sorted());
     assert_eq!(names, display_lines(&mut qm, "DISPLAY QUEUE(*)"));
-    assert_eq!(steps(&qm, "DISPLAY QMODEL(Q.*)").0, [0, 0, 0], "those of other kinds are looked at too");
+    assert_eq!(steps(&qm, "DISPLAY QMODEL(Q.*)").0, [0, 0, 0], "queues of other kinds count towards the step limit");
     let (_, names) = steps(&qm, "DISPLAY QLOCAL(Q.*)");
     assert_eq!(names.len(), 1_250);
     assert_eq!((names.first().unwrap().as_str(), names.last().unwrap().as_str()), ("Q.0000", "Q.2498"));
@@ -365,7 +365,7 @@ fn upgrade_adds_newer_default_objects() {
             .map(|object| display_lines(qm, &format!("DISPLAY {object}")).len())
     };
     let mut qm = qm.restart();
-    assert_eq!(found(&mut qm), [0, 0], "what an administrator has deleted stays deleted");
+    assert_eq!(found(&mut qm), [0, 0], "deleted default objects are not recreated");
     qm.turn(|_, _, batch, _| {
         let mut commit = store::Commit::default();
         commit.remove(object::key::DEFAULTS.to_vec());

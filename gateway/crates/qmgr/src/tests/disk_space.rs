@@ -29,18 +29,18 @@ fn low_space_refuses_puts_but_allows_gets() {
     assert_eq!(qm.put(conn, handle, "x"), Reason::STORAGE_MEDIUM_FULL);
     let response = qm.put_md(conn, handle, Mqmd::default(), PutOptions::SYNCPOINT, "x");
     let failed = Reply::Plain { cc: CompCode::FAILED, reason: Reason::STORAGE_MEDIUM_FULL };
-    assert_eq!(format!("{:?}", response.reply), format!("{failed:?}"), "non-persistent ones too");
+    assert_eq!(format!("{:?}", response.reply), format!("{failed:?}"), "non-persistent puts are also refused");
     let put1 = qm.put1(conn, "GATE1", "ANY", PutOptions::empty(), Mqmd::default());
     assert_eq!(put1.map(|_| ()), Err(Reason::STORAGE_MEDIUM_FULL));
     let invalid_md = Mqmd { msg_type: MsgType(0), ..persistent() };
     let invalid_put = qm.put_md(conn, handle, invalid_md, PutOptions::empty(), "x");
-    assert_eq!(reason(&invalid_put.reply), Reason::MSG_TYPE_ERROR, "what is wrong in any case is told first");
+    assert_eq!(reason(&invalid_put.reply), Reason::MSG_TYPE_ERROR, "validation errors take precedence");
 
     assert_eq!(text(&qm.get(conn, handle, GetOptions::BROWSE_FIRST).unwrap().body), "a");
     assert_eq!(text(&qm.get(other, second, GetOptions::SYNCPOINT).unwrap().body), "a");
     qm.backout(other);
     assert_eq!(text(&qm.get(conn, handle, GetOptions::SYNCPOINT).unwrap().body), "a");
-    assert_eq!(reason(&qm.commit(conn).reply), Reason::NONE, "of puts made before too");
+    assert_eq!(reason(&qm.commit(conn).reply), Reason::NONE, "earlier puts can still be committed");
     assert_eq!(qm.drain(conn, handle), ["b", "c", "before"]);
     assert_eq!(qm.close(conn, handle, CloseOptions::empty()), Reason::NONE);
 

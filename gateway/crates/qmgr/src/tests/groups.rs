@@ -148,7 +148,7 @@ fn logical_order_returns_one_group_at_a_time() {
     assert_eq!(browse(&mut qm, GetOptions::BROWSE_FIRST).unwrap(), "b1");
     assert_eq!(browse(&mut qm, GetOptions::BROWSE_NEXT).unwrap(), "b2");
     assert_eq!(browse(&mut qm, GetOptions::BROWSE_MSG_UNDER_CURSOR).unwrap(), "b2");
-    assert_eq!(browse(&mut qm, GetOptions::BROWSE_NEXT).unwrap(), "alone", "a second look changes nothing");
+    assert_eq!(browse(&mut qm, GetOptions::BROWSE_NEXT).unwrap(), "alone", "browsing under the cursor does not move it");
     assert_eq!(get(&mut qm, conn, handle, GetOptions::BROWSE_NEXT), Err(2259));
     assert_eq!(get(&mut qm, conn, handle, GetOptions::BROWSE_FIRST).unwrap(), "a2");
     assert_eq!(browse(&mut qm, GetOptions::BROWSE_NEXT), Err(2259));
@@ -219,8 +219,8 @@ fn all_available_options_require_every_member() {
     qm.put_md(conn, handle, last, PutOptions::SYNCPOINT, "3");
     assert!(qm.responses.is_empty(), "not committed");
     qm.commit(conn);
-    assert_eq!(text(&qm.get_result(call).unwrap().body), "1", "what is got is not what came");
-    assert_eq!(get(&mut qm, conn, handle, ALL | LOGICAL), Err(2033), "it was begun by another");
+    assert_eq!(text(&qm.get_result(call).unwrap().body), "1", "the get returns the first member, not the one that arrived");
+    assert_eq!(get(&mut qm, conn, handle, ALL | LOGICAL), Err(2033), "another handle has started the group");
     assert_eq!(get(&mut qm, other, other_handle, ALL | LOGICAL).unwrap(), "2");
     assert_eq!(get(&mut qm, other, other_handle, ALL | LOGICAL).unwrap(), "3");
     put_segments(&mut qm, conn, handle, 2);
@@ -229,7 +229,7 @@ fn all_available_options_require_every_member() {
     put(&mut qm, conn, handle, member(7, 1, 8, LAST_SEGMENT), "cc");
     assert_eq!(get(&mut qm, conn, handle, segments | GetOptions::SYNCPOINT).unwrap(), "aaaa");
     qm.backout(conn);
-    assert_eq!(get(&mut qm, conn, handle, segments | LOGICAL).unwrap(), "aaaa", "they are all back");
+    assert_eq!(get(&mut qm, conn, handle, segments | LOGICAL).unwrap(), "aaaa", "the backout restores every segment");
     assert_eq!(get(&mut qm, conn, handle, segments | LOGICAL).unwrap(), "bbbb");
 }
 
@@ -255,11 +255,11 @@ fn complete_msg_reassembles_segments() {
     let taken = qm.get(conn, handle, COMPLETE).unwrap();
     let (both, md) = (MessageFlags::SEGMENT | MessageFlags::LAST_SEGMENT, &taken.md);
     assert_eq!((text(&taken.body).as_str(), md.offset, md.original_length), ("aaaabbbbcc", 0, -1));
-    assert!(md.msg_flags.contains(both), "it is its only segment");
+    assert!(md.msg_flags.contains(both), "a reassembled message is both a segment and the last segment");
     assert_eq!((taken.got.backout_count, taken.got.gmo.segment_status), (1, b'L'));
     assert_eq!(qm.depth("Q"), 1);
     let mut qm = qm.restart();
-    assert_eq!(qm.depth("Q"), 1, "all of them are gone");
+    assert_eq!(qm.depth("Q"), 1, "every segment is deleted");
     let conn = qm.connect();
     let handle = qm.open_all(conn, "Q");
     assert_eq!(get(&mut qm, conn, handle, COMPLETE).unwrap(), "after");
@@ -294,7 +294,7 @@ fn segments_with_different_ccsids_are_not_reassembled() {
     let taken = qm.get(conn, handle, COMPLETE | LOGICAL).unwrap();
     assert_eq!((text(&taken.body).as_str(), taken.got.reason), ("aaaa", Reason::INCONSISTENT_CCSIDS));
     assert_eq!(taken.got.gmo.segment_status, b'S');
-    assert_eq!(get(&mut qm, conn, handle, LOGICAL).unwrap(), "bbbb", "the rest is there");
+    assert_eq!(get(&mut qm, conn, handle, LOGICAL).unwrap(), "bbbb", "the other segments remain");
     assert_eq!(get(&mut qm, conn, handle, LOGICAL).unwrap(), "c");
 }
 

@@ -142,9 +142,9 @@ impl Qm {
                 }
                 Effect::ReadExpired { id, place } => pending.push(PendingRead::Expired(id, place)),
                 Effect::Answer { call, needs, reply, .. } => {
-                    assert!(needs.is_none_or(|needs| needs <= position), "{needs:?} will never come");
+                    assert!(needs.is_none_or(|needs| needs <= position), "{needs:?} is past the last submitted batch");
                     let before = self.responses.insert(call, Response { after_durable: needs, reply });
-                    assert!(before.is_none(), "two answers to one call");
+                    assert!(before.is_none(), "two responses to one call");
                 }
                 Effect::Run(request) => self.runs.push(*request),
                 Effect::Warn(what) => self.warnings.push(what),
@@ -194,7 +194,7 @@ impl Qm {
             if id.counter() % 2 == u64::from(self.compactions) % 2 {
                 let to = Location { segment: 1_000 + self.compactions, ..live.from };
                 *live = Moved { from: live.to, to, ..*live };
-                assert!(self.qm.moved(live), "an old place is kept somewhere");
+                assert!(self.qm.moved(live), "the queue manager holds a stale location");
             }
         }
     }
@@ -217,7 +217,7 @@ impl Qm {
     }
 
     pub(super) fn take_response(&mut self, call: CallId) -> Response {
-        self.responses.remove(&call).expect("an answer")
+        self.responses.remove(&call).expect("a response")
     }
 
     pub(super) fn call(&mut self, conn: ConnId, verb: Verb) -> Response {
@@ -448,7 +448,7 @@ fn track_op(live: &mut BTreeMap<Id, Moved>, op: &Op) {
         _ => &[],
     };
     for deletion in deletions {
-        let moved = live.remove(&deletion.id).expect("nothing dies twice");
+        let moved = live.remove(&deletion.id).expect("a message is deleted only once");
         assert_eq!(deletion.place, moved.to, "{}", deletion.id);
     }
 }

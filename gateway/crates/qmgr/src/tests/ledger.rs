@@ -115,8 +115,8 @@ impl Run {
     }
 
     fn mark_consumed(&mut self, number: u32) {
-        assert!(self.committed.contains(&number), "{number} was never told to be there");
-        assert!(self.consumed.insert(number), "{number} was given twice");
+        assert!(self.committed.contains(&number), "{number} was never committed");
+        assert!(self.consumed.insert(number), "{number} was consumed twice");
     }
 
     fn step(&mut self, step: Step) {
@@ -196,7 +196,7 @@ impl Run {
         let clear =
             |qm: &mut QueueManager, now, batch: &mut _, out: &mut _| qm.clear(now, &queue, batch, out);
         if !self.locked.is_empty() {
-            assert!(self.qm().turn(clear).is_err(), "what is locked is in use");
+            assert!(self.qm().turn(clear).is_err(), "a queue with locked messages cannot be cleared");
             self.step(Step::Unlock);
         }
         self.qm().turn(clear).unwrap();
@@ -234,7 +234,7 @@ impl Run {
             }
             taken
         });
-        assert!(taken.iter().all(|taken| *taken), "what is locked stays locked");
+        assert!(taken.iter().all(|taken| *taken), "every lock is still held");
         if committed {
             before.into_iter().for_each(|number| self.mark_consumed(number));
         }
@@ -252,7 +252,7 @@ impl Run {
         let responses = std::mem::take(&mut self.qm().responses);
         for (call, response) in responses {
             let app = self.apps.iter_mut().find(|app| app.waiting.contains_key(&call));
-            let app = app.unwrap_or_else(|| panic!("nobody waits for {response:?}"));
+            let app = app.unwrap_or_else(|| panic!("no pending call for {response:?}"));
             let sync = app.waiting.remove(&call).unwrap();
             let Reply::Got(got) = response.reply else { continue };
             let taken = self.qm.as_ref().unwrap().read(*got);
@@ -288,7 +288,7 @@ proptest! {
         prop_assert_eq!(&run.committed, &run.consumed);
         let recovered = run.qm().store().recovered();
         prop_assert!(recovered.messages.is_empty());
-        prop_assert!(recovered.keyed.iter().all(|(key, _)| !key.starts_with(b"qb")), "no count is left behind");
-        prop_assert!(recovered.keyed.iter().all(|(key, _)| !key.starts_with(b"qc")), "nothing is being cleared");
+        prop_assert!(recovered.keyed.iter().all(|(key, _)| !key.starts_with(b"qb")), "no backout count remains");
+        prop_assert!(recovered.keyed.iter().all(|(key, _)| !key.starts_with(b"qc")), "no clear is in progress");
     }
 }

@@ -57,12 +57,12 @@ fn locks_are_ordered_and_bounded() {
     assert_eq!(first.len(), 2);
     // Each message has a 428-byte header and 4 bytes of data.
     assert_eq!(lock(&mut qm, 10, 2 * 432 + 1).len(), 2);
-    assert_eq!(lock(&mut qm, 10, 1).len(), 1, "one comes whatever its length");
+    assert_eq!(lock(&mut qm, 10, 1).len(), 1, "at least one message is locked, regardless of the byte limit");
     assert!(lock(&mut qm, 10, usize::MAX).is_empty());
     assert_eq!((qm.depth("GATE1"), qm.view("GATE1").uncommitted), (0, 5));
     qm.turn(|qm, now, batch, out| qm.unlock(now, LOCK_OWNER, &first, batch, out));
     qm.turn(|qm, now, batch, out| qm.unlock(now, LockOwner(2), &first, batch, out));
-    assert_eq!(lock(&mut qm, 10, usize::MAX), first, "back at their places");
+    assert_eq!(lock(&mut qm, 10, usize::MAX), first, "unlocked messages keep their positions");
     qm.turn(|qm, now, batch, out| qm.unlock_all(now, LOCK_OWNER, batch, out));
     assert_eq!((qm.depth("GATE1"), qm.view("GATE1").uncommitted), (5, 0));
 }
@@ -120,7 +120,7 @@ fn take_without_unit_is_immediately_final() {
     let conn = qm.connect();
     let handle = qm.open_all(conn, "GATE1");
     let call = qm.send(conn, Verb::Get(Box::new(request(handle, GetOptions::empty(), 0))));
-    assert!(qm.take_response(call).after_durable.is_some(), "that there is none depends on the taking");
+    assert!(qm.take_response(call).after_durable.is_some(), "a get that finds no message waits for the deletion");
     assert_eq!(qm.restart().depth("GATE1"), 0);
 }
 
@@ -212,14 +212,14 @@ fn watched_queue_notifies_on_arrival() {
     assert!(qm.turn(|qm, _, _, _| qm.watch(&gateway_queue())));
     assert!(!qm.turn(|qm, _, _, _| qm.watch(&QName::new("NOT.THERE").unwrap())));
     let conn = qm.connect();
-    assert_eq!(std::mem::take(&mut qm.arrived), ["GATE1"], "what is there already");
+    assert_eq!(std::mem::take(&mut qm.arrived), ["GATE1"], "existing messages cause a notification");
     qm.put1(conn, "GATE1", "Q%D", PutOptions::empty(), Mqmd::default()).unwrap();
     assert_eq!(std::mem::take(&mut qm.arrived), ["GATE1"]);
     qm.put1(conn, "GATE1", "Q%D", PutOptions::SYNCPOINT, Mqmd::default()).unwrap();
     assert!(qm.arrived.is_empty());
     qm.put1(conn, "GATE1", "Q%D", PutOptions::SYNCPOINT, Mqmd::default()).unwrap();
     qm.commit(conn);
-    assert_eq!(std::mem::take(&mut qm.arrived), ["GATE1"], "once for both");
+    assert_eq!(std::mem::take(&mut qm.arrived), ["GATE1"], "one notification for both messages");
     let ids = lock(&mut qm, 1, usize::MAX);
     qm.turn(|qm, now, batch, out| qm.unlock(now, LOCK_OWNER, &ids, batch, out));
     assert_eq!(std::mem::take(&mut qm.arrived), ["GATE1"]);
@@ -263,7 +263,7 @@ fn drains_all_xmitqs_matching_pattern() {
     for queue in ["DEV1", "DEV1", "DEVNULL", "OTHER"] {
         qm.put1(conn, "", queue, PutOptions::empty(), persistent()).unwrap();
     }
-    assert_eq!(drain(&mut qm, 100, usize::MAX).len(), 4, "of GATE1 and DEV1; the others are not drained");
+    assert_eq!(drain(&mut qm, 100, usize::MAX).len(), 4, "only GATE1 and DEV1 are drained");
     assert!(drain(&mut qm, 100, usize::MAX).is_empty());
     qm.turn(|qm, now, batch, out| qm.unlock_all(now, LOCK_OWNER, batch, out));
     // A queue that is defined later is also drained.
@@ -272,14 +272,14 @@ fn drains_all_xmitqs_matching_pattern() {
     for _ in 0..3 {
         qm.put1(conn, "", "DEV2", PutOptions::empty(), persistent()).unwrap();
     }
-    assert_eq!(std::mem::take(&mut qm.arrived), ["DEV2"; 3], "the owner hears of it");
+    assert_eq!(std::mem::take(&mut qm.arrived), ["DEV2"; 3], "the caller is notified");
     let turns: Vec<Vec<Id>> =
         std::iter::from_fn(|| Some(drain(&mut qm, 1, usize::MAX)).filter(|ids| !ids.is_empty())).collect();
     assert_eq!(turns.len(), 2 + 2 + 3);
     qm.turn(|qm, now, batch, out| qm.unlock_all(now, LOCK_OWNER, batch, out));
     let all: Vec<Id> =
         std::iter::from_fn(|| Some(drain(&mut qm, 100, 1)).filter(|ids| !ids.is_empty())).flatten().collect();
-    assert_eq!(all.len(), 7, "one comes whatever its length");
+    assert_eq!(all.len(), 7, "at least one message is locked, regardless of the byte limit");
     for queue in ["GATE1", "DEV1", "DEV2"] {
         assert_eq!(qm.depth(queue), 0, "{queue}");
     }
@@ -365,5 +365,5 @@ fn locking_skips_expired_messages() {
     qm.compact();
     qm.compact();
     qm.advance(0);
-    assert_eq!(qm.store().recovered().messages.len(), 1, "its death is written soon");
+    assert_eq!(qm.store().recovered().messages.len(), 1, "the expired message is deleted at the next timeout");
 }

@@ -39,10 +39,10 @@ fn unlock(qm: &mut Qm, conn: ConnId, handle: i32) -> (CompCode, u32) {
 fn locked_message_is_hidden_from_others() {
     let (mut qm, [me, other], [my_handle, other_handle]) = start();
     assert_eq!(get(&mut qm, me, my_handle, FIRST | LOCK).unwrap(), "a");
-    assert_eq!((qm.depth("Q"), qm.view("Q").uncommitted), (3, 0), "it is on the queue");
+    assert_eq!((qm.depth("Q"), qm.view("Q").uncommitted), (3, 0), "a locked message counts towards the depth");
     assert_eq!(get(&mut qm, other, other_handle, FIRST).unwrap(), "b");
     assert_eq!(get(&mut qm, other, other_handle, FIRST | LOCK).unwrap(), "b");
-    assert_eq!(get(&mut qm, other, other_handle, GetOptions::empty()).unwrap(), "b", "one's own");
+    assert_eq!(get(&mut qm, other, other_handle, GetOptions::empty()).unwrap(), "b", "a handle can get the message that it locked");
     assert_eq!(get(&mut qm, me, my_handle, BROWSE_CURSOR | LOCK).unwrap(), "a");
     qm.compact();
     assert_eq!(get(&mut qm, me, my_handle, GET_CURSOR | GetOptions::SYNCPOINT).unwrap(), "a");
@@ -51,7 +51,7 @@ fn locked_message_is_hidden_from_others() {
     assert_eq!(
         get(&mut qm, other, other_handle, GetOptions::empty()).unwrap(),
         "a",
-        "backed out it is not locked"
+        "a backout does not restore the lock"
     );
     assert_eq!(unlock(&mut qm, me, my_handle), (CompCode::WARNING, 2209));
 }
@@ -66,7 +66,7 @@ fn unlock_browse_and_close_release_lock() {
     assert_eq!(first(&mut qm), "a");
     lock(&mut qm);
     assert_eq!(get(&mut qm, me, my_handle, NEXT | LOCK).unwrap(), "b");
-    assert_eq!(first(&mut qm), "a", "it moved on");
+    assert_eq!(first(&mut qm), "a", "the lock moved to the next message");
     lock(&mut qm);
     assert_eq!(get(&mut qm, me, my_handle, NEXT).unwrap(), "b");
     assert_eq!((first(&mut qm).as_str(), unlock(&mut qm, me, my_handle).1), ("a", 2209));
@@ -77,13 +77,13 @@ fn unlock_browse_and_close_release_lock() {
     let mut small = request(my_handle, NEXT | LOCK, 0);
     small.buffer_length = 0;
     assert_eq!(qm.get_with(me, small).unwrap().got.reason, Reason::TRUNCATED_MSG_FAILED);
-    assert_eq!(first(&mut qm), "b", "2080 leaves it");
+    assert_eq!(first(&mut qm), "b", "2080 keeps the lock");
     assert_eq!(get(&mut qm, me, my_handle, FIRST | NEXT), Err(2046));
-    assert_eq!(first(&mut qm), "b", "a failure too");
+    assert_eq!(first(&mut qm), "b", "a failed call keeps the lock");
     let mut none = request(my_handle, FIRST | LOCK, 0);
     none.msg_id = MsgId(id(9));
     assert_eq!(qm.get_with(me, none).unwrap_err(), Reason::NO_MSG_AVAILABLE);
-    assert_eq!(first(&mut qm), "a", "2033 does not");
+    assert_eq!(first(&mut qm), "a", "2033 releases the lock");
     lock(&mut qm);
     let another = qm.open_all(me, "Q");
     assert_eq!(get(&mut qm, me, another, FIRST).unwrap(), "b");
@@ -109,7 +109,7 @@ fn previously_locked_message_expires() {
     assert_eq!(get(&mut qm, me, my_handle, FIRST | LOCK).unwrap(), "later");
     qm.advance(2_000);
     assert_eq!(qm.depth("Q"), 1);
-    assert_eq!(get(&mut qm, me, my_handle, NEXT), Err(2033), "which gives the lock up");
+    assert_eq!(get(&mut qm, me, my_handle, NEXT), Err(2033), "this browse releases the lock");
     qm.advance(5_000);
     assert_eq!(qm.depth("Q"), 0);
 }
@@ -143,13 +143,13 @@ fn handle_marks_are_private_to_handle() {
     for expected in [Ok("a"), Ok("b"), Ok("c"), Err(2033)] {
         assert_eq!(get(&mut qm, me, my_handle, once), expected.map(str::to_owned));
     }
-    assert_eq!(get(&mut qm, other, other_handle, once).unwrap(), "a", "others have their own");
+    assert_eq!(get(&mut qm, other, other_handle, once).unwrap(), "a", "each handle has its own marks");
     assert_eq!(get(&mut qm, me, my_handle, FIRST).unwrap(), "a");
     assert_eq!(get(&mut qm, me, my_handle, BROWSE_CURSOR | GetOptions::UNMARK_BROWSE_HANDLE).unwrap(), "a");
     assert_eq!(get(&mut qm, me, my_handle, once).unwrap(), "a");
     assert_eq!(get(&mut qm, other, other_handle, GetOptions::SYNCPOINT).unwrap(), "a");
     qm.backout(other);
-    assert_eq!(get(&mut qm, me, my_handle, once).unwrap(), "a", "a get took the mark away");
+    assert_eq!(get(&mut qm, me, my_handle, once).unwrap(), "a", "a get removes the mark");
     qm.close(me, my_handle, CloseOptions::empty());
     let my_handle = qm.open_all(me, "Q");
     assert_eq!(get(&mut qm, me, my_handle, once).unwrap(), "a");
@@ -158,7 +158,7 @@ fn handle_marks_are_private_to_handle() {
     assert_eq!(
         get(&mut qm, me, my_handle, FIRST | GetOptions::MARK_BROWSE_CO_OP),
         Err(2046),
-        "not co-operating"
+        "the handle was opened without CO_OP"
     );
 }
 
@@ -171,7 +171,7 @@ fn cooperative_marks_are_shared_and_expire() {
     assert_eq!(get(&mut qm, other, other_handle, FIRST | GetOptions::MARK_BROWSE_CO_OP), Err(2200));
     let alone = qm.open_all(me, "Q");
     let unmarked = FIRST | GetOptions::UNMARKED_BROWSE_MSG;
-    assert_eq!(get(&mut qm, me, alone, unmarked).unwrap(), "a", "it is not one of them");
+    assert_eq!(get(&mut qm, me, alone, unmarked).unwrap(), "a", "a handle without CO_OP ignores cooperative marks");
     assert_eq!(get(&mut qm, me, my_handle, once).unwrap(), "c");
     let call = qm.send(other, Verb::Get(Box::new(request(other_handle, once | GetOptions::WAIT, -1))));
     assert!(qm.responses.is_empty());
@@ -184,7 +184,7 @@ fn cooperative_marks_are_shared_and_expire() {
     assert_eq!(get(&mut qm, me, my_handle, unmark).unwrap(), "a");
     assert_eq!(get(&mut qm, me, my_handle, once).unwrap(), "a");
     qm.close(me, my_handle, CloseOptions::empty());
-    assert_eq!(get(&mut qm, other, other_handle, once).unwrap(), "a", "its marks went with it");
+    assert_eq!(get(&mut qm, other, other_handle, once).unwrap(), "a", "closing a handle removes its marks");
     qm.script("ALTER QMGR MARKINT(NOLIMIT)");
     assert_eq!(get(&mut qm, other, other_handle, once).unwrap(), "b");
     qm.advance(1_000_000);
@@ -228,7 +228,7 @@ fn locked_message_expires_on_next_get() {
     long.gmo.match_options = MatchOptions::MSG_ID;
     long.msg_id = MsgId(id(9));
     assert_eq!(qm.get_with(me, long).unwrap_err(), Reason::NO_MSG_AVAILABLE);
-    assert_eq!((qm.depth("Q"), qm.depth("REPORTS")), (1, 1), "whatever was asked for");
+    assert_eq!((qm.depth("Q"), qm.depth("REPORTS")), (1, 1), "the message expires even if the get does not match it");
     assert_eq!(unlock(&mut qm, me, my_handle), (CompCode::WARNING, 2209));
     assert_eq!(get(&mut qm, me, my_handle, GET_CURSOR), Err(2034));
     assert_eq!(qm.drain(other, other_handle), ["long"]);
@@ -243,6 +243,6 @@ fn skipped_locked_message_stays_unmarked() {
     assert_eq!(get(&mut qm, me, my_handle, once).unwrap(), "b");
     assert_eq!(get(&mut qm, me, my_handle, once).unwrap(), "c");
     assert_eq!(get(&mut qm, me, my_handle, once), Err(2033));
-    assert_eq!(get(&mut qm, other, other_handle, NEXT).unwrap(), "b", "which gives the lock up");
+    assert_eq!(get(&mut qm, other, other_handle, NEXT).unwrap(), "b", "this browse releases the lock");
     assert_eq!(get(&mut qm, me, my_handle, once).unwrap(), "a");
 }

@@ -178,7 +178,7 @@ fn put_enforces_maxmsgl() {
     qm.script("DEFINE QLOCAL(X) USAGE(XMITQ) MAXMSGL(5000)");
     let remote = qm.try_open(conn, "X", "ANY", OpenOptions::OUTPUT).unwrap().handle;
     assert_eq!(qm.put(conn, remote, &long(1_000)), Reason::NONE);
-    assert_eq!(qm.put(conn, remote, &long(1_001)), Reason::MSG_TOO_BIG_FOR_Q, "4000 are for headers");
+    assert_eq!(qm.put(conn, remote, &long(1_001)), Reason::MSG_TOO_BIG_FOR_Q, "4000 bytes are reserved for headers");
 }
 
 #[test]
@@ -290,7 +290,7 @@ fn put_sets_context_according_to_options() {
         let Reply::Put(put) = response.reply else { return reason(&response.reply) };
         let md = qm.get(conn, handle, GetOptions::empty()).unwrap().md;
         assert_eq!(&Context::of(&md), expected, "{options:?}");
-        assert_eq!(Context::of(&put.md), *expected, "the application gets it back");
+        assert_eq!(Context::of(&put.md), *expected, "the put returns the context");
         Reason::NONE
     };
     check(handle, PutOptions::empty(), None, &own);
@@ -355,14 +355,14 @@ fn expired_message_is_not_delivered() {
     assert_eq!(qm.put(conn, handle, "d"), Reason::Q_FULL);
     // The first message has now expired. The sweep has not run yet, but the message must not block a put.
     qm.now.wall_ms += 1_000;
-    assert_eq!(qm.put(conn, handle, "d"), Reason::NONE, "the expired make room first");
+    assert_eq!(qm.put(conn, handle, "d"), Reason::NONE, "expired messages are removed before the depth check");
     let browsed = qm.get(conn, handle, GetOptions::BROWSE_FIRST).unwrap();
     assert_eq!((text(&browsed.body).as_str(), browsed.got.expiry), ("b", 40));
     qm.now.wall_ms += 4_000;
     assert_eq!(qm.next(conn, handle).unwrap(), "c");
     assert_eq!(qm.view("Q").expired, 2);
-    assert_eq!(qm.store().recovered().messages.len(), 1, "their deaths are in the journal");
-    assert_eq!(qm.restart().view("Q").expired, 2, "with their number");
+    assert_eq!(qm.store().recovered().messages.len(), 1, "the deletions are in the journal");
+    assert_eq!(qm.restart().view("Q").expired, 2, "the expired count survives a restart");
 }
 
 #[test]
@@ -382,7 +382,7 @@ fn expiry_sweep_runs_in_bounded_steps() {
     qm.put_md(conn, other, Mqmd { expiry: 1, ..Mqmd::default() }, PutOptions::empty(), "x");
     let depths = |qm: &Qm| (qm.depth("Q"), qm.depth("OTHER"));
     qm.advance(999);
-    assert_eq!(depths(&qm), (3_500, 1), "the sweep has not come by");
+    assert_eq!(depths(&qm), (3_500, 1), "the sweep has not run yet");
     qm.now.wall_ms += 1;
     qm.now.instant += std::time::Duration::from_millis(1);
     let (mut left, mut steps) = (3_501, 0);
@@ -392,7 +392,7 @@ fn expiry_sweep_runs_in_bounded_steps() {
         assert!(left - (depth + other) <= 1_000, "a step is bounded");
         (left, steps) = (depth + other, steps + 1);
     }
-    assert_eq!((depths(&qm), steps), ((1_750, 0), 2), "and the next one comes at once");
+    assert_eq!((depths(&qm), steps), ((1_750, 0), 2), "the next step runs immediately");
     assert_eq!(qm.store().recovered().messages.len(), 1_750);
 }
 
@@ -430,7 +430,7 @@ fn sweep_follows_wall_clock() {
     assert_eq!(qm.depth("Q"), 2);
     qm.now.wall_ms += 3_600_000;
     qm.advance(1_000);
-    assert_eq!(qm.depth("Q"), 1, "an hour at once");
+    assert_eq!(qm.depth("Q"), 1, "the clock jumped forward by an hour");
     qm.now.wall_ms += 3_600_000;
     qm.advance(1_000);
     assert_eq!((qm.depth("Q"), qm.qm.poll_timeout()), (0, None));
@@ -451,7 +451,7 @@ fn expiry_deletions_are_written_in_steps() {
     qm.compact();
     assert_eq!(qm.store().recovered().messages.len(), 1_500);
     let mut qm = qm.restart();
-    assert_eq!((qm.depth("Q"), qm.view("Q").expired), (1_500, 1_000), "nobody was told of those");
+    assert_eq!((qm.depth("Q"), qm.view("Q").expired), (1_500, 1_000), "unwritten expiries are undone by a restart");
     qm.advance(0);
     assert_eq!((qm.depth("Q"), qm.view("Q").expired), (0, 2_500));
     assert!(qm.store().recovered().messages.is_empty());
@@ -467,21 +467,21 @@ fn responses_wait_for_writes_they_depend_on() {
         qm.take_response(call).after_durable
     };
     let browse = get(&mut qm, GetOptions::BROWSE_FIRST);
-    assert!(browse.is_some(), "that it is there depends on its put");
+    assert!(browse.is_some(), "a browse waits for the put to be durable");
     assert_eq!(get(&mut qm, GetOptions::SYNCPOINT), browse);
-    assert_eq!(get(&mut qm, GetOptions::empty()), browse, "none: what was before may not be durable");
+    assert_eq!(get(&mut qm, GetOptions::empty()), browse, "a get that finds no message waits for earlier writes");
     let committed = qm.commit(conn).after_durable;
     assert!(committed > browse);
-    assert_eq!(get(&mut qm, GetOptions::empty()), committed, "none: since it was taken");
-    assert_eq!(qm.commit(conn).after_durable, None, "an empty unit says nothing");
+    assert_eq!(get(&mut qm, GetOptions::empty()), committed, "a get that finds no message waits for the deletion");
+    assert_eq!(qm.commit(conn).after_durable, None, "an empty unit waits for no write");
     assert_eq!(put(&mut qm, persistent(), PutOptions::SYNCPOINT), None);
     qm.backout(conn);
     assert_eq!(
         put(&mut qm, Mqmd::default(), PutOptions::empty()),
         None,
-        "a non-persistent put waits for nobody"
+        "a non-persistent put waits for no write"
     );
-    assert_eq!(get(&mut qm, GetOptions::empty()), None, "nor does the get of it");
+    assert_eq!(get(&mut qm, GetOptions::empty()), None, "a non-persistent get waits for no write");
 }
 
 #[test]

@@ -50,7 +50,7 @@ fn depth_events_fire_once_per_fill_cycle() {
     assert_eq!(drain_events(&mut qm, "PERFM"), expected);
     qm.script("ALTER QLOCAL(Q) QDPHIEV(DISABLED) QDPMAXEV(DISABLED)");
     fill(&mut qm);
-    assert_eq!(drain_events(&mut qm, "PERFM"), [""; 0], "an ALTER says anew what is told");
+    assert_eq!(drain_events(&mut qm, "PERFM"), [""; 0], "an ALTER resets which events are enabled");
 }
 
 #[test]
@@ -69,13 +69,13 @@ fn late_get_raises_service_interval_event() {
     qm.advance(5_000);
     assert_eq!(drain_events(&mut qm, "PERFM"), ["2226 2002=Q 35=1 36=3 37=3 38=1"]);
     qm.next(conn, handle).unwrap();
-    assert_eq!(drain_events(&mut qm, "PERFM"), [""; 0], "late again, and known already");
+    assert_eq!(drain_events(&mut qm, "PERFM"), [""; 0], "a second late get raises no new event");
     qm.advance(100);
     qm.next(conn, handle).unwrap();
     assert_eq!(drain_events(&mut qm, "PERFM"), ["2227 2002=Q 35=5 36=2 37=0 38=2"]);
     qm.advance(60_000);
     assert_eq!(qm.put(conn, handle, "4"), Reason::NONE);
-    assert_eq!(drain_events(&mut qm, "PERFM"), [""; 0], "an empty queue waits for nobody");
+    assert_eq!(drain_events(&mut qm, "PERFM"), [""; 0], "the interval does not run on an empty queue");
 }
 
 #[test]
@@ -107,12 +107,12 @@ fn monq_enables_qstatus_ages_and_dates() {
     assert_eq!(
         display_one(&mut qm, "DISPLAY QSTATUS(Q) MSGAGE"),
         "MSGAGE=Int(300)",
-        "a restart makes nothing younger"
+        "a restart keeps the message age"
     );
     qm.script("ALTER QLOCAL(Q) MONQ(OFF)");
     assert_eq!(display_one(&mut qm, "DISPLAY QSTATUS(Q) MSGAGE"), "MSGAGE()");
     qm.script("ALTER QLOCAL(Q) MONQ(HIGH)\nALTER QMGR MONQ(NONE)");
-    assert_eq!(display_one(&mut qm, "DISPLAY QSTATUS(Q) MSGAGE"), "MSGAGE()", "NONE is for all");
+    assert_eq!(display_one(&mut qm, "DISPLAY QSTATUS(Q) MSGAGE"), "MSGAGE()", "NONE overrides the queue's setting");
 }
 
 #[test]
@@ -212,11 +212,11 @@ fn statistics_are_written_every_statint_seconds() {
     qm.script("ALTER QMGR STATMQI(OFF) STATQ(OFF)\nALTER QLOCAL(Q) STATQ(ON)");
     run_workload(&mut qm);
     qm.script("RESET QMGR TYPE(STATISTICS)");
-    assert_eq!(drain_records(&mut qm, QUEUE).len(), 1, "of the one queue that asks, at once");
+    assert_eq!(drain_records(&mut qm, QUEUE).len(), 1, "one immediate record, for the queue with STATQ(ON)");
     qm.script("ALTER QMGR STATQ(NONE)");
     run_workload(&mut qm);
     qm.script("RESET QMGR TYPE(STATISTICS)");
-    assert!(drain_records(&mut qm, QUEUE).is_empty(), "NONE is for all");
+    assert!(drain_records(&mut qm, QUEUE).is_empty(), "NONE overrides the queue's setting");
 }
 
 #[test]

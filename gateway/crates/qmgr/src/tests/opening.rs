@@ -124,7 +124,7 @@ fn only_creator_can_delete_temporary_queue() {
     qm.script("DEFINE QMODEL(PERM) DEFTYPE(PERMDYN) SHARE DEFSOPT(SHARED)");
     let (my_handle, name) = make(&mut qm, "PERM");
     let other_handle = qm.open(other, &name, IO);
-    assert_eq!(qm.close(other, other_handle, CloseOptions::DELETE), Reason::NONE, "whoever has it open may");
+    assert_eq!(qm.close(other, other_handle, CloseOptions::DELETE), Reason::NONE, "any open handle can delete a permanent dynamic queue");
     assert_eq!(qm.put(conn, my_handle, "x"), Reason::Q_DELETED);
     assert_eq!(qm.close(conn, my_handle, CloseOptions::DELETE_PURGE), Reason::NONE);
 }

@@ -113,7 +113,7 @@ fn alternate_user_requires_authority() {
     let other = Mqod { alternate_user_id: Chars::truncated("other"), ..od("", "Q") };
     put1(&mut qm, conn, other.clone(), requested.clone()).unwrap();
     let taken = qm.get(conn, handle, GetOptions::empty()).unwrap();
-    assert_eq!(taken.md.user_identifier.text(), "app", "whose rights are used is not who puts");
+    assert_eq!(taken.md.user_identifier.text(), "app", "the alternate user does not change the context");
     let app = qm.connect_as(app());
     assert_eq!(put1(&mut qm, app, other, requested).unwrap_err(), Reason::NOT_AUTHORIZED);
 }
@@ -132,8 +132,8 @@ fn group_fields_are_returned_and_stored() {
     assert_eq!((warned.cc, warned.reason), (CompCode::WARNING, Reason::INCOMPLETE_GROUP));
     let last = md_with_flags(MessageFlags::LAST_MSG_IN_GROUP);
     let other = put(&mut qm, conn, handle, last.clone(), logical.clone(), "d").unwrap();
-    assert_ne!(other.md.group_id, first.md.group_id, "the put between ended what was kept");
-    assert_eq!(other.md.msg_flags, last.msg_flags, "flags that others imply are not given back");
+    assert_ne!(other.md.group_id, first.md.group_id, "the put without LOGICAL_ORDER reset the group state");
+    assert_eq!(other.md.msg_flags, last.msg_flags, "implied flags are not returned");
     put(&mut qm, conn, handle, member.clone(), logical.clone(), "e").unwrap();
     let alone = md_with_flags(MessageFlags::empty());
     let refused = put(&mut qm, conn, handle, alone, logical.clone(), "f").unwrap_err();
@@ -210,7 +210,7 @@ fn segmented_put_is_atomic() {
     assert_eq!(other, Reason::Q_FULL);
     qm.script("ALTER QLOCAL(Q) MAXDEPTH(9)");
     let other = put(&mut qm, conn, handle, segmentable.clone(), Mqpmo::default(), three.clone()).unwrap_err();
-    assert_eq!(other, Reason::UOW_NOT_AVAILABLE, "they would need a unit beside the one there is");
+    assert_eq!(other, Reason::UOW_NOT_AVAILABLE, "the segments would need a second unit of work");
     put(&mut qm, conn, handle, segmentable.clone(), Mqpmo::default(), "short").unwrap();
     qm.backout(conn);
     assert_eq!(qm.depth("Q"), 1);
@@ -239,7 +239,7 @@ fn remote_segments_carry_mqmde() {
         assert_eq!(
             (taken.md.msg_flags.bits(), taken.md.group_id.is_none()),
             (0, true),
-            "not in the outer one"
+            "the outer descriptor has no group fields"
         );
         found.push((extension.offset, extension.msg_flags.bits(), reader.rest().len()));
     }
@@ -289,7 +289,7 @@ fn leading_mqmde_is_merged_into_descriptor() {
             assert_eq!(form, (FormatName::STRING, Ccsid::UTF_8, Encoding::BIG), "{md:?}");
             assert_eq!(text(&taken.body), "text");
         } else {
-            assert_eq!((taken.body, taken.md.format), (same.clone(), md.format), "it is data");
+            assert_eq!((taken.body, taken.md.format), (same.clone(), md.format), "the MQMDE is treated as data");
         }
     }
     let mut refused = |body: Bytes| put(&mut qm, conn, handle, plain.clone(), Mqpmo::default(), body).err();
@@ -331,14 +331,14 @@ fn put_returns_one_of_several_warnings() {
     let unknown = Mqmd { version: 2, report, ..persistent() };
     let done = put(&mut qm, conn, handle, unknown.clone(), Mqpmo::default(), "x").unwrap();
     assert_eq!((done.cc, done.reason.0), (CompCode::WARNING, 2104));
-    assert_eq!(qm.get(conn, handle, GetOptions::empty()).unwrap().md.report, report, "it is kept");
+    assert_eq!(qm.get(conn, handle, GetOptions::empty()).unwrap().md.report, report, "the unknown report option is stored");
     let both = Mqmd { priority: 10, ..unknown };
     let done = put(&mut qm, conn, handle, both, Mqpmo::default(), "x").unwrap();
     assert_eq!((done.cc, done.reason), (CompCode::WARNING, Reason::PRIORITY_EXCEEDS_MAXIMUM));
-    assert_eq!(done.md.priority, 10, "the application's own is not changed");
+    assert_eq!(done.md.priority, 10, "the returned descriptor keeps its priority");
     put(&mut qm, conn, handle, Mqmd { priority: 9, ..persistent() }, Mqpmo::default(), "y").unwrap();
     let first = qm.get(conn, handle, GetOptions::empty()).unwrap();
-    assert_eq!((text(&first.body).as_str(), first.md.priority), ("x", 10), "kept, and in the place of 9");
+    assert_eq!((text(&first.body).as_str(), first.md.priority), ("x", 10), "the priority is stored as 10 but sorts as 9");
 }
 
 /// Expects reason 2478, as in the IBM MQ reference.

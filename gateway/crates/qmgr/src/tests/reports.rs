@@ -116,7 +116,7 @@ fn report_data_length_follows_options() {
         put(&mut qm, conn, handle, requesting_report(report), PutOptions::empty(), &long[..length]);
         let report = qm.get(conn, reports, GetOptions::empty()).unwrap();
         assert_eq!(report.body, long.as_bytes()[..expected]);
-        assert_eq!(report.md.original_length, -1, "it is for segments only");
+        assert_eq!(report.md.original_length, -1, "OriginalLength is set only for segments");
     }
     // Headers do not count toward the 100 bytes of data.
     let mut header = BytesMut::from(&b"RFH \x02\0\0\0\x24\0\0\0\x22\x02\0\0\xB8\x04\0\0MQSTR   "[..]);
@@ -233,7 +233,7 @@ fn cod_report_follows_syncpoint_of_get() {
     assert_eq!(qm.get(conn, reports, GetOptions::empty()).unwrap().md.feedback, Feedback::COD);
     assert_eq!(qm.depth("Q"), 1);
     report_delivery(&mut qm, conn, false, &requesting_report(COA), 250);
-    assert_eq!(qm.depth("REPORTS"), 0, "it was not asked for");
+    assert_eq!(qm.depth("REPORTS"), 0, "no COD report was requested");
 }
 
 #[test]
@@ -279,7 +279,7 @@ fn exception_report_commits_with_callers_unit() {
     let taken = qm.get(conn, reports, GetOptions::empty()).unwrap();
     assert_eq!((taken.md.feedback.0, text(&taken.body).as_str()), (2053, "not delivered"));
     assert_eq!(report(&mut qm, ReportOptions::DISCARD_MSG, true), UndeliveredAction::Discard);
-    assert_eq!(qm.depth("REPORTS"), 0, "none was asked for");
+    assert_eq!(qm.depth("REPORTS"), 0, "no exception report was requested");
     let mut commit = Commit::default();
     let refused = qm.turn(|qm, now, batch, _| {
         qm.exception_report(now, &requesting_report(all), &body, Feedback::NONE, &mut commit, batch)
@@ -350,7 +350,7 @@ fn dropped_report_is_counted_and_put_succeeds() {
     put(&mut qm, conn, handle, nowhere.clone(), PutOptions::SYNCPOINT, "x");
     qm.backout(conn);
     put(&mut qm, conn, handle, nowhere, PutOptions::SYNCPOINT, "x");
-    assert_eq!(qm.qm.reports_dropped(), 2, "a unit of work counts when it is committed");
+    assert_eq!(qm.qm.reports_dropped(), 2, "a report dropped in a unit of work is counted on commit");
     qm.commit(conn);
     assert_eq!((qm.qm.reports_dropped(), qm.depth("Q")), (3, 3));
 }
@@ -418,7 +418,7 @@ fn reassembled_message_gets_one_cod_report() {
     let report = qm.get(conn, reports, GetOptions::COMPLETE_MSG).unwrap();
     assert_eq!((report.md.feedback, text(&report.body).as_str()), (Feedback::COD, "aaaabb"));
     assert_eq!((report.md.original_length, report.got.gmo.segment_status), (6, b'L'));
-    assert_eq!(qm.depth("REPORTS"), 0, "it was on the whole of it");
+    assert_eq!(qm.depth("REPORTS"), 0, "one report covers the whole message");
 }
 
 /// Reports on segments are reassembled like the segments themselves, in any arrival order, and separately for

@@ -132,7 +132,7 @@ fn resolution_matches_test_vectors() {
         qm.script(&format!("ALTER QMGR DEFXMITQ('{default_xmitq}')"));
         check(&mut qm, q_mgr, queue, expected);
     }
-    println!("name resolution: {BASE_VECTOR_COUNT} vectors of 5.7, {} in all", VECTORS.len());
+    println!("name resolution: {BASE_VECTOR_COUNT} base vectors, {} in all", VECTORS.len());
     assert_eq!(VECTORS[BASE_VECTOR_COUNT].2, "QA4");
 }
 
@@ -179,7 +179,7 @@ fn open_options_are_checked_after_resolution() {
         assert_eq!(open("QM3", "ANY", options), Err(Reason::OPTION_NOT_VALID_FOR_TYPE), "{options:?}");
     }
     assert_eq!(open("", "QR2", OpenOptions::INQUIRE), Ok(()));
-    assert_eq!(open("", "QR4", OpenOptions::INQUIRE), Ok(()), "only the definition is asked for");
+    assert_eq!(open("", "QR4", OpenOptions::INQUIRE), Ok(()), "an inquire opens only the definition");
     assert_eq!(open("", "QA4", OpenOptions::INQUIRE | OpenOptions::SET), Ok(()));
     assert_eq!(open("QM3", "ANY", OpenOptions::INQUIRE), Err(Reason::OPTION_NOT_VALID_FOR_TYPE));
     assert_eq!(open("", "QL1", OpenOptions::empty()), Err(Reason::OPTIONS_ERROR));

@@ -89,9 +89,9 @@ fn definitions_survive_restart() {
     assert_eq!(before, after);
     qm.script("DEFINE QLOCAL(R)");
     let number = qm.qm.directory.number(QName::new("R").unwrap()).unwrap();
-    assert!(number > after.1.number, "numbers are never given twice");
+    assert!(number > after.1.number, "queue numbers are never reused");
     let keys = qm.store().recovered().keyed;
-    assert!(keys.iter().all(|(key, _)| key.starts_with(b"q")), "our keys only");
+    assert!(keys.iter().all(|(key, _)| key.starts_with(b"q")), "all keys have the queue manager's prefix");
 }
 
 /// A refused open must not use up a queue number without storing its reservation.

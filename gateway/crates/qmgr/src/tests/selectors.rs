@@ -228,7 +228,7 @@ fn inquires_every_selector_on_every_object_type() {
         }
     }
     println!(
-        "MQINQ: {} selectors of the queue manager, {} of queues, {inquiries} asked",
+        "MQINQ: {} selectors of the queue manager, {} of queues, {inquiries} inquiries",
         QUEUE_MANAGER.len(),
         QUEUES.len()
     );
@@ -294,7 +294,7 @@ fn inquire_omits_values_that_do_not_fit() {
     check(&mut world, (2, 63), Reason::CHAR_ATTRS_TOO_SHORT, 2, 0);
     check(&mut world, (0, 0), Reason::INT_ATTR_COUNT_TOO_SMALL, 0, 0);
     let inquired = world.inquire(local, &[2018, 15, 2013], 0, 0).unwrap();
-    assert_eq!(inquired.reason, Reason::SELECTOR_NOT_FOR_TYPE, "before the other two");
+    assert_eq!(inquired.reason, Reason::SELECTOR_NOT_FOR_TYPE, "this warning takes precedence over the two buffer warnings");
     assert_eq!(world.inquire(local, &[], 0, 0).unwrap().reason, Reason::NONE);
     assert_eq!(world.inquire(local, &[15; 256], 256, 0).unwrap().integers.len(), 256);
     let refused = world.inquire(local, &[15; 257], 257, 0).unwrap_err();
@@ -349,9 +349,9 @@ fn set_accepts_only_settable_attributes() {
     }
     assert_eq!(world.set(alias, &[9, 10], &[1, 1], ""), 0);
     for selector in [24, 34, 2023] {
-        assert_eq!(world.set(alias, &[selector], &[0], &" ".repeat(64)), 2067, "an alias has it not");
+        assert_eq!(world.set(alias, &[selector], &[0], &" ".repeat(64)), 2067, "an alias does not have this attribute");
     }
-    assert_eq!(world.inquire(local, &[9], 1, 0).unwrap().integers, [0], "an alias is set itself");
+    assert_eq!(world.inquire(local, &[9], 1, 0).unwrap().integers, [0], "setting an alias does not change its target");
     assert_eq!(world.set(world.remote, &[10], &[1], ""), 2040);
     assert_eq!(world.set(world.q_mgr, &[10], &[1], ""), 2040);
 }
@@ -375,6 +375,6 @@ fn set_is_atomic() {
     }
     assert_eq!(world.set(local, &[], &[], ""), 0);
     assert_eq!(world.set(local, &[10; 257], &[1; 257], ""), 2066);
-    assert_eq!(world.set(local, &[2023, 10], &[1], &data), 0, "in whatever order");
+    assert_eq!(world.set(local, &[2023, 10], &[1], &data), 0, "selectors can be in any order");
     assert_eq!(world.inquire(local, &[10], 1, 0).unwrap().integers, [1]);
 }

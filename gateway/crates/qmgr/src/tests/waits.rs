@@ -129,7 +129,7 @@ fn commit_and_backout_wake_waiting_gets() {
     qm.closed(other);
     let taken = qm.get_result(next).unwrap();
     assert_eq!((text(&taken.body).as_str(), taken.got.backout_count), ("x", 1));
-    assert!(qm.store().recovered().keyed.iter().all(|(key, _)| !key.starts_with(b"qb")), "its count is gone");
+    assert!(qm.store().recovered().keyed.iter().all(|(key, _)| !key.starts_with(b"qb")), "the stored backout count is deleted");
 }
 
 #[test]
@@ -165,8 +165,8 @@ fn quiescing_ends_waits_and_refuses_new_calls() {
     assert_eq!(qm.get(conn, late, GetOptions::FAIL_IF_QUIESCING).unwrap_err(), Reason::Q_MGR_QUIESCING);
     let failing = reason(&qm.put_md(conn, handle, persistent(), PutOptions::FAIL_IF_QUIESCING, "y").reply);
     assert_eq!(failing, Reason::Q_MGR_QUIESCING);
-    assert_eq!(reason(&qm.commit(conn).reply), Reason::NONE, "work that was begun can be ended");
-    assert_eq!(text(&qm.get_result(other).unwrap().body), "x", "who did not ask goes on waiting");
+    assert_eq!(reason(&qm.commit(conn).reply), Reason::NONE, "a unit of work in progress can still commit");
+    assert_eq!(text(&qm.get_result(other).unwrap().body), "x", "a get without FAIL_IF_QUIESCING keeps waiting");
     assert_eq!(qm.next(conn, handle).unwrap(), "z");
     let last = wait(&mut qm, conn, handle, GetOptions::empty(), -1);
     qm.put_sync(conn, handle, "lost");
@@ -202,7 +202,7 @@ fn close_ends_wait() {
     let lost = wait(&mut qm, conn, handle, GetOptions::empty(), 5_000);
     qm.closed(conn);
     qm.advance(10_000);
-    assert!(!qm.responses.contains_key(&lost), "nobody is there to hear it");
+    assert!(!qm.responses.contains_key(&lost), "a closed connection receives no response");
     assert_eq!(qm.qm.poll_timeout(), None);
 }
 

@@ -148,9 +148,9 @@ impl Engine {
                 }
                 Effect::ReadExpired { id, place } => reads.push((None, vec![(id, place)])),
                 Effect::Answer { call, needs, reply, .. } => {
-                    assert!(needs.is_none_or(|needs| needs <= position), "{needs:?} will never come");
+                    assert!(needs.is_none_or(|needs| needs <= position), "{needs:?} is past the last submitted batch");
                     let before = self.responses.insert(call, reply);
-                    assert!(before.is_none(), "two answers to one call");
+                    assert!(before.is_none(), "two responses to one call");
                 }
                 Effect::Arrived { .. }
                 | Effect::Run(_)
@@ -189,7 +189,7 @@ impl Engine {
     /// Simulates a compaction that moves half of the messages.
     pub(crate) fn compact(&mut self) {
         let qm = &mut self.qm;
-        self.locations.compact(|moved| assert!(qm.moved(moved), "an old place is kept somewhere"));
+        self.locations.compact(|moved| assert!(qm.moved(moved), "the queue manager holds a stale location"));
     }
 
     /// Runs `call` if it is an administrative command. Returns the refusal code if the command was refused.
@@ -501,7 +501,7 @@ fn start(
     now: Now,
 ) -> (QueueManager, MemStore) {
     let mut batch = store.begin();
-    let qm = QueueManager::new(settings, &recovered, now, &mut batch).expect("a start");
+    let qm = QueueManager::new(settings, &recovered, now, &mut batch).expect("the queue manager starts");
     store.submit(batch);
     (qm, store)
 }

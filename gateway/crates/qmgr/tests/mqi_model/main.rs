@@ -13,7 +13,7 @@
     clippy::unwrap_used,
     clippy::expect_used,
     clippy::panic,
-    reason = "in a test that is a failure like any other"
+    reason = "a panic is an ordinary test failure"
 )]
 
 mod adapter;
@@ -93,7 +93,7 @@ fn comparison_detects_injected_faults() {
             }),
         ),
         (
-            "a message has other data",
+            "a message has different data",
             Box::new(|_, step| {
                 modify_got(step, |got| match got.data.bytes.0.first_mut() {
                     Some(byte) => {
@@ -140,7 +140,7 @@ fn comparison_detects_injected_faults() {
             }),
         ),
         (
-            "a full queue takes one more",
+            "a full queue accepts a put",
             Box::new(|_, step| {
                 let full = step.outcome.reason == 2053;
                 if full {
@@ -159,7 +159,7 @@ fn comparison_detects_injected_faults() {
             }),
         ),
         (
-            "a warning is no warning",
+            "a warning is reported as success",
             Box::new(|_, step| {
                 let warning = step.outcome.cc == 1;
                 if warning {
@@ -173,7 +173,7 @@ fn comparison_detects_injected_faults() {
         let mut planted = false;
         let mut fault = |call: &Call, step: &mut Step| planted = planted || plant(call, step);
         let found = Pair::new(1, Features::NOW).run(5000, &mut fault);
-        assert!(planted, "{what}: never planted");
+        assert!(planted, "{what}: the fault was never injected");
         let text = found.expect_err(what).to_string();
         assert!(
             text.starts_with("seed 1 step ") && text.contains("\nexpected ") && text.contains("\ncame "),

@@ -74,7 +74,7 @@ impl Driver {
         self.next += 1;
         let call = CallId(self.next);
         self.turn(|qm, now, batch, out| qm.apply(now, conn, call, verb, batch, out));
-        let at = self.replies.iter().position(|(of, _)| *of == call).expect("an answer");
+        let at = self.replies.iter().position(|(of, _)| *of == call).expect("a response");
         self.replies.remove(at).1
     }
 
@@ -270,7 +270,7 @@ fn start(mut store: MemStore, recovered: Recovered, now: Now) -> (QueueManager, 
         )
     };
     let mut batch = store.begin();
-    let qm = QueueManager::new(settings, &recovered, now, &mut batch).expect("a start");
+    let qm = QueueManager::new(settings, &recovered, now, &mut batch).expect("the queue manager starts");
     store.submit(batch);
     (qm, store)
 }

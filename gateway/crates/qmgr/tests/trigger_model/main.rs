@@ -6,7 +6,7 @@
     clippy::unwrap_used,
     clippy::expect_used,
     clippy::panic,
-    reason = "in a test that is a failure like any other"
+    reason = "a panic is an ordinary test failure"
 )]
 
 mod driver;
@@ -92,12 +92,12 @@ fn trigger_messages_match_model() {
                 }
             }
             let (predicted, expected) = (driver.predicted_triggers(), model.predicted_triggers());
-            prop_assert_eq!(predicted, expected, "explained after step {}: {:?}", number, step);
+            prop_assert_eq!(predicted, expected, "prediction after step {}: {:?}", number, step);
             triggered.set(triggered.get() + messages.iter().filter(|messages| !messages.is_empty()).count());
         }
         prop_assert_eq!(driver.trigger_flags(), model.trigger_flags());
         Ok(())
     });
     result.unwrap_or_else(|error| panic!("{error}"));
-    assert!(triggered.get() > 10 * cases() as usize, "there is hardly a trigger message to compare");
+    assert!(triggered.get() > 10 * cases() as usize, "too few trigger messages were compared");
 }

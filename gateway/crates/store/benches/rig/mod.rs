@@ -1,7 +1,7 @@
 //! Shared code for the store's benchmarks: a directory on a physical disk, statistics, a driver that imitates
 //! the gateway's core, and the disk baseline.
 
-#![allow(dead_code, reason = "each bench uses a part of it")]
+#![allow(dead_code, reason = "each benchmark uses only a part of this module")]
 
 pub(crate) mod baseline;
 mod core;
@@ -42,7 +42,7 @@ impl Args {
         let directory = value("--directory").map_or(target, String::as_str);
         if in_memory(Path::new(directory)) {
             println!(
-                "{directory} is in memory, where a sync costs nothing: name another one with --directory"
+                "{directory} is in memory, where a sync costs nothing: choose another with --directory"
             );
             return None;
         }
@@ -69,7 +69,7 @@ impl Args {
 impl Drop for Args {
     fn drop(&mut self) {
         if let Err(error) = std::fs::remove_dir_all(&self.folder) {
-            eprintln!("{} stays: {error}", self.folder.display());
+            eprintln!("cannot remove {}: {error}", self.folder.display());
         }
     }
 }

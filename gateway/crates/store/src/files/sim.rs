@@ -328,7 +328,7 @@ impl State {
     /// Counts and logs a mutating operation. Returns whether the crash occurs inside it.
     fn tick(&mut self, operation: &str, path: &str) -> io::Result<bool> {
         if self.crashed {
-            return Err(io::Error::other("the machine has stopped"));
+            return Err(io::Error::other("the simulated host has crashed"));
         }
         self.log.push(format!("{operation} {path}"));
         match &mut self.crash_after {
@@ -350,7 +350,7 @@ impl State {
         match self.tick(operation, path)? {
             // The crash precedes or follows the operation at random. In the second case, the next operation
             // reports it.
-            true if before => Err(io::Error::other("the machine has stopped")),
+            true if before => Err(io::Error::other("the simulated host has crashed")),
             _ => Ok(()),
         }
     }
@@ -512,7 +512,7 @@ impl File for SimFile {
             inode.cache[begin..begin + count].copy_from_slice(&bytes[..count]);
             inode.dirty.extend(begin / SECTOR..=(begin + count - 1) / SECTOR);
         }
-        if stops { Err(io::Error::other("the machine has stopped")) } else { Ok(()) }
+        if stops { Err(io::Error::other("the simulated host has crashed")) } else { Ok(()) }
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -69,7 +69,7 @@ impl MemMirror {
     fn query<T>(&self, query: impl FnOnce(&mut Servers) -> Result<T, MirrorError>) -> Result<T, MirrorError> {
         let servers = &mut *self.lock();
         if servers.calls_left == Some(0) {
-            return Err(MirrorError::Unusable("the fuse has blown".to_owned()));
+            return Err(MirrorError::Unusable("the call limit was reached".to_owned()));
         }
         servers.calls_left = servers.calls_left.map(|calls| calls - 1);
         let result = query(servers);

@@ -128,7 +128,7 @@ fn load_listed_segment<'a>(
     if let Some((listed, found)) = listed.bits.zip(segments.first_bits(listed.number))
         && listed != found
     {
-        return Err(damaged(&path, 0, "the segment is of another store".to_owned()));
+        return Err(damaged(&path, 0, "the segment belongs to another store".to_owned()));
     }
     let found = if let Some(footer) = segments.footer(listed.number) {
         let lines: Vec<_> = footer.lines.iter().filter(|line| line.offset < listed.end).collect();
@@ -167,7 +167,7 @@ fn scan<'a>(segments: &'a Segments, listed: &ListedSegment) -> Result<Vec<Record
             return Err(damaged_at(spot, "a group before the listed end does not verify"));
         };
         if group.next.offset > listed.end {
-            return Err(damaged_at(spot, "a group reaches over the listed end"));
+            return Err(damaged_at(spot, "a group extends past the listed end"));
         }
         for record in parse_group_records(&group, &mut numbering)? {
             all.extend(record.flattened());
@@ -193,12 +193,12 @@ fn split_into_pieces(segments: &Segments, position: JournalOffset) -> Result<Vec
     let mut highest = u32::MAX;
     while let Some((spot, continues_from)) = segments.highest_start_group(position.segment, highest) {
         if continues_from < position {
-            return Err(damaged_at(spot, "a start group goes on from before the checkpoint's position"));
+            return Err(damaged_at(spot, "a start group continues from before the checkpoint's position"));
         }
         // A start group cannot continue from itself or a later offset. This also ensures that the search
         // terminates.
         if continues_from >= spot {
-            return Err(damaged_at(spot, "a start group goes on from a place that is not before it"));
+            return Err(damaged_at(spot, "a start group continues from itself or a later offset"));
         }
         pieces.push(Piece { from: spot, begins_with_start_group: true, limit });
         limit = Some(continues_from);
@@ -240,14 +240,14 @@ impl<'a> JournalCursor<'a> {
         let mut start_group = piece.begins_with_start_group;
         while piece.limit != Some(spot) {
             if piece.limit.is_some_and(|limit| spot > limit) {
-                return Err(damaged_at(spot, "a group reaches over the limit that a start group sets"));
+                return Err(damaged_at(spot, "a group extends past the limit that a start group sets"));
             }
             let group = match self.next(spot, start_group, piece.limit)? {
                 Next::Group(group) => group,
                 Next::Limit(limit) => return Ok(limit),
                 Next::None if piece.limit.is_none() => return Ok(spot),
                 Next::None => {
-                    return Err(damaged_at(spot, "no group here, and a later start group follows one"));
+                    return Err(damaged_at(spot, "a group is missing before the limit that a start group sets"));
                 }
             };
             start_group = false;
@@ -280,7 +280,7 @@ impl<'a> JournalCursor<'a> {
         if start_group {
             // This is damage, because a start group claims the data from which it continues. Treating it as
             // the end of the journal would silently discard everything after the start group's limit.
-            return Err(damaged_at(spot, "a start group names another group before it than the one found"));
+            return Err(damaged_at(spot, "a start group names the wrong previous group"));
         }
         let highest = limit.map_or(u32::MAX, |limit| limit.segment);
         let Some(rolled) = self.segments.next_segment(spot.segment, highest, self.previous_checksum) else {
@@ -335,7 +335,7 @@ fn parse_group_records<'a>(
         .map_err(|fault| damaged_at(JournalOffset { segment, offset: fault.offset }, fault.what))?;
     let held: usize = records.iter().map(|record| 1 + record.nested().len()).sum();
     if u32::try_from(held) != Ok(header.records) {
-        let what = format!("a group of {held} records says that it holds {}", header.records);
+        let what = format!("a group of {held} records has a header count of {}", header.records);
         return Err(damaged_at(header.spot, what));
     }
     if numbering.is_some_and(|expected| expected != header.first_record) {
@@ -378,7 +378,7 @@ fn load_message(source: &dyn Source, message: &MessageRecord<'_>) -> Result<Mess
             return Err(damaged(&path, 0, "a message has its body here, and the file is missing"));
         };
         if u64::try_from(file.len()) != Ok(length) || raw::crc32(&file) != checksum {
-            return Err(damaged(&path, 0, "length or checksum is not what the message says"));
+            return Err(damaged(&path, 0, "its length or checksum does not match the message record"));
         }
         body.extend_from_slice(&file);
     }

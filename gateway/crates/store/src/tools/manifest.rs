@@ -155,7 +155,7 @@ mod tests {
             bad[at] ^= 1;
             let read = String::from_utf8(bad).ok().and_then(|bad| Manifest::decode(&bad));
             assert!(read.is_none_or(|read| read == sample()), "byte {at}");
-            assert_eq!(Manifest::decode(&text[..at]), None, "cut at {at}");
+            assert_eq!(Manifest::decode(&text[..at]), None, "truncated at {at}");
         }
     }
 

@@ -185,7 +185,7 @@ impl Rig {
         let deadline = Instant::now() + Duration::from_secs(60);
         let mut turns = 0_u32;
         while !is_done(self) {
-            assert!(Instant::now() < deadline, "{what} did not come in {turns} turns");
+            assert!(Instant::now() < deadline, "timed out waiting for {what} after {turns} turns");
             turns += 1;
             self.clock_ms += 100_000;
             self.journal.as_mut().unwrap().maintain(self.clock_ms);

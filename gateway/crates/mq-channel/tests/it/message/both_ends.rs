@@ -141,7 +141,7 @@ fn batch_heartbeat_avoids_in_doubt_batch() {
     let late = pair.sending.poll_timeout().unwrap();
     assert!(!pair.sending.is_in_doubt());
     pair.drive();
-    assert!(pair.sending.is_in_doubt(), "it was answered, so the batch went on");
+    assert!(pair.sending.is_in_doubt(), "confirmation is requested after the heartbeat response");
     assert_eq!(pair.received().0.len(), 1);
     let mut pair = Pair::new(NO_LAST_BATCH);
     pair.now += Duration::from_secs(5);

@@ -54,10 +54,10 @@ pub(super) fn open(
         match one.outcome() {
             HandshakeOutcome::Goes(in_progress) => one = in_progress,
             HandshakeOutcome::Opened(opened) => return (opened, other.opened().unwrap()),
-            HandshakeOutcome::CallsBack => panic!("nobody calls back"),
+            HandshakeOutcome::CallsBack => panic!("unexpected callback"),
         }
     }
-    panic!("they do not agree");
+    panic!("negotiation did not complete");
 }
 
 /// A sending end, a receiving end and the simulated time.

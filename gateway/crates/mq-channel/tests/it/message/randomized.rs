@@ -148,7 +148,7 @@ fn disconnects_cause_no_loss_or_duplicates() {
         assert_eq!(receiver.stored, all, "seed {seed}");
         assert!(sender.queue.is_empty());
     }
-    assert!(disconnects > 3_000, "{disconnects} cuts");
+    assert!(disconnects > 3_000, "{disconnects} disconnects");
 }
 
 #[test]

@@ -74,7 +74,7 @@ fn rejects_other_segments_during_security_exchange() {
     let now = Instant::now();
     assert!(
         start_security_exchange(now).1.handle_bytes(now, &acknowledgement).is_err(),
-        "a caller cannot let itself in"
+        "only the responder can end the security exchange"
     );
 }
 

@@ -170,7 +170,7 @@ fn unexpected_segment_ends_channel() {
         let is_allowed = matches!(kind, STATUS | HEARTBEAT | PING | RESYNC);
         assert_eq!(end.handle_bytes(now, &bytes).is_ok(), is_allowed, "a receiver, {kind:#x}");
         let mut responder = ChannelResponder::new(now, HANDSHAKE_TIMEOUT);
-        assert!(responder.handle_bytes(now, &bytes).is_err(), "who is called, {kind:#x}");
+        assert!(responder.handle_bytes(now, &bytes).is_err(), "a responder, {kind:#x}");
     }
 }
 
@@ -278,7 +278,7 @@ fn every_confirmation_request_gets_response() {
         assert_eq!(
             (segment_parts(&response), &response[12..20]),
             ((STATUS, 0x40, &[][..]), &[9; 8][..]),
-            "names no new batch"
+            "the response names the last committed batch"
         );
     }
     end.handle_bytes(now, &[message(5, 0x30), segment(STATUS, 0x01, [0; 8], &[])].concat()).unwrap();

@@ -61,7 +61,7 @@ fn stalled_call_times_out_despite_other_traffic() {
         socket.advance_time(30);
         socket.commit(1);
     }
-    assert_eq!(socket.server.poll_timeout(), Some(at), "the other one is busy");
+    assert_eq!(socket.server.poll_timeout(), Some(at), "other traffic does not extend the deadline");
     assert_eq!(socket.server.handle_timeout(socket.time), Ok(()));
     assert_eq!(socket.server.handle_timeout(at), Err(ConnectionError::Silent("on a shared socket")));
 }
@@ -93,5 +93,5 @@ fn close_with_warning_releases_handle() {
     };
     let warning = Reply::Plain { cc: CompCode::WARNING, reason: Reason(2241) };
     assert_eq!(name_of_a_failed_put(warning), "");
-    assert_eq!(name_of_a_failed_put(Reply::failed(Reason(2045))), "DEV.QUEUE.1", "it is open still");
+    assert_eq!(name_of_a_failed_put(Reply::failed(Reason(2045))), "DEV.QUEUE.1", "the handle is still open");
 }

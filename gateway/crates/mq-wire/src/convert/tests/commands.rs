@@ -129,7 +129,7 @@ fn converts_every_parameter_type() {
     }
     for length in 1..big.len() {
         let found = converted(FormatName::ADMIN, &big[..length]);
-        assert_eq!((found.data.len(), found.warning), (length, Reason::FORMAT_ERROR), "cut at {length}");
+        assert_eq!((found.data.len(), found.warning), (length, Reason::FORMAT_ERROR), "truncated at {length}");
     }
     big.push(0);
     assert_eq!(converted(FormatName::ADMIN, &big).warning, Reason::FORMAT_ERROR);

@@ -36,7 +36,7 @@ fn check(format: FormatName, parts: &[Part<'_>]) {
     let header = big.len() - 5;
     for length in 1..header {
         let found = converted(format, &big[..length]);
-        assert_ne!(found.warning, Reason::NONE, "{format} cut at {length}");
+        assert_ne!(found.warning, Reason::NONE, "{format} truncated at {length}");
         assert_eq!(found.data, big[..length]);
         assert_eq!(found.described, described(format, BIG, EBCDIC));
     }

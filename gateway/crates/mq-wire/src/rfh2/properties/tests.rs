@@ -188,7 +188,7 @@ fn full_names_are_unambiguous() {
             let found = parse_properties(description, &data);
             assert_eq!(found.iter().map(Property::full_name).collect::<Vec<_>>(), [first, second]);
             assert_eq!(found.get(first), Some(&PropertyValue::Int8(1)), "{first} before {second}");
-            assert_eq!(found.get(second), Some(&PropertyValue::Int8(2)), "{second} behind {first}");
+            assert_eq!(found.get(second), Some(&PropertyValue::Int8(2)), "{second} after {first}");
         }
     }
 }

@@ -152,14 +152,14 @@ fn far_future_expiry_is_harmless() {
     for expiry_ms in [u64::MAX, u64::MAX - 1, 4_294_967_294_000, 4_294_967_295_000] {
         world.enqueue(name(1), 0, Some(expiry_ms));
     }
-    assert_eq!(world.seconds_to_timeout(), Some(60.0), "the clocks are compared");
+    assert_eq!(world.seconds_to_timeout(), Some(60.0), "only the periodic clock check is scheduled");
     world.advance(Duration::from_secs(61));
     assert_eq!(world.sweep(), [0]);
     world.now.wall_ms = u64::MAX / 2;
     world.area.handle_timeout(world.now, &mut Batch::detached(9), &mut Vec::new());
     world.area.resume_sweep();
     world.advance(Duration::from_secs(61));
-    assert_eq!(world.sweep(), [0], "kept; a GET will not give it");
+    assert_eq!(world.sweep(), [0], "the sweep keeps the messages, but a GET would not deliver them");
 }
 
 /// Checks with random expiry times that no expired message is still waiting after a sweep.

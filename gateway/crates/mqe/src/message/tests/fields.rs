@@ -100,7 +100,7 @@ fn from_device(name: &str, value: Value) -> Result<Mqmd, DecodeErrorKind> {
     fields.set(name, value).unwrap();
     let message =
         DeviceMessage::from_envelope(&fields.to_bytes(), Bytes::new()).map_err(|error| error.kind)?;
-    Ok(message.to_mq(NOW).expect("it has not expired"))
+    Ok(message.to_mq(NOW).expect("the message has not expired"))
 }
 
 #[test]

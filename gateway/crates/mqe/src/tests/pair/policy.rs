@@ -49,7 +49,7 @@ impl Pair {
             }
             self.gateway_timeout();
         }
-        panic!("something is due for ever");
+        panic!("a timeout remains due after 1,000 steps");
     }
 
     /// Returns the numbers of the messages that the gateway holds for a device.

@@ -257,7 +257,7 @@ impl QueueManager {
         self.directory.get(number).is_some_and(|object| object.attrs.npm_class_high)
     }
 
-    #[expect(clippy::too_many_arguments, reason = "all that a record is made of")]
+    #[expect(clippy::too_many_arguments, reason = "each argument is a part of the record")]
     fn write_one(
         &mut self,
         now: Now,

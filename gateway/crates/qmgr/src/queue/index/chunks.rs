@@ -323,7 +323,7 @@ mod tests {
         fill(&mut chunks, 0..10_000);
         assert!(
             chunks.allocated_bytes() <= 58 * 100_000,
-            "come back: {}",
+            "after restoring: {}",
             chunks.allocated_bytes() / 100_000
         );
         // Remove nine of every ten messages.

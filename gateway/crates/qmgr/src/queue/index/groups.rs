@@ -434,7 +434,7 @@ mod tests {
         groups.insert(key(1), &grouped(1, 1, 0, MEMBER), 10, 0);
         assert_eq!(ready(&groups, Readiness::Group), []);
         assert_eq!(ready(&groups, Readiness::Start), [1]);
-        assert_eq!(ready(&groups, Readiness::Message), [1, 3], "each is a whole message");
+        assert_eq!(ready(&groups, Readiness::Message), [1, 3], "each is a complete message");
         groups.insert(key(2), &grouped(1, 2, 0, MEMBER), 0, 0);
         assert_eq!(ready(&groups, Readiness::Group), [1, 2, 3]);
         assert_eq!(ready(&groups, Readiness::StartOfGroup), [1]);
@@ -454,7 +454,7 @@ mod tests {
         assert_eq!((ready(&groups, Readiness::Message), groups.segments(key(1))), (vec![], None));
         groups.insert(key(7), &grouped(1, 1, 10, PART), 10, 0);
         groups.insert(key(9), &grouped(1, 1, 10, PART), 10, 0);
-        assert_eq!(ready(&groups, Readiness::Message), [1, 5, 7, 9], "one is there twice");
+        assert_eq!(ready(&groups, Readiness::Message), [1, 5, 7, 9], "one segment is duplicated");
         assert_eq!(ready(&groups, Readiness::Head), [1]);
         assert_eq!(groups.segments(key(1)), Some(vec![key(1), key(7), key(5)]));
         groups.remove(key(7));
@@ -476,7 +476,7 @@ mod tests {
         groups.insert(key(1), &report(Feedback::COA, 0, PART, 10), 0, 0);
         groups.insert(key(2), &report(Feedback::COD, 0, PART, 10), 5, 0);
         groups.insert(key(3), &report(Feedback::COD, 10, LAST_PART, 7), 0, 0);
-        assert_eq!(ready(&groups, Readiness::Message), [1, 2, 3], "all that is to come is there");
+        assert_eq!(ready(&groups, Readiness::Message), [1, 2, 3], "every segment has a report of some type");
         assert_eq!(ready(&groups, Readiness::Head), [2]);
         assert_eq!(ready(&groups, Readiness::StartHead), [2]);
         assert_eq!(groups.segments(key(2)), Some(vec![key(2), key(3)]));
@@ -488,7 +488,7 @@ mod tests {
         assert_eq!(
             groups.next_at(GroupPosition { offset: 10, ..position }, None),
             Some(key(3)),
-            "of any kind"
+            "matches any report type"
         );
         (1..=4).for_each(|order| groups.remove(key(order)));
         assert!(groups.is_empty() && groups.messages.is_empty() && groups.members.is_empty());

@@ -31,7 +31,7 @@ fn batches_respect_size_and_delete_on_commit() {
     qm.turn(|qm, _, batch, _| qm.channel_committed(run, batch));
     let second = next_batch(&mut qm, run).unwrap();
     assert_eq!((second.messages.len(), second.before, second.last, second.full), (1, 3, true, false));
-    assert!(second.luwid.0 > first.luwid.0, "each has its own unit of work");
+    assert!(second.luwid.0 > first.luwid.0, "each batch has its own LUWID");
     assert_eq!(qm.statuses("TO.QM2) ALL", Attribute::CURMSGS), ["1"]);
     qm.turn(|qm, _, batch, _| qm.channel_committed(run, batch));
     assert_eq!(next_batch(&mut qm, run), None);
@@ -128,7 +128,7 @@ fn in_doubt_batch_is_resolved_after_crash() {
         let sync_state = qm.bind_channel(run, true);
         assert_eq!(sync_state.doubt, Some(LastBatch { luwid: sent.luwid, sequence: 3 }));
         let early = qm.turn(|qm, now, batch, _| qm.channel_next(now, run, batch));
-        assert_eq!(early, Err(Reason::HCONN_ERROR), "first the old batch");
+        assert_eq!(early, Err(Reason::HCONN_ERROR), "the in-doubt batch must be resolved first");
         qm.turn(|qm, now, batch, out| qm.channel_resolved(now, run, committed, batch, out));
         let again = next_batch(&mut qm, run).map(|batch| (batch.messages.len(), batch.before));
         assert_eq!(again, (!committed).then_some((3, 0)));
@@ -275,7 +275,7 @@ fn received_messages_are_visible_only_after_confirm() {
     put(&mut qm, run, message("DEV.QUEUE.2", true));
     assert_eq!((qm.view("DEV.QUEUE.1").uncommitted, qm.depth("DEV.QUEUE.2")), (1, 1));
     let mut qm = qm.restart();
-    assert_eq!(qm.depth("DEV.QUEUE.1"), 1, "that outside of the batch");
+    assert_eq!(qm.depth("DEV.QUEUE.1"), 1, "only the message outside the batch survives");
     let run = qm.accept_partner("FROM.QM2", false).unwrap();
     put(&mut qm, run, message("DEV.QUEUE.2", true));
     assert_eq!(confirm(&mut qm, run), Ok(ConfirmedBatch { dead_letters: 0 }));
@@ -411,7 +411,7 @@ fn stale_resolution_is_rejected() {
         let run = qm.run_channel("TO.QM2");
         qm.turn(|qm, now, batch, out| qm.channel_resolved(now, run, true, batch, out));
         next_batch(&mut qm, run).unwrap();
-        assert!(qm.qm.channel_in_doubt(channel).is_err(), "it runs");
+        assert!(qm.qm.channel_in_doubt(channel).is_err(), "the channel is running");
         qm.end_channel(run, ChannelEnding::Failed { in_doubt: true });
         qm.qm.channel_in_doubt(channel).unwrap().1.unwrap()
     });

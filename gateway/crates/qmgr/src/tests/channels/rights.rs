@@ -32,7 +32,7 @@ fn suggested_command_admits_refused_partner() {
             qm.accept_partner_call(exposed_call(channel, requests)),
             Err(CallOutcome::Refused(CallRefusal::Blocked))
         );
-        assert_eq!(qm.qm.ping_plan(name("NEW")), None, "nothing is defined for it");
+        assert_eq!(qm.qm.ping_plan(name("NEW")), None, "no channel is auto-defined for a refused partner");
         let remedy = qm.refused.pop().unwrap().remedy;
         qm.script(&remedy);
         qm.accept_partner_call(exposed_call(channel, requests)).unwrap();

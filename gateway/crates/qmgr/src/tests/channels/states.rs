@@ -28,7 +28,7 @@ fn start_takes_sender_from_inactive_to_running() {
     assert_eq!(expect_refusal(&mut qm, "DELETE CHANNEL(TO.QM2)"), Amq::IN_USE);
     let conn = qm.connect();
     let other = qm.try_open(conn, "", "QM2", mq_wire::OpenOptions::INPUT_SHARED);
-    assert_eq!(other.unwrap_err(), mq_wire::Reason::OBJECT_IN_USE, "one channel alone serves the queue");
+    assert_eq!(other.unwrap_err(), mq_wire::Reason::OBJECT_IN_USE, "the channel opens the queue exclusively");
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn trigger_starts_only_inactive_channel() {
         qm.channels.len()
     };
     assert_eq!(trigger(&mut qm), 1);
-    assert_eq!(trigger(&mut qm), 1, "it is at work");
+    assert_eq!(trigger(&mut qm), 1, "the channel is already active");
     let run = qm.take_start_request();
     qm.end_channel(run, ChannelEnding::Failed { in_doubt: false });
     assert_eq!((trigger(&mut qm), qm.status("TO.QM2")), (0, "RETRYING".to_owned()));
@@ -105,7 +105,7 @@ fn stopped_state_persists_until_start() {
     qm.end_channel(run, ChannelEnding::InOrder);
     assert_eq!((qm.status("TO.QM2"), qm.xmitq_get_and_trigger()), ("STOPPED".to_owned(), (false, false)));
     let mut qm = qm.restart();
-    assert_eq!(qm.status("TO.QM2"), "STOPPED", "it is remembered");
+    assert_eq!(qm.status("TO.QM2"), "STOPPED", "the state survives a restart");
     qm.run_channel("TO.QM2");
     assert_eq!((qm.status("TO.QM2"), qm.xmitq_get_and_trigger()), ("RUNNING".to_owned(), (true, true)));
 }
@@ -200,7 +200,7 @@ fn running_channel_resumes_after_restart() {
         }
         let mut qm = qm.restart();
         qm.advance(1);
-        assert!(qm.channels.is_empty(), "nobody is there to call");
+        assert!(qm.channels.is_empty(), "no channel starts before serve_channels");
         qm.qm.serve_channels();
         qm.advance(1);
         qm.take_start_request();
@@ -239,7 +239,7 @@ fn reconnecting_partner_replaces_old_instance() {
     assert_eq!(qm.channels.pop(), Some(ChannelRequest::Stop { run: old, at_once: true }));
     assert_eq!(qm.statuses("FROM.QM2)", Attribute::STATUS), ["RUNNING"]);
     qm.end_channel(old, ChannelEnding::Failed { in_doubt: false });
-    assert_eq!(qm.status("FROM.QM2"), "RUNNING", "the old one has no say any more");
+    assert_eq!(qm.status("FROM.QM2"), "RUNNING", "the replaced instance does not affect the status");
 }
 
 #[test]

@@ -38,7 +38,7 @@ fn trigtype_first_requires_no_earlier_eligible_message() {
     world.put(4);
     assert_eq!(world.take_trigger_count(), 0);
     world.put(5);
-    assert_eq!(world.take_trigger_count(), 1, "the first one does not count");
+    assert_eq!(world.take_trigger_count(), 1, "a message below TRIGMPRI does not count");
     world.put(5);
     assert_eq!(world.take_trigger_count(), 0);
 }

@@ -58,7 +58,7 @@ fn last_close_triggers_if_messages_remain() {
         (0..left).for_each(|_| world.put(0));
         world.take_trigger_count();
         world.qm.close(first.0, first.1, CloseOptions::empty());
-        assert_eq!(world.take_trigger_count(), 0, "{attributes}: another one has it open");
+        assert_eq!(world.take_trigger_count(), 0, "{attributes}: another server still has the queue open");
         world.qm.close(second.0, second.1, CloseOptions::empty());
         assert_eq!(world.take_trigger_count(), expected, "{attributes}, {left} left");
     }
@@ -77,7 +77,7 @@ fn close_counts_previously_backed_out_message() {
         world.qm.close(server, handle, CloseOptions::empty());
         assert_eq!(world.take_trigger_count(), usize::from(backed_out_first));
         world.qm.backout(server);
-        assert_eq!(world.take_trigger_count(), 0, "a back-out of a get alone triggers nothing");
+        assert_eq!(world.take_trigger_count(), 0, "backing out a get does not trigger by itself");
     }
 }
 
@@ -149,7 +149,7 @@ fn enabling_gets_triggers_for_waiting_messages() {
     world.mqsc("ALTER QLOCAL(Q) GET(ENABLED)");
     assert_eq!(world.take_trigger_count(), 1);
     world.mqsc("ALTER QLOCAL(Q) GET(ENABLED)");
-    assert_eq!(world.take_trigger_count(), 0, "it was enabled");
+    assert_eq!(world.take_trigger_count(), 0, "gets were already enabled");
 }
 
 #[test]
@@ -171,7 +171,7 @@ fn first_initq_open_triggers_nonempty_queues() {
     assert_eq!(names, ["Q", "R"]);
     let second = world.qm.connect();
     world.qm.open(second, "INIT", OpenOptions::INPUT_SHARED);
-    assert_eq!(world.take_trigger_count(), 0, "another one had it open");
+    assert_eq!(world.take_trigger_count(), 0, "another monitor already had the queue open");
 }
 
 #[test]

@@ -20,7 +20,7 @@ fn check(mistake: &str, condition: Condition, repair: &str) {
     assert!(found.advice.contains(repair), "{mistake}: {found:?}");
     world.mqsc(repair);
     put(&mut world);
-    assert!(world.take_trigger_count() > 0, "{repair} does not help");
+    assert!(world.take_trigger_count() > 0, "{repair} did not restore triggering");
 }
 
 #[test]

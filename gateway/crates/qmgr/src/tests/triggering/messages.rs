@@ -71,7 +71,7 @@ fn undeliverable_trigger_is_dead_lettered() {
         assert_eq!(parse_trigger(reader.rest()).q_name.to_string(), "Q");
     }
     assert_eq!(world.qm.depth("DEAD"), 0);
-    assert_eq!(world.qm.depth("Q"), 3, "the puts have nothing to do with it");
+    assert_eq!(world.qm.depth("Q"), 3, "the puts are not affected");
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn trigger_message_does_not_trigger_initiation_queue() {
     world.put(0);
     assert_eq!(world.take_trigger_count(), 1);
     world.qm.put1(world.app, "", "INIT", PutOptions::empty(), persistent()).unwrap();
-    assert_eq!(world.qm.depth("INIT"), 2, "what an application puts there does");
+    assert_eq!(world.qm.depth("INIT"), 2, "an application's put to the initiation queue does trigger");
 }
 
 #[test]

@@ -48,7 +48,7 @@ impl Locations {
                 _ => &[],
             };
             for deletion in deletions {
-                let entry = self.live.remove(&deletion.id).expect("nothing dies twice");
+                let entry = self.live.remove(&deletion.id).expect("a message is deleted only once");
                 assert_eq!(deletion.place, entry.moved.to, "{}", deletion.id);
                 self.deleted.insert(deletion.id, entry);
             }
@@ -62,8 +62,8 @@ impl Locations {
     /// Asserts that `location` is the message's current simulated location, and returns its actual location
     /// in the store.
     pub(crate) fn actual_location(&self, id: Id, place: Location) -> Location {
-        let entry = self.live.get(&id).or_else(|| self.deleted.get(&id)).expect("a message that is there");
-        assert_eq!(place, entry.moved.to, "{id}: an old place");
+        let entry = self.live.get(&id).or_else(|| self.deleted.get(&id)).expect("a known message");
+        assert_eq!(place, entry.moved.to, "{id}: stale location");
         entry.actual
     }
 

@@ -51,7 +51,7 @@ impl Engine {
                 output: Output::Values(inquired.integers),
             },
             Reply::Got(got) => self.get_outcome(pending, id, *got, expected, call),
-            Reply::ReadFirst(_) => unreachable!("read when it was said"),
+            Reply::ReadFirst(_) => unreachable!("`turn` handles read requests"),
         }
     }
 

@@ -32,30 +32,30 @@ macro_rules! features {
 
 features! {
     expiry true, "messages that expire";
-    coa true, "reports of arrival";
-    cod true, "reports of delivery";
-    expirations true, "reports of expiry";
-    groups true, "groups put, in logical order and out of it";
-    segments true, "segments put, the same way";
-    group_matches true, "gets by group, number and offset";
+    coa true, "confirm-on-arrival reports";
+    cod true, "confirm-on-delivery reports";
+    expirations true, "expiry reports";
+    groups true, "puts of groups, with and without logical order";
+    segments true, "puts of segments, with and without logical order";
+    group_matches true, "gets that match on group id, sequence number and offset";
     logical true, "gets and browses in logical order, MQGMO_ALL_MSGS_AVAILABLE";
     complete true, "MQGMO_COMPLETE_MSG, MQGMO_ALL_SEGMENTS_AVAILABLE";
     locks true, "MQGMO_LOCK and MQGMO_UNLOCK";
-    expiry_of_locked true, "time that goes by while a message is locked";
-    marks true, "marks of browsed messages";
+    expiry_of_locked true, "advancing the clock while a message is locked";
+    marks true, "browse marks";
     truncation true, "buffers that are too small";
-    first_truncated true, "MQGMO_BROWSE_FIRST among them";
+    first_truncated true, "MQGMO_BROWSE_FIRST with a buffer that is too small";
     tokens true, "MQMO_MATCH_MSG_TOKEN";
     dynamic true, "dynamic queues";
-    foreign_delete true, "MQCO_DELETE of a temporary queue by another handle than its maker's";
-    deleted_delete true, "MQCO_DELETE of a queue that is deleted already";
-    aliases true, "aliases of queues";
+    foreign_delete true, "MQCO_DELETE of a temporary queue by a handle that did not create it";
+    deleted_delete true, "MQCO_DELETE of a queue that is already deleted";
+    aliases true, "alias queues";
     remotes true, "remote definitions and transmission queues";
     waits true, "gets that wait";
-    contexts true, "context set, passed, saved";
-    inhibits true, "MQSET of the inhibiting attributes";
+    contexts true, "setting, passing and saving context";
+    inhibits true, "MQSET of InhibitGet and InhibitPut";
     commands true, "CLEAR and DELETE of queues";
-    moves true, "compaction: messages that lie elsewhere than they did";
-    crashes true, "the end of the queue manager without a word";
-    wrong true, "calls that are wrong";
+    moves true, "compaction, which moves messages";
+    crashes true, "queue manager crashes";
+    wrong true, "invalid calls";
 }

@@ -82,13 +82,13 @@ impl World {
         let Some(mut index) = self.journal().queue_index() else { return Ok(()) };
         let (summaries, was_reused) = (index.take_summaries(), index.stat().was_reused);
         if MISMATCHED_REBUILDS.replace(0) > 0 {
-            return Err("an index that the start had built disagreed with the journal".into());
+            return Err("an index built at startup disagreed with the journal".into());
         }
         self.coverage.index_rebuilt += u32::from(!was_reused && !summaries.is_empty());
         match STALE_INDEXES.replace(0) {
             0 => self.coverage.index_reused += u32::from(was_reused && !summaries.is_empty()),
             _ if self.caller.is_tampered => self.coverage.index_stale += 1,
-            _ => return Err("an index that nobody touched was out of date".into()),
+            _ => return Err("the index was stale although it was not tampered with".into()),
         }
         self.caller.is_tampered &= was_reused;
         for (owner, summary) in summaries {

@@ -72,14 +72,14 @@ impl World {
                 || changes.collect::<Vec<_>>() != secondary.changes
                 || kills != secondary.kills
             {
-                return Err(format!("the second reader has another prepared unit: {secondary:?}").into());
+                return Err(format!("the second reader has a different prepared unit: {secondary:?}").into());
             }
         }
         let all = held.messages.iter().chain(held.prepared.values().flat_map(|p| &p.messages));
         for (id, message) in all {
             let content = self.contents.get(&Id::from_u64(*id));
             if content.is_none_or(|content| message.body != make_body(*content)) {
-                return Err(format!("the second reader has another body of {}", Id::from_u64(*id)).into());
+                return Err(format!("the second reader has a different body for {}", Id::from_u64(*id)).into());
             }
         }
         Ok(())

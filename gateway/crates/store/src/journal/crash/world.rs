@@ -119,7 +119,7 @@ impl World {
                         Some(Ok(held)) => self.check_second_reader(&recovered, &held)?,
                         Some(Err(refusal)) => {
                             return Err(
-                                format!("the second reader refuses what was started: {refusal:?}").into()
+                                format!("the second reader rejects a store that startup accepted: {refusal:?}").into()
                             );
                         }
                         None => {}
@@ -131,7 +131,7 @@ impl World {
                     self.crash();
                 }
                 Err(StoreError::Io { .. }) if !is_fault_free => self.crash(),
-                Err(error) => return Err(format!("the start failed: {error}").into()),
+                Err(error) => return Err(format!("startup failed: {error}").into()),
             }
         }
         Ok(())
@@ -189,7 +189,7 @@ impl World {
             let read = self.journal().body(id, place).read();
             let record = read.map_err(|error| format!("cannot read {id} at {place}: {error}"))?;
             if record.body != make_body(self.contents[&id]) || record.envelope != id.to_string() {
-                return Err(format!("message {id} at {place} is another one").into());
+                return Err(format!("message {id} at {place} has the wrong content").into());
             }
         }
         Ok(())
@@ -510,7 +510,7 @@ impl World {
                 self.crash();
                 self.start_store()
             }
-            _ => Err(format!("a failure was told {failures} times").into()),
+            _ => Err(format!("a failure was reported {failures} times").into()),
         }
     }
 
@@ -608,7 +608,7 @@ impl World {
         let segments = self.journal().stat().segments;
         if self.acknowledged != State::default() || segments > 1 {
             return Err(
-                format!("room does not come back: {segments} segments, {:?}", self.acknowledged).into()
+                format!("disk space was not reclaimed: {segments} segments, {:?}", self.acknowledged).into()
             );
         }
         Ok(())

@@ -121,8 +121,8 @@ fn flipped_bytes_are_reported_or_harmless() {
             }
         }
     }
-    println!("refused {refused}, told when read {reported}, harmless {harmless}");
-    assert!(refused > 1000 && reported > 1000, "refused {refused}, told {reported}");
+    println!("refused {refused}, reported on read {reported}, harmless {harmless}");
+    assert!(refused > 1000 && reported > 1000, "refused {refused}, reported {reported}");
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn missing_or_resized_files_lose_nothing_silently() {
             }
             let files = rig.files.fork(1);
             files.truncate(&path, length);
-            check(files, &format!("cut to {length}"));
+            check(files, &format!("truncated to {length}"));
         }
     }
 }

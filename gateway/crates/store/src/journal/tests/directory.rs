@@ -110,7 +110,7 @@ fn interrupted_creation_is_retried() {
         let _ = rig.open();
         rig.journal = None;
         rig.files.power_loss();
-        assert_eq!(rig.open().unwrap(), Recovered::default(), "fuse {crash_after}");
+        assert_eq!(rig.open().unwrap(), Recovered::default(), "crash after {crash_after} operations");
         rig.put(10);
         assert_eq!(rig.reopen().unwrap().messages.len(), 1);
     }

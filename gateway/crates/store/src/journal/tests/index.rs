@@ -164,7 +164,7 @@ fn cold_index_is_cleared_on_restart() {
     cold.remove(one, 2);
     assert_eq!(cold.get(one, 1), None);
     journal.close().unwrap();
-    assert!(!cold.put(one, 0, b"late"), "whoever has them must keep them");
+    assert!(!cold.put(one, 0, b"late"), "a put fails after close, so the caller keeps the entries");
     let (journal, _) = open(directory.path());
     let cold = journal.cold_index().unwrap();
     assert_eq!((cold.get(one, 1), cold.get(two, 1)), (None, None));
@@ -197,5 +197,5 @@ fn reads_owner_entries_from_journal() {
     assert_eq!(ids(&entries), expected.iter().map(|w| w.id).collect::<Vec<_>>());
     assert!(entries.iter().zip(&expected).all(|(entry, expected)| entry.place == expected.place));
     rig.journal().turn_inline();
-    assert_eq!(rig.journal().entries(OwnerId(1)).read().unwrap(), entries, "when it is on disk too");
+    assert_eq!(rig.journal().entries(OwnerId(1)).read().unwrap(), entries, "after the batch is written");
 }

@@ -363,7 +363,7 @@ fn dead_segments_are_removed_after_durable_checkpoint() {
     for one in &stored[..8] {
         rig.delete(one);
     }
-    assert!(rig.segments().len() >= segments, "nothing goes before a checkpoint");
+    assert!(rig.segments().len() >= segments, "no segment is removed before a checkpoint");
     rig.files.take_log();
     rig.checkpoint();
     let log = rig.files.take_log();
@@ -445,7 +445,7 @@ fn clean_close_leaves_nothing_to_replay() {
     rig.journal.take().unwrap().close().unwrap();
     assert!(is_mark(rig.headers(1).last().unwrap()));
     let length = rig.files.content("journal/00000001.seg").unwrap().len();
-    assert!(length < 5 * 4096, "the room behind the footer is given back: {length}");
+    assert!(length < 5 * 4096, "the space after the footer is released: {length}");
     assert_eq!(rig.open().unwrap().messages.len(), 1);
     assert_eq!(rig.headers(2)[0].records, 0, "nothing had to be copied");
 }
@@ -463,14 +463,14 @@ fn idle_mark_does_not_invalidate_checkpoint() {
         let taken = rig.journal().take_checkpoint();
         let position = taken.checkpoint.position;
         rig.journal().idle_inline();
-        assert_eq!(rig.journal().shared.head.next_offset(), position, "what the checkpoint says still holds");
+        assert_eq!(rig.journal().shared.head.next_offset(), position, "the checkpoint's position is still valid");
         rig.journal().shared.push(Job::Checkpoint(taken));
         rig.put(20);
         rig.journal().finish_checkpoint();
         assert_eq!(rig.journal().stat().checkpoints, 2);
         rig.put(10);
         rig.journal().idle_inline();
-        assert!(is_mark(rig.headers(1).last().unwrap()), "marks are placed again");
+        assert!(is_mark(rig.headers(1).last().unwrap()), "marks are written again");
         assert_eq!(rig.reopen().unwrap().messages.len(), 3);
     }
 }
@@ -514,7 +514,7 @@ fn body_handle_outlives_batch_and_segment() {
     assert!(!rig.segments().contains(&"00000002.seg".to_owned()));
     for handle in &handles {
         assert!(!handle.is_cached());
-        assert_eq!(handle.read().unwrap().body.len(), 40_000, "also when its segment is gone");
+        assert_eq!(handle.read().unwrap().body.len(), 40_000, "after its segment is removed");
     }
 }
 
@@ -597,12 +597,12 @@ fn acknowledged_data_survives_every_crash_point() {
             next.journal = None;
             next.files.power_loss();
             let recovered = next.open().unwrap();
-            assert!(recovered.messages.len() >= acknowledged, "fuse {crash_after}, then {again}");
+            assert!(recovered.messages.len() >= acknowledged, "crashes after {crash_after} and {again} operations");
             let entry = recovered.messages[0];
             assert_eq!(entry.id, first.id);
             assert_eq!(next.journal().body(entry.id, entry.place).read().unwrap().body.len(), 20_000);
         }
         reached
     };
-    assert!((0..60).any(run), "the last fuse does not go off");
+    assert!((0..60).any(run), "no run completed without a crash");
 }

@@ -31,7 +31,7 @@ fn segment_is_preallocated_then_truncated_on_close() {
     }
     Box::new(journal).close().unwrap();
     let length = std::fs::metadata(&path).unwrap().len();
-    assert!(length < (12 << 20) + (1 << 16), "the room behind the footer is given back: {length}");
+    assert!(length < (12 << 20) + (1 << 16), "the space after the footer is released: {length}");
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn full_disk_pauses_intake_but_allows_draining() {
     let mut rig = Rig::new();
     let stored: Vec<Stored> = (0..20).map(|_| rig.put(20_000)).collect();
     rig.files.set_free_space(Some(0));
-    assert_eq!(rig.journal().room(), DiskSpace::Enough, "nothing has been asked for yet");
+    assert_eq!(rig.journal().room(), DiskSpace::Enough, "no space has been requested yet");
     let mut drained = 0;
     for one in &stored {
         // Each deletion takes a whole block, so the reserve is soon needed.
@@ -141,7 +141,7 @@ fn full_disk_pauses_intake_but_allows_draining() {
     }
     assert!(rig.watch.failed.lock().unwrap().is_empty(), "{:?}", rig.watch.failed.lock().unwrap());
     assert_eq!(rig.journal().stat().messages, 0);
-    assert!(rig.watch.turns.load(Ordering::Relaxed) > 0, "the core is told that it may look");
+    assert!(rig.watch.turns.load(Ordering::Relaxed) > 0, "the store requests a turn from the core");
     // Draining has freed more than enough space to refill the reserve.
     rig.check_disk_space();
     assert_eq!(rig.journal().room(), DiskSpace::Enough);

@@ -53,9 +53,9 @@ pub(super) fn read(file: &[u8]) -> Result<Checkpoint, Box<dyn Error>> {
         (Some(rest), _) | (None, Some(rest)) => rest,
     };
     let mut cursor = Cursor::new(rest);
-    let checkpoint = parse_content(&mut cursor, has_bits).ok_or("a list in it is longer than the rest")?;
+    let checkpoint = parse_content(&mut cursor, has_bits).ok_or("a list extends past the end of the copy")?;
     if !cursor.rest.is_empty() {
-        return Err("something follows behind its lists".into());
+        return Err("unexpected bytes follow its lists".into());
     }
     check(checkpoint)
 }

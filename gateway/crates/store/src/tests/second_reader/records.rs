@@ -107,7 +107,7 @@ pub(super) fn parse_one(bytes: &[u8], offset: u32) -> Result<Record<'_>, Fault> 
     let record = parse_next(&mut cursor, offset, ANY)?;
     match cursor.rest {
         [] => Ok(record),
-        _ => fault(offset, "the record is shorter than the place for it"),
+        _ => fault(offset, "unexpected bytes follow the record"),
     }
 }
 
@@ -128,7 +128,7 @@ fn parse_sequence<'a>(
     }
     match count {
         Some(count) if u32::try_from(records.len()) != Ok(count) => {
-            fault(offset, "there are more or fewer records within than the count says")
+            fault(offset, "the number of nested records does not match the count")
         }
         _ => Ok(records),
     }

@@ -220,10 +220,10 @@ impl Footer<'_> {
     pub(super) fn record<'b>(&self, file: &'b [u8], line: &Line<'_>) -> Result<Record<'b>, Box<dyn Error>> {
         let end = line.offset.checked_add(line.length).filter(|end| *end <= self.begin);
         let place = end.and_then(|end| Some(usize::try_from(line.offset).ok()?..usize::try_from(end).ok()?));
-        let bytes = place.and_then(|place| file.get(place)).ok_or("a record reaches into the footer")?;
+        let bytes = place.and_then(|place| file.get(place)).ok_or("a record extends into the footer")?;
         let record = records::parse_one(bytes, line.offset).map_err(|fault| fault.what)?;
         if bytes.get(8..).is_none_or(|rest| !rest.starts_with(line.bytes)) {
-            return Err("a record is not what its line in the footer says".into());
+            return Err("a record does not match its footer line".into());
         }
         Ok(record)
     }

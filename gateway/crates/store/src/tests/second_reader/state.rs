@@ -43,7 +43,7 @@ impl<'a> State<'a> {
             Content::Keyed { key, value } => {
                 // A key has at most one live committed record, because two could not be ordered.
                 if !undecided && !self.listed_keys.insert(key) {
-                    return Err("the checkpoint lets two values of one key live".into());
+                    return Err("the checkpoint lists two live values of one key".into());
                 }
                 self.add_change(key, value, unit);
                 Ok(())
@@ -52,15 +52,15 @@ impl<'a> State<'a> {
                 let unit = self.units.entry(unit).or_default();
                 match unit.prepare.replace(prepare) {
                     None => Ok(()),
-                    Some(_) => Err("the checkpoint lets two prepare records of one unit live".into()),
+                    Some(_) => Err("the checkpoint lists two live prepare records of one unit".into()),
                 }
             }
             Content::Prepare(_) => {
-                Err("a prepare record lives whose unit the checkpoint does not name as prepared".into())
+                Err("a prepare record is live, but its unit is not listed as prepared".into())
             }
             // The dead bit of these kinds is always set.
             Content::Commit { .. } | Content::BackOut | Content::Moved { .. } => {
-                Err("the checkpoint lets a record live of a kind that cannot".into())
+                Err("the checkpoint lists a commit, back-out or moved record as live".into())
             }
         }
     }
@@ -72,7 +72,7 @@ impl<'a> State<'a> {
         if checkpoint.prepared.iter().all(is_there) {
             Ok(())
         } else {
-            Err("a prepared unit has no prepare record that lives".into())
+            Err("a prepared unit has no live prepare record".into())
         }
     }
 
@@ -110,7 +110,7 @@ impl<'a> State<'a> {
     fn add_message(&mut self, message: MessageRecord<'a>, unit: u64) -> Result<(), Box<dyn Error>> {
         // Interpretation: a duplicate id is damage, because the format gives it no meaning.
         if !self.seen_ids.insert(message.id) {
-            return Err("a message of this id was there before".into());
+            return Err("duplicate message id".into());
         }
         if unit == 0 {
             self.messages.insert(message.id, message);

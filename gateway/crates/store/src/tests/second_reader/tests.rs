@@ -344,7 +344,7 @@ fn ignores_torn_tail() {
         torn.segment(1).truncate(cut);
         let written = cut >= 2 * BLOCK + 80 + message(2, 0, &[0; 6000]).len();
         let wanted = if written { &store } else { &intact };
-        assert_eq!(read(&torn), read(wanted), "cut at {cut}");
+        assert_eq!(read(&torn), read(wanted), "truncated at {cut}");
     }
     // Part of the group is missing. A valid group follows, but does not claim the damaged one.
     let mut hole = store.clone();
@@ -460,7 +460,7 @@ fn truncated_or_missing_file_is_rejected_or_harmless() {
             match read(&changed) {
                 Err(_) => {}
                 Ok(held) if may_lose_data => assert!(held.messages.len() >= intact.messages.len() - 1),
-                Ok(held) => assert_eq!(held, intact, "{path} cut at {cut:?}"),
+                Ok(held) => assert_eq!(held, intact, "{path} truncated at {cut:?}"),
             }
         };
         check_cut(None);

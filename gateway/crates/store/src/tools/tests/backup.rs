@@ -40,7 +40,7 @@ fn snapshot(rig: &mut Rig) -> Snapshot {
     let ticket = rig.journal.as_mut().unwrap().snapshot();
     let data = rig.data();
     let waiting = std::thread::spawn(move || Snapshot::from_ticket(ticket, &data, 5));
-    rig.maintain_until("the point", |_| waiting.is_finished());
+    rig.maintain_until("the snapshot", |_| waiting.is_finished());
     waiting.join().unwrap().unwrap()
 }
 

@@ -80,7 +80,7 @@ fn flipped_byte_is_found_or_harmless() {
                             now.ids.push(last.id);
                             assert_eq!(now, expected, "{place}");
                         }
-                        Ok(_) => panic!("{place}: something else is there"),
+                        Ok(_) => panic!("{place}: the contents changed"),
                         Err(error) => panic!("{place}: {error}"),
                     }
                 }

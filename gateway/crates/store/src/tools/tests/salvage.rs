@@ -110,7 +110,7 @@ fn damaged_range_is_skipped_and_reported() {
             let named: Vec<u64> = report.lost.iter().flat_map(|l| &l.ids).map(|id| id.as_u64()).collect();
             assert_eq!(named, gone);
         }
-        assert!(report.doubtful.is_empty(), "the checkpoint's list says what lives");
+        assert!(report.doubtful.is_empty(), "the checkpoint determines which records are live");
     }
 }
 
@@ -143,14 +143,14 @@ fn possibly_deleted_messages_are_doubtful() {
     };
     let (path, at) = segments(&rig.data()).iter().find_map(|path| Some((path.clone(), find(path)?))).unwrap();
     flip(&path, at);
-    assert!(load_contents(&rig.data()).is_err(), "a start stops at it");
+    assert!(load_contents(&rig.data()).is_err(), "startup must fail on the damage");
     let (report, found) = salvage_and_load(&rig);
     assert_eq!(report.lost.len(), 1, "{:?}", report.lost);
     assert!(found.messages.contains_key(&ended.order) && !expected.messages.contains_key(&ended.order));
     let doubtful: Vec<u64> = report.doubtful.iter().map(|doubt| doubt.id.as_u64()).collect();
     assert!(doubtful.contains(&ended.id.as_u64()) && doubtful.contains(&kept.id.as_u64()));
     let last = rig.live.last().unwrap();
-    assert!(!doubtful.contains(&last.id.as_u64()), "it was put behind what is lost");
+    assert!(!doubtful.contains(&last.id.as_u64()), "it was put after the damaged range");
     // The open units may have been committed in the damaged range.
     let undecided = report.doubtful.iter().filter(|doubt| doubt.why.contains("never committed")).count();
     let mut rest = found.messages;
@@ -220,17 +220,17 @@ fn check_salvage_without_checkpoint(rig: &Rig, expected: &StoreContents) {
         let held = found.messages.get(order);
         // A decided unit may be saved as still prepared. Its owner then has to resolve it again.
         let held = held.or_else(|| found.prepared.iter().find_map(|unit| unit.1.get(order)));
-        assert_eq!(held, Some(content), "message {order} is left out");
-        assert!(found.messages.contains_key(order) || doubtful.contains(order), "{order} is not told");
+        assert_eq!(held, Some(content), "message {order} is missing");
+        assert!(found.messages.contains_key(order) || doubtful.contains(order), "{order} is not reported as doubtful");
     }
     for (order, _) in found.messages.iter().filter(|(order, _)| !expected.messages.contains_key(order)) {
-        assert!(doubtful.contains(order), "message {order} is back, and nobody is told");
+        assert!(doubtful.contains(order), "message {order} reappeared, but is not reported as doubtful");
     }
     for pair in &expected.keyed {
         let changes = || found.prepared.iter().flat_map(|unit| &unit.2);
         let perhaps = changes().any(|change| change.key == pair.0 && change.value.as_ref() == Some(&pair.1));
         let key = String::from_utf8_lossy(&pair.0);
-        assert!(found.keyed.contains(pair) || perhaps, "{key:?} is left out or older");
+        assert!(found.keyed.contains(pair) || perhaps, "{key:?} is missing or outdated");
     }
     for unit in &expected.prepared {
         assert!(found.prepared.contains(unit), "{unit:?}");
