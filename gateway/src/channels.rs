@@ -10,14 +10,14 @@
 //! | `outgoing` | prepares a message from the transmission queue for sending |
 //! | `auto_definition` | automatic channel definition |
 //! | `exits` | the exits that a channel definition names |
-//! | `doubt` | manual resolution of an in-doubt batch |
+//! | `in_doubt` | manual resolution of an in-doubt batch |
 //! | `address` | parses CONNAME and LOCLADDR |
 //! | `link` | a channel's socket and its traffic counters |
 //! | `error` | channel errors, with advice for the operator |
 
 mod address;
 mod auto_definition;
-mod doubt;
+mod in_doubt;
 mod error;
 mod exits;
 mod inbound;
@@ -45,7 +45,7 @@ use tokio_util::sync::CancellationToken;
 use crate::core::{Bodies, ChannelCommand, Command, ConnectionCount, CoreHandle, Lane, Stopped};
 use crate::net::{Certificates, Pipe};
 
-pub(crate) use doubt::{ResolveRequest, resolve};
+pub(crate) use in_doubt::{ResolveRequest, resolve};
 pub(crate) use exits::{exit_names, named_exits};
 pub(crate) use inbound::serve;
 pub(crate) use starter::Starter;

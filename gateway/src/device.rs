@@ -15,7 +15,7 @@ mod peer_link;
 mod pending_logins;
 mod policy;
 mod puts;
-mod secure;
+mod handshake;
 mod traffic;
 
 use std::sync::Arc;

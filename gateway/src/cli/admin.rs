@@ -7,7 +7,7 @@ pub(super) mod devices;
 pub(super) mod exits;
 pub(super) mod explain_trigger;
 pub(super) mod messages;
-pub(super) mod moving;
+pub(super) mod move_device;
 pub(super) mod pages;
 pub(super) mod park;
 pub(super) mod query;

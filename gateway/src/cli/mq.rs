@@ -7,7 +7,7 @@ pub(super) mod authority;
 pub(super) mod connect;
 pub(super) mod dmpmqcfg;
 pub(super) mod dspmq;
-pub(super) mod lines;
+pub(super) mod json_lines;
 pub(super) mod mqrc;
 pub(super) mod re_drive;
 pub(super) mod runmqdlq;

@@ -20,7 +20,7 @@ use super::core_connection::{
 use super::peer_link::Link;
 use super::pending_logins::PendingLogin;
 use super::puts::{self, Submission};
-use super::{DeviceServer, mover, secure};
+use super::{DeviceServer, mover, handshake};
 use crate::clock;
 use crate::core::{Command, DeviceCommand, DeviceLogin, HostedCommand, Lane, Stopped, ToDevice};
 use crate::net::{Accepted, PartialMessage, Pipe, SenderKind, Upload};
@@ -58,7 +58,7 @@ pub(super) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
         let needs_tls = Frame::error(ErrorCode::PROTOCOL, 0, "this port requires TLS").to_bytes(RequestId(0));
         let tls = server.certificates.devices.as_ref();
         let Some((pipe, origin, pending_login)) =
-            secure::accept(&server, conn, accepted, tls, needs_tls).await
+            handshake::accept(&server, conn, accepted, tls, needs_tls).await
         else {
             return;
         };

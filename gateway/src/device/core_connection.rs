@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 
 use super::pacing::Backlog;
 use super::traffic::{FlowControl, RetryLater};
-use super::{DeviceServer, secure};
+use super::{DeviceServer, handshake};
 use crate::clock;
 use crate::core::{
     self, Command, CoreHandle, DeviceCommand, DeviceLogin, DisconnectGuard, HostedCommand, Lane,
@@ -97,7 +97,7 @@ impl Origin {
     pub(super) fn caller(&self, server: &DeviceServer, id: DeviceId) -> Result<Caller, Refusal> {
         let address = Some(self.address.ip());
         let Some(certificate) = &self.certificate else { return Ok(Caller { address, certified: None }) };
-        let certified = secure::certified_device(certificate, server.certificate_name, id);
+        let certified = handshake::certified_device(certificate, server.certificate_name, id);
         if certified.is_none() {
             let subject = &certificate.subject;
             tracing::info!(subject, "the certificate names no device; see [devices] certificate_name");

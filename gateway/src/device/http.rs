@@ -21,7 +21,7 @@ use tracing::Instrument;
 pub(super) use routes::router;
 
 use super::core_connection::Origin;
-use super::{DeviceServer, secure};
+use super::{DeviceServer, handshake};
 use crate::core::{Command, HostedCommand, Lane};
 use crate::net::{Accepted, ReadReceipt};
 use crate::telemetry;
@@ -71,7 +71,7 @@ pub(super) async fn serve(server: Arc<DeviceServer>, router: Router, accepted: A
     async {
         let (tls, needs_tls) = (server.certificates.http.as_ref(), Bytes::from_static(NEEDS_TLS));
         let Some((pipe, origin, mut pending_login)) =
-            secure::accept(&server, conn, accepted, tls, needs_tls).await
+            handshake::accept(&server, conn, accepted, tls, needs_tls).await
         else {
             return;
         };

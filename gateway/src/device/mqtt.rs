@@ -35,7 +35,7 @@ pub(super) use wills::put_wills;
 
 use super::core_connection::{CoreConnection, Failure, Origin, ProtocolOutput};
 use super::pending_logins::PendingLogin;
-use super::{DeviceServer, secure};
+use super::{DeviceServer, handshake};
 use crate::core::{Command, CoreHandle, HostedCommand, Lane};
 use crate::net::{Accepted, Pipe, PipeIo};
 use crate::{clock, telemetry};
@@ -71,7 +71,7 @@ pub(super) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
     async {
         let tls = server.certificates.mqtt.as_ref();
         if let Some((pipe, origin, pending_login)) =
-            secure::accept(&server, conn, accepted, tls, Bytes::new()).await
+            handshake::accept(&server, conn, accepted, tls, Bytes::new()).await
         {
             run_connection(&server, &core, Wire::new(pipe, server.write_stall), origin, pending_login).await;
         }

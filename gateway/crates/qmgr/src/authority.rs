@@ -24,13 +24,13 @@
 mod channels;
 mod command;
 mod connect;
-mod granted;
+mod authority_set;
 mod on_behalf;
 mod open;
 mod partner;
 mod profile;
 mod records;
-mod refused;
+mod refusal;
 mod set;
 mod show;
 pub(crate) mod tls;
@@ -45,10 +45,10 @@ use store::Commit;
 pub(crate) use self::channels::{ChannelRules, PREFIX as CHANNELS};
 pub(crate) use self::connect::queue_manager_profile;
 pub use self::connect::{ConnectionOrigin, Login};
-pub(crate) use self::granted::ObjectType;
+pub(crate) use self::authority_set::ObjectType;
 pub(crate) use self::open::{AccessRequest, is_system};
 pub(crate) use self::records::{Authorities, PREFIX as RECORDS};
-pub use self::refused::{AccessRefusal, RefusedCall};
+pub use self::refusal::{AccessRefusal, RefusedCall};
 pub(crate) use self::set::recover as recover_rule;
 pub use self::tls::{TlsRefusal, TlsSession, check_tls, tls_of_channel};
 

@@ -5,4 +5,4 @@ pub(super) mod queue_stats;
 pub(super) mod settings;
 pub(super) mod statistics;
 pub(super) mod tally;
-pub(super) mod traffic;
+pub(super) mod counters;

@@ -31,7 +31,7 @@ enum DevicesCommand {
     #[command(flatten)]
     Registry(super::registry::RegistryCommand),
     /// Move a device and its messages to another gateway, even while it is offline
-    Move(super::moving::MoveArgs),
+    Move(super::move_device::MoveArgs),
 }
 
 #[derive(Debug, Args)]
@@ -49,7 +49,7 @@ pub(in crate::cli) fn run(args: &DevicesArgs) -> anyhow::Result<()> {
         DevicesCommand::Show(args) => show::run(args),
         DevicesCommand::Purge(devices) => devices.apply_to_each(|device| Operation::PurgeDevice { device }),
         DevicesCommand::Registry(command) => super::registry::run(command),
-        DevicesCommand::Move(args) => super::moving::run(args),
+        DevicesCommand::Move(args) => super::move_device::run(args),
         DevicesCommand::Add(SingleDeviceArgs { device, output }) => {
             output.operate(&Operation::AddDevice { device: device.clone() })
         }

@@ -13,7 +13,7 @@ use mq_wire::{
 use serde_json::Value;
 
 use super::connect::{ClientArgs, open_queue};
-use super::lines::as_json;
+use super::json_lines::as_json;
 use crate::cli::{PROGRAM, block_on};
 use crate::message_dump::chain::DisplayProperty;
 use crate::telemetry::print_error;

@@ -6,7 +6,7 @@ use mqsc::{Command, Define, DisplayedObject, Name, ObjectKind, Outcome, Pattern,
 use store::Batch;
 
 use super::connect::queue_manager_profile;
-use super::granted::{AuthoritySet, ObjectType};
+use super::authority_set::{AuthoritySet, ObjectType};
 use super::{AccessRefusal, RefusedCall};
 use crate::manager::QueueManager;
 use crate::mqi::verb::{Effect, Now};

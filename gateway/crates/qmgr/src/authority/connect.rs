@@ -20,7 +20,7 @@ use mq_wire::{ChannelName, UserId};
 use mqsc::{Attribute, Keyword, Name, Namespace, ObjectKind};
 
 use super::channels::{ChannelRule, ChannelRules, PeerInfo};
-use super::granted::{AuthoritySet, ObjectType};
+use super::authority_set::{AuthoritySet, ObjectType};
 use super::records::SELF;
 use super::{AccessRefusal, RefusedCall, Rights, TlsSession};
 use crate::manager::QueueManager;

@@ -6,7 +6,7 @@ use mq_wire::{OpenOptions, Reason, UserId};
 use mqsc::Name;
 
 use super::connect::queue_manager_profile;
-use super::granted::{AuthoritySet, ObjectType};
+use super::authority_set::{AuthoritySet, ObjectType};
 use super::records::Entity;
 use super::{ADMINISTRATORS, AccessRefusal, RefusedCall, Rights, profile};
 use crate::manager::QueueManager;

@@ -18,7 +18,7 @@ use mq_wire::UserId;
 use mqsc::{Keyword, Name};
 use store::Commit;
 
-use super::granted::{AuthoritySet, ObjectType};
+use super::authority_set::{AuthoritySet, ObjectType};
 use super::{ADMINISTRATORS, Accounts, PUBLIC_GROUP, profile};
 use crate::error::RecordError;
 

@@ -9,7 +9,7 @@ use store::Commit;
 
 use super::channels::{self, ChannelRule, texts};
 use super::connect::queue_manager_profile;
-use super::granted::{AuthoritySet, ObjectType};
+use super::authority_set::{AuthoritySet, ObjectType};
 use super::records::{Entity, RecordKey};
 use crate::error::RecordError;
 use crate::manager::QueueManager;

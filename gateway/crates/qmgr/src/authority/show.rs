@@ -10,7 +10,7 @@ use mqsc::{
 
 use super::channels::{ChannelRule, texts};
 use super::connect::{Decision, queue_manager_profile};
-use super::granted::{AuthoritySet, ObjectType};
+use super::authority_set::{AuthoritySet, ObjectType};
 use super::profile;
 use super::records::{Entity, RecordKey};
 use super::{ConnectionOrigin, Login, TlsSession};

@@ -17,7 +17,7 @@ use crate::channels::{ChannelEnd, ChannelStatistics};
 use crate::clock::definition_date_time;
 use crate::manager::QueueManager;
 use crate::monitoring::events::PendingEvent;
-use crate::monitoring::traffic::{CallCounters, ObjectCounts};
+use crate::monitoring::counters::{CallCounters, ObjectCounts};
 use crate::mqi::connection::{Connection, Target};
 use crate::mqi::verb::{ConnId, Now, Reply, Verb};
 use crate::object::DefinitionType;

@@ -39,7 +39,7 @@ fn format_device(
     ]);
     lines.extend(device.oldest_ms.map(|at_ms| ("oldest", when(at_ms))));
     lines.extend(
-        device.moving.iter().map(|moving| ("move", crate::cli::admin::moving::describe_move(moving))),
+        device.moving.iter().map(|moving| ("move", crate::cli::admin::move_device::describe_move(moving))),
     );
     let counted = device.counters.iter().filter(|(_, count)| **count > 0);
     lines.extend(counted.map(|(kind, count)| (kind.as_str(), count.to_string())));
